@@ -194,7 +194,7 @@ impl Parts {
         let membership = MembershipState::new(raft.clone());
         // Before the lease thread starts: from then on this node campaigns.
         let state = raft.state.borrow().state.clone();
-        credentials.iter().for_each(|credentials| credentials.know_members(state.doors()));
+        credentials.iter().for_each(|credentials| credentials.know_members(state.join_tokens()));
         let place = config.advertise.grpc;
         let copy = removal_detection::precheck(
             &channels,

@@ -25,7 +25,7 @@ pub mod track;
 
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, Rating};
+use lvsmesh_core::command::{Command, DynamicWeight};
 use lvsmesh_core::health_probes::{Change, ProbeScheduler};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -122,7 +122,7 @@ async fn lead<P: Proposer>(
             },
             () = sleep_until(flush_at), if flush => {
                 let changes = checks.rounds.take_news();
-                let ratings: Vec<Rating> = std::mem::take(&mut checks.ratings).into_values().collect();
+                let ratings: Vec<DynamicWeight> = std::mem::take(&mut checks.ratings).into_values().collect();
                 let proposer = proposer.clone();
                 proposals.spawn(async move {
                     // First, so that a real server comes back with its new weight. If this fails, the next probe says it again.

@@ -138,7 +138,8 @@ async fn lead(mut state: watch::Receiver<Applied>, means: RegistryContext) {
         let mut kept = Vec::new();
         for one in running {
             // Whoever comes to the same place finds what was published there, and goes on with it.
-            let follows = wanted.iter().any(|new| new.registry.may_be(&one.publication.registry));
+            let follows =
+                wanted.iter().any(|new| new.registry.may_be_same_as(&one.publication.registry));
             let stays = if one.leaving { !follows } else { wanted.contains(&one.publication) };
             if stays {
                 kept.push(one);
@@ -156,7 +157,7 @@ async fn lead(mut state: watch::Receiver<Applied>, means: RegistryContext) {
         }
         running = kept;
         let places: Vec<String> =
-            running.iter().map(|one| one.publication.registry.place()).collect();
+            running.iter().map(|one| one.publication.registry.description()).collect();
         troubles.0.forget(|place| places.iter().any(|known| known == place));
         // Aborted tasks are only collected.
         while tasks.try_join_next().is_some() {}
@@ -188,14 +189,14 @@ impl Publisher {
     async fn publish(mut self, registry: impl Registry) {
         if self.leaving {
             drop(timeout(FAREWELL, self.keep_on(registry)).await);
-            self.means.troubles.delivered(&self.publication.registry.place());
+            self.means.troubles.delivered(&self.publication.registry.description());
         } else {
             self.keep_on(registry).await;
         }
     }
 
     async fn keep_on(&mut self, mut registry: impl Registry) {
-        let place = self.publication.registry.place();
+        let place = self.publication.registry.description();
         let mut rest = REST;
         while let Err(reason) = self.keep(&mut registry, &mut rest).await {
             if self.means.troubles.failed(&place, &reason) {
@@ -249,7 +250,7 @@ impl Publisher {
         } else {
             wanted(&state, &self.means.observer.facts(&state), &self.publication)
         };
-        let place = self.publication.registry.place();
+        let place = self.publication.registry.description();
         let mut refused = Vec::new();
         for (service, change) in ledger.changes(&wanted) {
             let (put, gone) = (change.put.len(), change.gone.len());

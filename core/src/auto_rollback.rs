@@ -1,10 +1,10 @@
-//! When a change is taken back that nobody has confirmed.
+//! Decides when an unconfirmed change is rolled back.
 //!
-//! *In*: the replicated state, look after look, on every node. *Out*: what the leader is to put into the log.
+//! *In*: the replicated state, polled on every node. *Out*: the update that the leader should propose.
 //!
-//! Only spans count, never a moment: each node measures with its own monotonic clock how long ago it heard what was left, and the leader says it anew all the
-//! time. So the next leader goes on where the last one stopped, also one that has just been started. While nobody leads, time goes by all the same on every
-//! node that runs.
+//! The countdown uses only durations, never wall-clock times. The leader periodically commits the remaining time, and
+//! each node measures the time since that entry with its own monotonic clock. A new leader, even a freshly started one,
+//! therefore resumes the countdown. The countdown continues on every running node while there is no leader.
 
 mod routing;
 
@@ -13,118 +13,132 @@ use std::time::Duration;
 
 pub use routing::{lockout_warnings, with_reverted_routing};
 
-use crate::command::Fate;
+use crate::command::ConfirmationUpdate;
 use crate::kernel_planner::explain;
 use crate::model::text;
 use crate::service_health::{Facts, Level, Reason};
-use crate::state::{State, Trial};
+use crate::state::{PendingChange, State};
 use crate::time::Mono;
 
-/// A service may have too little for so long: after a change, real servers set up their sides and new ones are probed.
+/// How long a service may fail before an early rollback. After a change, real servers need time to configure their
+/// network settings, and new ones need to be probed.
 pub const GRACE: Duration = Duration::from_secs(10);
 
-/// How often the log hears what is left, at most and at least.
-const COUNTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+/// Minimum and maximum interval between commits of the remaining time.
+const CHECKPOINT_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 
-/// What a node remembers of a change on trial.
+/// A node's local countdown for the change that awaits confirmation.
 #[derive(Clone, Debug, Default)]
 pub struct Countdown {
-    /// The entry that said last what is left, and when it was seen here.
-    heard: Option<(u64, Mono)>,
-    /// Since when a service has too little.
-    short: Option<Mono>,
+    /// Index of the entry that last recorded the remaining time, and when this node first saw it.
+    last_checkpoint: Option<(u64, Mono)>,
+    /// When a previously healthy service or VIP group began to fail.
+    failing_since: Option<Mono>,
 }
 
 impl Countdown {
-    /// What is due now. `shortage`: what [`shortage`] says; only a leader need find that out.
+    /// Returns the update that is due now, if any. `regression` is the result of [`first_regression`], which only the
+    /// leader needs to compute.
     #[must_use]
-    pub fn look(
+    pub fn poll(
         &mut self,
         now: Mono,
-        trial: Option<&Trial>,
-        shortage: Option<&str>,
-    ) -> Option<Due> {
-        let Some(trial) = trial else {
+        pending: Option<&PendingChange>,
+        regression: Option<&str>,
+    ) -> Option<CountdownAction> {
+        let Some(pending) = pending else {
             *self = Self::default();
             return None;
         };
-        let heard = self.heard.filter(|(index, _)| *index == trial.index);
-        let (_, since) = *self.heard.insert(heard.unwrap_or((trial.index, now)));
-        let gone = now.since(since);
-        let left = Duration::from_millis(trial.left_ms).saturating_sub(gone);
-        let within = Duration::from_millis(trial.within_ms);
-        if left.is_zero() {
-            return Some(Due::Back(format!(
+        let checkpoint = self.last_checkpoint.filter(|(index, _)| *index == pending.index);
+        let (_, seen_at) = *self.last_checkpoint.insert(checkpoint.unwrap_or((pending.index, now)));
+        let elapsed = now.since(seen_at);
+        let remaining = Duration::from_millis(pending.left_ms).saturating_sub(elapsed);
+        let timeout = Duration::from_millis(pending.within_ms);
+        if remaining.is_zero() {
+            return Some(CountdownAction::Back(format!(
                 "it was not confirmed within {}",
-                text::duration(within)
+                text::duration(timeout)
             )));
         }
-        match shortage {
-            None => self.short = None,
-            Some(shortage) if now.since(*self.short.get_or_insert(now)) >= GRACE => {
-                return Some(Due::Back(shortage.to_owned()));
+        match regression {
+            None => self.failing_since = None,
+            Some(regression) if now.since(*self.failing_since.get_or_insert(now)) >= GRACE => {
+                return Some(CountdownAction::Back(regression.to_owned()));
             }
             Some(_) => {}
         }
-        let [least, most] = COUNTS;
-        (gone >= (within / 20).clamp(least, most))
-            .then(|| Due::Say(u64::try_from(left.as_millis()).unwrap_or(u64::MAX)))
+        let [min_interval, max_interval] = CHECKPOINT_INTERVAL_RANGE;
+        (elapsed >= (timeout / 20).clamp(min_interval, max_interval))
+            .then(|| CountdownAction::Say(u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX)))
     }
 }
 
-/// What the leader is to put into the log.
+/// An update that the leader should propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Due {
-    /// So many milliseconds are left.
+pub enum CountdownAction {
+    /// Record that this many milliseconds remain.
     Say(u64),
-    /// The change is taken back, for that reason.
+    /// Roll the change back, for this reason.
     Back(String),
 }
 
-impl Due {
-    /// As the log has it. `author` takes back, at that moment by its wall clock.
+impl CountdownAction {
+    /// Converts the action to its log representation. `author` and `unix_ms` are recorded for a rollback.
     #[must_use]
-    pub fn fate(self, author: String, unix_ms: u64) -> Fate {
+    pub fn into_update(self, author: String, unix_ms: u64) -> ConfirmationUpdate {
         match self {
-            Self::Say(left_ms) => Fate::Left(left_ms),
-            Self::Back(why) => Fate::TakenBack { author, why, unix_ms },
+            Self::Say(left_ms) => ConfirmationUpdate::Left(left_ms),
+            Self::Back(reason) => ConfirmationUpdate::TakenBack { author, why: reason, unix_ms },
         }
     }
 }
 
-/// The services that work, and as `vips/NAME` the VIP groups that are served: what a change on trial must not break.
+/// Returns the names of working services, and of served VIP groups as `vips/NAME`. A pending change must not break
+/// these.
 #[must_use]
-pub fn well(state: &State, facts: &Facts) -> Vec<String> {
+pub fn healthy_targets(state: &State, facts: &Facts) -> Vec<String> {
     let services =
         explain(state).into_iter().filter(|view| facts.verdict(view).failure().is_none());
-    let groups = state.document().vips.iter().filter(|vip| lost(facts, &vip.name).is_none());
+    let groups =
+        state.document().vips.iter().filter(|vip| group_down_reason(facts, &vip.name).is_none());
     services.map(|view| view.name).chain(groups.map(|vip| format!("vips/{}", vip.name))).collect()
 }
 
-/// What worked before the change on trial, and no longer does.
+/// Describes the first service or VIP group that worked before the pending change and now fails.
 #[must_use]
-pub fn shortage(state: &State, facts: &Facts) -> Option<String> {
-    broken(state, facts, &state.trial()?.well).into_iter().next()
+pub fn first_regression(state: &State, facts: &Facts) -> Option<String> {
+    regressions(state, facts, &state.pending_change()?.well).into_iter().next()
 }
 
-/// Those of `well` that still exist and no longer work, one line each.
+/// Returns one line for each of `healthy_before` that still exists and now fails.
 #[must_use]
-pub fn broken(state: &State, facts: &Facts, well: &[String]) -> Vec<String> {
-    let well: BTreeSet<&str> = well.iter().map(String::as_str).collect();
-    let groups =
-        state.document().vips.iter().filter(|vip| well.contains(&*format!("vips/{}", vip.name)));
+pub fn regressions(state: &State, facts: &Facts, healthy_before: &[String]) -> Vec<String> {
+    let healthy_before: BTreeSet<&str> = healthy_before.iter().map(String::as_str).collect();
+    let groups = state
+        .document()
+        .vips
+        .iter()
+        .filter(|vip| healthy_before.contains(&*format!("vips/{}", vip.name)));
     let groups = groups.filter_map(|vip| {
-        Some(format!("VIP group {} is down: {}", vip.name, lost(facts, &vip.name)?))
+        Some(format!("VIP group {} is down: {}", vip.name, group_down_reason(facts, &vip.name)?))
     });
-    let services = explain(state).into_iter().filter(|view| well.contains(view.name.as_str()));
+    let services =
+        explain(state).into_iter().filter(|view| healthy_before.contains(view.name.as_str()));
     groups
         .chain(services.filter_map(|view| Some(facts.verdict(&view).failure()?.about(&view.name))))
         .collect()
 }
 
-fn lost(facts: &Facts, group: &str) -> Option<Reason> {
+fn group_down_reason(facts: &Facts, group: &str) -> Option<Reason> {
     facts.of_group(group).filter(|reason| reason.level() == Level::Down)
 }
+
+#[doc(hidden)]
+pub use {
+    CountdownAction as Due, first_regression as shortage, healthy_targets as well,
+    regressions as broken,
+};
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! Everything that a log entry can ask of the replicated state, and every answer.
+//! Commands of the replicated state machine, and their outcomes.
 
 mod audit;
 mod change_confirmation;
@@ -12,158 +12,148 @@ mod slow_start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-pub use audit::Act;
-pub use change_confirmation::Fate;
+pub use audit::AuditRecord;
+pub use change_confirmation::ConfirmationUpdate;
 pub use drain::{Drain, Place};
-pub use dynamic_weight::Rating;
+pub use dynamic_weight::DynamicWeight;
 pub use merge::{LocalChange, Merge};
 pub use overrides::{Override, Verdict};
 pub use route_report::{Announcement, Export, Route, RouteReport};
-pub use slow_start::{Share, WHOLE};
+pub use slow_start::{FULL_WEIGHT_TENTHS, SlowStartStep};
 
 use crate::document::feature_level::level;
 use crate::events::Fact;
 use crate::fleet_id::FleetId;
 use crate::health::Unhealthy;
-use crate::model::{Amendment, Document, NodeId, NodeName, RealServer, Role};
+use crate::model::{Document, DocumentDelta, NodeId, NodeName, RealServer, Role};
 use crate::pki::ca_rotation::RotationStep;
 use crate::pki::join_tokens::{MOST_TOKENS, Token, TokenRefusal};
 use crate::pki::lease_keys::KeyStep;
 use crate::pki::operators::{MOST_OPERATORS, Operator};
 use crate::version::{Feature, OLDEST};
 
-/// One committed wish. Applying it is total and deterministic; see [`crate::state::State::apply`].
+/// The payload of a log entry. Applying it is total and deterministic; see [`crate::state::State::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Replace the desired state.
     Apply(Apply),
-    /// Change the desired state, with what is new alone.
+    /// Change the desired state by a delta.
     Amend(Amend),
-    /// Admit a machine to the fleet, or admit it again with an emptied disk: it gets an id that was never used.
+    /// Admit a machine to the fleet, or readmit one whose disk was wiped. It gets an ID that was never used.
     Admit(Candidate),
-    /// Take a machine out of the fleet.
+    /// Remove a machine from the fleet.
     Remove {
-        /// As it was admitted.
         name: NodeName,
-        /// Whether its addresses get no traffic from then on, until they are listed anew. False below cluster version 3.
+        /// Whether the node's addresses get no traffic until they are listed again. False below cluster version 3.
         vacates: bool,
     },
-    /// Let a machine in that has shown a token.
+    /// Admit a machine that presented a join token.
     Enrol(Enrol),
-    /// Remember a token.
+    /// Store a join token.
     CreateToken {
-        /// Without its secret.
+        /// The token, without its secret.
         token: Token,
-        /// When, in milliseconds since 1970, by the leader's wall clock, which also says when tokens end.
+        /// Creation time in Unix milliseconds by the leader's wall clock, which also determines token expiry.
         unix_ms: u64,
     },
-    /// Forget a token.
-    RevokeToken {
-        /// The token's.
-        id: String,
-    },
-    /// A node's agent says whether its realserver side is in place.
+    /// Delete a join token.
+    RevokeToken { id: String },
+    /// Record whether a node has configured its real server network settings.
     Ready(Readiness),
-    /// The same of several nodes.
+    /// Record a batch of readiness reports.
     Reports(Vec<Readiness>),
-    /// The leader's probes changed their mind.
+    /// Record changes in the leader's health check results.
     Health(Vec<HealthChange>),
-    /// Real servers in their slow start get more of their weight.
-    Shares(Vec<Share>),
-    /// Checks give real servers other weights.
-    Ratings(Vec<Rating>),
-    /// A discovery source answered, fell silent, or came back.
+    /// Advance the slow start of real servers.
+    Shares(Vec<SlowStartStep>),
+    /// Update dynamic weights.
+    Ratings(Vec<DynamicWeight>),
+    /// Record a new result or status of a discovery source.
     Discovered(Discovered),
-    /// Real servers get no new connection, or are taken back.
+    /// Drain or undrain real servers.
     Drain {
-        /// Which.
         places: Vec<Place>,
-        /// `None`: they are taken back. One for a reboot leaves what is drained already as it is.
+        /// `None` undrains. A reboot drain does not replace an existing drain.
         drain: Option<Drain>,
     },
-    /// A machine is up again: of these places those are taken back that were drained for a reboot.
+    /// End the reboot drains of a machine that is up again.
     Rebooted {
-        /// As they were drained.
+        /// The places exactly as they were drained.
         places: Vec<Place>,
     },
-    /// An operator knows better than document and checks, or does not any more.
+    /// Set or remove an operator's override of real servers' health or weight.
     Override {
-        /// Of which real servers.
         places: Vec<Place>,
-        /// `None`: what was said is taken back.
+        /// The override to set; `None` removes it.
         said: Option<Override>,
     },
-    /// The time of overrides is over.
+    /// Remove expired overrides.
     EndOverrides {
-        /// Of those that end then or earlier, by the leader's wall clock, in milliseconds since 1970.
+        /// The current time in Unix milliseconds by the leader's wall clock. Overrides that end at or before it expire.
         unix_ms: u64,
     },
-    /// The fleet's authority is replaced, by one step.
+    /// Advance the CA rotation by one step.
     Authority(RotationStep),
-    /// The lease's key is replaced, by one step.
+    /// Advance the lease key rotation by one step.
     LeaseKey(KeyStep),
-    /// Take a certificate that the fleet has made for an operator.
+    /// Record an operator certificate that the fleet has issued.
     AddOperator {
-        /// With its key.
         operator: Operator,
-        /// As in [`Self::CreateToken`].
+        /// Issue time in Unix milliseconds by the leader's wall clock.
         unix_ms: u64,
     },
-    /// Take the certificates of an operator no longer.
+    /// Revoke an operator's certificates.
     RevokeOperator {
-        /// An operator's name, or the id of one certificate.
+        /// An operator's name, or the ID of one certificate.
         which: String,
     },
-    /// Change the desired state, and take that back unless somebody confirms it.
-    Try(Try),
-    /// A change on trial is confirmed, or taken back, or has less time left.
+    /// Change the desired state, and roll the change back unless it is confirmed.
+    Try(TentativeChange),
+    /// Confirm or roll back the pending change, or record its remaining time.
     Trial {
-        /// The revision that is on trial.
+        /// The revision that awaits confirmation.
         revision: u64,
-        /// What becomes of it.
-        fate: Fate,
+        fate: ConfirmationUpdate,
     },
-    /// What the leader sees of the fleet.
+    /// Record the leader's observations of the fleet.
     Seen(Vec<Fact>),
-    /// What an operator asked for, who will be remembered if it is done.
+    /// An operator's request, which is audited if it succeeds.
     Asked {
-        /// Who, when, from where and what.
-        act: Act,
-        /// `None`: it is not done by the log, as a failover.
+        act: AuditRecord,
+        /// `None` if the action does not go through the log, such as a failover.
         command: Option<Box<Self>>,
     },
-    /// A director reports how it announces routed VIP groups.
+    /// Record how a director announces routed VIP groups.
     Routes {
-        /// The director.
+        /// The reporting director.
         node: NodeId,
-        /// Those that have changed.
+        /// Reports for the groups whose route has changed.
         reports: Vec<RouteReport>,
     },
-    /// A director hands the traffic of routed VIP groups to the others, or takes it again.
+    /// Drain or undrain a director. Draining moves the traffic of routed VIP groups to the other directors.
     DrainDirector {
-        /// Its name.
         name: NodeName,
-        /// `None`: it is undrained.
+        /// `None` undrains.
         drain: Option<Drain>,
     },
     /// Raise the cluster version, unless it is that high already.
     Finalize {
-        /// A feature level that every member reads.
+        /// A feature level that every member supports.
         level: u32,
     },
-    /// Give the fleet its ID, unless it has one.
+    /// Set the fleet ID, unless it is already set.
     SetFleetId(FleetId),
     /// Apply a holder's journal, except for superseded changes.
     Merge(Merge),
 }
 
 impl Command {
-    /// The feature level that a node needs to apply the command like every other node.
+    /// Returns the feature level that a node must support to apply the command identically to other nodes.
     #[must_use]
     pub fn level(&self) -> u32 {
         let delta = |amend: &Amend| level(&amend.amendment.new).max(Feature::Deltas.level());
         match self {
-            Self::Discovered(found) if !found.unhealthy.is_empty() => {
+            Self::Discovered(discovered) if !discovered.unhealthy.is_empty() => {
                 Feature::UnhealthyInstances.level()
             }
             Self::AddOperator { operator, .. } if operator.ahead_by.is_some() => {
@@ -175,7 +165,7 @@ impl Command {
             | Self::Discovered(_) => OLDEST,
             Self::Apply(apply) => level(&apply.document),
             Self::Amend(amend) => delta(amend),
-            Self::Try(tried) => delta(&tried.amend).max(Feature::Rollback.level()),
+            Self::Try(change) => delta(&change.amend).max(Feature::Rollback.level()),
             Self::Trial { .. } => Feature::Rollback.level(),
             Self::Remove { vacates: true, .. } => Feature::Vacating.level(),
             Self::Drain { .. } | Self::Rebooted { .. } => Feature::Drains.level(),
@@ -217,100 +207,96 @@ impl Command {
     }
 }
 
-/// A desired state and who wants it.
+/// A complete desired state and its author.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Apply {
-    /// The whole desired state.
     pub document: Document,
-    /// The revision that the change was made against; `None` applies to whatever is there.
+    /// The revision that the change is based on; `None` applies it unconditionally.
     pub expected_revision: Option<u64>,
-    /// Who: `operator/NAME` from a certificate, or `USER@HOST (unverified)`.
+    /// `operator/NAME` from a certificate, or `USER@HOST (unverified)`.
     pub author: String,
-    /// Why, in the author's words; may be empty.
+    /// The author's reason for the change; may be empty.
     pub message: String,
-    /// When, by the leader's wall clock, in milliseconds since 1970; for people, never for decisions.
+    /// Time of the change in Unix milliseconds by the leader's wall clock. For display only.
     pub unix_ms: u64,
 }
 
-/// A change of the desired state.
+/// A change of the desired state, expressed as a delta.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amend {
-    /// The revision whose document is changed. If another one is in force by then, the change is refused as stale.
+    /// The revision that the delta applies to. The change is rejected as stale unless this revision is current.
     pub base: u64,
-    /// What the new document has and that one has not.
-    pub amendment: Amendment,
-    /// As in [`Apply`].
+    pub amendment: DocumentDelta,
+    /// See [`Apply::author`].
     pub author: String,
-    /// As in [`Apply`].
+    /// See [`Apply::message`].
     pub message: String,
-    /// As in [`Apply`].
+    /// See [`Apply::unix_ms`].
     pub unix_ms: u64,
 }
 
-/// A change of the desired state that somebody has to confirm.
+/// A change of the desired state that is rolled back unless it is confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Try {
-    /// The change.
+pub struct TentativeChange {
     pub amend: Amend,
-    /// How long there is to confirm it, in milliseconds.
+    /// The confirmation timeout, in milliseconds.
     pub within_ms: u64,
-    /// Names of services that had enough real servers before. If one of them has too little for some time, the change is taken back at once.
-    /// VIP groups that are served stand here as `vips/NAME`.
+    /// Names of the services, and of VIP groups as `vips/NAME`, that were healthy before the change. If one of them
+    /// keeps failing for a grace period, the change is rolled back early.
     pub well: Vec<String>,
 }
 
-/// A machine that asks to join.
+/// A machine that requests to join the fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// From its `agent.toml` and its certificate.
+    /// The node name from its `agent.toml` and its certificate.
     pub name: NodeName,
-    /// At least one.
+    /// At least one role.
     pub roles: BTreeSet<Role>,
-    /// At least one; the first is the one that it advertises.
+    /// At least one address. The first is the advertised address.
     pub addresses: Vec<IpAddr>,
-    /// Where its gRPC server listens.
+    /// Address of the node's gRPC server.
     pub grpc: SocketAddr,
-    /// Where its lease socket listens.
+    /// Address of the node's lease socket.
     pub lease: SocketAddr,
 }
 
-/// A machine that has shown a token and its key.
+/// A join request with a join token and the machine's key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enrol {
-    /// Id of the token, whose secret the leader has checked.
+    /// ID of the join token. The leader has already verified its secret.
     pub token: String,
-    /// The machine.
     pub candidate: Candidate,
-    /// What its key is known by.
+    /// Digest that identifies the machine's key.
     pub key: [u8; 32],
-    /// Where it asked from, if that is known.
+    /// Source address of the request, if known.
     pub from: Option<IpAddr>,
-    /// When, in milliseconds since 1970, by the leader's wall clock.
+    /// Time of the request in Unix milliseconds by the leader's wall clock.
     pub unix_ms: u64,
 }
 
-/// What a node says about its realserver side.
+/// A node's report on whether its real server network settings are in place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
-    /// Whose side it is.
     pub node: NodeId,
-    /// [`crate::plan::RealServerSide::digest`] of the plan that the report is about.
+    /// [`crate::plan::RealServerSide::digest`] of the plan that the report refers to.
     pub digest: u64,
-    /// `None`: in place and read back. Otherwise why not, in one line.
+    /// `None` if the settings are applied and verified; otherwise a one-line reason.
     pub fault: Option<String>,
-    /// The same for each VIP, tunnel, port, rule and route of the side, by its [key](crate::plan::RealServerSide::items). From cluster version 4 on,
-    /// these decide: a service needs only its own items. `None`: the side counts as a whole.
+    /// The fault, if any, of each VIP, tunnel, port, rule and route, by [key](crate::plan::RealServerSide::items). From
+    /// cluster version 4, these take precedence, and a service needs only its own items. If `None`, `fault` applies to
+    /// all items.
     pub items: Option<BTreeMap<u64, Option<String>>>,
 }
 
 impl Readiness {
-    /// Stands in for the first report of a machine that was serving when it joined.
+    /// Returns a placeholder for the first report of a machine that was already serving when it joined.
     #[must_use]
     pub const fn adopted(node: NodeId) -> Self {
         Self { node, digest: 0, fault: None, items: None }
     }
 
-    /// Whether it is [`Self::adopted`].
+    /// Whether this report is the [`Self::adopted`] placeholder.
     #[must_use]
     pub fn is_adopted(&self) -> bool {
         *self == Self::adopted(self.node)
@@ -324,78 +310,70 @@ impl Readiness {
 /// One real server went up or down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthChange {
-    /// Name of the pool whose check it is: the same real server may fail that of one pool and pass another's.
+    /// Name of the pool. Health is per pool: a real server may fail one pool's checks and pass another's.
     pub pool: String,
-    /// As the pool lists it, whatever port the check probes.
+    /// The address as listed in the pool, regardless of the probed port.
     pub real_server: SocketAddr,
-    /// `None`: up.
+    /// Why the real server is down; `None` if it is up.
     pub fault: Option<Unhealthy>,
 }
 
-/// What a pool's source says.
+/// The latest result of a pool's discovery source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discovered {
-    /// Name of the pool that asks the source.
     pub pool: String,
-    /// How current the set is.
     pub status: SourceStatus,
-    /// The last good set, sorted by address and port; never empty unless the source has never answered.
+    /// The last good result, sorted by address and port. Empty only if the source has never responded.
     pub real_servers: Vec<RealServer>,
-    /// Those of them that the source reports as unhealthy: they are down.
+    /// The real servers that the source reports as unhealthy. They count as down.
     pub unhealthy: BTreeSet<SocketAddr>,
 }
 
-/// How current a source's set is.
+/// Whether a discovery result is up to date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceStatus {
-    /// The set is the source's last answer.
+    /// The result is the source's latest response.
     Synced,
-    /// The source failed or answered empty; the last good set stands. Why, in one line.
+    /// The source failed or returned an empty result, so the last good result is kept. Contains a one-line reason.
     Stale(String),
-    /// The source has never answered since the pool asked for it. Why, in one line.
+    /// The source has never responded for this pool. Contains a one-line reason.
     Lost(String),
 }
 
-/// What applying a command did; the same on every node.
+/// The result of applying a command, identical on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The document is the fleet's new desired state.
     Applied {
-        /// One more than that of the document before it.
+        /// The new revision, which is the previous one plus 1.
         revision: u64,
     },
-    /// The document is the one already in force.
+    /// The document equals the current one.
     Unchanged {
         /// The current revision.
         revision: u64,
     },
-    /// The machine is a member.
     Admitted {
-        /// Its id.
         id: NodeId,
     },
-    /// The machine is no longer a member.
     Removed {
-        /// The id it had.
         id: NodeId,
     },
-    /// An observation was recorded, or was already known.
+    /// The command succeeded, or had already taken effect, and has no result.
     Noted,
-    /// Nothing changed, on any node.
+    /// The command changed nothing on any node.
     Rejected(Rejection),
 }
 
-/// Why an entry that every node agreed on changed nothing.
+/// The reason why a committed command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// The desired state moved on since the author read it.
+    /// The desired state has changed since the author read it.
     #[error("the document is at revision {actual}, but the change is based on revision {expected}")]
     Stale {
-        /// What the author expected.
         expected: u64,
-        /// What is there.
         actual: u64,
-        /// What happened in between, oldest first; at most the last 200 revisions are remembered.
+        /// The intervening revisions, oldest first. The history keeps at most 200.
         since: Vec<RevisionSummary>,
     },
     /// The document names another fleet.
@@ -403,57 +381,49 @@ pub enum Rejection {
     OtherFleet {
         /// Name of this fleet.
         actual: String,
-        /// Name that the document has.
+        /// The fleet name in the document.
         given: String,
     },
-    /// No such member.
     #[error("node `{name}` not found")]
-    UnknownNode {
-        /// The name asked for.
-        name: String,
-    },
-    /// The token does not let the machine in.
+    UnknownNode { name: String },
+    /// The join token was not accepted.
     #[error(transparent)]
     Token(#[from] TokenRefusal),
-    /// No certificate of that name or id is on record.
     #[error("no operator has the name or ID `{which}`")]
     UnknownOperator {
-        /// As asked for.
+        /// The requested operator name or certificate ID.
         which: String,
     },
-    /// No room for another one.
     #[error("the limit of {MOST_OPERATORS} operator certificates is reached")]
     TooManyOperators,
-    /// No room for another token.
     #[error("the limit of {MOST_TOKENS} join tokens is reached")]
     TooManyTokens,
-    /// Somebody has confirmed it before, or it was taken back, or it never was on trial.
+    /// The revision was already confirmed or rolled back, or never awaited confirmation.
     #[error("revision {revision} is not awaiting confirmation")]
-    NotOnTrial {
-        /// As asked for.
-        revision: u64,
-    },
-    /// It is the only voter.
+    NotOnTrial { revision: u64 },
     #[error("node `{name}` is the fleet's last voter and cannot be removed")]
-    LastVoter {
-        /// Of the node that was to go.
-        name: String,
-    },
+    LastVoter { name: String },
 }
 
-/// One line of the history.
+/// Metadata of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionSummary {
-    /// Number, from 1.
+    /// The revision number, starting at 1.
     pub revision: u64,
-    /// As in [`Apply::author`].
+    /// See [`Apply::author`].
     pub author: String,
-    /// As in [`Act::from`].
+    /// The client's address; may be empty.
     pub from: String,
-    /// When, in milliseconds since 1970.
+    /// Time of the change in Unix milliseconds.
     pub unix_ms: u64,
-    /// As in [`Apply::message`].
+    /// See [`Apply::message`].
     pub message: String,
-    /// What changed, one line an object: `services/web: scheduler wlc -> rr`.
+    /// One line per changed object, such as `services/web: scheduler wlc -> rr`.
     pub changes: Vec<String>,
 }
+
+#[doc(hidden)]
+pub use {
+    AuditRecord as Act, ConfirmationUpdate as Fate, DynamicWeight as Rating,
+    FULL_WEIGHT_TENTHS as WHOLE, SlowStartStep as Share, TentativeChange as Try,
+};

@@ -1,5 +1,5 @@
-//! The nouns of the desired state, as validated values: a [`Document`] that exists satisfies every rule that can be checked without
-//! knowing the fleet.
+//! The validated model of the desired state. A [`Document`] satisfies every rule that can be checked without the
+//! fleet's state.
 
 pub(crate) mod address_families;
 mod discovery;
@@ -37,10 +37,10 @@ pub use service_registration::*;
 pub use tls::TlsFiles;
 pub use vip::*;
 
-/// Everything that operators may ask of a fleet: one document, one revision.
+/// The fleet's complete desired state at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
-    /// What concerns the fleet as a whole.
+    /// Fleet-wide settings.
     pub fleet: Fleet,
     /// VIP groups, in the document's order.
     pub vips: Vec<Vip>,
@@ -51,18 +51,17 @@ pub struct Document {
 }
 
 impl Document {
-    /// The VIP group of that name.
     #[must_use]
     pub fn vip(&self, name: &str) -> Option<&Vip> {
         self.vips.iter().find(|vip| vip.name == name)
     }
 
-    /// The VIP groups that one director holds at a time.
+    /// Returns the VIP groups that one director holds at a time, that is, those that are not routed.
     pub fn held(&self) -> impl Iterator<Item = &Vip> {
         self.vips.iter().filter(|vip| !vip.is_routed())
     }
 
-    /// The VIP groups that all directors announce.
+    /// Returns the VIP groups that all directors announce.
     pub fn routed(&self) -> impl Iterator<Item = &Vip> {
         self.vips.iter().filter(|vip| vip.is_routed())
     }
@@ -73,60 +72,57 @@ impl Document {
         !self.vips.is_empty() && self.held().next().is_none()
     }
 
-    /// The VIP group of a service, if it is routed.
+    /// Returns the VIP group of a service, if that group is routed.
     #[must_use]
     pub fn routed_group(&self, service: &Service) -> Option<&Vip> {
         self.routed().find(|vip| vip.name == service.vip)
     }
 
-    /// The pool of that name.
     #[must_use]
     pub fn pool(&self, name: &str) -> Option<&Pool> {
         self.pools.iter().find(|pool| pool.name == name)
     }
 
-    /// The pool of a service, and those that stand in for it, in their order.
+    /// Returns a service's pool followed by its chain of sorry pools.
     pub fn tiers(&self, service: &Service) -> impl Iterator<Item = &Pool> {
         self.pool(&service.pool).into_iter().flat_map(|first| tiers(first, |name| self.pool(name)))
     }
 }
 
-/// Policies of the fleet as a whole.
+/// Fleet-wide settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fleet {
     /// Empty until the first document is applied; then it must be the name given to `lvs-agent init`.
     pub name: String,
-    /// What a holder does without a quorum.
+    /// Takeover policy without a quorum.
     pub no_quorum: NoQuorum,
     /// Whether a VIP group moves back to a preferred director that returns.
     pub failback: Failback,
-    /// What concerns IPVS on every director.
+    /// IPVS settings for all directors.
     pub ipvs: Ipvs,
-    /// Who is told what happens.
     pub notifications: Notifications,
-    /// Where services are published; no place twice.
+    /// Registries in which services are published, without duplicates.
     pub publish: Vec<Publication>,
 }
 
-/// What happens to VIPs when no majority of voters can be reached.
+/// The policy for VIPs when no majority of voters is reachable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NoQuorum {
-    /// A VIP is held only under a lease: without a quorum nobody answers for it.
+    /// A VIP is held only under a lease, so without a quorum no director answers for it.
     #[default]
     Strict,
-    /// A holder that loses the quorum goes on while nobody contests it.
+    /// A holder that loses the quorum keeps the VIPs as long as no other node contests them.
     Sticky,
-    /// As that, and a director without a quorum takes a VIP that nobody answers for.
+    /// Like `Sticky`. In addition, a director without a quorum claims a VIP that no node answers for.
     VrrpFallback,
-    /// As `VrrpFallback` while at most two directors vote, otherwise as `Strict`.
+    /// `VrrpFallback` while at most two directors vote, otherwise `Strict`.
     Auto,
 }
 
 impl NoQuorum {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::Strict, Self::Sticky, Self::VrrpFallback, Self::Auto];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -141,25 +137,25 @@ impl NoQuorum {
 /// Whether a VIP group moves back to a preferred director that returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Failback {
-    /// It stays where it is until that holder fails or an operator moves it.
+    /// The VIPs stay until their holder fails or an operator moves them.
     #[default]
     Never,
-    /// It moves back once a preferred director has been fit without interruption for this long, and has the holder's connections if a
-    /// synchronisation daemon runs.
+    /// The VIPs move back once a preferred director has been continuously eligible for this long and, if a sync daemon
+    /// runs, has received the holder's connections.
     Delayed(Duration),
-    /// It moves back as soon as a preferred director is fit.
+    /// The VIPs move back as soon as a preferred director is eligible.
     Immediate,
 }
 
 impl Failback {
-    /// The document's words for them.
+    /// The keywords used in the document.
     pub const WORDS: [&'static str; 3] = ["never", "delayed", "immediate"];
 
-    /// What `delayed` waits for unless the document says otherwise: longer than a restart, and than the second or two after which the
-    /// synchronisation daemon has sent what is new.
+    /// Default delay for `delayed`. It is longer than a restart, and than the one or two seconds that the sync daemon
+    /// takes to send new connections.
     pub const DELAY: Duration = Duration::from_secs(60);
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -169,7 +165,7 @@ impl Failback {
         }
     }
 
-    /// How long a preferred director must have been fit, where the policy has such a span.
+    /// Returns how long a preferred director must have been eligible, for the `Delayed` policy.
     #[must_use]
     pub const fn delay(self) -> Option<Duration> {
         match self {
@@ -178,3 +174,6 @@ impl Failback {
         }
     }
 }
+
+#[doc(hidden)]
+pub use {DocumentDelta as Amendment, HttpCheck as Page, PoolDelta as Filled};

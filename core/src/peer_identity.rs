@@ -183,9 +183,9 @@ impl FleetView {
         };
         let matches = certificate.is_none_or(|certificate| {
             let known = member.or_else(|| state.departed().find(|member| member.id == id));
-            let key_matches = match state.doors().key(id) {
+            let key_matches = match state.join_tokens().key(id) {
                 Some(key) => *key == certificate.key,
-                None => state.doors().keys().all(|(_, key)| *key != certificate.key),
+                None => state.join_tokens().keys().all(|(_, key)| *key != certificate.key),
             };
             key_matches
                 && known.is_none_or(|member| member.name == certificate.name)

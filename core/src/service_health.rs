@@ -438,7 +438,7 @@ impl Facts {
     /// As far as the state's events tell.
     #[must_use]
     pub fn recorded(state: &State) -> Self {
-        let known = state.events().known();
+        let known = state.events().reported_state();
         let announced = |vip: &Vip| {
             (
                 vip.name.clone(),

@@ -1,6 +1,6 @@
-//! The replicated state, and its only writer.
+//! The replicated state machine.
 //!
-//! *In*: committed commands, in the log's order. *Out*: the same state on every node, and the answer that the proposer gets.
+//! *In*: committed commands, in log order. *Out*: the same state on every node, and an outcome for the proposer.
 
 mod active_alerts;
 mod apply;
@@ -36,29 +36,29 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-pub use audit_log::{ACTS, AuditLog};
+pub use audit_log::{AuditLog, MAX_AUDIT_RECORDS};
 
-pub(crate) use document_diff::Step;
+pub(crate) use document_diff::DocumentDiff;
 use drains_and_overrides::DrainsAndOverrides;
-use dynamic_weights::Ratings;
-pub use event_log::{EVENTS, Events, Known, Told};
-pub use historical_state::Past;
-pub use history::{Earlier, HISTORY, History, Revision};
-pub use idempotency::{Answer, IdempotencyCache};
-use initial_health::{Before, waits};
+use dynamic_weights::DynamicWeights;
+pub use event_log::{Events, MAX_EVENTS, NotificationProgress, ReportedState};
+pub use historical_state::HistoricalState;
+pub use history::{EarlierRevision, History, MAX_REVISIONS, Revision};
+pub use idempotency::{CachedOutcome, IdempotencyCache};
+use initial_health::{PreviousRealServers, new_servers_start_down};
 pub use journal_merge::{ChangeTarget, LastChange, RecentChanges};
-pub use local_journal::{Journal, Pending, is_operators};
-pub use pending_change::Trial;
-use pool_quorum_hysteresis::Short;
+pub use local_journal::{Journal, Pending, is_drain_or_override};
+pub use pending_change::PendingChange;
+use pool_quorum_hysteresis::PoolsBelowQuorum;
 pub use readiness_reports::ReadinessReports;
 use removed_nodes::RemovedAddresses;
 pub use route_reports::{RecordedRoute, Routes};
-use slow_start::Shares;
+use slow_start::SlowStarts;
 pub use snapshot_contents::Parts;
 pub use snapshot_error::Inconsistent;
 
 use crate::command::{
-    Amend, Apply, Candidate, Discovered, HealthChange, Outcome, Place, Rating, Readiness,
+    Amend, Apply, Candidate, Discovered, DynamicWeight, HealthChange, Outcome, Place, Readiness,
     Rejection, RevisionSummary, SourceStatus,
 };
 use crate::events::{Event, Kind};
@@ -71,173 +71,173 @@ use crate::pki::lease_keys::LeaseKeys;
 use crate::pki::operators::Operators;
 use crate::version::{Feature, LEVEL, OLDEST};
 
-/// How many nodes that are no members any more are remembered.
-pub const DEPARTED: usize = 16;
+/// Maximum number of removed members that the state keeps.
+pub const MAX_FORMER_MEMBERS: usize = 16;
 
-/// Everything that the fleet has agreed on.
+/// The fleet's replicated state.
 ///
-/// What is large is shared, so that a copy costs little.
+/// Large fields are behind an `Arc`, so cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    applied: u64,
-    fleet: String,
+    applied_index: u64,
+    fleet_name: String,
     fleet_id: Option<FleetId>,
-    /// The document in force, and those before it.
+    /// The current document and earlier revisions.
     history: History,
-    /// The cluster version, as entries have set it.
+    /// The cluster version, as set by log entries.
     version: u32,
     members: Arc<BTreeMap<NodeId, Member>>,
-    /// Oldest first.
-    departed: VecDeque<Member>,
+    /// Recently removed members, oldest first.
+    former_members: VecDeque<Member>,
     next_id: u64,
-    /// Of members only.
+    /// Latest readiness report of each current member.
     readiness: ReadinessReports,
-    /// Why a real server is down; only of pools with a check, and of real servers that such a pool has.
-    health: BTreeMap<(String, SocketAddr), Unhealthy>,
-    /// Of real servers that are up, in pools with a slow start.
-    shares: Shares,
-    /// Of real servers in pools with a `dynamic` check.
-    ratings: Ratings,
-    /// Only of pools with a source.
+    /// Health check failures by pool and real server. Only for current real servers of pools with a health check.
+    health_faults: BTreeMap<(String, SocketAddr), Unhealthy>,
+    /// Slow start progress of real servers that are up.
+    slow_starts: SlowStarts,
+    /// Weights reported by `dynamic` health checks.
+    dynamic_weights: DynamicWeights,
+    /// Latest discovery result of each pool that has a discovery source.
     discovered: BTreeMap<String, Discovered>,
-    /// Addresses that pools name and whose agents have left.
-    left: RemovedAddresses,
-    /// What operators say of real servers.
-    said: DrainsAndOverrides,
+    /// Addresses of removed nodes that are still listed in a pool.
+    removed_addresses: RemovedAddresses,
+    drains_and_overrides: DrainsAndOverrides,
     recent_changes: Arc<RecentChanges>,
-    /// Names of pools that were below their quorum when last weighed; only of pools with a hysteresis.
-    short: Short,
-    /// Who may join, and by which keys members are known.
-    doors: JoinTokens,
-    /// Who signs certificates.
+    /// Pools with hysteresis that were below their quorum after the last entry.
+    pools_below_quorum: PoolsBelowQuorum,
+    /// Join tokens, and the key that identifies each member.
+    join_tokens: JoinTokens,
+    /// The CAs that sign certificates.
     authorities: Authorities,
-    /// What seals the lease's datagrams.
+    /// HMAC keys for lease datagrams.
     lease_keys: LeaseKeys,
-    /// Certificates of operators; none in a fleet whose certificates are not its own.
+    /// Operator certificates. Empty unless the fleet uses the built-in CA.
     operators: Operators,
-    /// What operators did lately.
-    acts: AuditLog,
-    /// What came of requests that have a name.
-    answered: IdempotencyCache,
-    /// What happened lately.
+    audit_log: AuditLog,
+    idempotency_cache: IdempotencyCache,
     events: Events,
-    /// The document in force is taken back unless somebody confirms it.
-    trial: Option<Trial>,
-    /// Of routed VIP groups.
+    /// Set while the current revision awaits confirmation.
+    pending_change: Option<PendingChange>,
+    /// Route reports and director drains for routed VIP groups.
     routes: Routes,
-    /// Only in the view of a director that has lost the log: the real servers that were down in the log.
-    detached: Option<Arc<BTreeSet<(String, SocketAddr)>>>,
-    /// Only in the view that a director programs its kernel from.
+    /// Real servers that were down in the log. Set only in the local view of a director that is cut off from the log.
+    down_when_detached: Option<Arc<BTreeSet<(String, SocketAddr)>>>,
+    /// This director's own health check failures. Set only in the view from which it programs its kernel.
     local_failures: Arc<LocalFailures>,
-    /// How the document in force differs from the one before it, if this state has seen both.
-    step: Step,
+    /// Diff from the previous document to the current one, if this state applied the change.
+    document_diff: DocumentDiff,
 }
 
 impl Default for State {
-    /// Before anything: no fleet, no members, no document; the first node to be admitted gets id 1.
+    /// Returns a state without a fleet name, members or document. The first admitted node gets ID 1.
     fn default() -> Self {
         Self {
-            applied: 0,
-            fleet: String::new(),
+            applied_index: 0,
+            fleet_name: String::new(),
             fleet_id: None,
             recent_changes: Arc::default(),
             history: History::default(),
             version: OLDEST,
             members: Arc::default(),
-            departed: VecDeque::new(),
+            former_members: VecDeque::new(),
             next_id: 1,
             readiness: ReadinessReports::default(),
-            health: BTreeMap::new(),
-            shares: Shares::default(),
-            ratings: Ratings::default(),
+            health_faults: BTreeMap::new(),
+            slow_starts: SlowStarts::default(),
+            dynamic_weights: DynamicWeights::default(),
             discovered: BTreeMap::new(),
-            left: RemovedAddresses::default(),
-            said: DrainsAndOverrides::default(),
-            short: Short::default(),
-            doors: JoinTokens::default(),
+            removed_addresses: RemovedAddresses::default(),
+            drains_and_overrides: DrainsAndOverrides::default(),
+            pools_below_quorum: PoolsBelowQuorum::default(),
+            join_tokens: JoinTokens::default(),
             authorities: Authorities::default(),
             lease_keys: LeaseKeys::default(),
             operators: Operators::default(),
-            acts: AuditLog::default(),
-            answered: IdempotencyCache::default(),
+            audit_log: AuditLog::default(),
+            idempotency_cache: IdempotencyCache::default(),
             events: Events::default(),
-            trial: None,
+            pending_change: None,
             routes: Routes::default(),
-            detached: None,
+            down_when_detached: None,
             local_failures: Arc::default(),
-            step: Step::default(),
+            document_diff: DocumentDiff::default(),
         }
     }
 }
 
 impl State {
-    /// The state that a fleet starts from: its name and its first node, which has id 1, at the newest cluster version. No entry is applied yet.
+    /// Creates the initial state of a fleet at the newest cluster version. The first node gets ID 1. No entry is
+    /// applied yet.
     #[must_use]
-    pub fn init(fleet: impl Into<String>, first: Candidate) -> Self {
-        let mut state = Self { fleet: fleet.into(), version: LEVEL, ..Self::default() };
-        state.admit(first);
+    pub fn init(fleet: impl Into<String>, first_node: Candidate) -> Self {
+        let mut state = Self { fleet_name: fleet.into(), version: LEVEL, ..Self::default() };
+        state.admit(first_node);
         state
     }
 
-    /// The same of a fleet that makes its own certificates, with its first tokens and its first node's key.
+    /// Sets the initial join tokens and the first node's key, for a fleet that uses the built-in CA.
     #[must_use]
-    pub fn with_doors(self, doors: JoinTokens) -> Self {
-        Self { doors, ..self }
+    pub fn with_join_tokens(self, join_tokens: JoinTokens) -> Self {
+        Self { join_tokens, ..self }
     }
 
-    /// The same with that fleet ID.
     #[must_use]
     pub fn with_fleet_id(self, fleet_id: Option<FleetId>) -> Self {
         Self { fleet_id, ..self }
     }
 
-    /// `None` in a fleet that was created before 0.3.0, until its upgrade is finalized.
+    /// Returns the fleet ID. `None` in a fleet that was created before 0.3.0, until its upgrade is finalized.
     #[must_use]
     pub const fn fleet_id(&self) -> Option<FleetId> {
         self.fleet_id
     }
 
-    /// Records that an entry without a command (Raft's own) was applied.
+    /// Advances the applied index past a Raft-internal entry, which has no command.
     ///
     /// # Panics
     ///
-    /// As [`Self::apply`].
+    /// If `index` is not greater than the last applied index.
     pub fn skip(&mut self, index: u64) {
-        assert!(index > self.applied, "entry {index} came after entry {}", self.applied);
-        self.applied = index;
+        assert!(
+            index > self.applied_index,
+            "entry {index} came after entry {}",
+            self.applied_index
+        );
+        self.applied_index = index;
     }
 
     /// Index of the last applied entry; 0 before the first.
     #[must_use]
     pub const fn applied(&self) -> u64 {
-        self.applied
+        self.applied_index
     }
 
-    /// Name of the fleet, as given when it was started.
+    /// Returns the name that the fleet was initialized with.
     #[must_use]
     pub fn fleet(&self) -> &str {
-        &self.fleet
+        &self.fleet_name
     }
 
-    /// Number of the document in force; 0 before the first.
+    /// Returns the current revision number, or 0 before the first document.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.history.summaries().next_back().map_or(0, |last| last.revision)
     }
 
-    /// The document in force; an empty one before the first.
+    /// Returns the current document, which is empty before the first revision.
     #[must_use]
     pub const fn document(&self) -> &Arc<Document> {
         self.history.document()
     }
 
-    /// The last [`HISTORY`] revisions.
+    /// Returns the last [`MAX_REVISIONS`] revisions.
     #[must_use]
     pub const fn history(&self) -> &History {
         &self.history
     }
 
-    /// All members, by rising id.
+    /// Returns all members in ascending order of ID.
     pub fn members(&self) -> impl DoubleEndedIterator<Item = &Member> + ExactSizeIterator {
         self.members.values()
     }
@@ -245,68 +245,66 @@ impl State {
     /// Whether both states have the same current and former members. Takes constant time for copies of one state.
     #[must_use]
     pub fn has_same_members(&self, other: &Self) -> bool {
-        self.members == other.members && self.departed == other.departed
+        self.members == other.members && self.former_members == other.former_members
     }
 
-    /// The member with that id.
     #[must_use]
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.members.get(&id)
     }
 
-    /// The member of that name.
     #[must_use]
     pub fn member_by_name(&self, name: &str) -> Option<&Member> {
         self.members().find(|member| member.name == name)
     }
 
-    /// The last node that ceased to be a member.
+    /// Returns the ID of the most recently removed member.
     #[must_use]
     pub fn last_to_leave(&self) -> Option<NodeId> {
-        self.departed.back().map(|member| member.id)
+        self.former_members.back().map(|member| member.id)
     }
 
-    /// Why the leader's probes hold a real server for down; `None` if it is up or unknown.
+    /// Returns why a real server fails the leader's health checks, or `None` if it is healthy or unknown.
     #[must_use]
     pub fn health_fault(&self, pool: &str, real_server: SocketAddr) -> Option<&Unhealthy> {
-        self.health.get(&(pool.to_owned(), real_server))
+        self.health_faults.get(&(pool.to_owned(), real_server))
     }
 
-    /// What the pool's source said last; `None` if the pool has no source, or it said nothing yet.
+    /// Returns a pool's latest discovery result, or `None` if the pool has no discovery source or no result yet.
     #[must_use]
     pub fn discovered(&self, pool: &str) -> Option<&Discovered> {
         self.discovered.get(pool)
     }
 
-    /// The real servers of a pool, whether they serve or not: as listed, or as its source said last.
+    /// Returns a pool's listed or discovered real servers, regardless of their health.
     #[must_use]
     pub fn real_servers<'a>(&'a self, pool: &'a Pool) -> &'a [RealServer] {
         match &pool.source {
             PoolSource::Listed(listed) => listed,
             PoolSource::Discovery(_) => {
-                self.discovered(&pool.name).map_or(&[], |found| &found.real_servers)
+                self.discovered(&pool.name).map_or(&[], |discovered| &discovered.real_servers)
             }
         }
     }
 
-    /// Whether an agent ran at that address, has left the fleet, and pools have named the address ever since.
+    /// Whether the address belongs to a removed node and has been listed in a pool ever since the removal.
     #[must_use]
     pub fn has_left(&self, address: IpAddr) -> bool {
-        self.left.0.contains(&address)
+        self.removed_addresses.0.contains(&address)
     }
 
-    fn replace(&mut self, apply: Apply) -> Result<Outcome, Rejection> {
+    fn replace_document(&mut self, apply: Apply) -> Result<Outcome, Rejection> {
         let actual = self.revision();
-        if apply.document.fleet.name != self.fleet {
+        if apply.document.fleet.name != self.fleet_name {
             let given = apply.document.fleet.name;
-            return Err(Rejection::OtherFleet { actual: self.fleet.clone(), given });
+            return Err(Rejection::OtherFleet { actual: self.fleet_name.clone(), given });
         }
-        // Before the revision is looked at: whoever repeats a call whose answer was lost gets what the first one would have said.
+        // Checked before the expected revision, so that a retry after a lost response succeeds instead of being stale.
         if actual > 0 && apply.document == **self.document() {
             return Ok(Outcome::Unchanged { revision: actual });
         }
         if let Some(expected) = apply.expected_revision.filter(|&expected| expected != actual) {
-            return Err(self.stale(expected));
+            return Err(self.stale_rejection(expected));
         }
 
         let revision = actual + 1;
@@ -319,151 +317,171 @@ impl State {
             message: apply.message,
             changes: changes(self.document(), &document),
         };
-        self.step = Step::between(self.document(), &document);
-        let members = self.before(&document.pools);
+        self.document_diff = DocumentDiff::between(self.document(), &document);
+        let previous_servers = self.capture_real_servers(&document.pools);
         let before = Arc::clone(self.document());
         self.history.push(summary, document);
-        self.forget_sources(&before);
-        self.keep_lists(&before);
-        self.forget_health();
-        self.hold_newcomers(members);
-        self.forget_left();
+        self.prune_discovered(&before);
+        self.seed_discovered_from_lists(&before);
+        self.prune_health();
+        self.mark_new_servers_unprobed(previous_servers);
+        self.prune_removed_addresses();
         let services = &self.history.document().services;
-        let is_there = |name: &str| services.iter().any(|service| service.name == name);
-        self.said.drains.forget_services(is_there);
+        let service_exists = |name: &str| services.iter().any(|service| service.name == name);
+        self.drains_and_overrides.drains.retain_services(service_exists);
         Ok(Outcome::Applied { revision })
     }
 
-    /// As [`Self::replace`], with a document that is made from the one in force.
-    fn amend(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
-        self.raise(Feature::Deltas.level());
+    /// Applies a delta to the current document and stores the result with [`Self::replace_document`].
+    fn amend_document(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
+        self.raise_cluster_version(Feature::Deltas.level());
         let Amend { base, amendment, author, message, unix_ms } = amend;
-        let document = (base == self.revision()).then(|| amendment.on(self.document())).flatten();
-        let document = document.ok_or_else(|| self.stale(base))?;
-        self.replace(Apply { document, expected_revision: Some(base), author, message, unix_ms })
+        let document =
+            (base == self.revision()).then(|| amendment.apply_to(self.document())).flatten();
+        let document = document.ok_or_else(|| self.stale_rejection(base))?;
+        self.replace_document(Apply {
+            document,
+            expected_revision: Some(base),
+            author,
+            message,
+            unix_ms,
+        })
     }
 
-    /// Raises the cluster version. Level 3 has no entry for that: its first delta, audit record or event does it.
-    fn raise(&mut self, level: u32) {
+    /// Raises the cluster version. Level 3 has no finalize entry: the first delta, audit record or event raises it.
+    fn raise_cluster_version(&mut self, level: u32) {
         self.version = self.version.max(level);
     }
 
-    /// Refuses a change that was made against another revision than the one in force.
-    fn stale(&self, expected: u64) -> Rejection {
+    /// Returns the rejection for a change that is not based on the current revision.
+    fn stale_rejection(&self, expected: u64) -> Rejection {
         let since = self.history.summaries().filter(|summary| summary.revision > expected);
         Rejection::Stale { expected, actual: self.revision(), since: since.cloned().collect() }
     }
 
-    fn note_readiness(&mut self, readiness: Readiness) -> Outcome {
-        // A node that was removed meanwhile has nothing to say.
+    fn record_readiness(&mut self, readiness: Readiness) -> Outcome {
+        // Ignore reports from a node that has since been removed.
         if let Some(member) = self.members.get(&readiness.node) {
             let fault = readiness.fault.clone();
-            let before = self.readiness.insert(readiness);
-            let failed = before.is_some_and(|before| before.fault.is_some());
-            if fault.is_some() != failed {
-                let kind = if failed { Kind::RealServerUp } else { Kind::RealServerDown };
+            let previous = self.readiness.insert(readiness);
+            let was_failing = previous.is_some_and(|previous| previous.fault.is_some());
+            if fault.is_some() != was_failing {
+                let kind = if was_failing { Kind::RealServerUp } else { Kind::RealServerDown };
                 let (node, reason) = (member.name.clone(), fault.unwrap_or_default());
-                self.events.note(Event { node, reason, ..Event::new(kind) });
+                self.events.emit(Event { node, reason, ..Event::new(kind) });
             }
         }
         Outcome::Noted
     }
 
-    fn note_health(&mut self, changes: Vec<HealthChange>) -> Outcome {
+    fn record_health(&mut self, changes: Vec<HealthChange>) -> Outcome {
         for HealthChange { pool, real_server, fault } in changes {
-            // A probe's verdict may be committed after the document that ends the probing.
-            let fault = fault.filter(|_| self.probes(&pool, real_server));
+            // A health result may be committed after the document that removes the health check.
+            let fault = fault.filter(|_| self.is_health_checked(&pool, real_server));
             let key = (pool, real_server);
-            let rested = self.rests_at(&key);
-            let known = match &fault {
-                Some(fault) => self.health.insert(key.clone(), fault.clone()),
-                None => self.health.remove(&key),
+            let was_inactive = self.is_inactive_at(&key);
+            let previous = match &fault {
+                Some(fault) => self.health_faults.insert(key.clone(), fault.clone()),
+                None => self.health_faults.remove(&key),
             };
-            if let Some(rested) = rested {
-                self.shares.follow(key.clone(), rested, self.rests_at(&key));
+            if let Some(was_inactive) = was_inactive {
+                self.slow_starts.update_activity(
+                    key.clone(),
+                    was_inactive,
+                    self.is_inactive_at(&key),
+                );
             }
-            // One that was never probed was not down before.
-            let failed = known.is_some_and(|known| known != Unhealthy::Unprobed);
-            if failed != fault.is_some() {
-                let kind = if failed { Kind::RealServerUp } else { Kind::RealServerDown };
+            // A real server that was never probed does not count as previously failing.
+            let was_failing = previous.is_some_and(|previous| previous != Unhealthy::Unprobed);
+            if was_failing != fault.is_some() {
+                let kind = if was_failing { Kind::RealServerUp } else { Kind::RealServerDown };
                 let (pool, real_server) = (key.0, key.1.to_string());
                 let reason = fault.map(|fault| fault.to_string()).unwrap_or_default();
-                self.events.note(Event { pool, real_server, reason, ..Event::new(kind) });
+                self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
             }
         }
         Outcome::Noted
     }
 
-    /// Why a real server is down, by its health check or by its discovery source.
+    /// Returns why a real server is down, according to its health check or its discovery source.
     #[must_use]
     pub fn fault(&self, pool: &str, real_server: SocketAddr) -> Option<&Unhealthy> {
         self.health_fault(pool, real_server)
             .or_else(|| discovery_reported_health::fault(self.discovered(pool)?, real_server))
     }
 
-    /// Takes a source's answer. A real server that changes its health gets its event and its slow start.
-    fn follow_reports(&mut self, next: Discovered) {
+    /// Stores a discovery result. Emits an event and updates the slow start of each real server whose health changed.
+    fn store_discovery_result(&mut self, next: Discovered) {
         let pool = next.pool.clone();
         let mut changed = self
             .discovered(&pool)
-            .map(|last| discovery_reported_health::changed(last, &next))
+            .map(|last| discovery_reported_health::health_changes(last, &next))
             .unwrap_or_default();
-        changed.retain(|at| self.health_fault(&pool, *at).is_none());
-        let rested: Vec<_> = changed.iter().map(|at| self.rests_at(&(pool.clone(), *at))).collect();
+        changed.retain(|address| self.health_fault(&pool, *address).is_none());
+        let was_inactive: Vec<_> =
+            changed.iter().map(|address| self.is_inactive_at(&(pool.clone(), *address))).collect();
         self.discovered.insert(pool.clone(), next);
-        for (at, rested) in changed.into_iter().zip(rested) {
-            let key = (pool.clone(), at);
-            if let Some(rested) = rested {
-                let rests = self.rests_at(&key);
-                self.shares.follow(key, rested, rests);
+        for (address, was_inactive) in changed.into_iter().zip(was_inactive) {
+            let key = (pool.clone(), address);
+            if let Some(was_inactive) = was_inactive {
+                let is_inactive = self.is_inactive_at(&key);
+                self.slow_starts.update_activity(key, was_inactive, is_inactive);
             }
-            let reason = self.fault(&pool, at).map(ToString::to_string);
+            let reason = self.fault(&pool, address).map(ToString::to_string);
             let kind = if reason.is_some() { Kind::RealServerDown } else { Kind::RealServerUp };
             let (pool, real_server, reason) =
-                (pool.clone(), at.to_string(), reason.unwrap_or_default());
-            self.events.note(Event { pool, real_server, reason, ..Event::new(kind) });
+                (pool.clone(), address.to_string(), reason.unwrap_or_default());
+            self.events.emit(Event { pool, real_server, reason, ..Event::new(kind) });
         }
     }
 
-    fn note_discovered(&mut self, discovered: Discovered) -> Outcome {
-        if self.document().pool(&discovered.pool).is_some_and(|pool| source(pool).is_some()) {
-            self.follow_reports(discovered);
-            self.forget_health();
-            self.forget_left();
+    fn record_discovered(&mut self, discovered: Discovered) -> Outcome {
+        if self
+            .document()
+            .pool(&discovered.pool)
+            .is_some_and(|pool| discovery_source(pool).is_some())
+        {
+            self.store_discovery_result(discovered);
+            self.prune_health();
+            self.prune_removed_addresses();
         }
         Outcome::Noted
     }
 
-    /// Drops what sources said of pools that no longer have one. Where a pool asks another question than before, the old answer stands,
-    /// marked as such, until there is a new one: a typing error in a source's name does not empty a pool that serves.
-    fn forget_sources(&mut self, before: &Document) {
+    /// Drops the discovery results of pools that no longer have a source. If a pool's query has changed, the old result
+    /// is kept and marked stale until a new one arrives, so that a typo in the source does not empty a serving pool.
+    fn prune_discovered(&mut self, before: &Document) {
         let document = Arc::clone(self.document());
         self.discovered.retain(|name, discovered| {
-            let Some(asked) = document.pool(name).and_then(source) else { return false };
-            let same =
-                before.pool(name).and_then(source).is_some_and(|old| old.asks_the_same_as(asked));
-            if !same && !discovered.real_servers.is_empty() {
-                let why = "the discovery source has changed and has not responded yet";
-                discovered.status = SourceStatus::Stale(why.to_owned());
+            let Some(discovery) = document.pool(name).and_then(discovery_source) else {
+                return false;
+            };
+            let same_query = before
+                .pool(name)
+                .and_then(discovery_source)
+                .is_some_and(|old| old.has_same_query(discovery));
+            if !same_query && !discovered.real_servers.is_empty() {
+                let reason = "the discovery source has changed and has not responded yet";
+                discovered.status = SourceStatus::Stale(reason.to_owned());
             }
-            same || !discovered.real_servers.is_empty()
+            same_query || !discovered.real_servers.is_empty()
         });
     }
 
-    /// A pool that gets a source in place of its list keeps the listed real servers until the source answers. Earlier versions empty the pool, and all
-    /// members must do the same.
-    fn keep_lists(&mut self, before: &Document) {
+    /// Keeps the listed real servers of a pool that switches to discovery, until the source responds. Older cluster
+    /// versions empty the pool instead, because all members must behave identically.
+    fn seed_discovered_from_lists(&mut self, before: &Document) {
         if self.version < Feature::Level3Keys.level() {
             return;
         }
         let document = Arc::clone(self.document());
-        for pool in document.pools.iter().filter(|pool| source(pool).is_some()) {
+        for pool in document.pools.iter().filter(|pool| discovery_source(pool).is_some()) {
             if !self.discovered.contains_key(&pool.name)
                 && let Some(PoolSource::Listed(listed)) =
                     before.pool(&pool.name).map(|old| &old.source)
                 && !listed.is_empty()
             {
-                // Entries and snapshots have no more of a real server that is found.
+                // Log entries and snapshots store only the address, port and weight of a discovered real server.
                 let found = listed.iter().map(|it| RealServer::new(it.address, it.port, it.weight));
                 let mut real_servers: Vec<RealServer> = found.collect();
                 real_servers.sort_unstable_by_key(RealServer::socket_addr);
@@ -481,147 +499,171 @@ impl State {
         }
     }
 
-    /// Drops real servers that left, and that no pool names any more or whose machines are back.
-    fn forget_left(&mut self) {
+    /// Forgets removed nodes' addresses that are no longer in any pool or that belong to a member again.
+    fn prune_removed_addresses(&mut self) {
         let document = Arc::clone(self.document());
         let pools = document.pools.iter().flat_map(|pool| match &pool.source {
             PoolSource::Listed(listed) => listed.as_slice(),
-            PoolSource::Discovery(_) => {
-                self.discovered.get(&pool.name).map_or(&[][..], |found| &found.real_servers)
-            }
+            PoolSource::Discovery(_) => self
+                .discovered
+                .get(&pool.name)
+                .map_or(&[][..], |discovered| &discovered.real_servers),
         });
-        self.left.keep(pools.map(|real_server| real_server.address), self.members.values());
+        self.removed_addresses
+            .prune(pools.map(|real_server| real_server.address), self.members.values());
     }
 
-    /// Drops verdicts about real servers that nobody probes any more.
-    fn forget_health(&mut self) {
-        let mut health = std::mem::take(&mut self.health);
-        let down: BTreeSet<&str> = health.keys().map(|(pool, _)| pool.as_str()).collect();
+    /// Drops health results, slow starts and dynamic weights that no longer apply to any real server.
+    fn prune_health(&mut self) {
+        let mut health = std::mem::take(&mut self.health_faults);
+        let pools_with_faults: BTreeSet<&str> =
+            health.keys().map(|(pool, _)| pool.as_str()).collect();
         let probed: BTreeSet<(String, SocketAddr)> = self
             .document()
             .pools
             .iter()
-            .filter(|pool| !pool.checks.is_empty() && down.contains(pool.name.as_str()))
+            .filter(|pool| {
+                !pool.checks.is_empty() && pools_with_faults.contains(pool.name.as_str())
+            })
             .flat_map(|pool| {
                 let listed = self.real_servers(pool).iter().map(RealServer::socket_addr);
                 listed.map(|real_server| (pool.name.clone(), real_server))
             })
             .collect();
         health.retain(|key, _| probed.contains(key));
-        self.health = health;
-        self.forget_shares();
-        self.note_ratings(Vec::new());
+        self.health_faults = health;
+        self.prune_slow_starts();
+        self.record_dynamic_weights(Vec::new());
     }
 
-    /// Takes weights that checks give, and drops those of real servers that no check weighs any more.
-    fn note_ratings(&mut self, news: Vec<Rating>) {
-        let mut ratings = std::mem::take(&mut self.ratings);
-        ratings.take(news, |name| {
+    /// Stores new dynamic weights, and drops the weights of real servers that no longer have a `dynamic` check.
+    fn record_dynamic_weights(&mut self, updates: Vec<DynamicWeight>) {
+        let mut weights = std::mem::take(&mut self.dynamic_weights);
+        weights.update(updates, |name| {
             let pool = self.document().pool(name);
             let pool = pool.filter(|pool| pool.checks.iter().any(|check| check.dynamic));
             pool.map_or(&[][..], |pool| self.real_servers(pool))
         });
-        self.ratings = ratings;
+        self.dynamic_weights = weights;
     }
 
-    /// Drops slow starts in pools that have none any more, and of real servers that are not there.
-    fn forget_shares(&mut self) {
-        let mut shares = std::mem::take(&mut self.shares);
-        shares.0.retain(|key, _| self.rests_at(key) == Some(false));
-        self.shares = shares;
+    /// Ends the slow start of real servers that are removed or inactive, or whose pool no longer has a slow start.
+    fn prune_slow_starts(&mut self) {
+        let mut slow_starts = std::mem::take(&mut self.slow_starts);
+        slow_starts.0.retain(|key, _| self.is_inactive_at(key) == Some(false));
+        self.slow_starts = slow_starts;
     }
 
-    /// Where real servers are before a change, if any of these pools has new ones wait for their checks.
-    fn before(&self, pools: &[Pool]) -> Option<Before> {
-        pools.iter().any(waits).then(|| {
-            let mut before = Before::default();
+    /// Captures the current real servers before a change. Returns `None` unless new servers start down in one of
+    /// `pools`.
+    fn capture_real_servers(&self, pools: &[Pool]) -> Option<PreviousRealServers> {
+        pools.iter().any(new_servers_start_down).then(|| {
+            let mut previous = PreviousRealServers::default();
             for pool in &self.document().pools {
-                for at in self.real_servers(pool).iter().map(RealServer::socket_addr) {
-                    before.note(&pool.name, at, self.health_fault(&pool.name, at).is_none());
+                for address in self.real_servers(pool).iter().map(RealServer::socket_addr) {
+                    previous.insert(
+                        &pool.name,
+                        address,
+                        self.health_fault(&pool.name, address).is_none(),
+                    );
                 }
             }
-            before
+            previous
         })
     }
 
-    /// Holds new real servers for down where their pools say so.
-    fn hold_newcomers(&mut self, before: Option<Before>) {
-        let Some(before) = before else { return };
-        let pools = self.document().pools.iter().filter(|pool| waits(pool));
+    /// Marks new real servers as unprobed, and thus down, in pools with `new_servers: down`.
+    fn mark_new_servers_unprobed(&mut self, previous: Option<PreviousRealServers>) {
+        let Some(previous) = previous else { return };
+        let pools = self.document().pools.iter().filter(|pool| new_servers_start_down(pool));
         let all = pools.flat_map(|pool| {
             let listed = self.real_servers(pool).iter().map(RealServer::socket_addr);
-            listed.map(|at| (pool.name.clone(), at))
+            listed.map(|address| (pool.name.clone(), address))
         });
-        let new: Vec<_> = all.filter(|key| before.is_new(key)).collect();
-        self.health.extend(new.into_iter().map(|key| (key, Unhealthy::Unprobed)));
+        let new: Vec<_> = all.filter(|key| previous.is_new(key)).collect();
+        self.health_faults.extend(new.into_iter().map(|key| (key, Unhealthy::Unprobed)));
     }
 
-    /// Takes what operators say of these places. Whoever gets new connections again starts slowly, if its pool wants that.
-    fn say(
+    /// Applies a drain or override change to `places`. Real servers that become active again begin their slow start.
+    fn update_drains_and_overrides(
         &mut self,
         places: &[Place],
-        what: impl FnOnce(&mut DrainsAndOverrides, &mut Events),
+        update: impl FnOnce(&mut DrainsAndOverrides, &mut Events),
     ) -> Outcome {
-        let slow = self.document().pools.iter().filter(|pool| pool.slow_start.is_some());
-        let touched = slow.flat_map(|pool| {
-            let there = self.real_servers(pool).iter();
-            let there = there.filter(|real| places.iter().any(|place| place.has(real)));
-            there.map(|real| ((pool.name.clone(), real.socket_addr()), self.rests(pool, real)))
+        let slow_start_pools =
+            self.document().pools.iter().filter(|pool| pool.slow_start.is_some());
+        let affected = slow_start_pools.flat_map(|pool| {
+            let real_servers = self.real_servers(pool).iter();
+            let real_servers = real_servers
+                .filter(|real_server| places.iter().any(|place| place.has(real_server)));
+            real_servers.map(|real_server| {
+                (
+                    (pool.name.clone(), real_server.socket_addr()),
+                    self.is_inactive(pool, real_server),
+                )
+            })
         });
-        let touched: Vec<_> = touched.collect();
-        what(&mut self.said, &mut self.events);
-        for (key, rested) in touched {
-            let rests = self.rests_at(&key);
-            self.shares.follow(key, rested, rests);
+        let affected: Vec<_> = affected.collect();
+        update(&mut self.drains_and_overrides, &mut self.events);
+        for (key, was_inactive) in affected {
+            let is_inactive = self.is_inactive_at(&key);
+            self.slow_starts.update_activity(key, was_inactive, is_inactive);
         }
         Outcome::Noted
     }
 
-    /// As [`Self::rests`]; `None`: it is in no pool with a slow start.
-    fn rests_at(&self, (pool, at): &(String, SocketAddr)) -> Option<bool> {
+    /// Looks up [`Self::is_inactive`] by pool and address. `None` if the real server is not in a pool with a slow
+    /// start.
+    fn is_inactive_at(&self, (pool, address): &(String, SocketAddr)) -> Option<bool> {
         let pool = self.document().pool(pool).filter(|pool| pool.slow_start.is_some())?;
-        let real = self.real_servers(pool).iter().find(|real| real.socket_addr() == *at)?;
-        Some(self.rests(pool, real))
+        let real_server = self
+            .real_servers(pool)
+            .iter()
+            .find(|real_server| real_server.socket_addr() == *address)?;
+        Some(self.is_inactive(pool, real_server))
     }
 
-    /// Whether checks or operators keep new connections of all services away from a real server.
-    fn rests(&self, pool: &Pool, real: &RealServer) -> bool {
+    /// Whether a real server gets no new connections in any service, because it is down or has weight 0.
+    fn is_inactive(&self, pool: &Pool, real_server: &RealServer) -> bool {
         let services = self.document().services.iter().filter(|it| it.pool == pool.name);
-        !self.is_up(pool, real) || self.said.rests(real, services.map(|it| it.name.as_str()))
+        !self.is_up(pool, real_server)
+            || self
+                .drains_and_overrides
+                .has_zero_weight(real_server, services.map(|it| it.name.as_str()))
     }
 
-    /// The weight that a real server has by the document or its source, unless an operator has said another or has drained it.
+    /// Returns a real server's weight after drains and overrides.
     pub(crate) fn weight_of(&self, real_server: &RealServer, service: Option<&str>) -> u32 {
-        self.said.weight(real_server, service)
+        self.drains_and_overrides.weight(real_server, service)
     }
 
-    /// Whether a real server is up as far as its check and operators say.
+    /// Whether a real server is up, considering its health and any override.
     fn is_up(&self, pool: &Pool, real_server: &RealServer) -> bool {
-        let well = self.fault(&pool.name, real_server.socket_addr()).is_none();
-        self.said.is_up(real_server, well)
+        let is_healthy = self.fault(&pool.name, real_server.socket_addr()).is_none();
+        self.drains_and_overrides.is_up(real_server, is_healthy)
     }
 
-    /// The weight of a pool's real servers that must be up for the pool to serve; 1 if nothing stands in for it.
+    /// Returns the total weight that must be up for a pool to meet its quorum, or 1 if it has no sorry settings.
     #[must_use]
-    pub fn needed(&self, pool: &Pool) -> u64 {
-        self.short.needed(pool)
+    pub fn required_weight(&self, pool: &Pool) -> u64 {
+        self.pools_below_quorum.required_weight(pool)
     }
 
-    /// Which pools are short with what checks, drains and departures leave. What nodes say of their sides is another matter for each service.
-    fn weighed(&self) -> Short {
-        self.short.weighed(&self.document().pools, |pool| self.up(pool))
+    /// Recomputes which pools are below their quorum. Ignores readiness reports, because those apply per service.
+    fn evaluate_pool_quorums(&self) -> PoolsBelowQuorum {
+        self.pools_below_quorum.evaluate(&self.document().pools, |pool| self.available_weight(pool))
     }
 
-    /// The weight that checks, operators and departures leave of a pool.
-    fn up(&self, pool: &Pool) -> u64 {
+    /// Returns a pool's total weight after health checks, drains, overrides and node removals.
+    fn available_weight(&self, pool: &Pool) -> u64 {
         let is_up = |real: &&RealServer| !self.has_left(real.address) && self.is_up(pool, real);
-        let weights = self.real_servers(pool).iter().filter(is_up);
-        let rated = weights.map(|listed| self.ratings.on(&pool.name, listed));
-        rated.map(|real_server| u64::from(self.weight_of(&real_server, None))).sum()
+        let available = self.real_servers(pool).iter().filter(is_up);
+        let reweighted = available.map(|listed| self.dynamic_weights.apply_to(&pool.name, listed));
+        reweighted.map(|real_server| u64::from(self.weight_of(&real_server, None))).sum()
     }
 
-    /// Whether the pool has a check and that real server.
-    fn probes(&self, pool: &str, real_server: SocketAddr) -> bool {
+    /// Whether the pool has a health check and contains the real server.
+    fn is_health_checked(&self, pool: &str, real_server: SocketAddr) -> bool {
         let Some(pool) = self.document().pool(pool).filter(|pool| !pool.checks.is_empty()) else {
             return false;
         };
@@ -629,8 +671,7 @@ impl State {
     }
 }
 
-/// The pool's source, if it has one.
-const fn source(pool: &Pool) -> Option<&Discovery> {
+const fn discovery_source(pool: &Pool) -> Option<&Discovery> {
     match &pool.source {
         PoolSource::Listed(_) => None,
         PoolSource::Discovery(discovery) => Some(discovery),
@@ -640,6 +681,14 @@ const fn source(pool: &Pool) -> Option<&Discovery> {
 // Names of earlier releases.
 #[doc(hidden)]
 pub use {crate::document::changes, AuditLog as Acts, IdempotencyCache as Answered};
+
+#[doc(hidden)]
+pub use {
+    CachedOutcome as Answer, EarlierRevision as Earlier, HistoricalState as Past,
+    MAX_AUDIT_RECORDS as ACTS, MAX_EVENTS as EVENTS, MAX_FORMER_MEMBERS as DEPARTED,
+    MAX_REVISIONS as HISTORY, NotificationProgress as Told, PendingChange as Trial,
+    ReportedState as Known, is_drain_or_override as is_operators,
+};
 
 #[cfg(test)]
 mod tests;

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::command::{Act, Amend, Apply, Command, Outcome, Try};
-use lvsmesh_core::model::Amendment;
+use lvsmesh_core::command::{Amend, Apply, AuditRecord, Command, Outcome, TentativeChange};
+use lvsmesh_core::model::DocumentDelta;
 use lvsmesh_core::state::State;
 
 use crate::fleet;
@@ -110,7 +110,7 @@ impl Clients {
             false => waiting.name.clone(),
         };
         let (author, from, what) = (format!("operator/{client}"), String::new(), String::new());
-        let act = Act { author, from, unix_ms: 0, what, request };
+        let act = AuditRecord { author, from, unix_ms: 0, what, request };
         Some(Command::Asked { act, command: Some(Box::new(waiting.command.clone())) })
     }
 
@@ -128,9 +128,9 @@ impl Clients {
                 unix_ms: 0,
             });
         }
-        let amendment = Amendment::between(state.document(), &document);
+        let amendment = DocumentDelta::between(state.document(), &document);
         let amend = Amend { base: state.revision(), amendment, author, message, unix_ms: 0 };
-        Command::Try(Try { amend, within_ms: self.rng.of(100..800), well: Vec::new() })
+        Command::Try(TentativeChange { amend, within_ms: self.rng.of(100..800), well: Vec::new() })
     }
 
     /// A node has applied an entry. If a client asked for it there, it is told, as often as not.

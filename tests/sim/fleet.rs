@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use lvsmesh_agent::raft::storage::{Disk, FIRST_INDEX, FIRST_TERM, LogStore, MemoryStore};
-use lvsmesh_core::command::{Apply, Candidate, Command, HealthChange, Share};
+use lvsmesh_core::command::{Apply, Candidate, Command, HealthChange, SlowStartStep};
 use lvsmesh_core::membership;
 use lvsmesh_core::model::{
     Attach, Check, CheckKind, Checksum, Coexist, Document, Fleet, NewServers, NodeId, Persistence,
@@ -110,7 +110,7 @@ pub(crate) fn command(rng: &mut Rng, request: u64) -> Command {
         let (pool, real_server) =
             ("web".to_owned(), SocketAddr::new(address(rng.index(NODES)), 80));
         let tenths = u8::try_from(rng.of(1..11)).unwrap();
-        return Command::Shares(vec![Share { pool, real_server, tenths }]);
+        return Command::Shares(vec![SlowStartStep { pool, real_server, tenths }]);
     }
     Command::Apply(Apply {
         document: document(rng),

@@ -29,7 +29,7 @@ impl Trials {
         self.index = state.applied();
         let revision = state.revision();
         self.documents.entry(revision).or_insert_with(|| Arc::clone(state.document()));
-        let stands = state.trial().map(|trial| (revision, trial.back_to));
+        let stands = state.pending_change().map(|trial| (revision, trial.back_to));
         let Some((tried, back_to)) = std::mem::replace(&mut self.standing, stands) else {
             return Ok(());
         };

@@ -107,7 +107,7 @@ fn every_sysctl_of_ipvs_is_in_the_reference() {
             setting.name,
             setting.least,
             setting.most,
-            setting.kernel()
+            setting.kernel_default_text()
         )
     });
     let rows = rows(&read("docs/reference/sysctls.md"), "# IPVS sysctls");

@@ -4,7 +4,7 @@ use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
 use lvsmesh_core::document::feature_level::{Need, beyond, keep_hidden};
 use lvsmesh_core::kernel_planner::implied_sysctls;
-use lvsmesh_core::model::{Amendment, Document};
+use lvsmesh_core::model::{Document, DocumentDelta};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
@@ -178,7 +178,7 @@ fn refuse_partial_rollback(
     level: u32,
 ) -> Result<(), CallError> {
     let number = message.strip_prefix("roll").unwrap_or(message).strip_prefix("back to revision ");
-    let Some(wanted) = number.and_then(|number| state.at(number.parse().ok()?)) else {
+    let Some(wanted) = number.and_then(|number| state.get_revision(number.parse().ok()?)) else {
         return Ok(());
     };
     let visible = |document: &Document| document::feature_level::for_client(document, level);
@@ -203,7 +203,8 @@ async fn commit(
     let need = need(&apply.document, within_ms.is_some());
     warnings.extend(remarks(&changes.fleet, &apply.document).await);
     let state = changes.fleet.applied();
-    let confirms = state.trial().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
+    let confirms =
+        state.pending_change().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
     if confirms > 0 && context.level <= UNDECLARED {
         // The `lvsctl` of level 3 matches the beginning of this sentence.
         warnings.push(format!(
@@ -236,7 +237,7 @@ async fn commit(
                 .map_err(|_| CallError::Stopping)?
                 .state
                 .clone();
-            let changes = applied.at(revision).map(|made| made.summary.changes.clone());
+            let changes = applied.get_revision(revision).map(|made| made.summary.changes.clone());
             tracing::info!(revision, author, "document applied");
             Ok(v1::ApplyResponse {
                 revision,
@@ -277,7 +278,7 @@ async fn propose(
     }
     let amend = Amend {
         base,
-        amendment: Amendment::between(state.document(), &apply.document),
+        amendment: DocumentDelta::between(state.document(), &apply.document),
         author: apply.author.clone(),
         message: apply.message.clone(),
         unix_ms: apply.unix_ms,

@@ -296,7 +296,7 @@ fn operator(
     }
     // A fleet that made the certificate has its key on record until it is withdrawn.
     let known = || state.operators().of_key(&fingerprint_of(certificate)?);
-    if !state.doors().are_unused() && known().is_none() {
+    if !state.join_tokens().are_unused() && known().is_none() {
         return Err(CallError::Withdrawn { peer: peer.clone() });
     }
     match rpc.grant(role, None) {
@@ -320,7 +320,7 @@ fn node(rpc: Rpc, call: &mut Call<'_>, peer: &Peer, view: &FleetView) -> Result<
         return Err(CallError::Stranger { peer: peer.clone() });
     }
     // In a fleet that makes its own certificates operators ask directors. What else comes from a real server, nobody has asked it for.
-    let believed = state.doors().are_unused() || member.is_some_and(Identified::is_director);
+    let believed = state.join_tokens().are_unused() || member.is_some_and(Identified::is_director);
     let role = behalf.as_ref().map_or(Viewer, |behalf| behalf.role);
     let (role, own) = match role {
         Viewer => (Viewer, member.map(|_| peer.name.as_str())),
@@ -338,7 +338,7 @@ fn node(rpc: Rpc, call: &mut Call<'_>, peer: &Peer, view: &FleetView) -> Result<
 
 /// Their role is not enough.
 fn lack(who: String, role: OperatorRole, needed: OperatorRole, state: &State) -> CallError {
-    let hint = match state.doors().are_unused() {
+    let hint = match state.join_tokens().are_unused() {
         true => {
             format!("this operation needs a client certificate with the URI {}", role_uri(needed))
         }

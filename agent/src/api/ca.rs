@@ -86,7 +86,7 @@ async fn rotate_here(
         None => Err(CallError::UnknownNode { name: name.clone() }),
     };
     let without = message.without.iter().map(id).collect::<Result<BTreeSet<_>, _>>()?;
-    let tokens = || u32::try_from(state.doors().tokens().len()).unwrap_or(u32::MAX);
+    let tokens = || u32::try_from(state.join_tokens().tokens().len()).unwrap_or(u32::MAX);
     let (to, tokens, under_way) = match &state.authorities().rotation {
         Some(rotation) if rotation.signs => (rotation.next.pin, 0, true),
         Some(rotation) => (rotation.next.pin, tokens(), true),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, Fate, Rejection};
+use lvsmesh_core::command::{Command, ConfirmationUpdate, Rejection};
 use lvsmesh_core::model::text;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -69,18 +69,18 @@ pub(super) async fn confirm(
         fleet.leader.confirm().await?;
         let state = fleet.applied();
         let request = &message.request_id;
-        if state.answered().of(&context.author, request).is_some() {
+        if state.idempotency_cache().get(&context.author, request).is_some() {
             return Ok(v1::ConfirmResponse { revision: state.revision() });
         }
         let revision = match message.revision {
-            0 if state.trial().is_none() => return Err(CallError::NoTrial),
+            0 if state.pending_change().is_none() => return Err(CallError::NoTrial),
             0 => state.revision(),
-            revision if state.trial().is_none() => {
+            revision if state.pending_change().is_none() => {
                 return Err(Rejection::NotOnTrial { revision }.into());
             }
             named => named,
         };
-        let fate = Fate::Confirmed { author: context.author.clone() };
+        let fate = ConfirmationUpdate::Confirmed { author: context.author.clone() };
         let command = Command::Trial { revision, fate };
         fleet.propose_once(&context, request, format!("confirm {revision}"), command).await?;
         tracing::info!(revision, author = context.author, "change confirmed");

@@ -182,12 +182,12 @@ pub(super) fn places(state: &State, what: &str) -> Result<Vec<Place>, CallError>
         return Ok(vec![Place::at(at)]);
     }
     if let Ok(address) = what.parse::<IpAddr>() {
-        return Ok(vec![Place::whole(address)]);
+        return Ok(vec![Place::all_ports(address)]);
     }
     let member = state
         .member_by_name(what)
         .ok_or_else(|| CallError::UnknownNode { name: what.to_owned() })?;
-    Ok(member.addresses.iter().copied().map(Place::whole).collect())
+    Ok(member.addresses.iter().copied().map(Place::all_ports).collect())
 }
 
 /// What of these places a machine may change that asks for itself: its own addresses, unless somebody else has drained them. To drain those again would
@@ -319,7 +319,7 @@ mod tests {
     fn a_node_stands_for_its_addresses() {
         let mut fleet = TestFleet::new();
         let member = fleet.state.member_by_name("web-1").unwrap().clone();
-        let place = Place::whole(member.addresses[0]);
+        let place = Place::all_ports(member.addresses[0]);
         let same = std::slice::from_ref(&place);
         assert_eq!(places(&fleet.state, "web-1").unwrap(), same);
         assert_eq!(places(&fleet.state, &member.addresses[0].to_string()).unwrap(), same);

@@ -92,7 +92,7 @@ async fn admit(
     }
     let issuer = pki.issuer(keys).await?;
     let state = pki.fleet.applied();
-    let token = allowed(state.doors().token(&message.token), message)?;
+    let token = allowed(state.join_tokens().token(&message.token), message)?;
     let candidate = candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
     let _admission = pki.fleet.may_join(&candidate.name, message.level).await?;
     if let Some(member) = state.member_by_name(&candidate.name) {
@@ -190,7 +190,7 @@ pub(super) fn renew(
     let unknown = || CallError::UnknownKey { id: *id };
     let member = state.member(NodeId(*id)).ok_or_else(unknown)?;
     let request = signing_request(request)?;
-    if state.doors().key(member.id) != Some(&request.fingerprint()) {
+    if state.join_tokens().key(member.id) != Some(&request.fingerprint()) {
         return Err(unknown());
     }
     if let Some(source) = source {

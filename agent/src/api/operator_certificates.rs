@@ -232,7 +232,7 @@ pub(super) fn who_am_i(
     });
     // With the fleet's own CA, the leader takes no change from an operator through a real server.
     let state = fleet.applied();
-    let passes_on = state.doors().are_unused()
+    let passes_on = state.join_tokens().are_unused()
         || state.member(fleet.identity.id).is_none_or(|own| own.is_director());
     v1::WhoAmIResponse {
         name: context.author,

@@ -1,8 +1,8 @@
 //! A change on trial: how it is proposed, and how it stands.
 
-use lvsmesh_core::auto_rollback::well;
-use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, Try};
-use lvsmesh_core::model::Amendment;
+use lvsmesh_core::auto_rollback::healthy_targets;
+use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, TentativeChange};
+use lvsmesh_core::model::DocumentDelta;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
@@ -32,7 +32,7 @@ pub(super) async fn propose(
         // What was committed before the call counts.
         changes.fleet.leader.confirm().await?;
         let state = changes.fleet.applied();
-        if let Some(outcome) = state.answered().of(&context.author, request) {
+        if let Some(outcome) = state.idempotency_cache().get(&context.author, request) {
             return Ok(outcome);
         }
         let (base, document) = (state.revision(), state.document());
@@ -44,12 +44,16 @@ pub(super) async fn propose(
         }
         let amend = Amend {
             base,
-            amendment: Amendment::between(document, &apply.document),
+            amendment: DocumentDelta::between(document, &apply.document),
             author: apply.author.clone(),
             message: apply.message.clone(),
             unix_ms: apply.unix_ms,
         };
-        let tried = Try { amend, within_ms, well: well(&state, &changes.observer.facts(&state)) };
+        let tried = TentativeChange {
+            amend,
+            within_ms,
+            well: healthy_targets(&state, &changes.observer.facts(&state)),
+        };
         match changes.fleet.propose_once(context, request, String::new(), Command::Try(tried)).await
         {
             Err(CallError::Rejected(Rejection::Stale { .. }))

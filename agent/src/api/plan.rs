@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{broken, well};
+use lvsmesh_core::auto_rollback::{healthy_targets, regressions};
 use lvsmesh_core::change_preview::Ahead;
 use lvsmesh_core::command::{Amend, Apply, Command};
-use lvsmesh_core::model::{Amendment, Document, Member};
+use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::service_health::{Facts, Holder, Holding};
 use lvsmesh_proto::convert::{Refused, encode_entry};
 use lvsmesh_proto::internal::v1::ForeseeRequest;
@@ -51,7 +51,7 @@ pub(super) async fn plan(
         warnings.extend(cluster_version::would_raise(&need, &state));
         let unclaimable = vip_interface_check::unclaimable(&kernel.fleet, &document).await;
         let (author, message) = (context.author.clone(), String::new());
-        let amendment = Amendment::between(state.document(), &document);
+        let amendment = DocumentDelta::between(state.document(), &document);
         let apply =
             Apply { document, expected_revision, author: author.clone(), message, unix_ms: 0 };
         let rehearsed = rehearse(&state, apply)?;
@@ -65,8 +65,9 @@ pub(super) async fn plan(
             Some(Command::Amend(Amend { base: revision, amendment, author, message, unix_ms: 0 }));
         if let Ok(ahead) = Ahead::of(&state, command.clone()) {
             let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
-            let well = well(&state, &Facts::held(true));
-            answer.outages = broken(&ahead.settled, &Facts { holding, ..Facts::default() }, &well);
+            let well = healthy_targets(&state, &Facts::held(true));
+            answer.outages =
+                regressions(&ahead.settled, &Facts { holding, ..Facts::default() }, &well);
         }
     }
     answer.nodes = ask(kernel, context, members, command, revision).await;

@@ -62,7 +62,7 @@ pub(super) fn get(state: &State, revision: u64, client: u32) -> Result<v1::GetRe
     let document = if wanted == current {
         Arc::clone(state.document())
     } else {
-        let kept = state.at(wanted).ok_or_else(|| CallError::UnknownRevision {
+        let kept = state.get_revision(wanted).ok_or_else(|| CallError::UnknownRevision {
             revision,
             current,
             oldest: state.history().summaries().next().map_or(0, |oldest| oldest.revision),
@@ -92,6 +92,6 @@ fn standing(state: &State) -> Vec<String> {
 pub(super) fn history(state: &State, limit: u32) -> v1::HistoryResponse {
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     let revisions = state.history().summaries().rev().take(limit).map(Into::into).collect();
-    let acts = state.acts().all().rev().take(limit).map(Into::into).collect();
+    let acts = state.audit_log().all().rev().take(limit).map(Into::into).collect();
     v1::HistoryResponse { revisions, stale: false, acts }
 }

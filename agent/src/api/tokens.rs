@@ -209,7 +209,7 @@ pub(super) async fn list(
         &pki.fleet,
         CallContext::from_call(&request, "", true),
         |state| {
-            let tokens = state.doors().tokens().map(Into::into).collect();
+            let tokens = state.join_tokens().tokens().map(Into::into).collect();
             Ok(v1::ListTokensResponse { tokens, stale: false })
         },
         async |channels, address, context| {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{Countdown, shortage};
+use lvsmesh_core::auto_rollback::{Countdown, first_regression};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
@@ -27,7 +27,7 @@ pub async fn run(raft: RaftHandle, observer: Observer, node: String, shutdown: C
         let status = status.borrow();
         status.settled && status.backed
     };
-    let lack = |state: &State| shortage(state, &observer.facts(state));
+    let lack = |state: &State| first_regression(state, &observer.facts(state));
     shutdown.run_until_cancelled(keep(raft, state, leads, lack, &node, raw_now)).await;
 }
 
@@ -45,19 +45,20 @@ async fn keep<P: Proposer>(
         let applied = state.borrow_and_update().state.clone();
         let leads = leads();
         let lack = if leads { lack(&applied) } else { None };
-        let due = countdown.look(clock(), applied.trial(), lack.as_deref());
+        let due = countdown.poll(clock(), applied.pending_change(), lack.as_deref());
         if let Some(due) = due.filter(|_| leads) {
-            let fate = due.fate(format!("node/{node}"), unix_ms());
+            let fate = due.into_update(format!("node/{node}"), unix_ms());
             let revision = applied.revision();
             tracing::info!(revision, ?fate, "a change is awaiting confirmation");
             if let Err(error) = proposer.propose(Command::Trial { revision, fate }).await {
                 tracing::debug!(%error, "cannot record the status of an unconfirmed change in the Raft log, retrying");
             }
         }
-        if let Some(trial) = applied.trial() {
+        if let Some(trial) = applied.pending_change() {
             // The countdown restarts with each entry about it, so that must be seen at once.
-            let next =
-                state.wait_for(|now| now.state.trial().is_none_or(|it| it.index != trial.index));
+            let next = state.wait_for(|now| {
+                now.state.pending_change().is_none_or(|it| it.index != trial.index)
+            });
             if timeout(LOOK, next).await.is_ok_and(|changed| changed.is_err()) {
                 return;
             }
@@ -73,8 +74,8 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use lvsmesh_core::auto_rollback::GRACE;
-    use lvsmesh_core::command::{Amend, Readiness, RevisionSummary, Try};
-    use lvsmesh_core::model::{Amendment, Scheduler};
+    use lvsmesh_core::command::{Amend, Readiness, RevisionSummary, TentativeChange};
+    use lvsmesh_core::model::{DocumentDelta, Scheduler};
     use lvsmesh_core::time::nanos;
     use tokio::task::JoinHandle;
     use tokio::time::sleep;
@@ -124,14 +125,15 @@ mod tests {
             next.services[0].scheduler = Scheduler::Rr;
             let amend = Amend {
                 base: fleet.state.revision(),
-                amendment: Amendment::between(fleet.state.document(), &next),
+                amendment: DocumentDelta::between(fleet.state.document(), &next),
                 author: "operator/ann".into(),
                 message: String::new(),
                 unix_ms: 0,
             };
-            let well = lvsmesh_core::auto_rollback::well(&fleet.state, &Facts::held(true));
+            let well =
+                lvsmesh_core::auto_rollback::healthy_targets(&fleet.state, &Facts::held(true));
             assert_eq!(well, ["web", "vips/web"]);
-            fleet.run(Command::Try(Try { amend, within_ms: WITHIN_MS, well }));
+            fleet.run(Command::Try(TentativeChange { amend, within_ms: WITHIN_MS, well }));
             then(&mut fleet);
             let (state, seen) = watch::channel(fleet.applied());
             let log = Log { fleet: Arc::new(Mutex::new(fleet)), state: state.clone() };
@@ -149,7 +151,7 @@ mod tests {
                     log,
                     state.subscribe(),
                     leads,
-                    |state| shortage(state, &Facts::held(true)),
+                    |state| first_regression(state, &Facts::held(true)),
                     "lvs-1",
                     clock,
                 )
@@ -172,7 +174,7 @@ mod tests {
 
         /// The revision that ends the trial.
         async fn back(&mut self) -> RevisionSummary {
-            let back = self.seen.wait_for(|applied| applied.state.trial().is_none());
+            let back = self.seen.wait_for(|applied| applied.state.pending_change().is_none());
             let back = timeout(PATIENCE, back).await.expect("it is taken back").unwrap();
             assert_eq!(**back.state.document(), document());
             self.duty.abort();
@@ -185,7 +187,7 @@ mod tests {
         let mut node = Node::new(TestFleet::new(), false);
         node.pass(Duration::ZERO).await;
         node.pass(Duration::from_millis(WITHIN_MS)).await;
-        assert!(node.seen.borrow().state.trial().is_some(), "it does not lead");
+        assert!(node.seen.borrow().state.pending_change().is_some(), "it does not lead");
         node.leads.store(true, Ordering::SeqCst);
         assert_eq!(node.back().await.author, "node/lvs-1");
     }
@@ -195,7 +197,7 @@ mod tests {
         let well = Node::new(TestFleet::new(), true);
         well.pass(GRACE).await;
         well.pass(GRACE).await;
-        assert!(well.seen.borrow().state.trial().is_some(), "nothing is wrong");
+        assert!(well.seen.borrow().state.pending_change().is_some(), "nothing is wrong");
         well.duty.abort();
 
         let unready = |fleet: &mut TestFleet| {
@@ -206,7 +208,7 @@ mod tests {
         };
         let mut node = Node::with(TestFleet::new(), true, unready);
         node.pass(Duration::ZERO).await;
-        assert!(node.seen.borrow().state.trial().is_some(), "not at once");
+        assert!(node.seen.borrow().state.pending_change().is_some(), "not at once");
         node.clock.fetch_add(nanos(GRACE), Ordering::SeqCst);
         assert_eq!(
             node.back().await.message,

@@ -73,7 +73,7 @@ async fn keep(monitor: &EventMonitor) {
         tell(&monitor.fleet, facts).await;
         let state = monitor.fleet.serving.state();
         if monitor.fleet.serving.is_in_charge() && state.allows(Feature::FailureEvents) {
-            let recorded = &state.events().known().failing;
+            let recorded = &state.events().reported_state().failing;
             scripts.insert(monitor.fleet.identity.id, monitor.observer.notify.borrow().reported());
             let mut failing = failing(monitor, &state);
             failing.extend(scripts.iter().filter_map(|(id, why)| {
@@ -194,7 +194,7 @@ fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(Partner, Str
         let why = match view.nodes.get(id).map(|node| &node.fitness) {
             Some(Fitness { programs: Programs::Fail(why), .. }) => why.clone(),
             Some(fitness) => fitness.score.lowered.clone()?,
-            None => state.events().known().failing.contains(&partner).then(String::new)?,
+            None => state.events().reported_state().failing.contains(&partner).then(String::new)?,
         };
         Some((partner, why))
     };
@@ -234,7 +234,7 @@ fn said(node: NodeId, answer: SelfResponse) -> Vec<Fact> {
 
 /// Why the last holder holds no longer, as far as it shows; else nothing.
 async fn why_moved(fleet: &FleetHandle, state: &State) -> String {
-    let last = state.member_by_name(&state.events().known().holder);
+    let last = state.member_by_name(&state.events().reported_state().holder);
     match last.filter(|last| last.id != fleet.identity.id) {
         Some(last) => trouble(fleet, last).await.unwrap_or_default(),
         None => String::new(),

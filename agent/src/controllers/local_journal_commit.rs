@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, LocalChange, Merge};
-use lvsmesh_core::state::{Journal, is_operators};
+use lvsmesh_core::state::{Journal, is_drain_or_override};
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::convert::{decode_entry, encode_entry_at};
@@ -101,7 +101,7 @@ async fn offer(fleet: &FleetHandle) -> Result<(), String> {
     let address =
         leader.and_then(|id| Some(fleet.applied().member(id)?.grpc)).ok_or("no leader")?;
     let Some((unix_ms, command, changes)) = next_entry(fleet) else { return Ok(()) };
-    if !changes.iter().all(|change| is_operators(&change.command)) {
+    if !changes.iter().all(|change| is_drain_or_override(&change.command)) {
         fleet.serving.amend(Journal::forget_observations);
         return Ok(());
     }
@@ -124,10 +124,10 @@ async fn offer(fleet: &FleetHandle) -> Result<(), String> {
 pub(crate) async fn accept(fleet: &FleetHandle, request: &MergeRequest) -> Result<(), CallError> {
     let valid = |command: &Command| {
         if let Command::Merge(Merge { changes, .. }) = command {
-            changes.iter().all(|change| is_operators(&change.command))
+            changes.iter().all(|change| is_drain_or_override(&change.command))
         } else {
             // A sender that has not applied the new cluster version retries when it has.
-            is_operators(command) && !fleet.applied().allows(Feature::JournalMerge)
+            is_drain_or_override(command) && !fleet.applied().allows(Feature::JournalMerge)
         }
     };
     let entry = decode_entry(&request.entry).ok().filter(|entry| valid(&entry.command));

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::command::{Act, Command};
+use lvsmesh_core::command::{AuditRecord, Command};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
@@ -68,10 +68,10 @@ async fn lead<P: Proposer>(
 }
 
 /// What the history will say.
-fn act(state: &State, node: &str, now: u64) -> Act {
+fn act(state: &State, node: &str, now: u64) -> AuditRecord {
     let over = state.overrides().filter(|(_, it)| it.end_ms.is_some_and(|end| end <= now));
     let over: Vec<String> = over.map(|(place, it)| format!("{place}, {it}")).collect();
-    Act {
+    AuditRecord {
         author: format!("node/{node}"),
         from: String::new(),
         unix_ms: now,
@@ -117,7 +117,7 @@ mod tests {
         const SPAN: u64 = 10;
         let mut fleet = TestFleet::new();
         for (last, end_ms) in [(3, Some(START + SPAN)), (102, None)] {
-            let places = vec![Place::whole(ip(last))];
+            let places = vec![Place::all_ports(ip(last))];
             let (author, message) = ("operator/ann".into(), String::new());
             let said = Override { verdict: Verdict::Up, author, unix_ms: START, message, end_ms };
             fleet.run(Command::Override { places, said: Some(said) });
@@ -135,7 +135,7 @@ mod tests {
         clock.store(START + SPAN, Ordering::SeqCst);
         let ended = seen.wait_for(|applied| applied.state.overrides().count() == 1);
         let ended = timeout(Duration::from_secs(20), ended).await.expect("it ends");
-        let act = ended.unwrap().state.acts().all().next_back().cloned().unwrap().1;
+        let act = ended.unwrap().state.audit_log().all().next_back().cloned().unwrap().1;
         assert_eq!(act.author, "node/lvs-1");
         assert_eq!(
             act.what,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::auto_rollback::{Countdown, Due, with_reverted_routing};
+use lvsmesh_core::auto_rollback::{Countdown, CountdownAction, with_reverted_routing};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
@@ -42,9 +42,12 @@ async fn follow(
     let mut overdue: Option<(u64, Option<Arc<_>>)> = None;
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
-        let (revision, pending) = (state.revision(), state.trial().is_some());
+        let (revision, pending) = (state.revision(), state.pending_change().is_some());
         overdue = overdue.filter(|(overdue, _)| pending && *overdue == revision);
-        let expired = matches!(countdown.look(raw_now(), state.trial(), None), Some(Due::Back(_)));
+        let expired = matches!(
+            countdown.poll(raw_now(), state.pending_change(), None),
+            Some(CountdownAction::Back(_))
+        );
         if expired && overdue.is_none() && fleet.serving.holds() {
             overdue = Some((revision, with_reverted_routing(&state).map(Arc::new)));
         }
@@ -100,6 +103,6 @@ pub(crate) async fn accept(
         .map(|member| member.name.clone())
         .unwrap_or_default();
     let why = format!("it was not confirmed in time, and {name} reverted its routes and rules");
-    let fate = Due::Back(why).fate(format!("node/{name}"), unix_ms());
+    let fate = CountdownAction::Back(why).into_update(format!("node/{name}"), unix_ms());
     fleet.leader.propose(Command::Trial { revision: request.revision, fate }).await.map(drop)
 }

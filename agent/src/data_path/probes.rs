@@ -42,7 +42,7 @@ impl DataPath {
             .members()
             .filter(|it| it.is_director() && it.id != self.fleet.identity.id)
             .collect();
-        others.retain(|it| !state.events().known().silent.contains(&it.id));
+        others.retain(|it| !state.events().reported_state().silent.contains(&it.id));
         others.sort_by_key(|it| it.is_real_server());
         let prober = others.get(memory.prober % others.len().max(1));
         let mut batches: BTreeMap<(&str, bool), Vec<usize>> = BTreeMap::new();

@@ -1,6 +1,6 @@
 //! Who did what: a change goes into the log with whoever asked for it, if the cluster version allows that.
 
-use lvsmesh_core::command::{Act, Command, Outcome};
+use lvsmesh_core::command::{AuditRecord, Command, Outcome};
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 
@@ -37,7 +37,7 @@ impl FleetHandle {
     ) -> Result<Outcome, CallError> {
         let command = match self.remembers() {
             true => {
-                let act = Act { request: request.to_owned(), ..act(context, what) };
+                let act = AuditRecord { request: request.to_owned(), ..act(context, what) };
                 Command::Asked { act, command: Some(Box::new(command)) }
             }
             false => command,
@@ -70,8 +70,8 @@ impl FleetHandle {
     }
 }
 
-pub(super) fn act(context: &CallContext, what: String) -> Act {
-    Act {
+pub(super) fn act(context: &CallContext, what: String) -> AuditRecord {
+    AuditRecord {
         author: context.author.clone(),
         from: context.from.map_or_else(String::new, |address| address.to_string()),
         unix_ms: unix_ms(),

@@ -106,7 +106,7 @@ pub(crate) fn routes<'a>(
         let route = match answers.get(&member.id) {
             Some(Ok(answer)) => answer.routes.get(&vip.name).cloned().unwrap_or_else(|| {
                 // An agent that has just restarted may still have its addresses.
-                let known = state.routes().of(&vip.name, &member.name).is_some();
+                let known = state.routes().get(&vip.name, &member.name).is_some();
                 without(
                     if known { "unknown" } else { Announcement::Withdrawn.name() },
                     "its agent has not applied the group yet",

@@ -223,7 +223,7 @@ impl ServedState {
     pub(crate) fn net(&self) -> Vec<Command> {
         let local = self.lock();
         match local.journal.first() {
-            Some(_) => local.journal.net(&local.base.state, &self.view.borrow().state),
+            Some(_) => local.journal.net_effect(&local.base.state, &self.view.borrow().state),
             None => Vec::new(),
         }
     }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::command::Rating;
+use lvsmesh_core::command::DynamicWeight;
 use lvsmesh_core::health_probes::{Change, ProbeScheduler, Query};
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::state::State;
@@ -64,7 +64,7 @@ pub(super) struct Checks {
     /// These checks decide for other directors too.
     pub(super) decides: bool,
     /// Weights that the fleet is yet to be told.
-    pub(super) ratings: BTreeMap<(String, SocketAddr), Rating>,
+    pub(super) ratings: BTreeMap<(String, SocketAddr), DynamicWeight>,
 }
 
 impl Checks {

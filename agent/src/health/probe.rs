@@ -67,8 +67,7 @@ impl ProbeKind {
         let encryption = check.kind.is_encrypted().then(|| Encryption {
             host: check.host.clone(),
             verify: check.verify,
-            http2: check.kind.asks_for_health()
-                || check.page.as_ref().is_some_and(|page| page.http2),
+            http2: check.kind.is_grpc() || check.page.as_ref().is_some_and(|page| page.http2),
         });
         match check.kind {
             CheckKind::Tcp | CheckKind::Tls => Self::Connect(encryption),

@@ -177,15 +177,17 @@ impl<P: Proposer> TargetSender<P> {
 
     fn turn(&self, rhythm: &mut Batcher, state: &State) -> BatchAction {
         let events = state.events();
-        let Some(told) = events.known().told.get(&self.name) else { return BatchAction::Wait };
+        let Some(told) = events.reported_state().told.get(&self.name) else {
+            return BatchAction::Wait;
+        };
         // What is not kept any more cannot be repeated.
         let kept = events.all().next().map_or(0, |first| first.number);
         let begun = if told.begun < kept { 0 } else { told.begun };
-        rhythm.turn(raw_now(), events.known().last, told.done, begun)
+        rhythm.turn(raw_now(), events.reported_state().last, told.done, begun)
     }
 
     async fn send(&self, rhythm: &mut Batcher, state: &State, upto: u64) {
-        let Some(told) = state.events().known().told.get(&self.name) else { return };
+        let Some(told) = state.events().reported_state().told.get(&self.name) else { return };
         let Some(message) = Message::of(state, &self.observer.facts(state), told.done, upto) else {
             return;
         };

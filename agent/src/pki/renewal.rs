@@ -44,9 +44,9 @@ async fn follow_members(fleet: &FleetHandle, credentials: &Credentials) {
     let mut applied = fleet.raft.state.clone();
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
-        credentials.know_members(state.doors());
+        credentials.know_members(state.join_tokens());
         if applied
-            .wait_for(|next| next.state.doors().keys().ne(state.doors().keys()))
+            .wait_for(|next| next.state.join_tokens().keys().ne(state.join_tokens().keys()))
             .await
             .is_err()
         {

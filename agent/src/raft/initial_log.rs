@@ -33,7 +33,7 @@ pub fn bootstrap(
         source: error.into(),
     })?;
     let state = State::init(fleet, first)
-        .with_doors(join_tokens)
+        .with_join_tokens(join_tokens)
         .with_fleet_id(Some(FleetId::for_new_fleet(random)));
     super::clear_regressed(log);
     bootstrap_with_state(&mut RedbStore::open(log)?, state)

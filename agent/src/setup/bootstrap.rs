@@ -356,10 +356,10 @@ mod tests {
         let store = RedbStore::open(&log_path(&config.data_dir)).unwrap();
         let snapshot = store.stored_snapshot().unwrap().unwrap();
         let state = lvsmesh_proto::convert::decode_snapshot(&snapshot.data).unwrap();
-        assert!(state.doors().key(started.identity.id).is_some());
+        assert!(state.join_tokens().key(started.identity.id).is_some());
         assert_eq!(started.invitations.len(), 2);
         for invitation in started.invitations {
-            let token = state.doors().token(&invitation.ticket.id).unwrap();
+            let token = state.join_tokens().token(&invitation.ticket.id).unwrap();
             assert!(invitation.ticket.secret.is_behind(&token.hash));
             assert_eq!(invitation.ticket.pin, keys.issuer().unwrap().pin());
             assert_eq!(token.roles, [invitation.role].into());

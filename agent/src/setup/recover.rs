@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::lease_keys::LeaseKeys;
-use lvsmesh_core::state::{DEPARTED, Inconsistent, State};
+use lvsmesh_core::state::{Inconsistent, MAX_FORMER_MEMBERS, State};
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::convert::{self, DecodeError};
 use raft::eraftpb::{ConfState, EntryType, HardState, Snapshot};
@@ -338,7 +338,7 @@ fn alone(mut state: State, own: NodeId, index: u64) -> Result<State, Inconsisten
     let (kept, gone) = parts.members.into_iter().partition(|member| member.id == own);
     parts.members = kept;
     parts.departed.extend::<Vec<Member>>(gone);
-    let excess = parts.departed.len().saturating_sub(DEPARTED);
+    let excess = parts.departed.len().saturating_sub(MAX_FORMER_MEMBERS);
     parts.departed.drain(..excess);
     parts.readiness.retain(|readiness| readiness.node == own);
     parts.doors.forget_others(own);

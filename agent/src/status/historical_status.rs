@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::service_health::Facts;
-use lvsmesh_core::state::{Past, State};
+use lvsmesh_core::state::{HistoricalState, State};
 use lvsmesh_proto::v1;
 
 use super::warnings::{Warnings, Weight};
@@ -13,7 +13,11 @@ use crate::fleet::node_status::node_status;
 use crate::raft::RaftStatus;
 
 /// `state` is the present one: nodes are those that are members now.
-pub(crate) fn past_status(state: &State, past: &Past, answered_by: &str) -> v1::StatusResponse {
+pub(crate) fn past_status(
+    state: &State,
+    past: &HistoricalState,
+    answered_by: &str,
+) -> v1::StatusResponse {
     let views = kernel_planner::explain(&past.state);
     let holder = past.holder.clone().unwrap_or_default();
     let members = past.with_members(state);

@@ -147,7 +147,7 @@ fn real_servers_with_the_same_fault_are_one_concern_with_the_command_that_tells_
 #[test]
 fn a_drained_real_server_is_no_fault() {
     let mut fleet = TestFleet::new();
-    let place = Place::whole(ip(3));
+    let place = Place::all_ports(ip(3));
     let (author, message) = ("operator/ann".into(), "new kernel".into());
     let drain = Drain { author, unix_ms: 1, message, for_reboot: false };
     fleet.run(Command::Drain { places: vec![place], drain: Some(drain) });

@@ -110,7 +110,7 @@ async fn removed(
             PeerKind::Node => id.and_then(|id| now.state.member(id)).is_none(),
             PeerKind::Operator(_) => {
                 let known = key.and_then(|key| now.state.operators().of_key(&key));
-                !now.state.doors().are_unused() && known.is_none()
+                !now.state.join_tokens().are_unused() && known.is_none()
             }
         };
         if state.wait_for(is_gone).await.is_ok() {
@@ -194,7 +194,7 @@ pub(crate) fn telling(status: &StatusResponse) -> StatusResponse {
 
 /// What is on trial, at that moment by the wall clock.
 pub(crate) fn standing(state: &State, now_ms: u64) -> Option<lvsmesh_proto::v1::Trial> {
-    let trial = state.trial()?;
+    let trial = state.pending_change()?;
     Some(lvsmesh_proto::v1::Trial {
         revision: state.revision(),
         back_to: trial.back_to,
@@ -278,7 +278,7 @@ mod tests {
             outgoing: false,
             ahead_by: None,
         };
-        fleet.state = fleet.state.clone().with_doors(doors);
+        fleet.state = fleet.state.clone().with_join_tokens(doors);
         fleet.run(Command::AddOperator { operator, unix_ms: 0 });
         sender.send_replace(fleet.applied());
         let ada = || {

@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::change_trace::Step;
-use lvsmesh_core::state::HISTORY;
+use lvsmesh_core::state::MAX_REVISIONS;
 use opentelemetry::trace::{SpanId, TraceId};
 use opentelemetry::{Context, KeyValue, Value};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 
 /// Changes, as many as the fleet remembers revisions.
-const CHANGES: usize = HISTORY;
+const CHANGES: usize = MAX_REVISIONS;
 /// Other traces. A change is one of them until its entry is applied here.
 const OTHERS: usize = 64;
 /// Steps of all traces, some 300 bytes each.

@@ -41,7 +41,7 @@ impl Session {
     #[must_use]
     pub fn may_look(&self, state: &State, now_ms: u64) -> bool {
         let withdrawn =
-            |key| !state.doors().are_unused() && state.operators().of_key(&key).is_none();
+            |key| !state.join_tokens().are_unused() && state.operators().of_key(&key).is_none();
         now_ms < self.end_ms && !self.key.is_some_and(withdrawn)
     }
 }
@@ -233,7 +233,7 @@ mod tests {
         assert!(ada().may_look(&fleet.state, 999) && !ada().may_look(&fleet.state, 1000));
         let mut doors = JoinTokens::default();
         doors.keep(LVS_1, [7; 32]);
-        fleet.state = fleet.state.clone().with_doors(doors);
+        fleet.state = fleet.state.clone().with_join_tokens(doors);
         assert!(!ada().may_look(&fleet.state, 1));
         let operator = Operator {
             name: "ada".into(),

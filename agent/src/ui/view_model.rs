@@ -149,19 +149,19 @@ pub(super) fn past(state: &State, told: &mut TimelineCursor) -> Option<Value> {
         json!([it.unix_ms, "change", format!("Revision {} by {}{why}", it.revision, it.author)])
     };
     let revisions = state.history().summaries().filter(|it| it.revision > before.revision);
-    let acts = state.acts().all().map(|(_, act)| act).filter(|act| act.unix_ms > before.act);
+    let acts = state.audit_log().all().map(|(_, act)| act).filter(|act| act.unix_ms > before.act);
     // Events tell of drains already.
     let acts =
         acts.filter(|act| !act.what.starts_with("drain") && !act.what.starts_with("undrain"));
     let acts = acts.map(|act| json!([act.unix_ms, "act", format!("{}: {}", act.author, act.what)]));
     let events: Vec<Value> = events.chain(revisions.map(revision)).chain(acts).collect();
     *told = TimelineCursor {
-        event: state.events().known().last,
+        event: state.events().reported_state().last,
         revision: state.revision(),
-        act: state.acts().all().next_back().map_or(0, |(_, act)| act.unix_ms),
+        act: state.audit_log().all().next_back().map_or(0, |(_, act)| act.unix_ms),
     };
     let all = before == TimelineCursor::default();
-    let since = state.remembers_since();
+    let since = state.history_start_ms();
     (all || !events.is_empty()).then(|| json!({ "events": events, "since": since, "all": all }))
 }
 
@@ -187,7 +187,7 @@ mod tests {
             message: String::new(),
             for_reboot: false,
         };
-        let places = vec![Place::whole(ip(3))];
+        let places = vec![Place::all_ports(ip(3))];
         fleet.run(Command::Drain { places, drain: Some(drain) });
         let next = past(&fleet.state, &mut told).expect("a real server was drained");
         let text = "real server 192.168.3.3 is drained by operator/<b>ann</b>";

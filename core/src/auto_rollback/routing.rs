@@ -1,4 +1,4 @@
-//! Routes and rules can cut the holder off from the log, which then cannot roll them back.
+//! Handles routes and rules that can cut the holder off from the log, so that a committed rollback would not reach it.
 
 use std::net::IpAddr;
 
@@ -6,15 +6,15 @@ use crate::command::{Apply, Command};
 use crate::model::{Document, MAIN_TABLE, Vip, VipRule};
 use crate::state::State;
 
-/// A local view with the routes and rules from before the unconfirmed change; `None` if it changed none.
-/// Everything that decides who answers for an address stays as committed.
+/// Returns a local view with the routes and rules from before the unconfirmed change, or `None` if the change did not
+/// touch them. Everything that determines which node answers for an address stays as committed.
 #[must_use]
 pub fn with_reverted_routing(state: &State) -> Option<State> {
-    let before = &state.trial()?.before;
+    let before = &state.pending_change()?.before;
     let mut document = Document::clone(state.document());
     for vip in &mut document.vips {
         let old = before.vips.iter().find(|old| old.name == vip.name);
-        // A prefix length stands for a route to its network.
+        // A prefix length implies a route to its network.
         (vip.routes, vip.rules, vip.prefixes) = old
             .map(|old| (old.routes.clone(), old.rules.clone(), old.prefixes.clone()))
             .unwrap_or_default();
@@ -35,27 +35,34 @@ pub fn with_reverted_routing(state: &State) -> Option<State> {
     })
 }
 
-/// Warns of new routes and rules that apply to the traffic between agents.
+/// Returns warnings for new routes and rules that apply to traffic between agents.
 #[must_use]
 pub fn lockout_warnings(state: &State, document: &Document) -> Vec<String> {
     let routing = |vip: &Vip| (vip.routes.clone(), vip.rules.clone());
-    let changed = |vip: &Vip| !state.document().vips.iter().any(|old| routing(old) == routing(vip));
+    let is_changed =
+        |vip: &Vip| !state.document().vips.iter().any(|old| routing(old) == routing(vip));
     let warning = |(index, vip): (usize, &Vip)| {
         let directors = state.members().filter(|member| member.is_director());
         let pairs = directors.flat_map(|from| state.members().map(move |to| (from, to)));
         pairs.filter(|(from, to)| from.id != to.id).find_map(|(from, to)| {
-            let what = diverts(vip, from.grpc.ip(), to.grpc.ip())?;
+            let culprit = find_diverting_route_or_rule(vip, from.grpc.ip(), to.grpc.ip())?;
             Some(format!(
-                "vips[{index}]: {what} applies to traffic from {} to {}, and can cut the holder off from the fleet; \
+                "vips[{index}]: {culprit} applies to traffic from {} to {}, and can cut the holder off from the fleet; \
                  `--confirm-within` reverts it in that case",
                 from.name, to.name
             ))
         })
     };
-    document.vips.iter().enumerate().filter(|(_, vip)| changed(vip)).filter_map(warning).collect()
+    document
+        .vips
+        .iter()
+        .enumerate()
+        .filter(|(_, vip)| is_changed(vip))
+        .filter_map(warning)
+        .collect()
 }
 
-fn diverts(vip: &Vip, from: IpAddr, to: IpAddr) -> Option<String> {
+fn find_diverting_route_or_rule(vip: &Vip, from: IpAddr, to: IpAddr) -> Option<String> {
     let matches = |rule: &&VipRule| {
         rule.from.contains(&from)
             && rule.to.is_none_or(|network| network.contains(&to))

@@ -1,16 +1,17 @@
-//! What operators do, and who, when and from where.
+//! Audit records.
 
-/// Something that an operator did to the fleet.
+/// A record of an operator's action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Act {
-    /// As a revision's author.
+pub struct AuditRecord {
+    /// The operator, in the same format as a revision's author.
     pub author: String,
-    /// From which address; may be empty.
+    /// The client's address; may be empty.
     pub from: String,
-    /// When, in milliseconds since 1970.
+    /// Time of the action in Unix milliseconds.
     pub unix_ms: u64,
-    /// As the command of `lvsctl` that does it: `drain rs-1: new kernel`. Of a new revision nothing: its history has what changed.
+    /// The action as an `lvsctl` command, such as `drain rs-1: new kernel`. Empty for a new revision, because the
+    /// history records its changes.
     pub what: String,
-    /// The name that whoever asked has given the request; empty: none. Under the same name it is not done twice.
+    /// The client's idempotency key, or empty. A request with the same key is not executed twice.
     pub request: String,
 }

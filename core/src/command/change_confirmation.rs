@@ -1,22 +1,23 @@
-//! What becomes of a change that is taken back by itself unless somebody confirms it.
+//! Updates to a change that is rolled back automatically unless it is confirmed.
 
-/// What becomes of a change on trial.
+/// An update to the change that awaits confirmation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// Nothing yet: so many milliseconds are left. A leader that knows no more than the log goes on from there.
+pub enum ConfirmationUpdate {
+    /// The change is still pending, with this many milliseconds left. A new leader resumes the countdown from this
+    /// value.
     Left(u64),
-    /// It stays.
+    /// The change is confirmed.
     Confirmed {
-        /// Who says so, as in [`super::Apply`].
+        /// See [`super::Apply::author`].
         author: String,
     },
-    /// The document before it is put into force again.
+    /// The change is rolled back to the last confirmed document.
     TakenBack {
-        /// As in [`super::Apply`].
+        /// See [`super::Apply::author`].
         author: String,
-        /// In one line.
+        /// One-line reason for the rollback.
         why: String,
-        /// As in [`super::Apply`].
+        /// See [`super::Apply::unix_ms`].
         unix_ms: u64,
     },
 }

@@ -1,41 +1,40 @@
-//! What an operator drains, and who, when and why.
+//! Drains, and the real servers that they apply to.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::model::RealServer;
 
-/// One real server, or every one at an address; for all services, or for one of them.
+/// The target of a drain or override: a real server address, optionally narrowed to one port and one service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// Its address.
     pub address: IpAddr,
-    /// `None`: whatever the port.
+    /// `None` matches any port.
     pub port: Option<u16>,
-    /// Name of a service; `None`: whatever the service.
+    /// Service name; `None` matches any service.
     pub service: Option<String>,
 }
 
 impl Place {
-    /// Every real server at that address.
+    /// Returns a place that matches all ports and services of an address.
     #[must_use]
-    pub const fn whole(address: IpAddr) -> Self {
+    pub const fn all_ports(address: IpAddr) -> Self {
         Self { address, port: None, service: None }
     }
 
-    /// One real server.
+    /// Returns a place that matches one real server in all services.
     #[must_use]
     pub const fn at(real_server: SocketAddr) -> Self {
         Self { address: real_server.ip(), port: Some(real_server.port()), service: None }
     }
 
-    /// Whether that real server is meant, whatever the service.
+    /// Whether the real server's address and port match. The service is ignored.
     #[must_use]
     pub fn has(&self, real_server: &RealServer) -> bool {
         self.address == real_server.address && self.port.is_none_or(|port| port == real_server.port)
     }
 
-    /// Whether all that the other one means is meant, too.
+    /// Whether this place matches everything that `other` matches.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         self.address == other.address
@@ -43,7 +42,7 @@ impl Place {
             && (self.service.is_none() || self.service == other.service)
     }
 
-    /// `192.0.2.3`, `192.0.2.3:80`.
+    /// Formats the address and optional port: `192.0.2.3` or `192.0.2.3:80`.
     #[must_use]
     pub fn real_server(&self) -> String {
         match self.port {
@@ -54,28 +53,28 @@ impl Place {
 }
 
 impl fmt::Display for Place {
-    /// As an operator names it: `192.0.2.3`, `192.0.2.3:80`, `192.0.2.3:80 --service web`.
+    /// Formats the place as on the command line: `192.0.2.3`, `192.0.2.3:80`, `192.0.2.3:80 --service web`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.real_server())?;
         self.service.iter().try_for_each(|service| write!(f, " --service {service}"))
     }
 }
 
-/// Who drains, when and why.
+/// The author, time and reason of a drain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drain {
-    /// As a revision's author.
+    /// The operator, in the same format as a revision's author.
     pub author: String,
-    /// When, in milliseconds since 1970.
+    /// Start of the drain in Unix milliseconds.
     pub unix_ms: u64,
-    /// Why, in the author's words; may be empty.
+    /// The author's reason; may be empty.
     pub message: String,
-    /// The machine did it itself on its way down, and takes it back when it is up.
+    /// Whether the machine drained itself at shutdown. It then undrains itself when it is up again.
     pub for_reboot: bool,
 }
 
 impl fmt::Display for Drain {
-    /// `drained by operator/ann: new kernel`.
+    /// Example: `drained by operator/ann: new kernel`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "drained by {}", self.author)?;
         if self.message.is_empty() { Ok(()) } else { write!(f, ": {}", self.message) }

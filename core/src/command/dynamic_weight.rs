@@ -1,14 +1,13 @@
-//! The weight that a `dynamic` check gives a real server.
+//! Weights reported by `dynamic` health checks.
 
 use std::net::SocketAddr;
 
-/// What such a check has said last.
+/// The latest weight that a `dynamic` health check reported for a real server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rating {
-    /// Name of the pool.
+pub struct DynamicWeight {
     pub pool: String,
-    /// As the pool lists it.
+    /// The address as listed in the pool.
     pub real_server: SocketAddr,
-    /// `None`: the weight that the document or the pool's source gives it.
+    /// `None` restores the weight from the document or the discovery source.
     pub weight: Option<u32>,
 }

@@ -1,11 +1,11 @@
-//! The commands that a holder acted on while the log could not commit, as one entry.
+//! The log entry for the commands that a holder applied locally while the log could not commit.
 
 use super::Command;
 
 /// A holder's journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merge {
-    /// Identifies the journal; random for each run of an agent.
+    /// The journal's ID, chosen randomly at each agent start.
     pub journal: u64,
     /// Oldest first.
     pub changes: Vec<LocalChange>,
@@ -14,12 +14,11 @@ pub struct Merge {
 /// One command of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalChange {
-    /// Increases within a journal, so that a repeated merge changes nothing.
+    /// Sequence number within the journal. Makes a repeated merge idempotent.
     pub number: u64,
-    /// The last log entry that the holder had applied. Later entries take precedence.
+    /// Index of the last log entry that the holder had applied. Later entries take precedence.
     pub base: u64,
-    /// When it took effect on the holder, in milliseconds since 1970.
+    /// When the command took effect on the holder, in Unix milliseconds.
     pub unix_ms: u64,
-    /// The change.
     pub command: Command,
 }

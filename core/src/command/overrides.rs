@@ -1,37 +1,36 @@
-//! What an operator says of a real server in place of the document and the checks.
+//! Overrides: an operator's replacement for a real server's configured weight or health check result.
 
 use std::fmt;
 
 use crate::model::text;
 
-/// What an operator says, and who, when, why and until when.
+/// An override with its author, time, reason and expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Override {
-    /// What counts.
     pub verdict: Verdict,
-    /// As a revision's author.
+    /// The operator, in the same format as a revision's author.
     pub author: String,
-    /// When it was said, in milliseconds since 1970.
+    /// When the override was set, in Unix milliseconds.
     pub unix_ms: u64,
-    /// Why, in the author's words; may be empty.
+    /// The author's reason; may be empty.
     pub message: String,
-    /// When it ends, by the leader's wall clock, in milliseconds since 1970; `None`: when it is taken back.
+    /// Expiry in Unix milliseconds by the leader's wall clock. If `None`, the override lasts until it is removed.
     pub end_ms: Option<u64>,
 }
 
-/// What counts in place of what is found.
+/// The value that an override forces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
-    /// This weight, whatever the document or a source gives. Its check counts all the same.
+    /// Replaces the weight from the document or the discovery source. Health checks still apply.
     Weight(u32),
-    /// It is up, whatever its check finds.
+    /// Forces the real server up, regardless of health checks.
     Up,
-    /// It is down, whatever its check finds.
+    /// Forces the real server down, regardless of health checks.
     Down,
 }
 
 impl fmt::Display for Override {
-    /// `held up by operator/ann until 2026-03-01T12:00:00Z: the check is wrong`.
+    /// Example: `forced up by operator/ann until 2026-03-01T12:00:00Z: the check is wrong`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { verdict, author, unix_ms: _, message, end_ms } = self;
         match verdict {
@@ -51,19 +50,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_override_says_who_until_when_and_why() {
-        let said = |verdict, end_ms, message: &str| {
+    fn override_display_includes_author_expiry_and_reason() {
+        let display = |verdict, end_ms, message: &str| {
             let (author, message) = ("operator/ann".into(), message.into());
             Override { verdict, author, unix_ms: 0, message, end_ms }.to_string()
         };
         #[rustfmt::skip]
         let cases = [
-            (said(Verdict::Weight(5), None, ""),               "weight 5, set by operator/ann"),
-            (said(Verdict::Up, Some(7_200_000), "bad check"),  "forced up by operator/ann until 1970-01-01T02:00:00Z: bad check"),
-            (said(Verdict::Down, None, "odd answers"),         "forced down by operator/ann: odd answers"),
+            (display(Verdict::Weight(5), None, ""),               "weight 5, set by operator/ann"),
+            (display(Verdict::Up, Some(7_200_000), "bad check"),  "forced up by operator/ann until 1970-01-01T02:00:00Z: bad check"),
+            (display(Verdict::Down, None, "odd answers"),         "forced down by operator/ann: odd answers"),
         ];
-        for (said, expected) in cases {
-            assert_eq!(said, expected);
+        for (display, expected) in cases {
+            assert_eq!(display, expected);
         }
     }
 }

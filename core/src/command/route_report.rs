@@ -1,22 +1,21 @@
-//! What a director reports about its route to a routed VIP group.
+//! Directors' reports on their routes to routed VIP groups.
 
-/// How a director announces a VIP group; the best last.
+/// How a director announces a VIP group, ordered from worst to best.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Announcement {
-    /// Not at all.
+    /// Not announced.
     #[default]
     Withdrawn,
-    /// As a last resort: the router uses it only if no director is ready.
+    /// Announced as a backup route, which the router uses only if no director is ready.
     Spare,
-    /// With the best metric.
+    /// Announced with the best metric.
     Ready,
 }
 
 impl Announcement {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Withdrawn, Self::Spare, Self::Ready];
 
-    /// The word for it, which stays.
+    /// Returns the stable name used in output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -27,30 +26,29 @@ impl Announcement {
     }
 }
 
-/// Whether the routing daemon passes the announcement on to a router.
+/// Whether the routing daemon exports the announcement to a router.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Export {
-    /// `agent.toml` names no daemon, or the announcement is too new to tell.
+    /// `agent.toml` configures no daemon, or the announcement is too recent to check.
     #[default]
     Unchecked,
     /// The daemon's control socket cannot be read.
     Unknown,
-    /// At least one established session exports it.
+    /// At least one established session exports the route.
     Yes,
-    /// None does.
+    /// No session exports the route.
     No,
-    /// No session exports its IPv6 addresses.
+    /// No session exports the group's IPv6 addresses.
     OnlyIpv4,
-    /// No session exports its IPv4 addresses.
+    /// No session exports the group's IPv4 addresses.
     OnlyIpv6,
 }
 
 impl Export {
-    /// All of them.
     pub const ALL: [Self; 6] =
         [Self::Unchecked, Self::Unknown, Self::Yes, Self::No, Self::OnlyIpv4, Self::OnlyIpv6];
 
-    /// Of a group with addresses of both families.
+    /// Combines the IPv4 and IPv6 export states of a dual-stack group.
     #[must_use]
     pub const fn of_both(ipv4: Self, ipv6: Self) -> Self {
         match (ipv4, ipv6) {
@@ -61,7 +59,7 @@ impl Export {
         }
     }
 
-    /// What is known not to be exported.
+    /// Returns an error message if some addresses are known not to be exported.
     #[must_use]
     pub const fn failure(self) -> Option<&'static str> {
         match self {
@@ -76,7 +74,7 @@ impl Export {
         }
     }
 
-    /// The word for it, which stays.
+    /// Returns the stable name used in output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -93,14 +91,14 @@ impl Export {
 /// One director's route to one VIP group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// What the agent has put on its devices.
+    /// The announcement that the agent has configured on its devices.
     pub announcement: Announcement,
-    /// What the routing daemon makes of it.
+    /// Whether the routing daemon exports the announcement.
     pub export: Export,
 }
 
 impl Route {
-    /// For the addresses of one family.
+    /// Returns the route as it applies to one address family.
     #[must_use]
     pub const fn of_family(self, ipv6: bool) -> Self {
         let export = match (self.export, ipv6) {
@@ -111,19 +109,19 @@ impl Route {
         Self { export, ..self }
     }
 
-    /// The announcement that is sent to a router, in the better of its address families.
+    /// Returns the announcement that a router receives in the better of the two address families.
     #[must_use]
     pub fn best(self) -> Announcement {
         self.of_family(false).effective().max(self.of_family(true).effective())
     }
 
-    /// The same in the worse of them.
+    /// Returns the announcement that a router receives in the worse of the two address families.
     #[must_use]
     pub fn effective(self) -> Announcement {
         if self.export.failure().is_some() { Announcement::Withdrawn } else { self.announcement }
     }
 
-    /// Whether it can be relied on to take over another director's traffic.
+    /// Whether this route can be relied on to take over another director's traffic.
     #[must_use]
     pub fn is_dependable(self) -> bool {
         self.effective() == Announcement::Ready && self.export != Export::Unknown
@@ -133,10 +131,8 @@ impl Route {
 /// A director's report about one VIP group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteReport {
-    /// Name of the group.
     pub group: String,
-    /// The director's route.
     pub route: Route,
-    /// Why it is not ready, in one line; empty if it is.
+    /// One-line reason why the route is not ready; empty if it is ready.
     pub reason: String,
 }

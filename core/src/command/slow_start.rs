@@ -1,17 +1,16 @@
-//! How much of its weight a real server has while it starts slowly.
+//! Slow start progress.
 
 use std::net::SocketAddr;
 
-/// So many parts make a whole weight.
-pub const WHOLE: u8 = 10;
+/// The value of [`SlowStartStep::tenths`] at full weight.
+pub const FULL_WEIGHT_TENTHS: u8 = 10;
 
-/// A real server that is back and does not have its whole weight yet.
+/// The slow start progress of one real server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Share {
-    /// Name of the pool.
+pub struct SlowStartStep {
     pub pool: String,
-    /// As the pool lists it.
+    /// The address as listed in the pool.
     pub real_server: SocketAddr,
-    /// Of [`WHOLE`]; with all of them its start is over.
+    /// The current fraction of the weight. Slow start ends at [`FULL_WEIGHT_TENTHS`].
     pub tenths: u8,
 }

@@ -110,8 +110,10 @@ pub fn listeners(state: &State) -> Vec<Listener> {
             .copied()
             .unwrap_or_default();
         for vip in document.vip(&service.vip).into_iter().flat_map(|group| service.served(group)) {
-            let behind =
-                document.behind(service, pool, vip).map(|it| (it.socket_addr(), it)).collect();
+            let behind = document
+                .real_servers_for_vip(service, pool, vip)
+                .map(|it| (it.socket_addr(), it))
+                .collect();
             all.push(listener(service, vip, &view, &behind));
         }
     }

@@ -10,9 +10,9 @@ use proptest::sample::select;
 use super::model::{
     Attach, Auth, By, Check, CheckKind, Checksum, Coexist, ConsulAgent, ConsulSource, Discovery,
     DnsRecord, DnsSource, DnsZone, Document, Engine, EtcdSource, Exchange, Failback, FileSource,
-    Fleet, Forwarding, Garp, Guard, Header, HeaderValue, HttpSource, Ipvs, KubernetesSource,
-    Listen, Lookup, Mail, MailTls, Marking, Method, NacosSource, NewServers, NoQuorum,
-    Notifications, OnFailure, Page, Peers, Persistence, Pool, PoolSource, PortRange, Protocol,
+    Fleet, Forwarding, Garp, Guard, Header, HeaderValue, HttpCheck, HttpSource, Ipvs,
+    KubernetesSource, Listen, Lookup, Mail, MailTls, Marking, Method, NacosSource, NewServers,
+    NoQuorum, Notifications, OnFailure, Peers, Persistence, Pool, PoolSource, PortRange, Protocol,
     Publication, RealServer, RecordType, Registry, Routed, Scheduler, SchedulerFlag, Service,
     Sorry, Statuses, Through, TlsFiles, Unserved, Vip, Vrrp, VrrpVersion, Webhook, WebhookFormat,
     WebhookUrl,
@@ -492,18 +492,18 @@ fn check() -> impl Strategy<Value = Check> {
                 2 if kind != CheckKind::Ping => By::Both,
                 _ => By::Director,
             },
-            source: (kind.leaves() && rise % 6 == 1).then(|| "10.1.0.0/16".parse().unwrap()),
-            fwmark: (kind.leaves() && rise % 6 == 3).then_some(rise),
+            source: (kind.sends_to_port() && rise % 6 == 1).then(|| "10.1.0.0/16".parse().unwrap()),
+            fwmark: (kind.sends_to_port() && rise % 6 == 3).then_some(rise),
             interval,
             timeout: Duration::from_millis(timeout),
             retries,
             delay_before_retry: Duration::from_millis(delay),
             rise,
             helo: host.clone().filter(|_| kind == CheckKind::Smtp),
-            service: host.clone().filter(|_| kind.asks_for_health()),
+            service: host.clone().filter(|_| kind.is_grpc()),
             host: host.filter(|_| kind.has_host()),
             verify: verify || !kind.is_encrypted(),
-            page: kind.asks_for_a_page().then_some(own.0),
+            page: kind.is_http().then_some(own.0),
             file: (kind == CheckKind::File).then(|| format!("/run/{retries}")),
             command: (kind == CheckKind::Command).then(|| format!("c{retries}")),
             dynamic: false,
@@ -524,7 +524,7 @@ fn lookup() -> impl Strategy<Value = Lookup> {
     (name, select(&RecordType::ALL[..])).prop_map(|(name, record)| Lookup { name, record })
 }
 
-fn page() -> impl Strategy<Value = Page> {
+fn page() -> impl Strategy<Value = HttpCheck> {
     let statuses = (100u16..=599, 100u16..=599)
         .prop_map(|(one, other)| Statuses { first: one.min(other), last: one.max(other) });
     let status = proptest::collection::vec(statuses, 1..4);
@@ -540,7 +540,7 @@ fn page() -> impl Strategy<Value = Page> {
             };
             let headers = vec![Header { name: "X-Probe".into(), value }];
             let headers = headers.into_iter().filter(|_| path.len() % 2 == 0).collect();
-            Page { http2: path.len() % 3 == 0, path, method, headers, status, body, digest }
+            HttpCheck { http2: path.len() % 3 == 0, path, method, headers, status, body, digest }
         },
     )
 }
@@ -548,7 +548,7 @@ fn page() -> impl Strategy<Value = Page> {
 fn service(vips: usize, pools: usize) -> impl Strategy<Value = (usize, usize, Service)> {
     let schedule = select(&Scheduler::ALL[..]).prop_flat_map(|scheduler| {
         let flags: Vec<_> =
-            SchedulerFlag::ALL.into_iter().filter(|flag| flag.is_of(scheduler)).collect();
+            SchedulerFlag::ALL.into_iter().filter(|flag| flag.is_valid_for(scheduler)).collect();
         let count = 0..=flags.len();
         (Just(scheduler), proptest::sample::subsequence(flags, count))
     });

@@ -206,7 +206,7 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
             let outside = outside(value, setting.least, setting.most);
             found
                 .add(path, format!("{name}: {outside}"))
-                .hint(format!("{} is the kernel's default", setting.kernel()));
+                .hint(format!("{} is the kernel's default", setting.kernel_default_text()));
         } else if *name == "sync_ports" && !value.cast_unsigned().is_power_of_two() {
             found.add(path, format!("{name}: {value} is not a power of two"));
         }

@@ -168,11 +168,11 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
 }
 
 fn scheduling(path: &str, service: &Service, found: &mut Findings) {
-    for flag in service.flags.iter().filter(|flag| !flag.is_of(service.scheduler)) {
+    for flag in service.flags.iter().filter(|flag| !flag.is_valid_for(service.scheduler)) {
         let scheduler = service.scheduler;
         let possible: Vec<_> = SchedulerFlag::ALL
             .into_iter()
-            .filter(|flag| flag.is_of(scheduler))
+            .filter(|flag| flag.is_valid_for(scheduler))
             .map(|flag| format!("`{}`", flag.name()))
             .collect();
         found

@@ -141,8 +141,8 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
     for (index, Publication { registry, services, ttl }) in all.iter().enumerate() {
         let path = format!("fleet.publish[{index}]");
         registry_rules(&format!("{path}.{}", registry.name()), registry, found);
-        if all[..index].iter().any(|other| other.registry.is_at(registry)) {
-            found.add(path.clone(), format!("{} is listed twice", registry.place()));
+        if all[..index].iter().any(|other| other.registry.is_same_as(registry)) {
+            found.add(path.clone(), format!("{} is listed twice", registry.description()));
         }
         found.span(&format!("{path}.ttl"), *ttl, &TTL);
         for (place, service) in services.iter().enumerate() {
@@ -196,12 +196,12 @@ fn told(publication: &Publication) -> String {
             let token = token_file.as_ref();
             let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
             let unverified = if *verify { "" } else { " unverified" };
-            format!("{}{tags}{token}{}{unverified}", registry.place(), tls::told(tls))
+            format!("{}{tags}{token}{}{unverified}", registry.description(), tls::told(tls))
         }
         Registry::Dns(DnsZone { key_file, .. }) => {
             let key = key_file.as_ref();
             let key = key.map_or_else(String::new, |file| format!(" with the key in {file}"));
-            format!("{}{key}", registry.place())
+            format!("{}{key}", registry.description())
         }
         Registry::Etcd(source @ EtcdSource { .. }) => etcd::told(source),
     };

@@ -68,7 +68,7 @@ fn repeats(names: &[&str]) -> bool {
 }
 
 pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
-    let name = |pool: &Pool| pool.stand_in().unwrap_or_default().to_owned();
+    let name = |pool: &Pool| pool.sorry_pool().unwrap_or_default().to_owned();
     difference.field("sorry", name(old), name(new));
     let settings = |pool: &Pool| {
         let sorry = pool.sorry.as_ref();

@@ -143,7 +143,7 @@ fn garp(at: At<'_>, faults: &mut Faults) -> Garp {
 pub(super) fn write(vip: &Vip) -> Value {
     let excluded = &vip.addresses[vip.advertised().len()..];
     let held = !vip.is_routed();
-    let written = |all: &[IpAddr]| values(all, |address| vip.written(*address).into());
+    let written = |all: &[IpAddr]| values(all, |address| vip.format_address(*address).into());
     object(
         &VIP,
         [
@@ -300,7 +300,8 @@ pub(super) fn differences(old: &Vip, new: &Vip, difference: &mut Difference) {
     difference.list("address", old.advertised(), new.advertised(), ToString::to_string);
     let excluded = |vip: &Vip| vip.addresses[vip.advertised().len()..].to_vec();
     difference.list("excluded", &excluded(old), &excluded(new), ToString::to_string);
-    let prefixes = |vip: &Vip| vip.prefixes.keys().map(|it| vip.written(*it)).collect::<Vec<_>>();
+    let prefixes =
+        |vip: &Vip| vip.prefixes.keys().map(|it| vip.format_address(*it)).collect::<Vec<_>>();
     difference.list("prefix", &prefixes(old), &prefixes(new), ToString::to_string);
     difference.list("route", &old.routes, &new.routes, ToString::to_string);
     difference.list("rule", &old.rules, &new.rules, ToString::to_string);

@@ -25,7 +25,7 @@ pub fn advice(document: &Document) -> Vec<String> {
 fn stranded(document: &Document) -> impl Iterator<Item = String> {
     document.services.iter().enumerate().filter_map(|(index, service)| {
         let PoolSource::Listed(pool) = &document.pool(&service.pool)?.source else { return None };
-        let is_stranded = |vip: &_| !pool.is_empty() && document.behind(service, pool, *vip).next().is_none();
+        let is_stranded = |vip: &_| !pool.is_empty() && document.real_servers_for_vip(service, pool, *vip).next().is_none();
         let vip = service.served(document.vip(&service.vip)?).find(is_stranded)?;
         Some(format!(
             "services[{index}]: {vip} has no real server of its address family, and only tunnels without `sync` \
@@ -254,20 +254,20 @@ fn unreachable(document: &Document) -> impl Iterator<Item = String> {
         };
         let all: u64 = listed.iter().map(|real_server| u64::from(real_server.weight)).sum();
         let name = &pool.name;
-        let Some(other) = pool.stand_in() else {
-            let needed = sorry.needed(true);
+        let Some(other) = pool.sorry_pool() else {
+            let needed = sorry.required_weight(true);
             return (all < needed).then(|| {
                 format!(
                     "pools[{index}].quorum: the total weight of `{name}` is {all}, but {needed} is needed to reach its quorum"
                 )
             });
         };
-        if all < sorry.needed(false) {
+        if all < sorry.required_weight(false) {
             return Some(format!(
                 "pools[{index}].quorum: the total weight of `{name}` is only {all}, so its sorry pool `{other}` always serves instead"
             ));
         }
-        let back = sorry.needed(true);
+        let back = sorry.required_weight(true);
         (all < back).then(|| {
             format!(
                 "pools[{index}].hysteresis: the total weight of `{name}` is {all}, but it needs {back} to recover: once the sorry pool `{other}` takes over, traffic never switches back"

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::{HealthChange, Rating};
+use crate::command::{DynamicWeight, HealthChange};
 use crate::health::{self, Check, Health, Unhealthy};
 use crate::model;
 use crate::state::State;
@@ -374,11 +374,12 @@ impl ProbeScheduler {
 
     /// A probe has passed and gives that weight, or none. Returns the real servers for which the fleet has another.
     #[must_use]
-    pub fn ratings(&self, query: &Query, weight: Option<u32>) -> Vec<Rating> {
+    pub fn ratings(&self, query: &Query, weight: Option<u32>) -> Vec<DynamicWeight> {
         let (true, Some(state)) = (query.settings.dynamic, &self.state) else { return Vec::new() };
         let askers = self.askers.get(query).into_iter().flatten();
-        let news = askers.filter(|(pool, at)| state.ratings().of(pool, *at) != weight);
-        news.map(|(pool, at)| Rating { pool: pool.to_string(), real_server: *at, weight }).collect()
+        let news = askers.filter(|(pool, at)| state.dynamic_weights().get(pool, *at) != weight);
+        news.map(|(pool, at)| DynamicWeight { pool: pool.to_string(), real_server: *at, weight })
+            .collect()
     }
 
     /// Takes back a probe that could not be made.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::command::{Share, WHOLE};
+use crate::command::{FULL_WEIGHT_TENTHS, SlowStartStep};
 use crate::state::State;
 use crate::time::Mono;
 
@@ -24,9 +24,9 @@ impl SlowStart {
     /// Takes what the fleet knows. A new leader does not know since when, and lets a whole step pass.
     pub fn update(&mut self, state: &State, now: Mono) {
         let mut before = std::mem::take(&mut self.0);
-        for Share { pool, real_server, tenths } in state.shares() {
+        for SlowStartStep { pool, real_server, tenths } in state.slow_starts() {
             let span = state.document().pool(&pool).and_then(|pool| pool.slow_start);
-            let step = span.unwrap_or_default() / WHOLE.into();
+            let step = span.unwrap_or_default() / FULL_WEIGHT_TENTHS.into();
             let key = (pool, real_server);
             let known = before.remove(&key).filter(|(had, _)| *had == tenths);
             self.0.insert(key, known.unwrap_or((tenths, now.after(step))));
@@ -40,12 +40,12 @@ impl SlowStart {
     }
 
     /// The steps that are due.
-    pub fn take(&mut self, now: Mono) -> Vec<Share> {
+    pub fn take(&mut self, now: Mono) -> Vec<SlowStartStep> {
         let due = self.0.iter_mut().filter(|(_, (_, due))| *due <= now.after(TOGETHER));
         let step =
             |((pool, real_server), (tenths, due)): (&(String, SocketAddr), &mut (u8, Mono))| {
                 *due = now.after(AGAIN);
-                Share { pool: pool.clone(), real_server: *real_server, tenths: *tenths + 1 }
+                SlowStartStep { pool: pool.clone(), real_server: *real_server, tenths: *tenths + 1 }
             };
         due.map(step).collect()
     }

@@ -219,9 +219,10 @@ fn a_real_server_that_is_back_gets_its_weight_in_ten_steps() {
     slow.slow_start = Some(30 * SECOND);
     let mut site = Site::new(vec![slow]);
     site.pass(7 * SECOND, |port| (port == 80).then_some("refused"));
-    let (share, mut easing) = (|site: &Site| site.state.share("web", at(80)), SlowStart::default());
+    let (share, mut easing) =
+        (|site: &Site| site.state.slow_start_tenths("web", at(80)), SlowStart::default());
     site.pass(6 * SECOND, |_| None);
-    assert_eq!((share(&site), site.state.share("web", at(81))), (Some(1), None));
+    assert_eq!((share(&site), site.state.slow_start_tenths("web", at(81))), (Some(1), None));
 
     let mut now = site.now;
     for step in 2..=10 {

@@ -7,7 +7,7 @@ use super::lookup_cache::{Lookup, Reported};
 use crate::command::{Drain, Override, Place, Verdict};
 use crate::document::routing_loop;
 use crate::health::Unhealthy;
-use crate::model::address_families::{can_be_behind, mixed};
+use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Forwarding, Listen, Member, OnFailure, Pool, RealServer, Scheduler, Service};
 use crate::plan::RealServerSide;
 
@@ -103,16 +103,16 @@ pub(super) fn assess<'a>(
     let mut assessments = Vec::new();
     let state = lookup.state;
     let all = state.real_servers(pool);
-    let mixed = mixed(state.document(), all, vip);
+    let mixed = allows_mixed_families(state.document(), all, vip);
     let routed = lookup.names.group(service).filter(|group| group.is_routed());
     for listed in all {
-        let listed = state.ratings().on(&pool.name, listed);
+        let listed = state.dynamic_weights().apply_to(&pool.name, listed);
         let name = Some(service.name.as_str());
         let drained = state.drained(&listed, name);
         let said = state.overridden(&listed);
         let real_server = RealServer { weight: state.weight_of(&listed, name), ..listed };
         let forwarding = service.forwarding_to(&real_server);
-        if !can_be_behind(service, &real_server, vip, mixed) {
+        if !can_serve_vip(service, &real_server, vip, mixed) {
             continue;
         }
         let index = assessments.len();

@@ -146,7 +146,7 @@ pub fn on_sorry(state: &State) -> Vec<(&str, bool)> {
     let mut found = Vec::new();
     for (index, service) in state.document().services.iter().enumerate() {
         let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
-        if pool.stand_in().is_some() {
+        if pool.sorry_pool().is_some() {
             let elsewhere = service.served(vip).any(|address| {
                 let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
                 tiers.iter().skip(1).any(|tier| tier.serves)

@@ -304,9 +304,9 @@ impl Last {
                 other.health_fault(pool, *real_server) != Some(fault)
             });
             touched.extend(faults.map(|(pool, ..)| pool));
-            touched.extend(one.ratings().differing(other.ratings()));
+            touched.extend(one.dynamic_weights().changed_pools(other.dynamic_weights()));
         }
-        let shares = |state: &State| state.shares().collect::<Vec<_>>();
+        let shares = |state: &State| state.slow_starts().collect::<Vec<_>>();
         let (had, has) = (shares(before), shares(state));
         if had != has {
             let eased =
@@ -316,7 +316,7 @@ impl Last {
         let mut nodes = self.unconfirmed.clone();
         // Readiness decides the table, which only directors have.
         if director {
-            nodes.extend(before.all_readiness().differing(state.all_readiness()));
+            nodes.extend(before.all_readiness().changed_nodes(state.all_readiness()));
         }
         let mut addresses: BTreeSet<IpAddr> = nodes
             .iter()
@@ -339,7 +339,8 @@ impl Last {
         let has_sorry = |pool: &&Pool| pool.sorry.is_some();
         let backed = || is.pools.iter().filter(has_sorry);
         // A memory of its own, beside what it was made from.
-        let weighed = backed().filter(|pool| before.needed(pool) != state.needed(pool));
+        let weighed =
+            backed().filter(|pool| before.required_weight(pool) != state.required_weight(pool));
         touched.extend(weighed.map(|pool| pool.name.as_str()));
         if !touched.is_empty() {
             // What touches a pool touches those that it stands in for.
@@ -359,7 +360,7 @@ fn is_followed<'a>(
     state: &'a State,
     was: &Arc<Document>,
 ) -> Option<(&'a BTreeSet<String>, &'a BTreeSet<String>)> {
-    state.step().since(was)
+    state.document_diff().since(was)
 }
 
 struct Services<'a> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use super::document_index::Names;
-use crate::model::address_families::{can_be_behind, mixed};
+use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Listen, Member, Protocol};
 use crate::state::State;
 
@@ -32,8 +32,9 @@ pub fn doors(state: &State, member: &Member) -> BTreeSet<ListenAddress> {
             for own in all.iter().filter(|own| member.addresses.contains(&own.address)) {
                 let keeps = service.forwarding_to(own).keeps_ports();
                 let served = service.served(vip);
-                let behind = served
-                    .filter(|vip| can_be_behind(service, own, *vip, mixed(document, all, *vip)));
+                let behind = served.filter(|vip| {
+                    can_serve_vip(service, own, *vip, allows_mixed_families(document, all, *vip))
+                });
                 doors.extend(behind.map(|vip| {
                     let address = if keeps { vip } else { own.address };
                     ListenAddress { protocol, at: SocketAddr::new(address, own.port) }

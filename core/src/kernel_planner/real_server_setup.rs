@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::document_index::Names;
 use super::forwarding_setup;
-use crate::model::address_families::{can_be_behind, mixed};
+use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Document, Member, NodeId};
 use crate::plan::{RealServerSide, arp_sysctls};
 use crate::state::State;
@@ -52,8 +52,8 @@ pub(super) fn real_server_sides<'a>(
                         side.addresses.extend(service.served(vip));
                     }
                     for address in service.served(vip) {
-                        let mixed = mixed(document, all, address);
-                        if can_be_behind(service, own, address, mixed) {
+                        let mixed = allows_mixed_families(document, all, address);
+                        if can_serve_vip(service, own, address, mixed) {
                             side.paths.merge(
                                 forwarding_setup::share(document, service, address, own, member)
                                     .paths,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::eligibility::{self, Assessment};
 use super::lookup_cache::Lookup;
-use crate::command::WHOLE;
+use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, Scheduler, Service};
 use crate::state::State;
 
@@ -67,7 +67,7 @@ impl<'a> Tier<'a> {
         let assessments = eligibility::assess(lookup, service, pool, vip);
         let up = assessments.iter().filter(|it| it.serving && !it.kept);
         let up = up.map(|it| u64::from(it.real_server.weight)).sum();
-        let needed = lookup.state.needed(pool);
+        let needed = lookup.state.required_weight(pool);
         Self { pool, serves: false, assessments, up, needed }
     }
 
@@ -109,8 +109,8 @@ impl<'a> Tier<'a> {
     fn serve(&mut self, state: &State) {
         self.serves = true;
         for it in self.assessments.iter_mut().filter(|it| it.serving && it.real_server.weight > 0) {
-            let share = state.share(&self.pool.name, it.real_server.socket_addr());
-            let told = |tenths| format!("slow start: {tenths}/{WHOLE} of its weight");
+            let share = state.slow_start_tenths(&self.pool.name, it.real_server.socket_addr());
+            let told = |tenths| format!("slow start: {tenths}/{FULL_WEIGHT_TENTHS} of its weight");
             it.reason = share.map(told).or(it.reason.take());
         }
         let least = self.pool.min_healthy;

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::command::{
-    Apply, Candidate, Command, Discovered, Drain, HealthChange, Outcome, Override, Place, Rating,
-    Readiness, Share, SourceStatus, Verdict, WHOLE,
+    Apply, Candidate, Command, Discovered, Drain, DynamicWeight, FULL_WEIGHT_TENTHS, HealthChange,
+    Outcome, Override, Place, Readiness, SlowStartStep, SourceStatus, Verdict,
 };
 use crate::model::*;
 use crate::plan::*;
@@ -121,7 +121,7 @@ impl Fleet3 {
 
     fn drain_for(&mut self, last: u8, service: Option<&str>, on: bool) {
         let service = service.map(ToOwned::to_owned);
-        let places = vec![Place { service, ..Place::whole(ip(last)) }];
+        let places = vec![Place { service, ..Place::all_ports(ip(last)) }];
         let message = "new kernel".to_owned();
         let author = "operator/ann".to_owned();
         let drain = on.then_some(Drain { author, unix_ms: 0, message, for_reboot: false });
@@ -137,7 +137,7 @@ impl Fleet3 {
             message: "trial".into(),
             end_ms: Some(7_200_000),
         });
-        let places = vec![Place::whole(ip(last))];
+        let places = vec![Place::all_ports(ip(last))];
         self.run(Command::Override { places, said });
     }
 

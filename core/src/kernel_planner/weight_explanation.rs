@@ -12,7 +12,7 @@ use super::ipvs_table::virtual_services;
 use super::lookup_cache::Lookup;
 use super::sorry_pools::{self, Tier};
 use super::weights::Weights;
-use crate::command::{Drain, Override, SourceStatus, Verdict, WHOLE};
+use crate::command::{Drain, FULL_WEIGHT_TENTHS, Override, SourceStatus, Verdict};
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::{By, Check, NodeId, NodeName, Pool, PoolSource, Service, text};
@@ -230,7 +230,7 @@ fn overridden(said: &Override, place: &str) -> Link {
 /// Where the weight comes from.
 fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
     let (by, remedy) = match &pool.source {
-        _ if state.ratings().of(&pool.name, at) == Some(weight) => (
+        _ if state.dynamic_weights().get(&pool.name, at) == Some(weight) => (
             "from the exit status of its health check".to_owned(),
             format!("override it with `lvsctl override {at} --weight N`"),
         ),
@@ -252,11 +252,11 @@ fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
             )
         }
     };
-    let slow = match (pool.slow_start, state.share(&pool.name, at)) {
+    let slow = match (pool.slow_start, state.slow_start_tenths(&pool.name, at)) {
         (None, _) => String::new(),
-        (Some(_), None) => format!("; multiplied by {WHOLE} in IPVS for slow start"),
+        (Some(_), None) => format!("; multiplied by {FULL_WEIGHT_TENTHS} in IPVS for slow start"),
         (Some(_), Some(tenths)) => {
-            format!("; slow start: currently at {tenths}/{WHOLE} of this weight")
+            format!("; slow start: currently at {tenths}/{FULL_WEIGHT_TENTHS} of this weight")
         }
     };
     match weight {

@@ -3,7 +3,7 @@
 //! `sh` and `mh` deal out their slots in turns, as many to each real server as it weighs. Real servers whose turn comes when the table is full get no client.
 
 use super::sorry_pools::Tier;
-use crate::command::WHOLE;
+use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, RealServer, Scheduler, Service};
 use crate::state::State;
 
@@ -20,16 +20,18 @@ impl<'a> Weights<'a> {
     pub(super) fn of(state: &'a State, service: &Service, tier: &Tier<'a>) -> Self {
         let (pool, listed) = (tier.pool, || tier.assessments.iter().map(|it| it.grounds.listed));
         let starting = || {
-            tier.assessments
-                .iter()
-                .any(|it| state.share(&pool.name, it.real_server.socket_addr()).is_some())
+            tier.assessments.iter().any(|it| {
+                state.slow_start_tenths(&pool.name, it.real_server.socket_addr()).is_some()
+            })
         };
-        let tenths = || listed().map(|weight| u64::from(weight) * u64::from(WHOLE)).sum::<u64>();
+        let tenths = || {
+            listed().map(|weight| u64::from(weight) * u64::from(FULL_WEIGHT_TENTHS)).sum::<u64>()
+        };
         // A quarter of the table, so that the last, unfinished round hardly counts.
         let fitting = |room: u64| (room, room.max(tenths()));
         let scale =
             if pool.slow_start.is_none() || (service.scheduler == Scheduler::Sh && !starting()) {
-                (1, WHOLE.into())
+                (1, FULL_WEIGHT_TENTHS.into())
             } else if service.scheduler == Scheduler::Sh {
                 fitting(64)
             } else if service.scheduler == Scheduler::Mh && starting() {
@@ -42,17 +44,17 @@ impl<'a> Weights<'a> {
 
     /// What it weighs in the table, if its pool serves.
     pub(super) fn weight(&self, real_server: &RealServer) -> u32 {
-        let share = self.state.share(&self.pool.name, real_server.socket_addr());
+        let share = self.state.slow_start_tenths(&self.pool.name, real_server.socket_addr());
         if real_server.weight == 0 {
             0
         } else {
-            self.scaled(real_server.weight, share.unwrap_or(WHOLE))
+            self.scaled(real_server.weight, share.unwrap_or(FULL_WEIGHT_TENTHS))
         }
     }
 
     /// What one of weight 0 is hashed by: as before it was drained, so that no other client moves. If its listed weight is 0, as the heaviest.
     pub(super) fn resting(&self, listed: u32) -> u32 {
-        self.scaled(if listed == 0 { self.heaviest } else { listed }, WHOLE)
+        self.scaled(if listed == 0 { self.heaviest } else { listed }, FULL_WEIGHT_TENTHS)
     }
 
     fn scaled(&self, weight: u32, tenths: u8) -> u32 {

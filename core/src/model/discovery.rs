@@ -1,40 +1,38 @@
-//! Sources that real servers are found by.
+//! Discovery sources for real servers.
 //!
-//! To add a source, add it to [`Discovery`]. Its keys get a file in `core/src/document/discovery/`, its client one in `agent/src/discovery/`,
-//! and its message goes into `proto/lvsmesh/v1/desired.proto`. Describe it in `docs/guides/discovery.md`.
+//! To add a source, add a variant to [`Discovery`]. Add a file for its keys in `core/src/document/discovery/`, a client
+//! in `agent/src/discovery/`, and a message in `proto/lvsmesh/v1/desired.proto`. Describe it in
+//! `docs/guides/discovery.md`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::TlsFiles;
 
-/// How real servers are found.
+/// A source from which real servers are discovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Discovery {
-    /// A watched file in the form of Prometheus' `file_sd`.
+    /// A watched file in Prometheus' `file_sd` format.
     File(FileSource),
-    /// A DNS name that is asked at an interval.
+    /// A DNS name that is resolved periodically.
     Dns(DnsSource),
-    /// A web page in the form of Prometheus' `http_sd`.
+    /// An HTTP endpoint in Prometheus' `http_sd` format.
     Http(HttpSource),
-    /// A service that is registered in a Consul.
     Consul(ConsulSource),
-    /// Keys of an etcd.
     Etcd(EtcdSource),
-    /// The endpoints of a service in a Kubernetes.
     Kubernetes(KubernetesSource),
-    /// A service that is registered in a Nacos.
     Nacos(NacosSource),
     /// A client that calls `SyncPool`.
     Push,
 }
 
-/// What protects a pool from what its source says.
+/// Safeguards against sudden changes in a pool's discovery results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guard {
-    /// An answer with less than half of the real servers counts once the source has stood by it for so long; 0: at once.
+    /// How long a result with fewer than half of the real servers must persist before it is applied; 0 applies it at
+    /// once.
     pub hold_back: Duration,
-    /// A real server that the source names no more keeps its open connections for so long at most; 0: it leaves at once.
+    /// Maximum time for which a real server that left the result keeps its open connections; 0 removes it at once.
     pub drain: Duration,
 }
 
@@ -45,7 +43,7 @@ impl Default for Guard {
 }
 
 impl Discovery {
-    /// Its certificates, if it uses HTTP.
+    /// Returns the TLS files of an HTTP-based source.
     #[must_use]
     pub const fn tls(&self) -> Option<&TlsFiles> {
         match self {
@@ -58,7 +56,7 @@ impl Discovery {
         }
     }
 
-    /// The file with its token or password.
+    /// Returns the path of the source's token or password file.
     #[must_use]
     pub fn credential_file(&self) -> Option<&str> {
         match self {
@@ -71,7 +69,7 @@ impl Discovery {
         }
     }
 
-    /// The document's key for that kind of source.
+    /// Returns the document key for this kind of source.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -86,27 +84,27 @@ impl Discovery {
         }
     }
 
-    /// Whether it asks for the same thing as another, be it at another interval or through other servers.
+    /// Whether both sources query the same set of real servers, ignoring intervals and which servers are contacted.
     #[must_use]
-    pub fn asks_the_same_as(&self, other: &Self) -> bool {
+    pub fn has_same_query(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::File(one), Self::File(other)) => one.path == other.path,
-            (Self::Dns(one), Self::Dns(other)) => {
-                (&one.name, one.record, one.port, one.weight)
+            (Self::File(this), Self::File(other)) => this.path == other.path,
+            (Self::Dns(this), Self::Dns(other)) => {
+                (&this.name, this.record, this.port, this.weight)
                     == (&other.name, other.record, other.port, other.weight)
             }
-            (Self::Http(one), Self::Http(other)) => one.url == other.url,
-            (Self::Consul(one), Self::Consul(other)) => {
-                (&one.service, &one.datacenter, &one.tags)
+            (Self::Http(this), Self::Http(other)) => this.url == other.url,
+            (Self::Consul(this), Self::Consul(other)) => {
+                (&this.service, &this.datacenter, &this.tags)
                     == (&other.service, &other.datacenter, &other.tags)
             }
-            (Self::Etcd(one), Self::Etcd(other)) => one.prefix == other.prefix,
-            (Self::Kubernetes(one), Self::Kubernetes(other)) => {
-                (&one.service, &one.namespace, &one.port)
+            (Self::Etcd(this), Self::Etcd(other)) => this.prefix == other.prefix,
+            (Self::Kubernetes(this), Self::Kubernetes(other)) => {
+                (&this.service, &this.namespace, &this.port)
                     == (&other.service, &other.namespace, &other.port)
             }
-            (Self::Nacos(one), Self::Nacos(other)) => {
-                (&one.service, &one.group, &one.namespace, &one.clusters)
+            (Self::Nacos(this), Self::Nacos(other)) => {
+                (&this.service, &this.group, &this.namespace, &this.clusters)
                     == (&other.service, &other.group, &other.namespace, &other.clusters)
             }
             (Self::Push, Self::Push) => true,
@@ -130,148 +128,135 @@ impl Discovery {
 pub struct FileSource {
     /// Absolute path.
     pub path: String,
-    /// The file is read again at least this often, 100 ms to 1 h; default 5 s.
+    /// Maximum time between reads of the file, 100 ms to 1 h; default 5 s.
     pub interval: Duration,
 }
 
-/// A web page that the leader asks for: JSON as in a [`FileSource`].
+/// An HTTP endpoint that the leader polls. It returns JSON in the format of a [`FileSource`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpSource {
-    /// `http://HOST[:PORT]/PATH`, or the same with `https`.
+    /// `http://HOST[:PORT]/PATH` or `https://HOST[:PORT]/PATH`.
     pub url: String,
     /// A file on the directors whose first line is sent as a bearer token.
     pub token_file: Option<String>,
-    /// With `https`: whether the certificate must be valid for the URL's host. Default true, also where there is no TLS.
+    /// Whether an `https` server's certificate must be valid for the URL's host. Default true, even without TLS.
     pub verify: bool,
-    /// A private CA and a client certificate.
     pub tls: TlsFiles,
-    /// Asked this often, 100 ms to 1 h; default 5 s.
+    /// Polling interval, 100 ms to 1 h; default 5 s.
     pub interval: Duration,
 }
 
-/// The instances of a service in a Consul's catalogue.
+/// The instances of a service in the Consul catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsulSource {
-    /// Name of the service.
     pub service: String,
-    /// Of Consul's HTTP API; default [`Self::URL`].
+    /// URL of Consul's HTTP API; default [`Self::URL`].
     pub url: String,
-    /// `None`: that of the Consul that is asked.
+    /// `None` uses the datacenter of the queried Consul agent.
     pub datacenter: Option<String>,
-    /// An instance must have all of them.
+    /// Tags that an instance must all have.
     pub tags: Vec<String>,
-    /// As of an [`HttpSource`].
+    /// See [`HttpSource::token_file`].
     pub token_file: Option<String>,
-    /// As of an [`HttpSource`].
+    /// See [`HttpSource::verify`].
     pub verify: bool,
-    /// A private CA and a client certificate.
     pub tls: TlsFiles,
 }
 
 impl ConsulSource {
-    /// The agent that runs beside this one.
+    /// Default URL, which is the local Consul agent.
     pub const URL: &str = "http://127.0.0.1:8500";
 }
 
-/// Keys with a common beginning, whose values have the form of a [`FileSource`]'s groups.
+/// etcd keys with a common prefix. Each value has the format of a target group of a [`FileSource`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdSource {
-    /// How the keys begin.
     pub prefix: String,
-    /// URLs of the members' client ports, any of which is asked; default [`Self::ENDPOINT`].
+    /// Client URLs of the etcd members, any of which may be used; default [`Self::ENDPOINT`].
     pub endpoints: Vec<String>,
-    /// Who asks, with a password; `None`: nobody in particular.
+    /// User name for password authentication; `None` connects anonymously.
     pub user: Option<String>,
     /// A file on the directors whose first line is the password.
     pub password_file: Option<String>,
-    /// As of an [`HttpSource`].
+    /// See [`HttpSource::verify`].
     pub verify: bool,
-    /// A private CA and a client certificate.
     pub tls: TlsFiles,
 }
 
 impl EtcdSource {
-    /// The member on the same machine.
+    /// Default endpoint, which is the local etcd member.
     pub const ENDPOINT: &str = "http://127.0.0.1:2379";
 }
 
-/// The endpoints of a service, as a Kubernetes keeps them in its endpoint slices.
+/// The endpoints of a Kubernetes service, read from its endpoint slices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KubernetesSource {
-    /// Name of the service.
     pub service: String,
-    /// `None`: that of the pod in which the agent runs, or `default`.
+    /// `None` uses the namespace of the agent's pod, or `default`.
     pub namespace: Option<String>,
-    /// Name of the service's port; `None`: it has only one.
+    /// Name of the service's port. May be `None` if the service has only one port.
     pub port: Option<String>,
-    /// Of the API server; `None`: that of the Kubernetes in which the agent runs.
+    /// URL of the API server; `None` uses the cluster in which the agent runs.
     pub url: Option<String>,
-    /// As of an [`HttpSource`]; `None` without a URL: the pod's own.
+    /// See [`HttpSource::token_file`]. If this and `url` are `None`, the pod's own token is used.
     pub token_file: Option<String>,
-    /// As of an [`HttpSource`].
+    /// See [`HttpSource::verify`].
     pub verify: bool,
-    /// A private CA and a client certificate.
     pub tls: TlsFiles,
 }
 
-/// The instances of a service in a Nacos that are enabled there.
+/// The enabled instances of a Nacos service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NacosSource {
-    /// Name of the service.
     pub service: String,
-    /// Of its HTTP API, with the context path.
+    /// URL of the Nacos HTTP API, including the context path.
     pub url: String,
-    /// Of the service.
+    /// The service's Nacos group.
     pub group: String,
-    /// Its id; `None`: the public one.
+    /// Namespace ID; `None` uses the public namespace.
     pub namespace: Option<String>,
-    /// An instance must be in one of them; empty: in any.
+    /// An instance must be in one of these clusters. Empty matches any cluster.
     pub clusters: Vec<String>,
-    /// As of an [`EtcdSource`].
+    /// See [`EtcdSource::user`].
     pub user: Option<String>,
-    /// As of an [`EtcdSource`].
+    /// See [`EtcdSource::password_file`].
     pub password_file: Option<String>,
-    /// As of an [`HttpSource`].
+    /// See [`HttpSource::verify`].
     pub verify: bool,
-    /// A private CA and a client certificate.
     pub tls: TlsFiles,
-    /// As of an [`HttpSource`].
+    /// See [`HttpSource::interval`].
     pub interval: Duration,
 }
 
-/// A DNS name.
+/// A DNS name that is resolved periodically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsSource {
-    /// Name to ask for; a trailing dot is implied.
+    /// The name to resolve; a trailing dot is implied.
     pub name: String,
-    /// What to ask for.
     pub record: DnsRecord,
-    /// For A and AAAA, which carry no port: 1 to 65535.
+    /// Port for A and AAAA records, which carry none: 1 to 65535.
     pub port: Option<u16>,
-    /// Weight of each real server found by A or AAAA; SRV carries its own. Default 1.
+    /// Weight for A and AAAA records; default 1. SRV records carry their own.
     pub weight: u32,
-    /// Servers to ask; empty: those of `/etc/resolv.conf`.
+    /// Name servers to query. Empty uses those in `/etc/resolv.conf`.
     pub servers: Vec<SocketAddr>,
-    /// Asked this often, 100 ms to 1 h; default 5 s.
+    /// Polling interval, 100 ms to 1 h; default 5 s.
     pub interval: Duration,
 }
 
-/// DNS record types that name real servers.
+/// DNS record types that discovery supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DnsRecord {
     /// RFC 2782: targets with ports and weights.
     Srv,
-    /// IPv4 addresses.
     A,
-    /// IPv6 addresses.
     Aaaa,
 }
 
 impl DnsRecord {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Srv, Self::A, Self::Aaaa];
 
-    /// The document's word: the record type in lower case.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

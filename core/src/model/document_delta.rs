@@ -1,54 +1,53 @@
-//! What one document has and another has not: enough to make the one from the other.
+//! Deltas between documents.
 //!
-//! Log, history and snapshots keep this in place of whole documents, so that a changed weight costs what one weight costs.
+//! The log, the history and snapshots store deltas instead of full documents, so that a small change stays small.
 
 use std::collections::BTreeMap;
 
 use super::{Document, Pool, PoolSource, RealServer};
 
-/// How a document is made from another one, the *base*.
+/// A delta that produces a document from another document, the *base*.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Amendment {
-    /// The fleet's part, which is always whole, and the items that the base has not.
+pub struct DocumentDelta {
+    /// The complete fleet settings, and the items that are new or differ from the base.
     pub new: Document,
-    /// The order of VIP groups.
+    /// Runs that make up the list of VIP groups.
     pub vips: Vec<Run>,
-    /// The order of pools.
+    /// Runs that make up the list of pools.
     pub pools: Vec<Run>,
-    /// The order of services.
+    /// Runs that make up the list of services.
     pub services: Vec<Run>,
-    /// Those pools of `new` that have only the real servers which the base's pool has not.
-    pub filled: Vec<Filled>,
+    /// Deltas for the pools in `new` that list only the real servers that are new or differ from the base's pool.
+    pub filled: Vec<PoolDelta>,
 }
 
-/// Items that follow one another.
+/// A run of consecutive items, copied from the base or from the new items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// The place of the first one in the base; `None`: these are the next ones of what is new.
+    /// Index of the first item in the base. `None` takes the next `count` new items.
     pub from: Option<usize>,
-    /// How many.
     pub count: usize,
 }
 
-/// A pool whose real servers are in part those that it had.
+/// The delta of a changed pool's real server list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Filled {
-    /// Its place among the new pools.
+pub struct PoolDelta {
+    /// Index of the pool in the delta's new pools.
     pub pool: usize,
-    /// The place in the base of the pool that it was.
+    /// Index of the pool in the base.
     pub from: usize,
-    /// The order of its real servers.
+    /// Runs that make up the list of real servers.
     pub real_servers: Vec<Run>,
 }
 
-impl Amendment {
-    /// What `document` has and `base` has not.
+impl DocumentDelta {
+    /// Computes the delta from `base` to `document`.
     #[must_use]
     pub fn between(base: &Document, document: &Document) -> Self {
-        let vips = compare(&base.vips, &document.vips, |vip| &vip.name);
-        let mut pools = compare(&base.pools, &document.pools, |pool| &pool.name);
-        let services = compare(&base.services, &document.services, |service| &service.name);
-        let filled = fill(&base.pools, &mut pools.new);
+        let vips = diff_list(&base.vips, &document.vips, |vip| &vip.name);
+        let mut pools = diff_list(&base.pools, &document.pools, |pool| &pool.name);
+        let services = diff_list(&base.services, &document.services, |service| &service.name);
+        let pool_deltas = extract_pool_deltas(&base.pools, &mut pools.new);
         Self {
             new: Document {
                 fleet: document.fleet.clone(),
@@ -59,52 +58,54 @@ impl Amendment {
             vips: vips.runs,
             pools: pools.runs,
             services: services.runs,
-            filled,
+            filled: pool_deltas,
         }
     }
 
-    /// The document that this makes from `base`; `None` if it was not made for that base.
+    /// Applies the delta to `base`. Returns `None` if the delta does not fit that base.
     #[must_use]
-    pub fn on(&self, base: &Document) -> Option<Document> {
+    pub fn apply_to(&self, base: &Document) -> Option<Document> {
         let mut pools = self.new.pools.clone();
-        for filled in &self.filled {
-            let pool = pools.get_mut(filled.pool)?;
+        for pool_delta in &self.filled {
+            let pool = pools.get_mut(pool_delta.pool)?;
             let (PoolSource::Listed(before), PoolSource::Listed(new)) =
-                (&base.pools.get(filled.from)?.source, &pool.source)
+                (&base.pools.get(pool_delta.from)?.source, &pool.source)
             else {
                 return None;
             };
-            pool.source = PoolSource::Listed(join(&filled.real_servers, before, new)?);
+            pool.source = PoolSource::Listed(expand_runs(&pool_delta.real_servers, before, new)?);
         }
         Some(Document {
             fleet: self.new.fleet.clone(),
-            vips: join(&self.vips, &base.vips, &self.new.vips)?,
-            pools: join(&self.pools, &base.pools, &pools)?,
-            services: join(&self.services, &base.services, &self.new.services)?,
+            vips: expand_runs(&self.vips, &base.vips, &self.new.vips)?,
+            pools: expand_runs(&self.pools, &base.pools, &pools)?,
+            services: expand_runs(&self.services, &base.services, &self.new.services)?,
         })
     }
 }
 
-struct Compared<T> {
+struct ListDelta<T> {
     runs: Vec<Run>,
     new: Vec<T>,
 }
 
-/// Finds each item in the base, first where the one before it was followed, then by its key.
-fn compare<'a, T: Clone + PartialEq, K: Ord>(
+/// Looks up each item in the base, first right after the previous match and then by key.
+fn diff_list<'a, T: Clone + PartialEq, K: Ord>(
     base: &'a [T],
     items: &'a [T],
     key: impl Fn(&'a T) -> K,
-) -> Compared<T> {
-    let places: BTreeMap<K, usize> = (0..).zip(base).map(|(at, item)| (key(item), at)).collect();
+) -> ListDelta<T> {
+    let index_by_key: BTreeMap<K, usize> =
+        (0..).zip(base).map(|(index, item)| (key(item), index)).collect();
     let (mut runs, mut new): (Vec<Run>, Vec<T>) = (Vec::new(), Vec::new());
     let mut next = 0;
     for item in items {
-        let stays = |at: &usize| base.get(*at) == Some(item);
-        let from =
-            Some(next).filter(stays).or_else(|| places.get(&key(item)).copied().filter(stays));
+        let is_unchanged = |index: &usize| base.get(*index) == Some(item);
+        let from = Some(next)
+            .filter(is_unchanged)
+            .or_else(|| index_by_key.get(&key(item)).copied().filter(is_unchanged));
         match from {
-            Some(at) => next = at + 1,
+            Some(index) => next = index + 1,
             None => new.push(item.clone()),
         }
         match runs.last_mut() {
@@ -112,33 +113,33 @@ fn compare<'a, T: Clone + PartialEq, K: Ord>(
             Some(_) | None => runs.push(Run { from, count: 1 }),
         }
     }
-    Compared { runs, new }
+    ListDelta { runs, new }
 }
 
-/// Takes out of each new pool the real servers that the pool of its name had.
-fn fill(base: &[Pool], new: &mut [Pool]) -> Vec<Filled> {
+/// Removes from each new pool the real servers that are unchanged from the base's pool of the same name.
+fn extract_pool_deltas(base: &[Pool], new: &mut [Pool]) -> Vec<PoolDelta> {
     if new.is_empty() {
         return Vec::new();
     }
-    let places: BTreeMap<&str, usize> =
-        (0..).zip(base).map(|(at, pool)| (pool.name.as_str(), at)).collect();
-    let mut filled = Vec::new();
+    let index_by_name: BTreeMap<&str, usize> =
+        (0..).zip(base).map(|(index, pool)| (pool.name.as_str(), index)).collect();
+    let mut pool_deltas = Vec::new();
     for (pool, changed) in new.iter_mut().enumerate() {
-        let Some(&from) = places.get(changed.name.as_str()) else { continue };
-        let (Some(PoolSource::Listed(before)), PoolSource::Listed(now)) =
+        let Some(&from) = index_by_name.get(changed.name.as_str()) else { continue };
+        let (Some(PoolSource::Listed(before)), PoolSource::Listed(after)) =
             (base.get(from).map(|pool| &pool.source), &changed.source)
         else {
             continue;
         };
-        let compared = compare(before, now, RealServer::socket_addr);
-        changed.source = PoolSource::Listed(compared.new);
-        filled.push(Filled { pool, from, real_servers: compared.runs });
+        let delta = diff_list(before, after, RealServer::socket_addr);
+        changed.source = PoolSource::Listed(delta.new);
+        pool_deltas.push(PoolDelta { pool, from, real_servers: delta.runs });
     }
-    filled
+    pool_deltas
 }
 
-/// The items of all runs; `None` if a run has more than there is, or something new is left over.
-fn join<T: Clone>(runs: &[Run], base: &[T], mut new: &[T]) -> Option<Vec<T>> {
+/// Concatenates the items of all runs. Returns `None` if a run is out of bounds or a new item is unused.
+fn expand_runs<T: Clone>(runs: &[Run], base: &[T], mut new: &[T]) -> Option<Vec<T>> {
     let mut items = Vec::new();
     for run in runs {
         let taken = match run.from {
@@ -163,12 +164,12 @@ mod tests {
     use super::*;
     use crate::model::{Service, Vip};
 
-    fn server(last: u8, weight: u32) -> RealServer {
-        RealServer::new(IpAddr::from([10, 0, 0, last]), 80, weight)
+    fn server(last_octet: u8, weight: u32) -> RealServer {
+        RealServer::new(IpAddr::from([10, 0, 0, last_octet]), 80, weight)
     }
 
     /// A thousand services, each with ten real servers.
-    fn large() -> Document {
+    fn large_document() -> Document {
         let names: Vec<String> = (0..1000).map(|number| format!("s{number}")).collect();
         let servers = || (1..=10).map(|last| server(last, 1)).collect();
         Document {
@@ -179,35 +180,35 @@ mod tests {
     }
 
     #[test]
-    fn one_weight_is_one_real_server() {
-        let base = large();
+    fn weight_change_delta_contains_only_that_real_server() {
+        let base = large_document();
         let mut document = base.clone();
         let weighted = |last| server(last, if last == 4 { 2 } else { 1 });
         document.pools[700].source = PoolSource::Listed((1..=10).map(weighted).collect());
-        let amendment = Amendment::between(&base, &document);
-        assert_eq!(amendment.on(&base), Some(document));
-        assert_eq!(amendment.new.pools, [Pool::new("s700", vec![server(4, 2)])]);
-        assert!(amendment.new.services.is_empty() && amendment.new.vips.is_empty());
+        let delta = DocumentDelta::between(&base, &document);
+        assert_eq!(delta.apply_to(&base), Some(document));
+        assert_eq!(delta.new.pools, [Pool::new("s700", vec![server(4, 2)])]);
+        assert!(delta.new.services.is_empty() && delta.new.vips.is_empty());
         let run = |from, count| Run { from, count };
-        assert_eq!(amendment.pools, [run(Some(0), 700), run(None, 1), run(Some(701), 299)]);
+        assert_eq!(delta.pools, [run(Some(0), 700), run(None, 1), run(Some(701), 299)]);
         let real_servers = vec![run(Some(0), 3), run(None, 1), run(Some(4), 6)];
-        assert_eq!(amendment.filled, [Filled { pool: 0, from: 700, real_servers }]);
+        assert_eq!(delta.filled, [PoolDelta { pool: 0, from: 700, real_servers }]);
     }
 
     #[test]
-    fn what_was_made_for_another_base_is_refused() {
-        let base = large();
+    fn mismatched_base_or_corrupt_delta_is_rejected() {
+        let base = large_document();
         let mut document = base.clone();
         document.pools[3].source = PoolSource::Listed(vec![server(1, 1), server(9, 5)]);
-        let amendment = Amendment::between(&base, &document);
-        let mut short = base.clone();
-        short.pools.truncate(10);
-        assert_eq!(amendment.on(&short), None);
+        let delta = DocumentDelta::between(&base, &document);
+        let mut truncated = base.clone();
+        truncated.pools.truncate(10);
+        assert_eq!(delta.apply_to(&truncated), None);
         let mut emptied = base.clone();
         emptied.pools[3].source = PoolSource::Listed(vec![]);
-        assert_eq!(amendment.on(&emptied), None);
+        assert_eq!(delta.apply_to(&emptied), None);
 
-        let damages: [fn(&mut Amendment); 5] = [
+        let damages: [fn(&mut DocumentDelta); 5] = [
             |a| a.new.pools.clear(),
             |a| a.new.vips.push(Vip::new("more", "eth0", 1, vec![])),
             |a| a.filled[0].pool = 9,
@@ -215,9 +216,9 @@ mod tests {
             |a| a.services.push(Run { from: None, count: 1 }),
         ];
         for (number, damage) in damages.into_iter().enumerate() {
-            let mut damaged = amendment.clone();
+            let mut damaged = delta.clone();
             damage(&mut damaged);
-            assert_eq!(damaged.on(&base), None, "damage {number}");
+            assert_eq!(damaged.apply_to(&base), None, "damage {number}");
         }
     }
 
@@ -240,11 +241,11 @@ mod tests {
     }
 
     proptest! {
-        /// Also with names that are there twice, which no sound document has.
+        /// Includes duplicate names, which a valid document never has.
         #[test]
-        fn any_document_is_made_from_any_other(base in documents(), document in documents()) {
-            let amendment = Amendment::between(&base, &document);
-            prop_assert_eq!(amendment.on(&base), Some(document));
+        fn delta_round_trips_between_any_two_documents(base in documents(), document in documents()) {
+            let delta = DocumentDelta::between(&base, &document);
+            prop_assert_eq!(delta.apply_to(&base), Some(document));
         }
     }
 }

@@ -1,22 +1,23 @@
-//! How packets reach real servers.
+//! IPVS forwarding methods.
 
-/// How IPVS sends packets on to real servers.
+/// How IPVS forwards packets to real servers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Forwarding {
-    /// Direct routing: the frame's destination MAC is changed, nothing else; ipvsadm's `-g`.
+    /// Direct routing: only the frame's destination MAC is changed; ipvsadm's `-g`.
     #[default]
     Dr,
-    /// Destination address and port are translated, and answers must come back the same way; ipvsadm's `-m`.
+    /// NAT: the destination address and port are rewritten, and replies must return through the director; ipvsadm's
+    /// `-m`.
     Nat,
-    /// The packet is put into another one; ipvsadm's `-i`.
+    /// The packet is encapsulated; ipvsadm's `-i`.
     Tunnel(Encapsulation),
 }
 
 impl Forwarding {
-    /// The document's words.
+    /// The keywords used in the document.
     pub const WORDS: [&'static str; 3] = ["dr", "nat", "tunnel"];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -26,7 +27,7 @@ impl Forwarding {
         }
     }
 
-    /// Whether real servers see the port that the client asked for.
+    /// Whether real servers see the client's original destination port.
     #[must_use]
     pub const fn keeps_ports(self) -> bool {
         match self {
@@ -36,7 +37,7 @@ impl Forwarding {
     }
 }
 
-/// What packets are put into on their way to a real server. IPv4 and IPv6 each go in either.
+/// The tunnel encapsulation. The inner and outer packets may each be IPv4 or IPv6.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Encapsulation {
     /// IP in IP: RFC 2003, RFC 2473.
@@ -46,21 +47,21 @@ pub enum Encapsulation {
     Gue {
         /// UDP port that the real server receives on, 1 to 65535.
         port: u16,
-        /// Of the UDP header.
+        /// Checksum mode of the UDP header.
         checksum: TunnelChecksum,
     },
-    /// Generic Routing Encapsulation, RFC 2784; Linux 5.3 and later. Remote checksum offload is GUE's only.
+    /// Generic Routing Encapsulation, RFC 2784; Linux 5.3 and later. Does not support remote checksum offload.
     Gre {
-        /// Of the GRE header.
+        /// Checksum mode of the GRE header.
         checksum: TunnelChecksum,
     },
 }
 
 impl Encapsulation {
-    /// The document's words.
+    /// The keywords used in the document.
     pub const WORDS: [&'static str; 3] = ["ipip", "gue", "gre"];
 
-    /// The document's word, which is ipvsadm's.
+    /// Returns the keyword used in the document and by ipvsadm.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -71,10 +72,10 @@ impl Encapsulation {
     }
 }
 
-/// Checksums of an encapsulation (`IP_VS_TUNNEL_ENCAP_FLAG_*`).
+/// Tunnel checksum mode (`IP_VS_TUNNEL_ENCAP_FLAG_*`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TunnelChecksum {
-    /// None; the kernel's default.
+    /// No checksum; the kernel's default.
     #[default]
     None,
     /// Computed by the director.
@@ -84,10 +85,9 @@ pub enum TunnelChecksum {
 }
 
 impl TunnelChecksum {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::None, Self::Csum, Self::Remcsum];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

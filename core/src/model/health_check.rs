@@ -1,15 +1,15 @@
-//! How real servers are probed.
+//! Health check configuration.
 //!
 //! To add a kind of check:
 //!
-//! 1. Here: add it to [`CheckKind`] and [`CheckKind::ALL`], and its settings to [`Check`]. It has a port and connects by TCP, unless
-//!    [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it.
-//! 2. `core/src/document/health_check.rs`: read, write, validate and compare its keys. Search for `helo` to find each place. Give it a level in
-//!    `core/src/document/feature_level/pool.rs`.
+//! 1. Here: add it to [`CheckKind`] and [`CheckKind::ALL`], and its settings to [`Check`]. It has a port and connects
+//!    by TCP, unless [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it.
+//! 2. `core/src/document/health_check.rs`: read, write, validate and compare its keys. Search for `helo` to find each
+//!    place. Give it a level in `core/src/document/feature_level/pool.rs`.
 //! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/check.rs`: store and send it.
-//! 4. `agent/src/health/probe.rs` and a new file in `probe/`: make the probe. It must fail if the server answers with noise.
-//! 5. `interop/src/export/keepalived/check.rs`: say what keepalived has for it.
-//! 6. `docs/guides/health-checks.md`: describe it. `tests/run` then names the tests that list kinds or keys.
+//! 4. `agent/src/health/probe.rs` and a new file in `probe/`: implement the probe. It must fail on a garbage response.
+//! 5. `interop/src/export/keepalived/check.rs`: map it to the keepalived equivalent.
+//! 6. `docs/guides/health-checks.md`: describe it. `tests/run` then reports the tests that list kinds or keys.
 
 mod udp_payload;
 
@@ -21,69 +21,70 @@ use ipnet::IpNet;
 
 pub use udp_payload::{Exchange, Pattern};
 
-/// How a real server is probed.
+/// A health check of a pool's real servers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Check {
-    /// What is done.
     pub kind: CheckKind,
-    /// Port to probe; the real server's own if none.
+    /// Port to probe; defaults to the real server's port.
     pub port: Option<u16>,
-    /// The real servers of the pool that it is for; empty: all.
+    /// Restricts the check to these real servers of the pool. Empty checks all.
     pub only: Vec<SocketAddr>,
-    /// By which way a probe travels.
+    /// Whether probes target the real server's address or the VIPs.
     pub through: Through,
-    /// Who probes.
+    /// Which node runs the probes.
     pub by: By,
-    /// Of kinds that [leave the machine](CheckKind::leaves): probes come from the director's own address in that network.
+    /// For kinds that [send to a port](CheckKind::sends_to_port): probes use the director's address in this network.
     pub source: Option<IpNet>,
-    /// Of the same: the firewall mark of their packets, never 0.
+    /// For kinds that send to a port: the firewall mark of probe packets. Never 0.
     pub fwmark: Option<u32>,
-    /// Between probes of a real server that is well, 100 ms to 1 h; keepalived's `delay_loop`. Default 6 s.
+    /// Time between probes of a healthy real server, 100 ms to 1 h; keepalived's `delay_loop`. Default 6 s.
     pub interval: Duration,
-    /// A probe that takes longer has failed, 10 ms to 1 min. Default 3 s.
+    /// Probe timeout, 10 ms to 1 min. Default 3 s.
     pub timeout: Duration,
-    /// Failed probes, after the first, before it counts as down: 0 to 100; keepalived's `retry`. Default 3.
+    /// Retries after a failed probe before the real server is down, 0 to 100; keepalived's `retry`. Default 3.
     pub retries: u32,
-    /// Between a failed probe and the next try, 10 ms to 1 h. Default 3 s.
+    /// Time between a failed probe and its retry, 10 ms to 1 h. Default 3 s.
     pub delay_before_retry: Duration,
-    /// Probes in a row that must succeed before a real server that is down counts as up: 1 to 100. Default 1.
+    /// Consecutive successful probes before a real server that is down is up again, 1 to 100. Default 1.
     pub rise: u32,
-    /// Of kinds that [have one](CheckKind::has_host): the name that the real server is asked by; its address if none.
+    /// For kinds that [use a host name](CheckKind::has_host): the name to request. Defaults to the real server's
+    /// address.
     pub host: Option<String>,
-    /// Of [encrypted](CheckKind::is_encrypted) kinds: whether its certificate must be valid for that name. Default true, also where there is no TLS.
+    /// For [TLS](CheckKind::is_encrypted) kinds: whether the certificate must be valid for `host`. Default true, even
+    /// without TLS.
     pub verify: bool,
-    /// Of `http` and `https`, and `None` with every other kind: what is asked for, and what must come.
-    pub page: Option<Page>,
-    /// Of `command`: by which name `agent.toml` of each director has the program.
+    /// The request and expected response for `http` and `https`; `None` for other kinds.
+    pub page: Option<HttpCheck>,
+    /// For `command`: the name under which each director's `agent.toml` defines the script.
     pub command: Option<String>,
-    /// Of `command`: an exit status from 2 on is a weight, as with keepalived's `misc_dynamic`.
+    /// For `command`: an exit status of 2 or more sets the weight, like keepalived's `misc_dynamic`.
     pub dynamic: bool,
-    /// Of `file`: where it is.
+    /// For `file`: the path.
     pub file: Option<String>,
-    /// Of `dns`, and `None` with every other kind.
+    /// The query for `dns`; `None` for other kinds.
     pub lookup: Option<Lookup>,
-    /// Of `smtp`: the name that the director gives as its own; its address if none.
+    /// For `smtp`: the name that the director sends in its greeting. Defaults to its address.
     pub helo: Option<String>,
-    /// Of `udp`, and `None` with every other kind.
+    /// The payload and expected reply for `udp`; `None` for other kinds.
     pub exchange: Option<Exchange>,
-    /// Of `grpc` and `grpcs`: the service whose health is asked for; that of the whole server if none.
+    /// For `grpc` and `grpcs`: the service to check. `None` checks the whole server.
     pub service: Option<String>,
 }
 
 impl Check {
-    /// Whether it is for that real server.
+    /// Whether the check applies to the real server.
     #[must_use]
     pub fn is_for(&self, real_server: SocketAddr) -> bool {
         self.only.is_empty() || self.only.contains(&real_server)
     }
 
-    /// The `Host` header among its `headers`, which replaces the one made of `host` and the port.
+    /// Returns the configured `Host` header, which replaces the one built from `host` and the port.
     #[must_use]
     pub fn host_header(&self) -> Option<&Header> {
         self.page.as_ref()?.headers.iter().find(|header| header.name.eq_ignore_ascii_case("host"))
     }
 
-    /// With every default.
+    /// Creates a check with default settings.
     #[must_use]
     pub fn new(kind: CheckKind) -> Self {
         Self {
@@ -101,7 +102,7 @@ impl Check {
             rise: 1,
             host: None,
             verify: true,
-            page: kind.asks_for_a_page().then(Page::default),
+            page: kind.is_http().then(HttpCheck::default),
             command: None,
             dynamic: false,
             file: None,
@@ -113,21 +114,20 @@ impl Check {
     }
 }
 
-/// How a probe reaches a real server.
+/// The destination address of a probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Through {
-    /// It goes to the real server's own address.
+    /// The real server's own address.
     #[default]
     Address,
-    /// It goes to the VIPs, as a client's packets do: with [`Forwarding`](super::Forwarding) by `dr` or `tunnel` only.
+    /// The VIPs, as for client traffic. Only with `dr` or `tunnel` [`Forwarding`](super::Forwarding).
     Vip,
 }
 
 impl Through {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Address, Self::Vip];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -137,23 +137,22 @@ impl Through {
     }
 }
 
-/// Whose word counts for a real server whose machine has an agent. Any other is probed by the directors.
+/// Which node checks a real server that runs an agent. Real servers without an agent are probed by the directors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum By {
-    /// The leader's probe.
+    /// The leader probes the real server.
     #[default]
     Director,
-    /// A probe that the real server's own agent makes on its machine.
+    /// The real server's agent probes its own machine.
     Agent,
-    /// Both must be well.
+    /// Both probes must pass.
     Both,
 }
 
 impl By {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Director, Self::Agent, Self::Both];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -164,37 +163,36 @@ impl By {
     }
 }
 
-/// What a probe does.
+/// The protocol or method of a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CheckKind {
-    /// A TCP connection is opened and closed.
+    /// Opens and closes a TCP connection.
     Tcp,
-    /// A TLS handshake is made.
+    /// Performs a TLS handshake.
     Tls,
-    /// A page is asked for.
+    /// Sends an HTTP request.
     Http,
-    /// The same over TLS.
+    /// Sends an HTTP request over TLS.
     Https,
-    /// A program says whether it is well.
+    /// Runs a script.
     Command,
-    /// A file says so.
+    /// Reads the result from a file.
     File,
-    /// A name server is asked for a record.
+    /// Sends a DNS query.
     Dns,
-    /// A mail server is greeted.
+    /// Exchanges an SMTP greeting.
     Smtp,
-    /// A datagram is sent, and nobody refuses it.
+    /// Sends a UDP datagram, which must not be refused.
     Udp,
-    /// A gRPC server is asked for its health.
+    /// Calls the gRPC health service.
     Grpc,
-    /// The same over TLS.
+    /// Calls the gRPC health service over TLS.
     Grpcs,
-    /// The machine is asked for an echo.
+    /// Sends an ICMP echo request.
     Ping,
 }
 
 impl CheckKind {
-    /// All of them.
     pub const ALL: [Self; 12] = [
         Self::Tcp,
         Self::Tls,
@@ -210,7 +208,7 @@ impl CheckKind {
         Self::Ping,
     ];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -229,69 +227,69 @@ impl CheckKind {
         }
     }
 
-    /// Whether it goes to a port.
+    /// Whether the check has a target port.
     #[must_use]
     pub const fn has_port(self) -> bool {
         !matches!(self, Self::Ping | Self::File)
     }
 
-    /// Whether it sends packets of its own to a port.
+    /// Whether the agent itself sends the probe's packets to a TCP or UDP port.
     #[must_use]
-    pub const fn leaves(self) -> bool {
+    pub const fn sends_to_port(self) -> bool {
         self.connects() || matches!(self, Self::Dns | Self::Udp)
     }
 
-    /// Whether it begins with a TCP connection.
+    /// Whether the probe opens a TCP connection.
     #[must_use]
     pub const fn connects(self) -> bool {
         !matches!(self, Self::Command | Self::File | Self::Dns | Self::Udp | Self::Ping)
     }
 
-    /// Whether it is an HTTP request.
+    /// Whether the probe is an HTTP or HTTPS request.
     #[must_use]
-    pub const fn asks_for_a_page(self) -> bool {
+    pub const fn is_http(self) -> bool {
         matches!(self, Self::Http | Self::Https)
     }
 
-    /// Whether it is a call of `grpc.health.v1.Health`.
+    /// Whether the probe calls `grpc.health.v1.Health`.
     #[must_use]
-    pub const fn asks_for_health(self) -> bool {
+    pub const fn is_grpc(self) -> bool {
         matches!(self, Self::Grpc | Self::Grpcs)
     }
 
-    /// Whether the real server is asked by a name.
+    /// Whether the probe uses a host name.
     #[must_use]
     pub const fn has_host(self) -> bool {
-        self.asks_for_a_page() || self.is_encrypted() || self.asks_for_health()
+        self.is_http() || self.is_encrypted() || self.is_grpc()
     }
 
-    /// Whether it goes over TLS.
+    /// Whether the probe uses TLS.
     #[must_use]
     pub const fn is_encrypted(self) -> bool {
         matches!(self, Self::Tls | Self::Https | Self::Grpcs)
     }
 }
 
-/// A request, and the answer that is well.
+/// The request and the expected response of an HTTP health check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Page {
-    /// With its query; begins with `/`. Default `/`.
+pub struct HttpCheck {
+    /// Path and query, starting with `/`. Default `/`.
     pub path: String,
     /// Default GET.
     pub method: Method,
-    /// HTTP/2 in place of HTTP/1.1.
+    /// Whether to use HTTP/2 instead of HTTP/1.1.
     pub http2: bool,
-    /// Beside those of every request.
+    /// Additional request headers.
     pub headers: Vec<Header>,
-    /// The answer's status is in one of these. Default 200 to 299.
+    /// Accepted status ranges. Default 200 to 299.
     pub status: Vec<Statuses>,
-    /// An expression that matches somewhere in the body.
+    /// A regular expression that must match somewhere in the body.
     pub body: Option<String>,
-    /// The body's MD5 sum in hexadecimal, as keepalived's `genhash` prints it.
+    /// The body's expected MD5 sum in hexadecimal, as keepalived's `genhash` prints it.
     pub digest: Option<String>,
 }
 
-impl Default for Page {
+impl Default for HttpCheck {
     fn default() -> Self {
         Self {
             path: "/".to_owned(),
@@ -305,38 +303,34 @@ impl Default for Page {
     }
 }
 
-/// A header of a request.
+/// An HTTP request header.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Header {
-    /// As servers read it, in upper or lower case.
+    /// The header name; case-insensitive.
     pub name: String,
-    /// What it says.
     pub value: HeaderValue,
 }
 
-/// What a header says.
+/// The value of an HTTP request header.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HeaderValue {
-    /// This, for everybody to see.
+    /// A literal value, visible to anyone who can read the document.
     Text(String),
     /// The first line of a file on the directors.
     File(String),
 }
 
-/// HTTP methods that ask and change nothing.
+/// The safe HTTP methods that a health check may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Method {
-    /// With a body in the answer.
     Get,
-    /// Without one.
     Head,
 }
 
 impl Method {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Get, Self::Head];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -346,27 +340,27 @@ impl Method {
     }
 }
 
-/// HTTP statuses from one to another.
+/// An inclusive range of HTTP status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Statuses {
-    /// The lowest, at least 100.
+    /// At least 100.
     pub first: u16,
-    /// The highest, at most 599.
+    /// At most 599.
     pub last: u16,
 }
 
 impl fmt::Display for Statuses {
-    /// `200`, `200-299`.
+    /// Formats as `200` or `200-299`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { first, last } = self;
         if first == last { write!(f, "{first}") } else { write!(f, "{first}-{last}") }
     }
 }
 
-/// A question to a name server.
+/// The query of a DNS health check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lookup {
-    /// Default `.`, the root of all names, which every resolver knows.
+    /// The name to query. Default `.`, the root zone, which every resolver can answer.
     pub name: String,
     /// Default SOA.
     pub record: RecordType,
@@ -378,31 +372,23 @@ impl Default for Lookup {
     }
 }
 
-/// Types of DNS records that a check may ask for.
+/// DNS record types that a health check can query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordType {
-    /// An IPv4 address.
     A,
-    /// An IPv6 address.
     Aaaa,
-    /// Another name.
     Cname,
-    /// Where mail goes.
     Mx,
-    /// The zone's name servers.
     Ns,
-    /// What the zone says of itself.
     Soa,
-    /// Text.
     Txt,
 }
 
 impl RecordType {
-    /// All of them.
     pub const ALL: [Self; 7] =
         [Self::A, Self::Aaaa, Self::Cname, Self::Mx, Self::Ns, Self::Soa, Self::Txt];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -1,49 +1,46 @@
-//! What concerns IPVS on every director: timeouts, connection synchronisation, sysctls, and whether connections survive a failover.
+//! IPVS settings for all directors: timeouts, connection sync, sysctls, and whether connections survive a failover.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-/// Settings of IPVS as a whole, the same on every director.
+/// Global IPVS settings, identical on every director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ipvs {
-    /// How long connections without traffic are kept.
     pub timeouts: Timeouts,
-    /// The connection synchronisation daemon; `None`: none runs.
+    /// Settings of the connection sync daemon; `None` disables it.
     pub sync: Option<Sync>,
-    /// Sysctls below `net/ipv4/vs/`.
+    /// Sysctls under `net/ipv4/vs/`.
     pub sysctls: Sysctls,
-    /// What becomes of open connections when another director takes over.
+    /// Whether open connections survive a failover.
     pub connections: Connections,
 }
 
-/// How long connections without traffic are kept, in whole seconds, 1 s to 31 days; `None`: as the kernel has it (900, 120 and 300 s).
+/// Idle connection timeouts in whole seconds, 1 s to 31 days. `None` keeps the kernel's value (900, 120 and 300 s).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timeouts {
-    /// TCP sessions.
     pub tcp: Option<Duration>,
     /// TCP sessions after a FIN.
     pub tcp_fin: Option<Duration>,
-    /// UDP.
     pub udp: Option<Duration>,
 }
 
-/// The synchronisation daemon (`ip_vs_sync.c`): the holder multicasts its connections, the other directors keep them.
+/// Settings of the sync daemon (`ip_vs_sync.c`). The holder multicasts its connections and the standbys store them.
 ///
-/// A node runs the sender while it holds and the receiver while it does not, never both.
+/// A node runs the sender while it is the holder and the receiver otherwise, never both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sync {
     /// Interface on every director: 1 to 15 bytes.
     pub interface: String,
-    /// Tells several pairs on one segment apart, 0 to 255. Default 0; a receiver with 0 takes every sender's.
+    /// Sync ID, which separates clusters on one segment: 0 to 255. Default 0; a receiver with ID 0 accepts all senders.
     pub id: u8,
     /// Multicast group. Default 224.0.0.81.
     pub group: IpAddr,
     /// UDP port, 1 to 65535. Default 8848.
     pub port: u16,
-    /// Hops, 1 to 255. Default 1.
+    /// Multicast TTL, 1 to 255. Default 1.
     pub ttl: u8,
-    /// Bytes of a message, 1 to 65507; `None`: as the interface's MTU allows.
+    /// Maximum message size in bytes, 1 to 65507. `None` derives it from the interface's MTU.
     pub maxlen: Option<u16>,
 }
 
@@ -54,30 +51,29 @@ impl Sync {
     pub const PORT: u16 = 8848;
 }
 
-/// Which IPVS sysctls are set, and to what.
+/// The IPVS sysctls to set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sysctls {
-    /// Where the values come from that are not named.
+    /// Provides the sysctls that are not in `values`.
     pub profile: SysctlProfile,
     /// Values by name, each one of [`SETTINGS`].
     pub values: BTreeMap<&'static str, i64>,
 }
 
-/// Where the values come from that are not named.
+/// Defaults for the sysctls that the document does not set explicitly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SysctlProfile {
-    /// The kernel keeps what it has.
+    /// Leaves the kernel's values unchanged.
     #[default]
     Kernel,
-    /// [`Setting::recommended`].
+    /// Uses [`Setting::recommended`].
     Recommended,
 }
 
 impl SysctlProfile {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Kernel, Self::Recommended];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -87,22 +83,21 @@ impl SysctlProfile {
     }
 }
 
-/// What becomes of open connections when another director takes over.
+/// Whether open connections survive a failover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Connections {
-    /// They break, unless scheduler and settings happen to keep them.
+    /// Connections break, unless the scheduler and settings happen to preserve them.
     #[default]
     Drop,
-    /// They go on: with [`Ipvs::sync`] by synchronisation, otherwise by schedulers that choose the same real server on every director, which are
-    /// then the default (`mh` with `mh-port`), and `sloppy_tcp`.
+    /// Connections survive. With [`Ipvs::sync`] they are synchronized. Otherwise this relies on `sloppy_tcp` and a
+    /// scheduler that picks the same real server on every director; the default is then `mh` with `mh-port`.
     Keep,
 }
 
 impl Connections {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Drop, Self::Keep];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -112,27 +107,27 @@ impl Connections {
     }
 }
 
-/// A sysctl below `net/ipv4/vs/` of Linux 6.1 (`ip_vs_ctl.c`, `vs_vars`; `ipvs-sysctl.rst`).
+/// A sysctl under `net/ipv4/vs/` in Linux 6.1 (`ip_vs_ctl.c`, `vs_vars`; `ipvs-sysctl.rst`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// The file's name; for the two numbers of `sync_threshold`, `sync_threshold` and `sync_period`.
+    /// The file name. The two numbers in the file `sync_threshold` are named `sync_threshold` and `sync_period`.
     pub name: &'static str,
-    /// Lowest value.
+    /// Minimum value.
     pub least: i64,
-    /// Highest value.
+    /// Maximum value.
     pub most: i64,
-    /// What the kernel starts with; 0 for `sync_qlen_max`, which it reckons.
+    /// The kernel's default. 0 for `sync_qlen_max`, whose default the kernel computes.
     pub default: i64,
-    /// What the recommended profile sets, if anything.
+    /// The value in the recommended profile, if any.
     pub recommended: Option<i64>,
-    /// Why that, or when to set it.
+    /// Explains the recommendation, or when to set the sysctl.
     pub reason: &'static str,
 }
 
 impl Setting {
-    /// What the kernel starts with, in words where it reckons.
+    /// Returns the kernel's default as text, or a description if the kernel computes it.
     #[must_use]
-    pub fn kernel(&self) -> String {
+    pub fn kernel_default_text(&self) -> String {
         match self.name {
             "sync_qlen_max" => "1/32 of the memory pages".to_owned(),
             _ => self.default.to_string(),
@@ -150,12 +145,12 @@ const fn setting(
     Setting { name, least, most, default, recommended, reason }
 }
 
-/// A signed number of the kernel's.
+/// The non-negative range of a kernel `int`.
 const INT: (i64, i64) = (0, i32::MAX as i64);
 const SWITCH: (i64, i64) = (0, 1);
 const MODE: (i64, i64) = (0, 3);
 
-/// All of them, by name.
+/// All IPVS sysctls, sorted by name.
 #[rustfmt::skip]
 pub const SETTINGS: [Setting; 28] = [
     setting("am_droprate",               INT,            10,   None,    "Drop rate of drop_packet in mode 3: one packet in this many"),
@@ -188,14 +183,13 @@ pub const SETTINGS: [Setting; 28] = [
     setting("sync_version",              SWITCH,         1,    None,    "Sync protocol version; 0 only for kernels before 2.6.39"),
 ];
 
-/// The setting of that name.
 #[must_use]
 pub fn setting_named(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }
 
 impl Sysctls {
-    /// What is set: the named values, and with the recommended profile whatever it sets beside them.
+    /// Returns the sysctls to set: the profile's values, overridden by the explicit ones.
     #[must_use]
     pub fn effective(&self) -> BTreeMap<&'static str, i64> {
         let profile = match self.profile {

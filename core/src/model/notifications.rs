@@ -1,63 +1,63 @@
-//! Whom the fleet tells what happens to it.
+//! Notification targets.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::TlsFiles;
 
-/// By mail and by HTTP; each target is told everything.
+/// Mail and webhook targets. Each target receives all events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notifications {
-    /// One mail to all.
+    /// Sends one message to all recipients.
     pub mail: Option<Mail>,
-    /// In the document's order; each URL once.
+    /// In document order, with unique URLs.
     pub webhooks: Vec<Webhook>,
 }
 
 impl Notifications {
-    /// The target that mail is; webhooks go by their URLs.
+    /// Name of the mail target. Webhook targets are named by their URLs.
     pub const MAIL: &str = "mail";
 
-    /// Every target, by a name that stays while its settings change.
+    /// Returns the name of each target. A name is stable when the target's other settings change.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         let mail = self.mail.as_ref().map(|_| Self::MAIL);
         mail.into_iter().chain(self.webhooks.iter().map(|hook| hook.url.as_str()))
     }
 }
 
-/// Where mail goes, and by which server.
+/// Settings for mail notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mail {
-    /// At least one address.
+    /// Recipient addresses; at least one.
     pub to: Vec<String>,
-    /// An address.
+    /// Sender address.
     pub from: String,
-    /// Name or address of the server.
+    /// Host name or address of the SMTP server.
     pub server: String,
-    /// `None`: the one that goes with `tls`.
+    /// `None` uses the default port for `tls`.
     pub port: Option<u16>,
     /// Default `none`.
     pub tls: MailTls,
     /// Whether the server's certificate must be valid for its name. Default true.
     pub verify: bool,
-    /// Whom the server knows, if it asks.
+    /// User name for SMTP authentication.
     pub user: Option<String>,
-    /// On the directors: the first line is the user's password.
+    /// A file on the directors whose first line is the password.
     pub password_file: Option<String>,
-    /// By which name the server is greeted; `None`: the machine's own.
+    /// The name sent in the SMTP greeting; `None` uses the machine's name.
     pub helo: Option<String>,
-    /// How long the server may take, from the connection to its last answer. Default 30 s.
+    /// Timeout for the whole SMTP session, from connecting to the last response. Default 30 s.
     pub timeout: Duration,
 }
 
 impl Mail {
-    /// Which port the server is asked at.
+    /// Returns the configured port, or the default port for `tls`.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port.unwrap_or(self.tls.port())
     }
 
-    /// The server as the document has it: `mail.example.org`, `mail.example.org:587`, `[2001:db8::25]:25`.
+    /// Formats the server as in the document: `mail.example.org`, `mail.example.org:587`, `[2001:db8::25]:25`.
     #[must_use]
     pub fn shown_server(&self) -> String {
         match (self.port, self.server.parse::<IpAddr>()) {
@@ -68,23 +68,21 @@ impl Mail {
     }
 }
 
-/// How the way to a mail server is encrypted.
+/// Encryption of the connection to the SMTP server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MailTls {
-    /// Not at all.
     #[default]
     None,
-    /// After the server was asked for it; without it nothing is sent.
+    /// Upgrades with STARTTLS. No mail is sent if the upgrade fails.
     Starttls,
-    /// From the first byte.
+    /// Implicit TLS from the first byte.
     Tls,
 }
 
 impl MailTls {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::None, Self::Starttls, Self::Tls];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -94,7 +92,7 @@ impl MailTls {
         }
     }
 
-    /// Where servers speak like that (RFC 5321, RFC 6409, RFC 8314).
+    /// Returns the standard port for this mode (RFC 5321, RFC 6409, RFC 8314).
     #[must_use]
     pub const fn port(self) -> u16 {
         match self {
@@ -105,23 +103,20 @@ impl MailTls {
     }
 }
 
-/// A web server that is sent what happens.
+/// An HTTP endpoint to which events are posted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Webhook {
-    /// Where events are posted.
     pub url: WebhookUrl,
-    /// On the directors: the first line goes along as a bearer token.
+    /// A file on the directors whose first line is sent as a bearer token.
     pub token_file: Option<String>,
-    /// With `https`: whether the certificate must be valid for the host. Default true.
+    /// Whether an `https` server's certificate must be valid for the host. Default true.
     pub verify: bool,
-    /// A private CA and a client certificate.
     pub tls: TlsFiles,
-    /// What the receiver expects.
     pub format: WebhookFormat,
 }
 
 impl Webhook {
-    /// With defaults.
+    /// Creates a webhook with default settings.
     #[must_use]
     pub fn new(url: WebhookUrl) -> Self {
         let (tls, format) = (TlsFiles::default(), WebhookFormat::default());
@@ -129,10 +124,10 @@ impl Webhook {
     }
 }
 
-/// The body of a webhook's requests.
+/// The format of a webhook's request body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WebhookFormat {
-    /// lvsmesh's own, with every event.
+    /// lvsmesh's own JSON format, which includes every event.
     #[default]
     Json,
     /// A Slack incoming webhook.
@@ -146,11 +141,10 @@ pub enum WebhookFormat {
 }
 
 impl WebhookFormat {
-    /// All of them.
     pub const ALL: [Self; 5] =
         [Self::Json, Self::Slack, Self::Teams, Self::Dingtalk, Self::Alertmanager];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -173,7 +167,7 @@ pub enum WebhookUrl {
 }
 
 impl WebhookUrl {
-    /// The URL or the path. It identifies the webhook, and has nothing from the file.
+    /// Returns the URL or the file path, which identifies the webhook. Never includes the file's contents.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
@@ -182,7 +176,8 @@ impl WebhookUrl {
     }
 }
 
-/// A notification target as it may be shown: the path and query of a webhook's URL may be secrets. The path of a `url_file` is none.
+/// Returns a notification target without the URL's path and query, which may be secret. The path of a `url_file` is not
+/// secret and is kept.
 #[must_use]
 pub fn redacted(target: &str) -> String {
     let parts = if target.starts_with('/') { usize::MAX } else { 3 };

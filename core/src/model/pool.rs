@@ -1,4 +1,4 @@
-//! Real servers behind services.
+//! Pools of real servers.
 
 use std::iter::successors;
 use std::net::{IpAddr, SocketAddr};
@@ -11,39 +11,36 @@ use super::{Check, Discovery, Forwarding, Guard};
 pub struct Pool {
     /// 1 to 63 characters of `[a-z0-9-]`, unique among pools.
     pub name: String,
-    /// Listed, or found.
     pub source: PoolSource,
-    /// How far a source is believed that finds them; the default where they are listed.
+    /// Safeguards for discovery results. Has the default value if the real servers are listed.
     pub guard: Guard,
-    /// How the leader probes each real server, which is up while all of them pass; without any nothing is probed and every real server counts as up.
+    /// Health checks that the leader runs. A real server is up while all of them pass, and always if there are none.
     pub checks: Vec<Check>,
-    /// What becomes of a real server that fails one of them.
     pub on_failure: OnFailure,
-    /// What a real server counts as that has just been added, until its checks have decided.
+    /// Whether a new real server is up or down until its health checks have a result.
     pub new_servers: NewServers,
-    /// Over this time a real server that is up again gets its weight, in tenths; `None`: at once.
+    /// Time over which a recovered real server's weight ramps up, in tenths. `None` restores the weight at once.
     pub slow_start: Option<Duration>,
-    /// Checks never take the pool below this many real servers: the last ones stay although they fail. Default 0.
+    /// Minimum number of real servers that stay in service even if they fail their health checks. Default 0.
     pub min_healthy: u32,
-    /// How much of it must be up, and what stands in for it while less is; without that it serves with whatever is up.
+    /// The pool's quorum and sorry pool. If `None`, the pool serves with whichever real servers are up.
     pub sorry: Option<Sorry>,
 }
 
-/// What becomes of a real server that fails its check.
+/// The action for a real server that fails a health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OnFailure {
-    /// It leaves the table: its connections end.
+    /// Removes the real server from the IPVS table, which ends its connections.
     #[default]
     Remove,
-    /// It stays with weight 0: no new connections, and the open ones go on.
+    /// Sets the weight to 0, so that open connections continue and no new ones arrive.
     Drain,
 }
 
 impl OnFailure {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Remove, Self::Drain];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -53,21 +50,20 @@ impl OnFailure {
     }
 }
 
-/// What a real server counts as before any probe.
+/// The state of a new real server before its first health check result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NewServers {
-    /// It serves at once.
+    /// The real server gets traffic immediately.
     #[default]
     Up,
-    /// It serves once its checks have passed.
+    /// The real server gets traffic once its health checks have passed.
     Down,
 }
 
 impl NewServers {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Up, Self::Down];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -77,51 +73,56 @@ impl NewServers {
     }
 }
 
-/// When a pool has too little, and which stands in for it then.
+/// A pool's quorum, and the sorry pool that serves while the pool is below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sorry {
-    /// Name of the other pool; without one the quorum is for scripts alone.
+    /// Name of the sorry pool. If `None`, the quorum only affects scripts.
     pub pool: Option<String>,
-    /// The weight that must be up for the pool to serve itself; at least 1, the default.
+    /// Total weight that must be up for the pool to serve; at least 1, which is the default.
     pub quorum: u32,
-    /// It gives up only when so much less than the quorum is up, and comes back only when so much more is. Below the quorum; default 0.
+    /// The pool stops serving below `quorum - hysteresis` and resumes at `quorum + hysteresis`. Less than `quorum`;
+    /// default 0.
     pub hysteresis: u32,
 }
 
 impl Sorry {
-    /// That pool stands in when nothing else is up.
+    /// Uses `pool` as the sorry pool when no real server is up.
     #[must_use]
     pub fn new(pool: &str) -> Self {
         Self { pool: Some(pool.to_owned()), quorum: 1, hysteresis: 0 }
     }
 
-    /// The weight that must be up for the pool to serve itself. `short`: when last weighed it had too little.
+    /// Returns the total weight that must be up for the pool to serve, including hysteresis.
     #[must_use]
-    pub fn needed(&self, short: bool) -> u64 {
+    pub fn required_weight(&self, was_below_quorum: bool) -> u64 {
         let (quorum, hysteresis) = (u64::from(self.quorum), u64::from(self.hysteresis));
-        if short { quorum + hysteresis } else { quorum.saturating_sub(hysteresis).max(1) }
+        if was_below_quorum {
+            quorum + hysteresis
+        } else {
+            quorum.saturating_sub(hysteresis).max(1)
+        }
     }
 }
 
-/// How many pools may stand behind one another: one's own, and those that stand in for it.
+/// Maximum length of a chain of a pool and its sorry pools.
 pub const TIERS: usize = 8;
 
-/// A pool, the one that stands in for it, the one that stands in for that, and so on. `named` finds them.
+/// Returns `first` followed by its chain of sorry pools.
 pub fn tiers<'a>(
     first: &'a Pool,
-    named: impl Fn(&str) -> Option<&'a Pool>,
+    find_pool: impl Fn(&str) -> Option<&'a Pool>,
 ) -> impl Iterator<Item = &'a Pool> {
-    successors(Some(first), move |pool| named(pool.stand_in()?)).take(TIERS)
+    successors(Some(first), move |pool| find_pool(pool.sorry_pool()?)).take(TIERS)
 }
 
 impl Pool {
-    /// Name of the pool that stands in for it.
+    /// Returns the name of the sorry pool.
     #[must_use]
-    pub fn stand_in(&self) -> Option<&str> {
+    pub fn sorry_pool(&self) -> Option<&str> {
         self.sorry.as_ref()?.pool.as_deref()
     }
 
-    /// A pool of listed real servers, with nothing else.
+    /// Creates a pool with listed real servers and default settings.
     #[must_use]
     pub fn new(name: &str, listed: Vec<RealServer>) -> Self {
         Self {
@@ -144,35 +145,35 @@ impl Pool {
 pub enum PoolSource {
     /// Listed in the document.
     Listed(Vec<RealServer>),
-    /// Found by the leader.
+    /// Discovered by the leader.
     Discovery(Discovery),
 }
 
 /// One real server of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RealServer {
-    /// Where it answers. If it is a node's address, that node must confirm its side before it gets traffic.
+    /// If this is a node's address, that node must report ready before it gets traffic.
     pub address: IpAddr,
-    /// 1 to 65535. Only translation changes ports: otherwise it must be the service's, which is 0 for a service of every port.
+    /// 1 to 65535. Except with NAT, it must equal the service's port, which is 0 for an all-ports service.
     pub port: u16,
     /// 0 to 2^31-1; 0 gets no new connections. Default 1.
     pub weight: u32,
-    /// No new connections above this many; 0, the default: no limit.
+    /// Connection count above which the real server gets no new connections. 0, the default, is unlimited.
     pub upper_threshold: u32,
-    /// New connections again below this many, not above `upper_threshold`; 0, the default: below three quarters of that.
+    /// Connection count below which new connections resume; at most `upper_threshold`. 0, the default, uses three
+    /// quarters of `upper_threshold`.
     pub lower_threshold: u32,
-    /// How packets reach it, if not as the service says.
+    /// Overrides the service's forwarding method.
     pub forwarding: Option<Forwarding>,
 }
 
 impl RealServer {
-    /// A real server with every default beside its weight.
+    /// Creates a real server with default thresholds and forwarding.
     #[must_use]
     pub const fn new(address: IpAddr, port: u16, weight: u32) -> Self {
         Self { address, port, weight, upper_threshold: 0, lower_threshold: 0, forwarding: None }
     }
 
-    /// Address and port.
     #[must_use]
     pub const fn socket_addr(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.port)

@@ -1,4 +1,4 @@
-//! Routes and policy rules that the holder of a VIP group has.
+//! Routes and policy rules that the holder of a VIP group installs.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -8,27 +8,26 @@ use ipnet::IpNet;
 /// The number of the routing table `main`.
 pub const MAIN_TABLE: u32 = 254;
 
-/// One of `vips[].routes`.
+/// An entry of `vips[].routes`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VipRoute {
     /// The destination; `0.0.0.0/0` for a default route.
     pub to: IpNet,
     /// The gateway.
     pub via: Option<IpAddr>,
-    /// The outgoing interface; without one the kernel finds it by the gateway.
+    /// The outgoing interface. If `None`, the kernel derives it from the gateway.
     pub interface: Option<String>,
     /// The preferred source address.
     pub source: Option<IpAddr>,
-    /// 0: the kernel's default.
+    /// 0 uses the kernel's default.
     pub metric: u32,
-    /// The routing table.
     pub table: u32,
-    /// Packets are dropped.
+    /// Whether matching packets are dropped.
     pub blackhole: bool,
 }
 
 impl VipRoute {
-    /// A route in the table `main`, as yet without a next hop.
+    /// Creates a route in the table `main`, without a next hop.
     #[must_use]
     pub const fn new(to: IpNet) -> Self {
         Self {
@@ -43,28 +42,26 @@ impl VipRoute {
     }
 }
 
-/// As `ip route` and keepalived take it.
+/// Formats the route in the syntax of `ip route` and keepalived.
 impl fmt::Display for VipRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", if self.blackhole { "blackhole " } else { "" }, self.to)?;
-        option(f, "via", self.via)?;
-        option(f, "dev", self.interface.as_ref())?;
-        option(f, "src", self.source)?;
-        option(f, "metric", Some(self.metric).filter(|metric| *metric > 0))?;
-        option(f, "table", Some(self.table).filter(|table| *table != MAIN_TABLE))
+        write_option(f, "via", self.via)?;
+        write_option(f, "dev", self.interface.as_ref())?;
+        write_option(f, "src", self.source)?;
+        write_option(f, "metric", Some(self.metric).filter(|metric| *metric > 0))?;
+        write_option(f, "table", Some(self.table).filter(|table| *table != MAIN_TABLE))
     }
 }
 
-/// One of `vips[].rules`.
+/// An entry of `vips[].rules`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VipRule {
-    /// Its place among the rules: 1 to 32765.
+    /// Rule priority, 1 to 32765.
     pub priority: u32,
-    /// The source, which also decides the rule's IP version.
+    /// The source network, which also determines the rule's IP version.
     pub from: IpNet,
-    /// The destination.
     pub to: Option<IpNet>,
-    /// The firewall mark.
     pub fwmark: Option<u32>,
     /// The incoming interface.
     pub interface: Option<String>,
@@ -73,7 +70,7 @@ pub struct VipRule {
 }
 
 impl VipRule {
-    /// `from` of a rule for every source: IPv4, unless the destination is IPv6.
+    /// Returns the `from` network that matches any source. It is IPv4 unless the destination is IPv6.
     #[must_use]
     pub fn any_source(to: Option<IpNet>) -> IpNet {
         match to {
@@ -83,17 +80,21 @@ impl VipRule {
     }
 }
 
-/// As `ip rule` and keepalived take it.
+/// Formats the rule in the syntax of `ip rule` and keepalived.
 impl fmt::Display for VipRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "from {}", self.from)?;
-        option(f, "to", self.to)?;
-        option(f, "fwmark", self.fwmark)?;
-        option(f, "iif", self.interface.as_ref())?;
+        write_option(f, "to", self.to)?;
+        write_option(f, "fwmark", self.fwmark)?;
+        write_option(f, "iif", self.interface.as_ref())?;
         write!(f, " table {} priority {}", self.table, self.priority)
     }
 }
 
-fn option(f: &mut fmt::Formatter<'_>, word: &str, value: Option<impl fmt::Display>) -> fmt::Result {
-    value.map_or(Ok(()), |value| write!(f, " {word} {value}"))
+fn write_option(
+    f: &mut fmt::Formatter<'_>,
+    keyword: &str,
+    value: Option<impl fmt::Display>,
+) -> fmt::Result {
+    value.map_or(Ok(()), |value| write!(f, " {keyword} {value}"))
 }

@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-/// A password, a token or a private key. It has no `Display`, and its `Debug` hides it.
+/// A password, token or private key. Does not implement `Display`, and `Debug` redacts it.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Secret(String);
 
 impl Secret {
-    /// The text, for the one place where it is used.
+    /// Returns the secret text. Call this only at the point of use.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0

@@ -6,40 +6,39 @@ use std::time::Duration;
 
 use super::{Forwarding, RealServer, Vip};
 
-/// One virtual service; or rather one for each address that it listens on, or for a firewall mark one for each family of these.
+/// A service, which becomes one IPVS virtual service per address, or per address family if it uses a firewall mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
     /// 1 to 63 characters of `[a-z0-9-]`, unique among services.
     pub name: String,
     /// Name of the VIP group.
     pub vip: String,
-    /// The addresses of the group that it listens on, each of which [serves](Vip::served); none: all that do.
+    /// The group's [served](Vip::served) addresses that the service listens on. Empty selects all.
     pub addresses: Vec<IpAddr>,
-    /// Which packets it is for.
     pub listen: Listen,
-    /// Kernel's name of the scheduler.
     pub scheduler: Scheduler,
-    /// What the scheduler is told; each flag must be one of that scheduler's.
+    /// Scheduler flags, each of which must be valid for `scheduler`.
     pub flags: BTreeSet<SchedulerFlag>,
-    /// Every datagram is scheduled by itself and no connection is kept (`IP_VS_SVC_F_ONEPACKET`). UDP, and marks, only.
+    /// One-packet scheduling (`IP_VS_SVC_F_ONEPACKET`), which keeps no connection entry. Only for UDP and firewall
+    /// marks.
     pub one_packet: bool,
-    /// How packets reach real servers that do not say otherwise.
+    /// The forwarding method for real servers that do not override it.
     pub forwarding: Forwarding,
-    /// With [`Forwarding::Nat`]: name of the VIP group through which real servers that are nodes send their answers back. It moves with the
-    /// others, so that answers always pass the holder. Without one the real servers' own routes must lead there.
+    /// For [`Forwarding::Nat`]: name of the VIP group that real servers with an agent use as their return route. It
+    /// moves with the other groups, so replies always pass through the holder. If `None`, the real servers' own routes
+    /// must lead to the holder.
     pub gateway: Option<String>,
-    /// Whether and how clients stay on one real server.
     pub persistence: Persistence,
     /// Name of the pool.
     pub pool: String,
-    /// Another director probes it through the one that forwards.
+    /// Whether another director probes the service through the forwarding director.
     pub probe: bool,
-    /// Connections that do not complete count for its verdict.
+    /// Whether connections that do not complete affect the service's verdict.
     pub passive_check: bool,
 }
 
 impl Service {
-    /// Whether it is known to carry UDP.
+    /// Whether the service is known to use UDP.
     #[must_use]
     pub const fn is_udp(&self) -> bool {
         matches!(
@@ -49,7 +48,7 @@ impl Service {
         )
     }
 
-    /// A TCP service with every default.
+    /// Creates a TCP service with default settings.
     #[must_use]
     pub fn new(name: &str, vip: &str, port: u16, pool: &str) -> Self {
         Self {
@@ -69,57 +68,55 @@ impl Service {
         }
     }
 
-    /// The addresses that it listens on, of its VIP group.
+    /// Returns the addresses of `vip` that the service listens on.
     pub fn served<'a>(&'a self, vip: &'a Vip) -> impl Iterator<Item = IpAddr> + 'a {
         vip.served().filter(|address| self.addresses.is_empty() || self.addresses.contains(address))
     }
 
-    /// How its packets reach that real server.
+    /// Returns the forwarding method for a real server.
     #[must_use]
     pub fn forwarding_to(&self, real_server: &RealServer) -> Forwarding {
         real_server.forwarding.unwrap_or(self.forwarding)
     }
 }
 
-/// Which packets a service is for.
+/// The packets that a service matches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Listen {
-    /// Those of one protocol to one port of the VIPs.
+    /// Packets of one protocol to one port of the VIPs.
     Port {
-        /// Transport protocol.
         protocol: Protocol,
-        /// 1 to 65535; 0 is every port, and needs persistence: the kernel schedules such a service by persistence templates only.
+        /// 1 to 65535, or 0 for all ports. Port 0 requires persistence, because the kernel schedules such a service
+        /// only by persistence templates.
         port: u16,
     },
-    /// Those with a firewall mark.
+    /// Packets with a firewall mark.
     Mark {
-        /// 1 to 2^32-1, unique in the document: services are told apart by nothing else.
+        /// 1 to 2^32-1. Unique in the document, because the mark alone identifies the service.
         mark: u32,
-        /// What lvsmesh gives the mark to, with nftables on the directors; `None`: the operator's own rules mark.
+        /// The packets that lvsmesh marks with nftables on the directors. If `None`, the operator's own rules set the
+        /// mark.
         marking: Option<Marking>,
     },
 }
 
-/// What a director marks: packets to the addresses that the service listens on.
+/// The protocol and ports of the packets to a service's addresses that a director marks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Marking {
-    /// Transport protocol.
     pub protocol: Protocol,
-    /// At least one; in ascending order, apart from one another.
+    /// At least one range, in ascending order and disjoint.
     pub ports: Vec<PortRange>,
 }
 
-/// Ports from `first` to `last`, both included; 1 to 65535, `first` not above `last`.
+/// An inclusive range of ports within 1 to 65535, with `first <= last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PortRange {
-    /// The lowest.
     pub first: u16,
-    /// The highest.
     pub last: u16,
 }
 
 impl std::fmt::Display for PortRange {
-    /// `80`, `8000-8099`.
+    /// Formats as `80` or `8000-8099`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.first == self.last {
             write!(f, "{}", self.first)
@@ -129,16 +126,17 @@ impl std::fmt::Display for PortRange {
     }
 }
 
-/// Whether and how clients stay on one real server.
+/// Persistence settings, which keep a client on one real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Persistence {
-    /// How long after its last connection, in whole seconds up to 31 days (ipvsadm's `MAX_TIMEOUT`); zero turns persistence off.
+    /// Time after a client's last connection, in whole seconds up to 31 days (ipvsadm's `MAX_TIMEOUT`). Zero disables
+    /// persistence.
     pub timeout: Duration,
-    /// IPv4 clients whose addresses agree in these bits are one client. Default `255.255.255.255`.
+    /// Netmask that groups IPv4 clients. Default `255.255.255.255`.
     pub netmask: Ipv4Addr,
-    /// IPv6 clients whose addresses agree in this many leading bits are one client, 1 to 128. Default 128.
+    /// Prefix length that groups IPv6 clients, 1 to 128. Default 128.
     pub prefix: u8,
-    /// What else than the address tells clients apart.
+    /// Persistence engine, which identifies clients by something other than their address.
     pub engine: Option<Engine>,
 }
 
@@ -156,10 +154,9 @@ pub enum Engine {
 }
 
 impl Engine {
-    /// All of them.
     pub const ALL: [Self; 1] = [Self::Sip];
 
-    /// The kernel's name.
+    /// Returns the kernel's name for the engine.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -171,19 +168,15 @@ impl Engine {
 /// Transport protocols that IPVS balances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
-    /// 6.
     Tcp,
-    /// 17.
     Udp,
-    /// 132.
     Sctp,
 }
 
 impl Protocol {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -225,7 +218,7 @@ pub enum Scheduler {
 }
 
 impl Scheduler {
-    /// All of them, in ipvsadm's order.
+    /// All schedulers, in ipvsadm's order.
     pub const ALL: [Self; 13] = [
         Self::Rr,
         Self::Wrr,
@@ -242,7 +235,7 @@ impl Scheduler {
         Self::Ovf,
     ];
 
-    /// The kernel's name.
+    /// Returns the kernel's name for the scheduler.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -263,27 +256,27 @@ impl Scheduler {
     }
 }
 
-/// What schedulers are told: ipvsadm's names. The kernel has three bits (`IP_VS_SVC_F_SCHED1` to `3`) whose meaning is the scheduler's.
+/// Scheduler flags, named as in ipvsadm. The kernel has three bits (`IP_VS_SVC_F_SCHED1` to `3`), which each scheduler
+/// interprets differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchedulerFlag {
-    /// `sh`: when the chosen real server cannot take more, another is looked for.
+    /// `sh`: falls back to another real server if the chosen one is unavailable.
     ShFallback,
-    /// `sh`: the client's port counts too.
+    /// `sh`: includes the client's port in the hash.
     ShPort,
-    /// `mh`: as `sh-fallback`.
+    /// `mh`: like `sh-fallback`.
     MhFallback,
-    /// `mh`: as `sh-port`.
+    /// `mh`: like `sh-port`.
     MhPort,
-    /// The first bit, of any other scheduler.
+    /// The first bit, for schedulers other than `sh` and `mh`.
     Flag1,
-    /// The second bit, of any other scheduler.
+    /// The second bit, for schedulers other than `sh` and `mh`.
     Flag2,
-    /// The third bit, of any scheduler.
+    /// The third bit, for any scheduler.
     Flag3,
 }
 
 impl SchedulerFlag {
-    /// All of them.
     pub const ALL: [Self; 7] = [
         Self::ShFallback,
         Self::ShPort,
@@ -294,7 +287,7 @@ impl SchedulerFlag {
         Self::Flag3,
     ];
 
-    /// ipvsadm's name.
+    /// Returns ipvsadm's name for the flag.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -318,9 +311,9 @@ impl SchedulerFlag {
         }
     }
 
-    /// Whether that is what the scheduler calls the bit.
+    /// Whether the flag is valid for `scheduler`.
     #[must_use]
-    pub const fn is_of(self, scheduler: Scheduler) -> bool {
+    pub const fn is_valid_for(self, scheduler: Scheduler) -> bool {
         match self {
             Self::ShFallback | Self::ShPort => matches!(scheduler, Scheduler::Sh),
             Self::MhFallback | Self::MhPort => matches!(scheduler, Scheduler::Mh),

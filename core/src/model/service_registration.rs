@@ -1,4 +1,4 @@
-//! Where others find the fleet's services.
+//! Publishing services in external registries.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,32 +8,31 @@ use super::{ConsulSource, EtcdSource, TlsFiles};
 /// A registry in which the fleet publishes services.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {
-    /// Which one.
     pub registry: Registry,
-    /// Names of services; empty: all.
+    /// Names of the services to publish. Empty publishes all.
     pub services: Vec<String>,
-    /// How long what is published counts when the fleet says nothing any more, or in DNS how long others may remember it; default [`Self::TTL`].
+    /// How long an entry stays valid without a refresh, or the record TTL for DNS. Default [`Self::TTL`].
     pub ttl: Duration,
 }
 
 impl Publication {
-    /// Longer than a failover takes.
+    /// Default TTL, which is longer than a failover.
     pub const TTL: Duration = Duration::from_secs(30);
 }
 
-/// A kind of registry.
+/// A service registry and its connection settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registry {
-    /// A Consul: each service is one there.
+    /// Registers each service as a Consul service.
     Consul(ConsulAgent),
-    /// A zone that takes updates: each service is a name in it.
+    /// Adds a name for each service to a zone that accepts dynamic updates.
     Dns(DnsZone),
-    /// An etcd: each service has keys below the prefix.
+    /// Writes keys for each service under the etcd prefix.
     Etcd(EtcdSource),
 }
 
 impl Registry {
-    /// The document's key for that kind.
+    /// Returns the document key for this kind of registry.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -43,7 +42,7 @@ impl Registry {
         }
     }
 
-    /// Its certificates, if it uses HTTP.
+    /// Returns the TLS files of an HTTP-based registry.
     #[must_use]
     pub const fn tls(&self) -> Option<&TlsFiles> {
         match self {
@@ -52,7 +51,7 @@ impl Registry {
         }
     }
 
-    /// The file with its token, password or TSIG key.
+    /// Returns the path of the registry's token, password or TSIG key file.
     #[must_use]
     pub fn credential_file(&self) -> Option<&str> {
         match self {
@@ -62,9 +61,9 @@ impl Registry {
         }
     }
 
-    /// The registry in a few words, as people know it.
+    /// Returns a short human-readable description of the registry.
     #[must_use]
-    pub fn place(&self) -> String {
+    pub fn description(&self) -> String {
         match self {
             Self::Consul(agent) => format!("consul at {}", agent.url),
             Self::Dns(zone) => format!("dns zone {} at {}", zone.zone, zone.server),
@@ -72,53 +71,59 @@ impl Registry {
         }
     }
 
-    /// Whether both are one place, so that each would take out what the other has put there.
+    /// Whether both refer to the same registry, so that each would delete the other's entries.
     #[must_use]
-    pub fn is_at(&self, other: &Self) -> bool {
+    pub fn is_same_as(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Consul(one), Self::Consul(other)) => bare(&one.url) == bare(&other.url),
-            (Self::Dns(one), Self::Dns(other)) => {
-                one.server == other.server && self.may_be(&Self::Dns(other.clone()))
+            (Self::Consul(this), Self::Consul(other)) => {
+                trim_trailing_slashes(&this.url) == trim_trailing_slashes(&other.url)
             }
-            (Self::Etcd(one), Self::Etcd(other)) => {
-                let shared = |url: &String| other.endpoints.iter().any(|it| bare(it) == bare(url));
-                one.prefix == other.prefix && one.endpoints.iter().any(shared)
+            (Self::Dns(this), Self::Dns(other)) => {
+                this.server == other.server && self.may_be_same_as(&Self::Dns(other.clone()))
+            }
+            (Self::Etcd(this), Self::Etcd(other)) => {
+                let is_shared = |url: &String| {
+                    other
+                        .endpoints
+                        .iter()
+                        .any(|it| trim_trailing_slashes(it) == trim_trailing_slashes(url))
+                };
+                this.prefix == other.prefix && this.endpoints.iter().any(is_shared)
             }
             (Self::Consul(_) | Self::Dns(_) | Self::Etcd(_), _) => false,
         }
     }
 
-    /// Whether both may be one place that is reached in two ways: by another address, or with encryption.
+    /// Whether both may refer to the same registry, reached by another address or with different encryption.
     #[must_use]
-    pub fn may_be(&self, other: &Self) -> bool {
+    pub fn may_be_same_as(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Consul(_), Self::Consul(_)) => true,
-            (Self::Dns(one), Self::Dns(other)) => one
+            (Self::Dns(this), Self::Dns(other)) => this
                 .zone
                 .trim_end_matches('.')
                 .eq_ignore_ascii_case(other.zone.trim_end_matches('.')),
-            (Self::Etcd(one), Self::Etcd(other)) => one.prefix == other.prefix,
+            (Self::Etcd(this), Self::Etcd(other)) => this.prefix == other.prefix,
             (Self::Consul(_) | Self::Dns(_) | Self::Etcd(_), _) => false,
         }
     }
 }
 
-fn bare(url: &str) -> &str {
+fn trim_trailing_slashes(url: &str) -> &str {
     url.trim_end_matches('/')
 }
 
-/// The agent of a Consul, which puts what is registered there into the catalogue.
+/// A Consul agent, which syncs its registered services to the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsulAgent {
-    /// Of its HTTP API; default [`ConsulSource::URL`].
+    /// URL of the agent's HTTP API; default [`ConsulSource::URL`].
     pub url: String,
-    /// Each service gets them.
+    /// Tags added to each service.
     pub tags: Vec<String>,
-    /// As of an [`HttpSource`](super::HttpSource).
+    /// See [`HttpSource::token_file`](super::HttpSource::token_file).
     pub token_file: Option<String>,
-    /// As of an [`HttpSource`](super::HttpSource).
+    /// See [`HttpSource::verify`](super::HttpSource::verify).
     pub verify: bool,
-    /// A private CA and a client certificate.
     pub tls: TlsFiles,
 }
 
@@ -129,13 +134,13 @@ impl Default for ConsulAgent {
     }
 }
 
-/// A DNS zone (RFC 2136).
+/// A DNS zone that accepts dynamic updates (RFC 2136).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsZone {
-    /// Its name; a trailing dot is implied.
+    /// The zone name; a trailing dot is implied.
     pub zone: String,
-    /// Its primary server.
+    /// The zone's primary server.
     pub server: SocketAddr,
-    /// A file on the directors whose first line is a key as `dig -y` takes it; `None`: updates are not signed.
+    /// A file on the directors whose first line is a TSIG key in the format of `dig -y`. `None` sends unsigned updates.
     pub key_file: Option<String>,
 }

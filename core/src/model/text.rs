@@ -1,57 +1,58 @@
-//! How values that are not words read and are written in the document, and how moments are shown.
+//! Parsing and formatting of durations, names and timestamps.
 
 use std::time::Duration;
 
 /// Units of duration text, largest first, with their length in milliseconds.
 const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// Writes a duration in the largest unit that leaves a whole number: `1h`, `90s`, `500ms`; zero is `0s`.
+/// Formats a duration in the largest unit that gives a whole number: `1h`, `90s`, `500ms`. Zero is `0s`.
 ///
-/// Anything below a millisecond is dropped: no duration of the document is finer.
+/// Truncates to milliseconds, which is the finest resolution in the document.
 #[must_use]
-pub fn duration(span: Duration) -> String {
-    let millis = span.as_millis();
+pub fn duration(value: Duration) -> String {
+    let millis = value.as_millis();
     if millis == 0 {
         return "0s".to_owned();
     }
-    let (unit, length) = UNITS
+    let (unit, unit_ms) = UNITS
         .into_iter()
-        .find(|&(_, length)| millis.is_multiple_of(u128::from(length)))
+        .find(|&(_, unit_ms)| millis.is_multiple_of(u128::from(unit_ms)))
         .expect("every whole number divides by one");
-    format!("{}{unit}", millis / u128::from(length))
+    format!("{}{unit}", millis / u128::from(unit_ms))
 }
 
-/// Reads a duration: a whole number and one of the units `ms`, `s`, `m`, `h`, with nothing between or around them.
+/// Parses a whole number directly followed by `ms`, `s`, `m` or `h`, without whitespace.
 ///
-/// `None` for anything else, and for more than `u64::MAX` milliseconds.
+/// Returns `None` for any other text, and for more than `u64::MAX` milliseconds.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
     let number: u64 = number.parse().ok()?;
-    let (_, length) = UNITS.into_iter().find(|&(name, _)| name == unit)?;
-    number.checked_mul(length).map(Duration::from_millis)
+    let (_, unit_ms) = UNITS.into_iter().find(|&(name, _)| name == unit)?;
+    number.checked_mul(unit_ms).map(Duration::from_millis)
 }
 
-/// Whether a text may name a node, a fleet or an object of the document: 1 to 63 characters of `[a-z0-9-]`.
+/// Whether `text` is a valid name for a node, fleet or document object: 1 to 63 characters of `[a-z0-9-]`.
 #[must_use]
 pub fn is_name(text: &str) -> bool {
-    let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    (1..=63).contains(&text.len()) && text.chars().all(legal)
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    (1..=63).contains(&text.len()) && text.chars().all(is_allowed)
 }
 
-/// Milliseconds since 1970 as `2026-03-01T12:00:00Z`.
+/// Formats Unix milliseconds as `2026-03-01T12:00:00Z`.
 #[must_use]
 pub fn time(unix_ms: u64) -> String {
     let seconds = unix_ms / 1000;
     let (days, second) = (seconds / 86_400, seconds % 86_400);
     let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    let (year, month, day) = date(days);
+    let (year, month, day) = date_from_days(days);
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// The date so many days after 1970-01-01, in the Gregorian calendar. Years are counted from March, so that the leap day is the last one.
-fn date(days: u64) -> (u64, u64, u64) {
+/// Converts days since 1970-01-01 to a Gregorian year, month and day. Internally, years start in March, so that the
+/// leap day comes last.
+fn date_from_days(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);
     let year_of_era =
@@ -64,19 +65,19 @@ fn date(days: u64) -> (u64, u64, u64) {
     (year, month, day)
 }
 
-/// The text with its control characters escaped, but for those of `kept`, so that it cannot command a terminal or forge a line. The escapes are valid in
-/// the strings of JSON and YAML.
+/// Escapes all control characters except `kept`, so that the text cannot control a terminal or forge a line. The
+/// escapes are valid in JSON and YAML strings.
 #[must_use]
 pub fn printable(text: &str, kept: &[char]) -> String {
-    let mut shown = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
-            _ if !character.is_control() || kept.contains(&character) => shown.push(character),
-            '\n' => shown += "\\n",
-            _ => shown += &format!("\\u{:04x}", u32::from(character)),
+            _ if !character.is_control() || kept.contains(&character) => escaped.push(character),
+            '\n' => escaped += "\\n",
+            _ => escaped += &format!("\\u{:04x}", u32::from(character)),
         }
     }
-    shown
+    escaped
 }
 
 #[cfg(test)]
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_dates_in_utc() {
+    fn timestamps_are_formatted_in_utc() {
         // As `date -u -d @SECONDS +%FT%TZ` prints them.
         #[rustfmt::skip]
         let cases = [
@@ -102,21 +103,21 @@ mod tests {
     }
 
     #[test]
-    fn names_are_lower_case_digits_and_dashes() {
+    fn names_allow_only_lowercase_digits_and_dashes() {
         #[rustfmt::skip]
         let cases = [("a", true), ("lvs-1", true), ("0", true), ("", false), ("A", false), ("a_b", false), ("a.b", false), ("\u{e4}", false)];
-        for (text, legal) in cases {
-            assert_eq!(is_name(text), legal, "{text:?}");
+        for (text, is_valid) in cases {
+            assert_eq!(is_name(text), is_valid, "{text:?}");
         }
         assert!(is_name(&"a".repeat(63)));
         assert!(!is_name(&"a".repeat(64)));
     }
 
     #[test]
-    fn durations_read_and_print_in_the_largest_whole_unit() {
+    fn durations_parse_and_format_in_largest_whole_unit() {
         #[rustfmt::skip]
         let cases = [
-            // read        milliseconds       printed
+            // input       milliseconds       formatted
             ("0s",         Some(0),           "0s"),
             ("500ms",      Some(500),         "500ms"),
             ("1000ms",     Some(1000),        "1s"),
@@ -137,11 +138,11 @@ mod tests {
             ("5124095576030h", Some(18_446_744_073_708_000_000), "5124095576030h"),
             ("5124095576031h", None,       ""),
         ];
-        for (text, millis, printed) in cases {
-            let read = parse_duration(text);
-            assert_eq!(read, millis.map(Duration::from_millis), "{text:?}");
-            if let Some(read) = read {
-                assert_eq!(duration(read), printed, "{text:?}");
+        for (text, millis, formatted) in cases {
+            let parsed = parse_duration(text);
+            assert_eq!(parsed, millis.map(Duration::from_millis), "{text:?}");
+            if let Some(parsed) = parsed {
+                assert_eq!(duration(parsed), formatted, "{text:?}");
             }
         }
     }

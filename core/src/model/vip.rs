@@ -9,48 +9,45 @@ use ipnet::IpNet;
 use super::routed_vips::Routed;
 use super::routes_and_rules::{VipRoute, VipRule};
 
-/// Addresses with one VRID, one interface and one holder; or, if the group is routed, with none of these.
+/// A group of addresses that share a VRID, an interface and a holder. A routed group has none of the three.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vip {
     /// 1 to 63 characters of `[a-z0-9-]`, unique among VIP groups.
     pub name: String,
-    /// All of them, first those that adverts name: at most 20 (an advert that keepalived reads). No address is in two
-    /// groups. IPv4 and IPv6 in any mixture. Where adverts name IPv6 addresses alone the first may be link-local: it is announced as RFC
-    /// 9568 §5.2.9 asks, and [serves](Self::served) nothing.
+    /// All addresses, starting with the advertised ones, of which there are at most 20 so that keepalived can read the
+    /// advert. No address is in two groups. IPv4 and IPv6 may be mixed. If only IPv6 addresses are advertised, the
+    /// first may be link-local. It is advertised as RFC 9568 §5.2.9 requires, but not [served](Self::served).
     pub addresses: Vec<IpAddr>,
-    /// How many of the last addresses adverts do not name, at most 200: the document's `excluded`, keepalived's
+    /// Number of trailing addresses that adverts omit, at most 200. This is the document's `excluded` and keepalived's
     /// `virtual_ipaddress_excluded`.
     pub excluded: usize,
-    /// The interface that carries them on a director: 1 to 15 bytes.
+    /// Name of the directors' interface for the addresses: 1 to 15 bytes.
     pub interface: String,
-    /// How a holder makes the addresses answer.
     pub attach: Attach,
-    /// Names of directors, most preferred first; directors that are not listed come after, by id.
+    /// Names of directors, most preferred first. Unlisted directors follow in order of ID.
     pub preference: Vec<String>,
-    /// How gratuitous ARP and unsolicited neighbour advertisements are paced.
     pub garp: Garp,
-    /// How the group is announced.
     pub vrrp: Vrrp,
-    /// Machines on the interface's link that answer ARP or neighbour solicitations as long as this node is connected to its clients: at most 8,
-    /// none of them a VIP. Who holds without a quorum has to hear from one of them. Empty: the interface's default gateways, and where
-    /// there are none, carrier alone.
+    /// On-link hosts whose ARP or NDP replies show that this node can reach its clients: at most 8, and no VIPs. A
+    /// holder without a quorum needs a reply from one of them. If empty, the interface's default gateways are used, or
+    /// only the carrier if there are none.
     pub arbiters: Vec<IpAddr>,
-    /// The prefix lengths of addresses that have one: the holder gets a route to that network.
+    /// Prefix lengths of the addresses that have one. The holder installs a route to each such network.
     pub prefixes: BTreeMap<IpAddr, u8>,
-    /// The interface need not have an IPv4 address of its own.
+    /// Whether the interface may lack an IPv4 address of its own.
     pub unnumbered: bool,
-    /// Routes that the holder has.
+    /// Routes that the holder installs.
     pub routes: Vec<VipRoute>,
-    /// Policy rules that the holder has.
+    /// Policy rules that the holder installs.
     pub rules: Vec<VipRule>,
-    /// With [`Attach::Routed`].
+    /// Settings for [`Attach::Routed`].
     pub routed: Routed,
-    /// A claim waits until no other host answers ARP or NDP for the addresses.
+    /// Whether a claim waits until no other host answers ARP or NDP for the addresses.
     pub probe: bool,
 }
 
 impl Vip {
-    /// A group with every default.
+    /// Creates a group with default settings.
     #[must_use]
     pub fn new(name: &str, interface: &str, vrid: u8, addresses: Vec<IpAddr>) -> Self {
         Self {
@@ -72,37 +69,38 @@ impl Vip {
         }
     }
 
-    /// A routed group with every default.
+    /// Creates a routed group with default settings.
     #[must_use]
     pub fn new_routed(name: &str, addresses: Vec<IpAddr>) -> Self {
         Self { attach: Attach::Routed, ..Self::new(name, "", 0, addresses) }
     }
 
-    /// Whether all its directors announce it to a router.
+    /// Whether the group's directors all announce it to a router, instead of one holding it.
     #[must_use]
     pub fn is_routed(&self) -> bool {
         self.attach == Attach::Routed
     }
 
-    /// One of its addresses as it is written, with its prefix length if it has one.
+    /// Formats one of the group's addresses, with its prefix length if it has one.
     #[must_use]
-    pub fn written(&self, address: IpAddr) -> String {
+    pub fn format_address(&self, address: IpAddr) -> String {
         self.prefixes
             .get(&address)
             .map_or_else(|| address.to_string(), |length| format!("{address}/{length}"))
     }
 
-    /// The holder's routes in the order in which they can be added, where the interface has the addresses `own`. A VIP's network needs no route
-    /// if another address is in it.
+    /// Returns the holder's routes in an order in which they can be added. A VIP's network gets no route if
+    /// `interface_addresses` or an earlier VIP already covers it.
     #[must_use]
-    pub fn holder_routes(&self, own: &[IpNet]) -> Vec<VipRoute> {
-        let mut reached: Vec<IpNet> = own.iter().map(IpNet::trunc).collect();
+    pub fn holder_routes(&self, interface_addresses: &[IpNet]) -> Vec<VipRoute> {
+        let mut connected: Vec<IpNet> = interface_addresses.iter().map(IpNet::trunc).collect();
         let mut routes = Vec::new();
         for address in self.served() {
             let network =
                 self.prefixes.get(&address).and_then(|length| IpNet::new(address, *length).ok());
-            if let Some(network) = network.map(|it| it.trunc()).filter(|it| !reached.contains(it)) {
-                reached.push(network);
+            if let Some(network) = network.map(|it| it.trunc()).filter(|it| !connected.contains(it))
+            {
+                connected.push(network);
                 let (interface, source) = (Some(self.interface.clone()), Some(address));
                 routes.push(VipRoute { interface, source, ..VipRoute::new(network) });
             }
@@ -119,7 +117,8 @@ impl Vip {
         self.vrrp.virtual_mac.then_some([0, 0, 0x5e, 0, family, self.vrrp.vrid])
     }
 
-    /// The addresses that services listen on: all but a link-local one, which on each link is another machine's.
+    /// Returns the addresses that services listen on. Link-local addresses are excluded, because they are valid only on
+    /// one link.
     pub fn served(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.addresses.iter().copied().filter(|address| match address {
             IpAddr::V4(_) => true,
@@ -127,38 +126,37 @@ impl Vip {
         })
     }
 
-    /// The addresses that adverts may name.
+    /// Returns the addresses that adverts may list.
     #[must_use]
     pub fn advertised(&self) -> &[IpAddr] {
-        let named = self.addresses.len().saturating_sub(self.excluded);
-        self.addresses.get(..named).unwrap_or_default()
+        let count = self.addresses.len().saturating_sub(self.excluded);
+        self.addresses.get(..count).unwrap_or_default()
     }
 
-    /// The addresses that are probed before a claim. Without any, only adverts show another master.
+    /// Returns the addresses that are probed before a claim. If there are none, only adverts reveal another master.
     #[must_use]
     pub fn probed(&self) -> &[IpAddr] {
         if self.probe { self.advertised() } else { &[] }
     }
 
-    /// Whether adverts have no IPv4 address to name. VRRP then announces the group over IPv6, in which a VRID is another than the same number
-    /// over IPv4.
+    /// Whether all advertised addresses are IPv6. VRRP then runs over IPv6, whose VRIDs are separate from those of
+    /// IPv4.
     #[must_use]
     pub fn is_ipv6_only(&self) -> bool {
         !self.advertised().is_empty() && self.advertised().iter().all(IpAddr::is_ipv6)
     }
 }
 
-/// Announcements that a holder makes of where its addresses are: gratuitous ARP (RFC 5227 §3) and unsolicited neighbour advertisements
-/// (RFC 4861 §7.2.6).
+/// Timing of the holder's gratuitous ARP (RFC 5227 §3) and unsolicited neighbour advertisements (RFC 4861 §7.2.6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Garp {
-    /// How often each address is announced after a claim, 1 to 100: the first nine within five seconds, closest together at first, the rest a
-    /// second apart.
+    /// Number of announcements per address after a claim, 1 to 100. The first nine are sent within five seconds at
+    /// growing intervals, and the rest one second apart.
     pub repeat: u8,
-    /// And from then on, each so long after the one before; zero: no more. 1 s to 24 h, default 30 s.
+    /// Interval of the periodic announcements that follow: 1 s to 24 h, default 30 s. Zero disables them.
     pub refresh: Duration,
-    /// At least so much between two frames on the group's interface, whichever group they are of: up to 1 s, default none. For switches that
-    /// limit them.
+    /// Minimum gap between two frames on the group's interface, across all groups, for switches that rate-limit them.
+    /// Up to 1 s, default zero.
     pub interval: Duration,
 }
 
@@ -171,10 +169,11 @@ impl Default for Garp {
 /// How packets for the addresses reach a director.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Attach {
-    /// The address is added to the interface on claim and removed on release; the kernel answers ARP and neighbour solicitations for it.
+    /// The address is added to the interface on claim and removed on release. The kernel answers ARP and NDP for it.
     Address,
-    /// The address is on every director's `lo` all the time, where the kernel answers for it neither ARP nor neighbour solicitations; the holder's
-    /// agent answers them, each under the lease. A link-local address is on no `lo`: it is answered and announced, and serves as a gateway.
+    /// The address is always on every director's `lo`, where the kernel does not answer ARP or NDP for it. The holder's
+    /// agent answers instead, checking the lease for each reply. A link-local address is not put on `lo`; it is only
+    /// answered and announced, for use as a gateway.
     #[default]
     Responder,
     /// There is no holder: each director puts the address on a dummy device, and its routing daemon announces it.
@@ -182,10 +181,9 @@ pub enum Attach {
 }
 
 impl Attach {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Responder, Self::Address, Self::Routed];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -196,31 +194,30 @@ impl Attach {
     }
 }
 
-/// VRRP announcement of a group (RFC 9568; version 2 as in RFC 3768).
+/// A group's VRRP settings (RFC 9568, or RFC 3768 for version 2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vrrp {
-    /// Virtual router id, 1 to 255, unique per interface and IP version.
+    /// Virtual router ID, 1 to 255, unique per interface and IP version.
     pub vrid: u8,
-    /// Default 2, as keepalived's. A group of IPv6 addresses alone has to say 3.
+    /// Default 2, as in keepalived. An IPv6-only group must set 3.
     pub version: VrrpVersion,
-    /// Between adverts. Version 2: 1 to 255 whole seconds. Version 3: 10 ms to 40.95 s in steps of 10 ms. Default 1 s.
+    /// Version 2: 1 to 255 whole seconds. Version 3: 10 ms to 40.95 s in steps of 10 ms. Default 1 s.
     pub advert_interval: Duration,
-    /// One number for the whole fleet, 1 to 254, default 200: a foreign backup must not see it drop when the holder changes.
+    /// 1 to 254, default 200. All directors use the same priority, so that a foreign backup does not see it drop on
+    /// failover.
     pub priority: u8,
     /// Version 2 only.
     pub auth: Option<Auth>,
     /// Version 3 over IPv4 only: whether the checksum covers a pseudo-header.
     pub checksum: Checksum,
-    /// What a holder does beside a foreign master.
     pub coexist: Coexist,
-    /// Where adverts go.
     pub peers: Peers,
-    /// The addresses have the virtual router's MAC address, which moves with them.
+    /// Whether the addresses use the virtual router MAC address, which moves with them.
     pub virtual_mac: bool,
 }
 
 impl Vrrp {
-    /// With every default.
+    /// Creates VRRP settings with default values.
     #[must_use]
     pub fn new(vrid: u8) -> Self {
         Self {
@@ -237,22 +234,22 @@ impl Vrrp {
     }
 }
 
-/// Where a group's adverts go.
+/// The destinations of a group's adverts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Peers {
     /// To every router on the segment.
     #[default]
     Multicast,
-    /// To each director of the fleet but the sender, by its addresses of the adverts' family, and to these: routers that are no members, at
-    /// most 32, none of them twice and none a VIP.
+    /// To all other directors, at their addresses of the adverts' family, and to the listed non-member routers. The
+    /// list has at most 32 unique addresses and no VIPs.
     Unicast(Vec<IpAddr>),
 }
 
 impl Peers {
-    /// The document's words.
+    /// The keywords used in the document.
     pub const WORDS: [&'static str; 2] = ["multicast", "unicast"];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -261,7 +258,7 @@ impl Peers {
         }
     }
 
-    /// The routers that are named, and no members.
+    /// Returns the listed non-member routers.
     #[must_use]
     pub fn listed(&self) -> &[IpAddr] {
         match self {
@@ -282,7 +279,7 @@ pub enum VrrpVersion {
 }
 
 impl VrrpVersion {
-    /// The number on the wire.
+    /// Returns the version number on the wire.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -292,7 +289,7 @@ impl VrrpVersion {
     }
 }
 
-/// VRRPv2 authentication (RFC 2338 §5.3.6). Not a protection: the text is on the wire in clear.
+/// VRRPv2 authentication (RFC 2338 §5.3.6). Provides no security, because the password is sent in clear text.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Auth {
     /// Simple text password, 1 to 8 bytes.
@@ -305,21 +302,20 @@ impl std::fmt::Debug for Auth {
     }
 }
 
-/// What a version 3 checksum over IPv4 covers.
+/// The coverage of the VRRPv3 checksum over IPv4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Checksum {
-    /// The message and an IPv4 pseudo-header: keepalived's and FRR's default.
+    /// The message and an IPv4 pseudo-header. This is the default of keepalived and FRR.
     #[default]
     Pseudo,
-    /// The message alone: what Cisco and Juniper send.
+    /// The message only, as sent by Cisco and Juniper.
     Plain,
 }
 
 impl Checksum {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Pseudo, Self::Plain];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -329,23 +325,22 @@ impl Checksum {
     }
 }
 
-/// What a holder does beside a foreign master.
+/// The holder's behaviour when a foreign VRRP master is present.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Coexist {
-    /// It keeps its lease and stays silent while a foreign master is heard that was there before it claimed, or that wins by RFC 9568's
-    /// order.
+    /// The holder keeps its lease but stays silent while it receives adverts from a foreign master that predates its
+    /// claim or wins the RFC 9568 election.
     #[default]
     Yield,
-    /// As that, but one that loses by RFC 9568's order is made to give up: by adverts at first, and the VIP is claimed when it is silent and
-    /// nobody answers for the address.
+    /// Like `Yield`, but the holder preempts a foreign master that loses the RFC 9568 election. It first sends only
+    /// adverts, and claims the VIP once that master is silent and no host answers for the address.
     Contest,
 }
 
 impl Coexist {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Yield, Self::Contest];
 
-    /// The document's word.
+    /// Returns the keyword used in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -167,7 +167,7 @@ fn headlines(
 
 /// Whether the services run.
 fn standing(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
-    let known = state.events().known();
+    let known = state.events().reported_state();
     let mut lines = Vec::new();
     let held = state.document().held().next().is_some();
     let unheld = facts.holding == Holding::Nobody;
@@ -336,7 +336,7 @@ mod tests {
 
     /// What is told of these commands, ten seconds apart.
     fn told(state: &mut State, commands: Vec<Command>) -> String {
-        let before = state.events().known().last;
+        let before = state.events().reported_state().last;
         for (step, command) in (0..).zip(commands) {
             state.apply_at(state.applied() + 1, 1_709_251_190_000 + step * 10_000, command);
         }

@@ -21,7 +21,7 @@ fn view(up_to_date: bool) -> FleetView {
     };
     let mut keys = JoinTokens::default();
     (1..=4).for_each(|id: u8| keys.keep(NodeId(id.into()), [id; 32]));
-    let mut state = State::init("lab", candidate(1, Role::Director)).with_doors(keys);
+    let mut state = State::init("lab", candidate(1, Role::Director)).with_join_tokens(keys);
     for id in 2..=4 {
         state.apply(id.into(), Command::Admit(candidate(id, Role::RealServer)));
     }

@@ -1,18 +1,55 @@
 //! Released names of methods that have been renamed.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use crate::auto_rollback::{Countdown, CountdownAction};
+use crate::command::{Command, ConfirmationUpdate, Outcome, Place, SlowStartStep};
 use crate::director_ranking::{Criterion, Damping};
 use crate::failback::{Machine, Observation, Sample, Verdict};
 use crate::failover::{Posture, Rival};
 use crate::lease::{Span, Timing};
-use crate::model::{Failback, NoQuorum, NodeId, Vip};
+use crate::model::ipvs::Setting;
+use crate::model::{
+    CheckKind, Discovery, Document, DocumentDelta, Failback, NoQuorum, NodeId, Pattern, Pool,
+    Registry, Scheduler, SchedulerFlag, Sorry, Vip,
+};
+use crate::pki::join_tokens::JoinTokens;
+use crate::state::{
+    AuditLog, EarlierRevision, Events, History, IdempotencyCache, Inconsistent, Journal,
+    PendingChange, RecordedRoute, ReportedState, Revision, Routes, State,
+};
 use crate::time::Mono;
 use crate::vrrp::address_conflicts::AddressConflicts;
 use crate::vrrp::foreign_master_coexistence::Foreign;
 use crate::vrrp::no_quorum_fallback::{Effect, FallbackConfig, Policy, TakeoverPolicy};
 use crate::vrrp::{Advert, Coexist, Fallback};
+
+#[doc(hidden)]
+impl Countdown {
+    pub fn look(
+        &mut self,
+        now: Mono,
+        pending: Option<&PendingChange>,
+        regression: Option<&str>,
+    ) -> Option<CountdownAction> {
+        self.poll(now, pending, regression)
+    }
+}
+
+#[doc(hidden)]
+impl CountdownAction {
+    pub fn fate(self, author: String, unix_ms: u64) -> ConfirmationUpdate {
+        self.into_update(author, unix_ms)
+    }
+}
+
+#[doc(hidden)]
+impl Place {
+    pub const fn whole(address: IpAddr) -> Self {
+        Self::all_ports(address)
+    }
+}
 
 #[doc(hidden)]
 impl Damping {
@@ -89,6 +126,174 @@ impl Span {
 impl Timing {
     pub fn of(span: Span) -> Self {
         Self::from_span(span)
+    }
+}
+
+#[doc(hidden)]
+impl Discovery {
+    pub fn asks_the_same_as(&self, other: &Self) -> bool {
+        self.has_same_query(other)
+    }
+}
+
+#[doc(hidden)]
+impl DocumentDelta {
+    pub fn on(&self, base: &Document) -> Option<Document> {
+        self.apply_to(base)
+    }
+}
+
+#[doc(hidden)]
+impl CheckKind {
+    pub const fn leaves(self) -> bool {
+        self.sends_to_port()
+    }
+
+    pub const fn asks_for_a_page(self) -> bool {
+        self.is_http()
+    }
+
+    pub const fn asks_for_health(self) -> bool {
+        self.is_grpc()
+    }
+}
+
+#[doc(hidden)]
+impl Pattern {
+    pub fn begins(&self, datagram: &[u8]) -> bool {
+        self.is_prefix_of(datagram)
+    }
+}
+
+#[doc(hidden)]
+impl Setting {
+    pub fn kernel(&self) -> String {
+        self.kernel_default_text()
+    }
+}
+
+#[doc(hidden)]
+impl Sorry {
+    pub fn needed(&self, was_below_quorum: bool) -> u64 {
+        self.required_weight(was_below_quorum)
+    }
+}
+
+#[doc(hidden)]
+impl Pool {
+    pub fn stand_in(&self) -> Option<&str> {
+        self.sorry_pool()
+    }
+}
+
+#[doc(hidden)]
+impl SchedulerFlag {
+    pub const fn is_of(self, scheduler: Scheduler) -> bool {
+        self.is_valid_for(scheduler)
+    }
+}
+
+#[doc(hidden)]
+impl Registry {
+    pub fn place(&self) -> String {
+        self.description()
+    }
+
+    pub fn is_at(&self, other: &Self) -> bool {
+        self.is_same_as(other)
+    }
+
+    pub fn may_be(&self, other: &Self) -> bool {
+        self.may_be_same_as(other)
+    }
+}
+
+#[doc(hidden)]
+impl Vip {
+    pub fn written(&self, address: IpAddr) -> String {
+        self.format_address(address)
+    }
+}
+
+#[doc(hidden)]
+impl State {
+    pub fn with_doors(self, join_tokens: JoinTokens) -> Self {
+        self.with_join_tokens(join_tokens)
+    }
+
+    pub fn needed(&self, pool: &Pool) -> u64 {
+        self.required_weight(pool)
+    }
+
+    pub fn remembers_since(&self) -> Option<u64> {
+        self.history_start_ms()
+    }
+
+    pub fn at(&self, revision: u64) -> Option<Revision> {
+        self.get_revision(revision)
+    }
+
+    pub const fn doors(&self) -> &JoinTokens {
+        self.join_tokens()
+    }
+
+    pub const fn acts(&self) -> &AuditLog {
+        self.audit_log()
+    }
+
+    pub const fn answered(&self) -> &IdempotencyCache {
+        self.idempotency_cache()
+    }
+
+    pub const fn trial(&self) -> Option<&PendingChange> {
+        self.pending_change()
+    }
+
+    pub fn share(&self, pool: &str, real_server: SocketAddr) -> Option<u8> {
+        self.slow_start_tenths(pool, real_server)
+    }
+
+    pub fn shares(&self) -> impl Iterator<Item = SlowStartStep> {
+        self.slow_starts()
+    }
+}
+
+#[doc(hidden)]
+impl Events {
+    pub const fn known(&self) -> &ReportedState {
+        self.reported_state()
+    }
+}
+
+#[doc(hidden)]
+impl History {
+    pub fn of(earlier: Vec<EarlierRevision>, current: Revision) -> Result<Self, Inconsistent> {
+        Self::from_deltas(earlier, current)
+    }
+
+    pub fn whole(revisions: Vec<Revision>) -> Result<Self, Inconsistent> {
+        Self::from_revisions(revisions)
+    }
+}
+
+#[doc(hidden)]
+impl IdempotencyCache {
+    pub fn of(&self, author: &str, request: &str) -> Option<Outcome> {
+        self.get(author, request)
+    }
+}
+
+#[doc(hidden)]
+impl Journal {
+    pub fn net(&self, replicated: &State, view: &State) -> Vec<Command> {
+        self.net_effect(replicated, view)
+    }
+}
+
+#[doc(hidden)]
+impl Routes {
+    pub fn of(&self, group: &str, director: &str) -> Option<RecordedRoute> {
+        self.get(group, director)
     }
 }
 

@@ -20,9 +20,9 @@ pub struct Director<'a> {
 /// The directors that are to announce the group, by node ID.
 pub fn directors<'a>(state: &'a State, vip: &'a Vip) -> impl Iterator<Item = Director<'a>> {
     state.members().filter(|member| vip.routed.includes(member)).map(|member| {
-        let reachable = !state.events().known().silent.contains(&member.id);
-        let route =
-            reachable.then(|| state.routes().of(&vip.name, &member.name).unwrap_or_default().route);
+        let reachable = !state.events().reported_state().silent.contains(&member.id);
+        let route = reachable
+            .then(|| state.routes().get(&vip.name, &member.name).unwrap_or_default().route);
         Director { member, route, drained: state.routes().drains.contains_key(&member.name) }
     })
 }
@@ -42,7 +42,7 @@ pub fn by_seniority<'a>(state: &'a State, vip: &'a Vip) -> Vec<&'a Member> {
     let announcing = directors(state, vip).filter(|it| it.route.is_some_and(announces));
     let mut members: Vec<&Member> = announcing.map(|it| it.member).collect();
     members.sort_by_key(|member| {
-        let recorded = state.routes().of(&vip.name, &member.name).unwrap_or_default();
+        let recorded = state.routes().get(&vip.name, &member.name).unwrap_or_default();
         (Reverse(recorded.route.announcement), recorded.since)
     });
     members

@@ -1,15 +1,16 @@
-//! What is wrong now, as the events that reported it.
+//! Active alerts, represented by the events that reported them.
 
 use std::collections::BTreeMap;
 
 use super::State;
-use super::route_reports::kind;
+use super::route_reports::route_event_kind;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::NodeId;
 
 impl State {
-    /// One event for each failure or drain that has not ended. It has a time only while the event log remembers it.
+    /// Returns one event for each ongoing failure or drain. An event has a timestamp only while the event log contains
+    /// it.
     #[must_use]
     pub fn active_alerts(&self) -> Vec<Event> {
         let key = |it: &Event, target: &str| {
@@ -22,29 +23,32 @@ impl State {
                 event.target.split(", ").map(move |target| (key(event, target), event))
             })
             .collect();
-        let complete = |alert: Event| match logged.get(&key(&alert, &alert.target)) {
+        let with_logged_details = |alert: Event| match logged.get(&key(&alert, &alert.target)) {
             Some(&event) => Event { target: alert.target, ..event.clone() },
             None => alert,
         };
-        self.fleet_alerts().into_iter().chain(self.pool_alerts()).map(complete).collect()
+        self.fleet_alerts().into_iter().chain(self.pool_alerts()).map(with_logged_details).collect()
     }
 
     fn fleet_alerts(&self) -> Vec<Event> {
-        let known = self.events().known();
-        let about = |id: NodeId, kind: Kind| {
+        let reported = self.events().reported_state();
+        let node_event = |id: NodeId, kind: Kind| {
             Some(Event { node: self.member(id)?.name.clone(), ..Event::new(kind) })
         };
-        let unheld = known.unheld && self.document().held().next().is_some();
+        let unheld = reported.unheld && self.document().held().next().is_some();
         let mut alerts = Vec::from_iter(unheld.then(|| Event::new(Kind::VipsLost)));
-        alerts.extend(known.silent.iter().filter_map(|id| about(*id, Kind::NodeLost)));
-        alerts.extend(known.differing.iter().filter_map(|id| about(*id, Kind::DirectorsDisagree)));
-        alerts
-            .extend(known.failing.iter().map(|partner| partner.clone().event(Some(String::new()))));
+        alerts.extend(reported.silent.iter().filter_map(|id| node_event(*id, Kind::NodeLost)));
+        alerts.extend(
+            reported.differing.iter().filter_map(|id| node_event(*id, Kind::DirectorsDisagree)),
+        );
+        alerts.extend(
+            reported.failing.iter().map(|partner| partner.clone().event(Some(String::new()))),
+        );
         let unready = self.readiness.iter().filter(|it| it.fault.is_some());
-        alerts.extend(unready.filter_map(|it| about(it.node, Kind::RealServerDown)));
+        alerts.extend(unready.filter_map(|it| node_event(it.node, Kind::RealServerDown)));
         for vip in self.document().routed() {
             let route = |node: &String| {
-                let kind = kind(self.routes().of(&vip.name, node)?.route.effective());
+                let kind = route_event_kind(self.routes().get(&vip.name, node)?.route.effective());
                 Some(Event { node: node.clone(), target: vip.name.clone(), ..Event::new(kind) })
             };
             let routes = self
@@ -59,15 +63,18 @@ impl State {
     fn pool_alerts(&self) -> Vec<Event> {
         let mut alerts = Vec::new();
         for pool in &self.document().pools {
-            let about = |kind: Kind| Event { pool: pool.name.clone(), ..Event::new(kind) };
-            let short = self.events().known().pools.get(&pool.name) == Some(&false);
-            alerts.extend(short.then(|| about(Kind::PoolShort)));
-            for at in self.real_servers(pool).iter().map(crate::model::RealServer::socket_addr) {
-                let fault = self.fault(&pool.name, at).filter(|it| **it != Unhealthy::Unprobed);
-                alerts.extend(fault.map(|why| Event {
-                    real_server: at.to_string(),
-                    reason: why.to_string(),
-                    ..about(Kind::RealServerDown)
+            let pool_event = |kind: Kind| Event { pool: pool.name.clone(), ..Event::new(kind) };
+            let is_below_quorum =
+                self.events().reported_state().pools.get(&pool.name) == Some(&false);
+            alerts.extend(is_below_quorum.then(|| pool_event(Kind::PoolShort)));
+            for address in self.real_servers(pool).iter().map(crate::model::RealServer::socket_addr)
+            {
+                let fault =
+                    self.fault(&pool.name, address).filter(|it| **it != Unhealthy::Unprobed);
+                alerts.extend(fault.map(|fault_reason| Event {
+                    real_server: address.to_string(),
+                    reason: fault_reason.to_string(),
+                    ..pool_event(Kind::RealServerDown)
                 }));
             }
         }

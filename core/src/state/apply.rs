@@ -1,29 +1,30 @@
-//! What each command does.
+//! Applies commands to the state.
 
 use super::State;
-use super::event_log::Weighed;
-use crate::command::{Act, Command, Outcome, Rejection};
+use super::event_log::AffectedPools;
+use crate::command::{AuditRecord, Command, Outcome, Rejection};
 use crate::model::Pool;
 use crate::pki::ca_rotation::Effect;
 use crate::version::Feature;
 
 impl State {
-    /// Applies one committed entry that does not say when it was proposed. Total and deterministic: it depends on nothing but the state and the command.
+    /// Applies a committed entry that has no timestamp. Total and deterministic: depends only on the state and the
+    /// command.
     ///
     /// # Panics
     ///
-    /// If `index` does not come after the last applied one: the log is then broken, and going on would make nodes disagree. Gaps are
-    /// legal, because entries that carry no command are not applied here.
+    /// If `index` is not greater than the last applied index. The log is then corrupt, and continuing would make nodes
+    /// diverge. Gaps are allowed, because entries without a command are not applied here.
     pub fn apply(&mut self, index: u64, command: Command) -> Outcome {
         self.apply_at(index, 0, command)
     }
 
-    /// The same of an entry that was proposed at that moment, by the leader's wall clock, in milliseconds since 1970. It dates events and decides nothing
-    /// else.
+    /// Applies a committed entry that was proposed at `unix_ms` by the leader's wall clock. The timestamp only dates
+    /// events.
     ///
     /// # Panics
     ///
-    /// As [`Self::apply`].
+    /// If `index` is not greater than the last applied index.
     pub fn apply_at(&mut self, index: u64, unix_ms: u64, command: Command) -> Outcome {
         self.skip(index);
         self.record_change(&command, None);
@@ -32,14 +33,15 @@ impl State {
 
     /// Applies a command that is not in the log. The result is one node's view, and must never be stored or replicated.
     pub fn apply_locally(&mut self, unix_ms: u64, command: Command) -> Outcome {
-        let (had_events, weighed) = (self.keeps_events(), Weighed::after(&command));
+        let (had_events, affected_pools) =
+            (self.keeps_events(), AffectedPools::for_command(&command));
         let revision = self.revision();
-        let outcome = self.perform(command, unix_ms);
+        let outcome = self.execute_command(command, unix_ms);
         if self.revision() != revision {
-            self.routes.keep_only(self.history.document());
+            self.routes.retain_routed_groups(self.history.document());
         }
-        self.short = self.weighed();
-        self.conclude(if had_events { weighed } else { Weighed::All }, unix_ms);
+        self.pools_below_quorum = self.evaluate_pool_quorums();
+        self.finish_entry(if had_events { affected_pools } else { AffectedPools::All }, unix_ms);
         outcome
     }
 
@@ -47,22 +49,23 @@ impl State {
         self.version >= Feature::Events.level()
     }
 
-    /// Keeps what the entry made happen, if every member does.
-    pub(super) fn conclude(&mut self, weighed: Weighed, unix_ms: u64) {
+    /// Finishes an entry by logging its events, or discards them if the cluster version has no event log.
+    pub(super) fn finish_entry(&mut self, affected_pools: AffectedPools, unix_ms: u64) {
         let mut events = std::mem::take(&mut self.events);
         if self.keeps_events() {
-            let weight = |pool: &Pool| (self.up(pool), self.needed(pool));
-            events.conclude(self.document(), &weighed, unix_ms, weight);
+            let pool_weights =
+                |pool: &Pool| (self.available_weight(pool), self.required_weight(pool));
+            events.finish_entry(self.document(), &affected_pools, unix_ms, pool_weights);
         } else {
-            events.withhold();
+            events.discard_staged();
         }
         self.events = events;
     }
 
-    pub(super) fn perform(&mut self, command: Command, unix_ms: u64) -> Outcome {
+    pub(super) fn execute_command(&mut self, command: Command, unix_ms: u64) -> Outcome {
         match command {
             Command::Asked { act, command } => {
-                self.asked(act, command.map(|command| *command), unix_ms)
+                self.execute_audited(act, command.map(|command| *command), unix_ms)
             }
             Command::AddOperator { operator, unix_ms } => {
                 match self.operators.add(operator, unix_ms) {
@@ -75,17 +78,23 @@ impl State {
                 false => Outcome::Rejected(Rejection::UnknownOperator { which }),
             },
             Command::Apply(apply) => {
-                let outcome = self.settle(apply.author.clone(), |state| state.replace(apply));
+                let outcome = self.apply_and_confirm_pending(apply.author.clone(), |state| {
+                    state.replace_document(apply)
+                });
                 outcome.unwrap_or_else(Outcome::Rejected)
             }
             Command::Amend(amend) => {
-                let outcome = self.settle(amend.author.clone(), |state| state.amend(amend));
+                let outcome = self.apply_and_confirm_pending(amend.author.clone(), |state| {
+                    state.amend_document(amend)
+                });
                 outcome.unwrap_or_else(Outcome::Rejected)
             }
-            Command::Try(tried) => self.attempt(tried, unix_ms).unwrap_or_else(Outcome::Rejected),
-            Command::Trial { revision, fate } => {
-                self.judge(revision, fate, unix_ms).unwrap_or_else(Outcome::Rejected)
+            Command::Try(change) => {
+                self.apply_tentatively(change, unix_ms).unwrap_or_else(Outcome::Rejected)
             }
+            Command::Trial { revision, fate: update } => self
+                .update_pending_change(revision, update, unix_ms)
+                .unwrap_or_else(Outcome::Rejected),
             Command::Admit(candidate) => Outcome::Admitted { id: self.admit(candidate) },
             Command::Remove { name, vacates } => {
                 self.remove(name, vacates).unwrap_or_else(Outcome::Rejected)
@@ -93,54 +102,60 @@ impl State {
             Command::Enrol(enrol) => self.enrol(enrol).unwrap_or_else(Outcome::Rejected),
             Command::CreateToken { token, unix_ms } => {
                 if self.allows(Feature::TokenEviction) {
-                    self.doors.make_room(unix_ms);
+                    self.join_tokens.make_room(unix_ms);
                 }
-                match self.doors.create(token, unix_ms) {
+                match self.join_tokens.create(token, unix_ms) {
                     true => Outcome::Noted,
                     false => Outcome::Rejected(Rejection::TooManyTokens),
                 }
             }
-            Command::RevokeToken { id } => match self.doors.revoke(&id) {
+            Command::RevokeToken { id } => match self.join_tokens.revoke(&id) {
                 Ok(()) => Outcome::Noted,
                 Err(refusal) => Outcome::Rejected(refusal.into()),
             },
-            Command::Ready(readiness) => self.note_readiness(readiness),
+            Command::Ready(readiness) => self.record_readiness(readiness),
             Command::Reports(reports) => {
-                reports.into_iter().for_each(|readiness| drop(self.note_readiness(readiness)));
+                reports.into_iter().for_each(|readiness| drop(self.record_readiness(readiness)));
                 Outcome::Noted
             }
-            Command::Health(changes) => self.note_health(changes),
+            Command::Health(changes) => self.record_health(changes),
             Command::Ratings(ratings) => {
-                self.note_ratings(ratings);
+                self.record_dynamic_weights(ratings);
                 Outcome::Noted
             }
             Command::Shares(shares) => {
-                self.shares.take(shares);
+                self.slow_starts.advance(shares);
                 Outcome::Noted
             }
             Command::Discovered(discovered) => {
-                let before = self.before(&self.document().pools);
-                let outcome = self.note_discovered(discovered);
-                self.hold_newcomers(before);
+                let previous_servers = self.capture_real_servers(&self.document().pools);
+                let outcome = self.record_discovered(discovered);
+                self.mark_new_servers_unprobed(previous_servers);
                 outcome
             }
-            Command::Drain { places, drain } => self.say(&places, |said, events| {
-                said.drain(&places, drain.as_ref(), events);
-            }),
+            Command::Drain { places, drain } => {
+                self.update_drains_and_overrides(&places, |drains_and_overrides, events| {
+                    drains_and_overrides.set_drain(&places, drain.as_ref(), events);
+                })
+            }
             Command::Rebooted { places } => {
-                self.say(&places, |said, events| said.rebooted(&places, events))
+                self.update_drains_and_overrides(&places, |drains_and_overrides, events| {
+                    drains_and_overrides.end_reboot_drains(&places, events)
+                })
             }
-            Command::Override { places, said: new } => {
-                self.say(&places, |said, _| said.overrides.set(&places, new.as_ref()))
-            }
-            Command::EndOverrides { unix_ms } => {
-                self.say(&self.said.over(unix_ms), |said, _| said.overrides.end(unix_ms))
-            }
-            Command::Authority(turn) => {
-                match self.authorities.take(turn) {
+            Command::Override { places, said: new } => self
+                .update_drains_and_overrides(&places, |drains_and_overrides, _| {
+                    drains_and_overrides.overrides.set(&places, new.as_ref())
+                }),
+            Command::EndOverrides { unix_ms } => self.update_drains_and_overrides(
+                &self.drains_and_overrides.expired_overrides(unix_ms),
+                |drains_and_overrides, _| drains_and_overrides.overrides.remove_expired(unix_ms),
+            ),
+            Command::Authority(rotation_step) => {
+                match self.authorities.take(rotation_step) {
                     Effect::None => {}
                     Effect::Signs => {
-                        self.doors.revoke_all();
+                        self.join_tokens.revoke_all();
                         self.operators.mark_outgoing(self.authorities.signer().map(|it| it.pin));
                     }
                     Effect::Ended => self.operators.forget_outgoing(),
@@ -154,7 +169,12 @@ impl State {
             Command::Routes { node, mut reports } => {
                 reports.retain(|it| self.document().routed().any(|vip| vip.name == it.group));
                 if let Some(director) = self.members.get(&node) {
-                    self.routes.note(&director.name, reports, self.applied, &mut self.events);
+                    self.routes.record_reports(
+                        &director.name,
+                        reports,
+                        self.applied_index,
+                        &mut self.events,
+                    );
                 }
                 Outcome::Noted
             }
@@ -177,30 +197,36 @@ impl State {
                 Outcome::Noted
             }
             Command::Finalize { level } => {
-                self.raise(level);
+                self.raise_cluster_version(level);
                 Outcome::Noted
             }
             Command::Seen(facts) => {
-                self.raise(Feature::Events.level());
-                self.events.learn(facts, &self.members, unix_ms);
+                self.raise_cluster_version(Feature::Events.level());
+                self.events.record_facts(facts, &self.members, unix_ms);
                 Outcome::Noted
             }
         }
     }
 
-    /// Does what an operator asked for, and remembers who it was unless nothing came of it.
-    fn asked(&mut self, act: Act, command: Option<Command>, unix_ms: u64) -> Outcome {
-        self.raise(Feature::Audit.level());
-        if let Some(outcome) = self.answered.of(&act.author, &act.request) {
+    /// Executes an operator's request at most once, and records its author unless it was rejected or changed nothing.
+    fn execute_audited(
+        &mut self,
+        record: AuditRecord,
+        command: Option<Command>,
+        unix_ms: u64,
+    ) -> Outcome {
+        self.raise_cluster_version(Feature::Audit.level());
+        if let Some(outcome) = self.idempotency_cache.get(&record.author, &record.request) {
             return outcome;
         }
         let revision = self.revision();
-        let outcome = command.map_or(Outcome::Noted, |command| self.perform(command, unix_ms));
-        self.answered.note(&act, &outcome);
+        let outcome =
+            command.map_or(Outcome::Noted, |command| self.execute_command(command, unix_ms));
+        self.idempotency_cache.insert(&record, &outcome);
         match outcome {
-            Outcome::Applied { .. } => self.history.came_from(act.from),
+            Outcome::Applied { .. } => self.history.set_client_address(record.from),
             Outcome::Admitted { .. } | Outcome::Removed { .. } | Outcome::Noted => {
-                self.acts.push(revision, act);
+                self.audit_log.push(revision, record);
             }
             Outcome::Unchanged { .. } | Outcome::Rejected(_) => {}
         }

@@ -1,36 +1,35 @@
-//! What operators did lately, beside changing the document: that is in the history of revisions.
+//! The audit log of recent operator actions. Document changes are in the revision history instead.
 
 use std::collections::VecDeque;
 
-use crate::command::Act;
+use crate::command::AuditRecord;
 
-/// How many acts are remembered.
-pub const ACTS: usize = 200;
+pub const MAX_AUDIT_RECORDS: usize = 200;
 
-/// The last acts.
+/// The most recent audit records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AuditLog(VecDeque<(u64, Act)>);
+pub struct AuditLog(VecDeque<(u64, AuditRecord)>);
 
 impl AuditLog {
-    /// Remembers one, with the revision that was in force, and forgets the oldest if there are too many.
-    pub(super) fn push(&mut self, revision: u64, act: Act) {
-        if self.0.len() == ACTS {
+    /// Appends a record with the current revision, evicting the oldest record if the log is full.
+    pub(super) fn push(&mut self, revision: u64, record: AuditRecord) {
+        if self.0.len() == MAX_AUDIT_RECORDS {
             self.0.pop_front();
         }
-        self.0.push_back((revision, act));
+        self.0.push_back((revision, record));
     }
 
-    /// Each with the revision that was in force, oldest first.
-    pub fn all(&self) -> impl DoubleEndedIterator<Item = &(u64, Act)> + ExactSizeIterator {
+    /// Returns each record with the revision that was current at the time, oldest first.
+    pub fn all(&self) -> impl DoubleEndedIterator<Item = &(u64, AuditRecord)> + ExactSizeIterator {
         self.0.iter()
     }
 }
 
-impl FromIterator<(u64, Act)> for AuditLog {
-    /// As they were written down, oldest first.
-    fn from_iter<I: IntoIterator<Item = (u64, Act)>>(acts: I) -> Self {
-        let mut kept = Self::default();
-        acts.into_iter().for_each(|(revision, act)| kept.push(revision, act));
-        kept
+impl FromIterator<(u64, AuditRecord)> for AuditLog {
+    /// Expects the records oldest first.
+    fn from_iter<I: IntoIterator<Item = (u64, AuditRecord)>>(records: I) -> Self {
+        let mut log = Self::default();
+        records.into_iter().for_each(|(revision, record)| log.push(revision, record));
+        log
     }
 }

@@ -1,97 +1,116 @@
-//! Changes on trial.
+//! Changes that await confirmation.
 //!
-//! Any further change confirms the one before: whoever makes one has found the fleet in order. Only one that is on trial itself does not. It puts the end off, and
-//! the way back stays the document that was confirmed last.
+//! Any later change confirms the pending one, because its author evidently found the fleet working. The exception is a
+//! change that itself awaits confirmation: it restarts the timer, and the rollback target remains the last confirmed
+//! document.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::State;
-use super::pending_change::Trial;
-use crate::command::{Apply, Fate, Outcome, Rejection, Try};
+use super::pending_change::PendingChange;
+use crate::command::{Apply, ConfirmationUpdate, Outcome, Rejection, TentativeChange};
 use crate::events::{Event, Kind};
 use crate::model::text;
 
 impl State {
-    /// Makes a change that counts as a confirmation.
-    pub(super) fn settle(
+    /// Applies a change and, if it succeeds, confirms any pending change.
+    pub(super) fn apply_and_confirm_pending(
         &mut self,
         author: String,
         change: impl FnOnce(&mut Self) -> Result<Outcome, Rejection>,
     ) -> Result<Outcome, Rejection> {
-        let tried = self.revision();
+        let pending_revision = self.revision();
         let outcome = change(self)?;
-        if self.trial.take().is_some() {
-            self.note_confirmed(tried, &author);
+        if self.pending_change.take().is_some() {
+            self.emit_confirmed_event(pending_revision, &author);
         }
         Ok(outcome)
     }
 
-    pub(super) fn attempt(&mut self, tried: Try, unix_ms: u64) -> Result<Outcome, Rejection> {
-        let Try { amend, within_ms, well } = tried;
+    pub(super) fn apply_tentatively(
+        &mut self,
+        change: TentativeChange,
+        unix_ms: u64,
+    ) -> Result<Outcome, Rejection> {
+        let TentativeChange { amend, within_ms, well: healthy_before } = change;
         let author = amend.author.clone();
         let (revision, mut before) = (self.revision(), Arc::clone(self.document()));
         if revision == 0 {
-            Arc::make_mut(&mut before).fleet.name.clone_from(&self.fleet);
+            Arc::make_mut(&mut before).fleet.name.clone_from(&self.fleet_name);
         }
-        let outcome = self.amend(amend)?;
-        let standing = self.trial.take();
-        if standing.is_none() && matches!(outcome, Outcome::Unchanged { .. }) {
+        let outcome = self.amend_document(amend)?;
+        let pending = self.pending_change.take();
+        if pending.is_none() && matches!(outcome, Outcome::Unchanged { .. }) {
             return Ok(outcome);
         }
-        let (back_to, before, well) = match standing {
-            Some(standing) => (standing.back_to, standing.before, standing.well),
-            None => (revision, before, well),
+        let (back_to, before, healthy_before) = match pending {
+            Some(pending) => (pending.back_to, pending.before, pending.well),
+            None => (revision, before, healthy_before),
         };
-        let span = text::duration(Duration::from_millis(within_ms));
+        let timeout = text::duration(Duration::from_millis(within_ms));
         let reason = format!(
-            "revision {} will be rolled back in {span} unless it is confirmed",
+            "revision {} will be rolled back in {timeout} unless it is confirmed",
             self.revision()
         );
-        self.events.note(Event { reason, ..Event::new(Kind::OnTrial) });
-        let (index, left_ms) = (self.applied, within_ms);
-        self.trial =
-            Some(Trial { author, back_to, before, within_ms, left_ms, index, unix_ms, well });
+        self.events.emit(Event { reason, ..Event::new(Kind::OnTrial) });
+        let (index, left_ms) = (self.applied_index, within_ms);
+        self.pending_change = Some(PendingChange {
+            author,
+            back_to,
+            before,
+            within_ms,
+            left_ms,
+            index,
+            unix_ms,
+            well: healthy_before,
+        });
         Ok(outcome)
     }
 
-    pub(super) fn judge(
+    pub(super) fn update_pending_change(
         &mut self,
         revision: u64,
-        fate: Fate,
+        update: ConfirmationUpdate,
         unix_ms: u64,
     ) -> Result<Outcome, Rejection> {
-        let (index, current) = (self.applied, self.revision());
-        let Some(trial) = self.trial.as_mut().filter(|_| current == revision) else {
+        let (index, current) = (self.applied_index, self.revision());
+        let Some(pending) = self.pending_change.as_mut().filter(|_| current == revision) else {
             return Err(Rejection::NotOnTrial { revision });
         };
-        match fate {
-            Fate::Left(left_ms) => {
-                (trial.left_ms, trial.index, trial.unix_ms) = (left_ms, index, unix_ms);
+        match update {
+            ConfirmationUpdate::Left(left_ms) => {
+                (pending.left_ms, pending.index, pending.unix_ms) = (left_ms, index, unix_ms);
                 Ok(Outcome::Noted)
             }
-            Fate::Confirmed { author } => {
-                self.trial = None;
-                self.note_confirmed(revision, &author);
+            ConfirmationUpdate::Confirmed { author } => {
+                self.pending_change = None;
+                self.emit_confirmed_event(revision, &author);
                 Ok(Outcome::Noted)
             }
-            Fate::TakenBack { author, why, unix_ms } => {
-                let (back_to, document) = (trial.back_to, (*trial.before).clone());
-                self.trial = None;
+            ConfirmationUpdate::TakenBack { author, why, unix_ms } => {
+                let (back_to, document) = (pending.back_to, (*pending.before).clone());
+                self.pending_change = None;
                 let message = format!("revision {revision} was rolled back: {why}");
                 let reason = match back_to {
                     0 => message.clone(),
                     _ => format!("{message}; revision {back_to} is restored"),
                 };
-                self.events.note(Event { reason, ..Event::new(Kind::TakenBack) });
+                self.events.emit(Event { reason, ..Event::new(Kind::TakenBack) });
                 let expected_revision = None;
-                self.replace(Apply { document, expected_revision, author, message, unix_ms })
+                self.replace_document(Apply {
+                    document,
+                    expected_revision,
+                    author,
+                    message,
+                    unix_ms,
+                })
             }
         }
     }
 
-    fn note_confirmed(&mut self, revision: u64, author: &str) {
+    fn emit_confirmed_event(&mut self, revision: u64, author: &str) {
         let reason = format!("revision {revision} was confirmed by {author}");
-        self.events.note(Event { reason, ..Event::new(Kind::Confirmed) });
+        self.events.emit(Event { reason, ..Event::new(Kind::Confirmed) });
     }
 }

@@ -8,26 +8,27 @@ use crate::command::Discovered;
 use crate::health::Unhealthy;
 use crate::model::RealServer;
 
-static REPORTED: LazyLock<Unhealthy> =
+static REPORTED_UNHEALTHY: LazyLock<Unhealthy> =
     LazyLock::new(|| "the discovery source reports it as unhealthy".into());
 
-/// Why that real server is down, if its source says so.
-pub(super) fn fault(found: &Discovered, at: SocketAddr) -> Option<&'static Unhealthy> {
-    found.unhealthy.contains(&at).then_some(&*REPORTED)
+/// Returns a fault if the discovery source reports the real server as unhealthy.
+pub(super) fn fault(discovered: &Discovered, address: SocketAddr) -> Option<&'static Unhealthy> {
+    discovered.unhealthy.contains(&address).then_some(&*REPORTED_UNHEALTHY)
 }
 
-/// Real servers that both answers name, and only one as unhealthy.
-pub(super) fn changed(last: &Discovered, next: &Discovered) -> Vec<SocketAddr> {
-    if last.unhealthy == next.unhealthy {
+/// Returns the real servers that are in both results and whose reported health differs.
+pub(super) fn health_changes(previous: &Discovered, next: &Discovered) -> Vec<SocketAddr> {
+    if previous.unhealthy == next.unhealthy {
         return Vec::new();
     }
-    let named = |found: &Discovered| -> BTreeSet<SocketAddr> {
-        found.real_servers.iter().map(RealServer::socket_addr).collect()
+    let addresses = |discovered: &Discovered| -> BTreeSet<SocketAddr> {
+        discovered.real_servers.iter().map(RealServer::socket_addr).collect()
     };
-    let both = &named(last) & &named(next);
-    last.unhealthy
+    let common = &addresses(previous) & &addresses(next);
+    previous
+        .unhealthy
         .symmetric_difference(&next.unhealthy)
-        .filter(|at| both.contains(at))
+        .filter(|address| common.contains(address))
         .copied()
         .collect()
 }

@@ -1,49 +1,54 @@
-//! What a new document changed, found once when it is applied, so that whoever follows one state after another need not look for it.
+//! The diff between consecutive documents. It is computed once on apply, so that consumers need not compare documents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::model::Document;
 
-/// The names of pools and services that were added, changed or removed. It follows from the documents and is no part of what is agreed: a state
-/// that came out of a snapshot has none and is the same state.
+/// The names of pools and services that were added, changed or removed. This is a cache, not replicated state: a state
+/// restored from a snapshot has no diff and still compares equal.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Step(Option<Arc<Known>>);
+pub(crate) struct DocumentDiff(Option<Arc<ChangedNames>>);
 
 #[derive(Debug)]
-struct Known {
-    /// The document before; kept, so that no other one can be at its address.
+struct ChangedNames {
+    /// The previous document. Holding the `Arc` keeps its address from being reused, so pointer comparison is safe.
     before: Arc<Document>,
     pools: BTreeSet<String>,
     services: BTreeSet<String>,
 }
 
-impl Step {
+impl DocumentDiff {
     pub(super) fn between(before: &Arc<Document>, after: &Document) -> Self {
-        let pools = differing(&before.pools, &after.pools, |pool| &pool.name);
-        let services = differing(&before.services, &after.services, |service| &service.name);
-        Self(Some(Arc::new(Known { before: Arc::clone(before), pools, services })))
+        let pools = changed_names(&before.pools, &after.pools, |pool| &pool.name);
+        let services = changed_names(&before.services, &after.services, |service| &service.name);
+        Self(Some(Arc::new(ChangedNames { before: Arc::clone(before), pools, services })))
     }
 
-    /// The names of pools and of services that are not what they were in `document`; `None` if that is not the one before.
+    /// Returns the names of the pools and services changed since `document`, or `None` unless that is the previous
+    /// document.
     pub(crate) fn since(
         &self,
         document: &Arc<Document>,
     ) -> Option<(&BTreeSet<String>, &BTreeSet<String>)> {
-        let known = self.0.as_ref().filter(|known| Arc::ptr_eq(&known.before, document))?;
-        Some((&known.pools, &known.services))
+        let changed = self.0.as_ref().filter(|changed| Arc::ptr_eq(&changed.before, document))?;
+        Some((&changed.pools, &changed.services))
     }
 }
 
-impl PartialEq for Step {
+impl PartialEq for DocumentDiff {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Step {}
+impl Eq for DocumentDiff {}
 
-fn differing<T: PartialEq>(before: &[T], after: &[T], name: fn(&T) -> &String) -> BTreeSet<String> {
+fn changed_names<T: PartialEq>(
+    before: &[T],
+    after: &[T],
+    name: fn(&T) -> &String,
+) -> BTreeSet<String> {
     let old: BTreeMap<&String, &T> = before.iter().map(|item| (name(item), item)).collect();
     let new: BTreeSet<&String> = after.iter().map(name).collect();
     let changed = after.iter().filter(|item| old.get(name(item)) != Some(item)).map(name);

@@ -1,49 +1,50 @@
-//! Weights that `dynamic` checks have given. They are part of the state, so that all directors have the same table.
+//! Weights reported by `dynamic` health checks. They are replicated so that all directors have the same IPVS table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use crate::command::Rating;
+use crate::command::DynamicWeight;
 use crate::model::RealServer;
 
-/// By pool and real server. A pool without any is not listed.
+/// Dynamic weights by pool and real server. Pools without any are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ratings(BTreeMap<String, BTreeMap<SocketAddr, u32>>);
+pub(crate) struct DynamicWeights(BTreeMap<String, BTreeMap<SocketAddr, u32>>);
 
-impl Ratings {
-    pub(crate) fn of(&self, pool: &str, real_server: SocketAddr) -> Option<u32> {
+impl DynamicWeights {
+    pub(crate) fn get(&self, pool: &str, real_server: SocketAddr) -> Option<u32> {
         self.0.get(pool)?.get(&real_server).copied()
     }
 
-    /// The real server with the weight that its check gives it. One that is listed with weight 0 is on its way out, and keeps that.
-    pub(crate) fn on(&self, pool: &str, listed: &RealServer) -> RealServer {
-        let weight = self.of(pool, listed.socket_addr()).filter(|_| listed.weight > 0);
+    /// Returns the real server with its dynamic weight. A configured weight of 0 is kept, because the server is
+    /// draining.
+    pub(crate) fn apply_to(&self, pool: &str, listed: &RealServer) -> RealServer {
+        let weight = self.get(pool, listed.socket_addr()).filter(|_| listed.weight > 0);
         RealServer { weight: weight.unwrap_or(listed.weight), ..*listed }
     }
 
-    /// Pools that have weights here, and other ones or none there.
-    pub(crate) fn differing<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+    /// Returns the pools of `self` whose weights are different or missing in `other`.
+    pub(crate) fn changed_pools<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
         let pools = self.0.iter().filter(|(pool, weights)| other.0.get(*pool) != Some(weights));
         pools.map(|(pool, _)| pool.as_str())
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = Rating> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = DynamicWeight> {
         self.0.iter().flat_map(|(pool, weights)| {
-            weights.iter().map(|(at, weight)| Rating {
+            weights.iter().map(|(address, weight)| DynamicWeight {
                 pool: pool.clone(),
-                real_server: *at,
+                real_server: *address,
                 weight: Some(*weight),
             })
         })
     }
 
-    /// Takes what checks have said, and drops the weights of all but those that are `rated` in a pool.
-    pub(super) fn take<'a>(
+    /// Stores `updates`, then drops the weights of real servers that `dynamic_servers` does not return for their pool.
+    pub(super) fn update<'a>(
         &mut self,
-        ratings: Vec<Rating>,
-        rated: impl Fn(&str) -> &'a [RealServer],
+        updates: Vec<DynamicWeight>,
+        dynamic_servers: impl Fn(&str) -> &'a [RealServer],
     ) {
-        for Rating { pool, real_server, weight } in ratings {
+        for DynamicWeight { pool, real_server, weight } in updates {
             let weights = self.0.entry(pool).or_default();
             match weight {
                 Some(weight) => weights.insert(real_server, weight),
@@ -51,9 +52,9 @@ impl Ratings {
             };
         }
         self.0.retain(|pool, weights| {
-            let rated: BTreeSet<SocketAddr> =
-                rated(pool).iter().map(RealServer::socket_addr).collect();
-            weights.retain(|at, _| rated.contains(at));
+            let dynamic_servers: BTreeSet<SocketAddr> =
+                dynamic_servers(pool).iter().map(RealServer::socket_addr).collect();
+            weights.retain(|address, _| dynamic_servers.contains(address));
             !weights.is_empty()
         });
     }

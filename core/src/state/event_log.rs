@@ -1,74 +1,73 @@
-//! The last events, and what is known by them, so that each is told once.
+//! The event log, and the state that ensures each change is reported only once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::command::{Command, Fate};
+use crate::command::{Command, ConfirmationUpdate};
 use crate::events::{Event, Kind, Partner};
 use crate::model::NodeId;
 use crate::version::Feature;
 
-/// How many events are remembered.
-pub const EVENTS: usize = 1000;
+/// Maximum number of events in the event log.
+pub const MAX_EVENTS: usize = 1000;
 
-/// The last events.
+/// The log of recent events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Events {
-    /// Oldest first. Shared, because every entry of the log makes a copy of the state.
-    kept: Arc<VecDeque<Arc<Event>>>,
-    /// What they left behind.
-    pub(super) known: Known,
-    /// Those of the entry that is being applied.
-    fresh: Vec<Event>,
+    /// Oldest first. Shared, because every log entry clones the state.
+    log: Arc<VecDeque<Arc<Event>>>,
+    pub(super) reported: ReportedState,
+    /// Events of the entry that is being applied.
+    staged: Vec<Event>,
 }
 
-/// How things are, as far as it was told.
+/// The fleet's condition as reported by the events so far. Used to suppress duplicate events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct ReportedState {
     /// Number of the last event; 0 before the first.
     pub last: u64,
     /// Name of the node that holds the VIPs, or held them last; empty if none ever did.
     pub holder: String,
-    /// Nobody holds them now.
+    /// Whether the VIPs currently have no holder.
     pub unheld: bool,
-    /// Why the holder is about to give them away, and when it said so, in milliseconds since 1970.
+    /// The holder's reason for an upcoming handover, and when it was reported, in Unix milliseconds.
     pub yields: Option<(String, u64)>,
-    /// Members that do not answer.
+    /// Unreachable members.
     pub silent: Vec<NodeId>,
-    /// Directors that find other real servers well than the leader does.
+    /// Directors whose health check results differ from the leader's.
     pub differing: Vec<NodeId>,
-    /// Of each node the run of its agent that was told of last, and how many changes by others it had undone.
+    /// Per node, the last reported agent run and its number of drift repairs.
     pub repaired: BTreeMap<NodeId, (u64, u64)>,
-    /// Ends of certificates that people were warned of, in milliseconds since 1970.
+    /// Per node, the certificate expiry that was warned about, in Unix milliseconds.
     pub ending: BTreeMap<NodeId, u64>,
-    /// When the last time without a quorum began, in milliseconds since 1970.
+    /// Start of the last quorum loss, in Unix milliseconds.
     pub without_quorum: u64,
-    /// Pools that once had enough, and whether they do now.
+    /// Whether each pool meets its quorum. Pools that have never met it are omitted.
     pub pools: BTreeMap<String, bool>,
-    /// How far each target of the document was told.
-    pub told: BTreeMap<String, Told>,
-    /// Discovery sources, registries and notification targets that fail.
+    /// Delivery progress of each notification target.
+    pub told: BTreeMap<String, NotificationProgress>,
+    /// Discovery sources, registries and notification targets that are failing.
     pub failing: BTreeSet<Partner>,
 }
 
-/// How far a target was told; numbers of events.
+/// Delivery progress of a notification target, as event numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Told {
-    /// The last one that has arrived there.
+pub struct NotificationProgress {
+    /// The last delivered event.
     pub done: u64,
-    /// The last one of a message that was begun; no more than `done` if there is none under way.
+    /// The last event of the message in flight. At most `done` if no message is in flight.
     pub begun: u64,
 }
 
 impl Events {
-    /// As they were written down, oldest first, and what is known.
+    /// Restores the log from stored events, oldest first, and the reported state.
     #[must_use]
-    pub fn restored(events: impl IntoIterator<Item = Event>, known: Known) -> Self {
-        let kept: VecDeque<Arc<Event>> = events.into_iter().map(Arc::new).collect();
-        Self { kept: Arc::new(kept), known, fresh: Vec::new() }
+    pub fn restored(events: impl IntoIterator<Item = Event>, reported: ReportedState) -> Self {
+        let log: VecDeque<Arc<Event>> = events.into_iter().map(Arc::new).collect();
+        Self { log: Arc::new(log), reported, staged: Vec::new() }
     }
 
-    /// Without what a release of that feature level cannot read.
+    /// Removes everything that a release at feature level `level` cannot read.
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
         if level < Feature::DivergenceEvents.level() {
@@ -81,69 +80,69 @@ impl Events {
                 Kind::PathFailed,
                 Kind::PathRecovered,
             ];
-            Arc::make_mut(&mut self.kept).retain(|event| !newer.contains(&event.kind));
-            self.known.failing.retain(|partner| {
+            Arc::make_mut(&mut self.log).retain(|event| !newer.contains(&event.kind));
+            self.reported.failing.retain(|partner| {
                 !matches!(partner, Partner::Replica(_) | Partner::Tracked(_) | Partner::Path(_))
             });
         }
         self
     }
 
-    /// The events that are remembered, oldest first.
+    /// Returns the retained events, oldest first.
     pub fn all(&self) -> impl DoubleEndedIterator<Item = &Event> + ExactSizeIterator {
-        self.kept.iter().map(|event| &**event)
+        self.log.iter().map(|event| &**event)
     }
 
-    /// Those after the one with that number, as far as they are remembered; oldest first.
+    /// Returns the retained events after event `number`, oldest first.
     pub fn after(
         &self,
         number: u64,
     ) -> impl DoubleEndedIterator<Item = &Event> + ExactSizeIterator {
-        let first = self.kept.partition_point(|event| event.number <= number);
-        self.kept.range(first..).map(|event| &**event)
+        let first = self.log.partition_point(|event| event.number <= number);
+        self.log.range(first..).map(|event| &**event)
     }
 
-    /// How things are, as far as it was told.
+    /// Returns the fleet's condition as reported by the events so far.
     #[must_use]
-    pub const fn known(&self) -> &Known {
-        &self.known
+    pub const fn reported_state(&self) -> &ReportedState {
+        &self.reported
     }
 
-    /// Forgets what the entry made happen: a member would not remember it.
-    pub(super) fn withhold(&mut self) {
-        self.fresh.clear();
+    /// Discards the current entry's events, because members of older releases would not store them.
+    pub(super) fn discard_staged(&mut self) {
+        self.staged.clear();
     }
 
-    /// Takes note of an event of the entry that is being applied.
-    pub(super) fn note(&mut self, event: Event) {
-        self.fresh.push(event);
+    /// Stages an event of the entry that is being applied.
+    pub(super) fn emit(&mut self, event: Event) {
+        self.staged.push(event);
     }
 
-    /// Numbers the entry's events, says when they were, and forgets the oldest if there are too many.
-    pub(super) fn keep(&mut self, unix_ms: u64) {
-        if self.fresh.is_empty() {
+    /// Numbers and timestamps the staged events and appends them to the log, evicting the oldest if it is full.
+    pub(super) fn commit_staged(&mut self, unix_ms: u64) {
+        if self.staged.is_empty() {
             return;
         }
-        let kept = Arc::make_mut(&mut self.kept);
-        for event in self.fresh.drain(..) {
-            self.known.last += 1;
-            if kept.len() == EVENTS {
-                kept.pop_front();
+        let log = Arc::make_mut(&mut self.log);
+        for event in self.staged.drain(..) {
+            self.reported.last += 1;
+            if log.len() == MAX_EVENTS {
+                log.pop_front();
             }
-            kept.push_back(Arc::new(Event { number: self.known.last, unix_ms, ..event }));
+            log.push_back(Arc::new(Event { number: self.reported.last, unix_ms, ..event }));
         }
     }
 }
 
-/// Which pools may have more or less up than before.
+/// The pools whose available weight a command may change.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Weighed {
+pub(super) enum AffectedPools {
     None,
     Only(Vec<String>),
     All,
 }
 
-impl Weighed {
+impl AffectedPools {
     fn only<'a>(pools: impl Iterator<Item = &'a String>) -> Self {
         let mut pools: Vec<String> = pools.cloned().collect();
         pools.sort_unstable();
@@ -151,17 +150,18 @@ impl Weighed {
         Self::Only(pools)
     }
 
-    /// After that command.
-    pub(super) fn after(command: &Command) -> Self {
+    pub(super) fn for_command(command: &Command) -> Self {
         match command {
             Command::Health(changes) => Self::only(changes.iter().map(|change| &change.pool)),
             Command::Ratings(ratings) => Self::only(ratings.iter().map(|rating| &rating.pool)),
             Command::Discovered(discovered) => Self::Only(vec![discovered.pool.clone()]),
-            Command::Asked { command, .. } => command.as_deref().map_or(Self::None, Self::after),
+            Command::Asked { command, .. } => {
+                command.as_deref().map_or(Self::None, Self::for_command)
+            }
             Command::Apply(_)
             | Command::Amend(_)
             | Command::Try(_)
-            | Command::Trial { fate: Fate::TakenBack { .. }, .. }
+            | Command::Trial { fate: ConfirmationUpdate::TakenBack { .. }, .. }
             | Command::Admit(_)
             | Command::Remove { .. }
             | Command::Enrol(_)
@@ -170,7 +170,10 @@ impl Weighed {
             | Command::Merge(_)
             | Command::Override { .. }
             | Command::EndOverrides { .. } => Self::All,
-            Command::Trial { fate: Fate::Left(_) | Fate::Confirmed { .. }, .. }
+            Command::Trial {
+                fate: ConfirmationUpdate::Left(_) | ConfirmationUpdate::Confirmed { .. },
+                ..
+            }
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }
             | Command::Ready(_)

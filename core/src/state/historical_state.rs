@@ -1,108 +1,115 @@
-//! The fleet as it was at a moment: the document of then, and what events say of it.
+//! Reconstructs the fleet's state at a past time from the revision history and the event log.
 //!
-//! Traffic and the answers of sources are not remembered, nor are overrides that have ended.
+//! Traffic, past discovery results and expired overrides are not recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::override_map::Placed;
+use super::override_map::PlaceMap;
 use super::{History, State};
 use crate::command::{Drain, Place};
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 
-/// What was.
+/// The fleet's state at a past time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Past {
-    /// The document of then, with the drains and the health of then. It has no members: what they were ready for is not remembered.
+pub struct HistoricalState {
+    /// The document, drains and health at that time. Has no members, because their past readiness is not recorded.
     pub state: State,
-    /// Name of the node that held the VIPs; `None`: nobody did.
+    /// Name of the node that held the VIPs, if any.
     pub holder: Option<String>,
-    /// Names of members that did not answer.
+    /// Names of the members that were unreachable.
     pub silent: BTreeSet<String>,
 }
 
-impl Past {
-    /// The state of then with the members of `now`, for asking who announced a routed VIP group.
+impl HistoricalState {
+    /// Returns the past state with the members of `current`, to find which directors announced a routed VIP group.
     #[must_use]
-    pub fn with_members(&self, now: &State) -> State {
-        let mut state = State { members: now.members.clone(), ..self.state.clone() };
-        state.events.known.silent =
-            now.members().filter(|it| self.silent.contains(&it.name)).map(|it| it.id).collect();
+    pub fn with_members(&self, current: &State) -> State {
+        let mut state = State { members: current.members.clone(), ..self.state.clone() };
+        state.events.reported.silent =
+            current.members().filter(|it| self.silent.contains(&it.name)).map(|it| it.id).collect();
         state
     }
 }
 
 impl State {
-    /// The earliest moment of which enough is remembered, in milliseconds since 1970; `None` before the first document.
+    /// Returns the earliest time that can be reconstructed, in Unix milliseconds, or `None` before the first document.
     #[must_use]
-    pub fn remembers_since(&self) -> Option<u64> {
+    pub fn history_start_ms(&self) -> Option<u64> {
         let first = self.history.summaries().next()?;
         let event = self.events.all().next().filter(|event| event.number > 1);
         Some(event.map_or(first.unix_ms, |event| event.unix_ms.max(first.unix_ms)))
     }
 
-    /// The fleet at that moment, by the leader's clock; `None` if that is not remembered.
+    /// Returns the fleet's state at `unix_ms` by the leader's clock, or `None` if the history does not reach that far
+    /// back.
     #[must_use]
-    pub fn as_of(&self, unix_ms: u64) -> Option<Past> {
-        if unix_ms < self.remembers_since()? {
+    pub fn as_of(&self, unix_ms: u64) -> Option<HistoricalState> {
+        if unix_ms < self.history_start_ms()? {
             return None;
         }
         let revision =
             self.history.revisions().find(|revision| revision.summary.unix_ms <= unix_ms)?;
-        // Another leader's clock may be behind, so the order of the log counts.
+        // Split by log order, because a later leader's clock may be behind.
         let events: Vec<&Event> = self.events.all().collect();
         let before = events.iter().rposition(|event| event.unix_ms <= unix_ms);
         let (before, after) = events.split_at(before.map_or(0, |last| last + 1));
         let mut state = Self {
-            applied: self.applied,
-            fleet: self.fleet.clone(),
+            applied_index: self.applied_index,
+            fleet_name: self.fleet_name.clone(),
             version: self.version,
             discovered: self.discovered.clone(),
-            routes: self.routes.before(before, after),
+            routes: self.routes.reconstruct_before(before, after),
             ..Self::default()
         };
         let drains = self.drains_before(before, after);
-        let overrides = self.said.overrides.0.iter().filter(|(_, said)| said.unix_ms <= unix_ms);
-        state.said.overrides =
-            Placed(overrides.map(|(at, said)| (at.clone(), said.clone())).collect());
-        state.said.drains = Placed(drains);
-        state.health = self.faults_before(before, after);
+        let overrides = self
+            .drains_and_overrides
+            .overrides
+            .0
+            .iter()
+            .filter(|(_, entry)| entry.unix_ms <= unix_ms);
+        state.drains_and_overrides.overrides =
+            PlaceMap(overrides.map(|(place, entry)| (place.clone(), entry.clone())).collect());
+        state.drains_and_overrides.drains = PlaceMap(drains);
+        state.health_faults = self.faults_before(before, after);
         for (node, fault) in self.unready_before(before, after) {
             let Some(member) = self.member_by_name(&node) else { continue };
             for pool in &revision.document.pools {
-                let own = self
+                let node_server = self
                     .real_servers(pool)
                     .iter()
                     .filter(|real_server| member.addresses.contains(&real_server.address));
-                let keys = own.map(|own| (pool.name.clone(), own.socket_addr()));
+                let keys =
+                    node_server.map(|node_server| (pool.name.clone(), node_server.socket_addr()));
                 state
-                    .health
+                    .health_faults
                     .extend(keys.map(|key| (key, Unhealthy::Failed(format!("{node}: {fault}")))));
             }
         }
-        state.history = History::whole(vec![revision]).ok()?;
-        state.short = state.weighed();
-        Some(Past {
+        state.history = History::from_revisions(vec![revision]).ok()?;
+        state.pools_below_quorum = state.evaluate_pool_quorums();
+        Some(HistoricalState {
             holder: self.holder_before(before, after),
-            silent: self.silent_before(after),
+            silent: self.unreachable_before(after),
             state,
         })
     }
 
-    /// Takes back, from the last one on, what was drained and undrained after that moment.
+    /// Returns the drains before the events `after`, by undoing those events in reverse order.
     fn drains_before(&self, before: &[&Event], after: &[&Event]) -> BTreeMap<Place, Drain> {
-        let mut drains = self.said.drains.0.clone();
+        let mut drains = self.drains_and_overrides.drains.0.clone();
         for (index, event) in after.iter().enumerate().rev() {
-            let Some(place) = place(event) else { continue };
+            let Some(place) = event_place(event) else { continue };
             if event.kind == Kind::Drained {
                 drains.remove(&place);
             } else if event.kind == Kind::Undrained {
-                let same = |it: &&&Event| {
+                let is_matching_drain = |it: &&&Event| {
                     it.kind == Kind::Drained
                         && (&it.real_server, &it.service) == (&event.real_server, &event.service)
                 };
-                let earlier = before.iter().chain(&after[..index]).rev().find(same);
+                let earlier = before.iter().chain(&after[..index]).rev().find(is_matching_drain);
                 let (author, message, unix_ms) = earlier.map_or_else(
                     || ("somebody".to_owned(), String::new(), 0),
                     |it| (it.author.clone(), it.message.clone(), it.unix_ms),
@@ -114,16 +121,16 @@ impl State {
         drains
     }
 
-    /// The same of real servers that failed their checks.
+    /// Returns the health check failures before the events `after`.
     fn faults_before(
         &self,
         before: &[&Event],
         after: &[&Event],
     ) -> BTreeMap<(String, SocketAddr), Unhealthy> {
-        let mut faults = self.health.clone();
+        let mut faults = self.health_faults.clone();
         for (index, event) in after.iter().enumerate().rev() {
-            let Ok(at) = event.real_server.parse::<SocketAddr>() else { continue };
-            let key = (event.pool.clone(), at);
+            let Ok(address) = event.real_server.parse::<SocketAddr>() else { continue };
+            let key = (event.pool.clone(), address);
             if event.kind == Kind::RealServerDown {
                 faults.remove(&key);
             } else if event.kind == Kind::RealServerUp {
@@ -137,7 +144,7 @@ impl State {
         faults
     }
 
-    /// The same of nodes that could not answer as real servers.
+    /// Returns the readiness faults by node name before the events `after`.
     fn unready_before(&self, before: &[&Event], after: &[&Event]) -> BTreeMap<String, String> {
         let fault = |it: &crate::command::Readiness| {
             Some((self.member(it.node)?.name.clone(), it.fault.clone()?))
@@ -152,58 +159,60 @@ impl State {
                 faults.remove(&event.node);
             } else if event.kind == Kind::RealServerUp {
                 let earlier = before.iter().chain(&after[..index]).rev();
-                let same = |it: &Event| it.real_server.is_empty() && it.node == event.node;
-                faults.insert(event.node.clone(), last_fault(earlier, same));
+                let is_same_node = |it: &Event| it.real_server.is_empty() && it.node == event.node;
+                faults.insert(event.node.clone(), last_fault(earlier, is_same_node));
             }
         }
         faults
     }
 
     fn holder_before(&self, before: &[&Event], after: &[&Event]) -> Option<String> {
-        let about = |event: &&&Event| matches!(event.kind, Kind::VipsMoved | Kind::VipsLost);
-        let moved = |event: &Event| event.kind == Kind::VipsMoved;
-        let known = self.events.known();
-        let name = match (before.iter().rev().find(about), after.iter().find(about)) {
-            (Some(last), _) => moved(last).then(|| last.node.clone()),
-            (None, Some(first)) if moved(first) => Some(first.from.clone()),
-            // They were lost later, so somebody had them.
-            (None, Some(_)) => after
-                .iter()
-                .find(|event| moved(event))
-                .map_or_else(|| Some(known.holder.clone()), |next| Some(next.from.clone())),
-            (None, None) => (!known.unheld).then(|| known.holder.clone()),
-        };
+        let is_holder_event =
+            |event: &&&Event| matches!(event.kind, Kind::VipsMoved | Kind::VipsLost);
+        let is_move = |event: &Event| event.kind == Kind::VipsMoved;
+        let reported = self.events.reported_state();
+        let name =
+            match (before.iter().rev().find(is_holder_event), after.iter().find(is_holder_event)) {
+                (Some(last), _) => is_move(last).then(|| last.node.clone()),
+                (None, Some(first)) if is_move(first) => Some(first.from.clone()),
+                // The VIPs were lost later, so they had a holder at that time.
+                (None, Some(_)) => after
+                    .iter()
+                    .find(|event| is_move(event))
+                    .map_or_else(|| Some(reported.holder.clone()), |next| Some(next.from.clone())),
+                (None, None) => (!reported.unheld).then(|| reported.holder.clone()),
+            };
         name.filter(|name| !name.is_empty())
     }
 
-    fn silent_before(&self, after: &[&Event]) -> BTreeSet<String> {
-        let known = self.events.known().silent.iter();
-        let mut silent: BTreeSet<String> =
-            known.filter_map(|id| Some(self.member(*id)?.name.clone())).collect();
+    fn unreachable_before(&self, after: &[&Event]) -> BTreeSet<String> {
+        let unreachable_ids = self.events.reported_state().silent.iter();
+        let mut names: BTreeSet<String> =
+            unreachable_ids.filter_map(|id| Some(self.member(*id)?.name.clone())).collect();
         for event in after.iter().rev() {
             if event.kind == Kind::NodeLost {
-                silent.remove(&event.node);
+                names.remove(&event.node);
             } else if event.kind == Kind::NodeBack {
-                silent.insert(event.node.clone());
+                names.insert(event.node.clone());
             }
         }
-        silent
+        names
     }
 }
 
 fn last_fault<'a>(
     mut earlier: impl Iterator<Item = &'a &'a Event>,
-    same: impl Fn(&Event) -> bool,
+    is_match: impl Fn(&Event) -> bool,
 ) -> String {
-    let fault = earlier.find(|it| it.kind == Kind::RealServerDown && same(it));
+    let fault = earlier.find(|it| it.kind == Kind::RealServerDown && is_match(it));
     fault.map_or_else(|| "the reason is no longer recorded".to_owned(), |it| it.reason.clone())
 }
 
-/// What was drained, or taken back.
-fn place(event: &Event) -> Option<Place> {
+/// Returns the place that a drain or undrain event refers to.
+fn event_place(event: &Event) -> Option<Place> {
     let text = &event.real_server;
     let place = match text.parse() {
-        Ok(address) => Place::whole(address),
+        Ok(address) => Place::all_ports(address),
         Err(_) => Place::at(text.parse().ok()?),
     };
     let service = Some(event.service.clone()).filter(|service| !service.is_empty());

@@ -1,69 +1,71 @@
-//! What came of requests that have a name. One that is repeated because its answer was lost gets the same answer, and is not carried out again.
+//! The idempotency cache. A request that is retried with the same ID gets its original outcome and is not executed
+//! again.
 
 use std::collections::VecDeque;
 
-use crate::command::{Act, Outcome};
+use crate::command::{AuditRecord, Outcome};
 
-/// How many are remembered. Whoever repeats a request does so soon.
-const ANSWERED: usize = 256;
+/// Maximum number of cached outcomes. A small cache suffices because clients retry promptly.
+const MAX_CACHED_OUTCOMES: usize = 256;
 
-/// The last requests with a name.
+/// Outcomes of the most recent requests that have a request ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IdempotencyCache(VecDeque<Answer>);
+pub struct IdempotencyCache(VecDeque<CachedOutcome>);
 
-/// A request that was carried out.
+/// The outcome of an executed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// Who asked for it: others may use the same name.
+pub struct CachedOutcome {
+    /// The request's author. Request IDs are scoped per author.
     pub author: String,
-    /// As in [`Act::request`].
+    /// The request ID; see [`AuditRecord::request`].
     pub request: String,
-    /// The revision that it was answered with; 0: it is not about one.
+    /// The revision in the outcome; 0 if the request did not concern the document.
     pub revision: u64,
-    /// The document was in force already.
+    /// Whether the submitted document was already current.
     pub unchanged: bool,
 }
 
 impl IdempotencyCache {
-    /// What the same request was answered with.
+    /// Returns the cached outcome of the author's request with this ID.
     #[must_use]
-    pub fn of(&self, author: &str, request: &str) -> Option<Outcome> {
-        let same = |answer: &&Answer| answer.request == request && answer.author == author;
-        let answer = self.0.iter().find(same).filter(|_| !request.is_empty())?;
-        let revision = answer.revision;
-        Some(match (revision, answer.unchanged) {
+    pub fn get(&self, author: &str, request: &str) -> Option<Outcome> {
+        let is_match =
+            |cached: &&CachedOutcome| cached.request == request && cached.author == author;
+        let cached = self.0.iter().find(is_match).filter(|_| !request.is_empty())?;
+        let revision = cached.revision;
+        Some(match (revision, cached.unchanged) {
             (0, _) => Outcome::Noted,
             (_, true) => Outcome::Unchanged { revision },
             (_, false) => Outcome::Applied { revision },
         })
     }
 
-    /// Remembers what came of one, unless it has no name or nothing was done.
-    pub(super) fn note(&mut self, act: &Act, outcome: &Outcome) {
+    /// Caches an outcome, unless the request has no ID, was rejected, or admitted or removed a node.
+    pub(super) fn insert(&mut self, record: &AuditRecord, outcome: &Outcome) {
         let (revision, unchanged) = match outcome {
             Outcome::Applied { revision } => (*revision, false),
             Outcome::Unchanged { revision } => (*revision, true),
             Outcome::Noted => (0, false),
             Outcome::Admitted { .. } | Outcome::Removed { .. } | Outcome::Rejected(_) => return,
         };
-        if act.request.is_empty() {
+        if record.request.is_empty() {
             return;
         }
-        if self.0.len() == ANSWERED {
+        if self.0.len() == MAX_CACHED_OUTCOMES {
             self.0.pop_front();
         }
-        let (author, request) = (act.author.clone(), act.request.clone());
-        self.0.push_back(Answer { author, request, revision, unchanged });
+        let (author, request) = (record.author.clone(), record.request.clone());
+        self.0.push_back(CachedOutcome { author, request, revision, unchanged });
     }
 
-    /// Oldest first.
-    pub fn all(&self) -> impl ExactSizeIterator<Item = &Answer> {
+    /// Returns the cached outcomes, oldest first.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &CachedOutcome> {
         self.0.iter()
     }
 }
 
-impl FromIterator<Answer> for IdempotencyCache {
-    fn from_iter<I: IntoIterator<Item = Answer>>(answers: I) -> Self {
-        Self(answers.into_iter().take(ANSWERED).collect())
+impl FromIterator<CachedOutcome> for IdempotencyCache {
+    fn from_iter<I: IntoIterator<Item = CachedOutcome>>(outcomes: I) -> Self {
+        Self(outcomes.into_iter().take(MAX_CACHED_OUTCOMES).collect())
     }
 }

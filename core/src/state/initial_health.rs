@@ -1,38 +1,37 @@
-//! Real servers that pools did not have before: where `new_servers` is `down` they are down until the leader's probes have passed.
+//! Detects new real servers. With `new_servers: down`, they are down until they pass the leader's health checks.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use crate::model::{NewServers, Pool};
 
-/// A real server of a pool.
+/// Pool name and real server address.
 type Key = (String, SocketAddr);
 
-/// Where real servers were before a change.
+/// The real servers before a change.
 #[derive(Debug, Default)]
-pub(super) struct Before {
-    /// By pool.
+pub(super) struct PreviousRealServers {
     members: BTreeSet<Key>,
-    /// In any pool.
+    /// Real servers that were up in any pool.
     up: BTreeSet<SocketAddr>,
 }
 
-impl Before {
-    /// Takes note of a real server.
-    pub(super) fn note(&mut self, pool: &str, real_server: SocketAddr, up: bool) {
+impl PreviousRealServers {
+    pub(super) fn insert(&mut self, pool: &str, real_server: SocketAddr, is_up: bool) {
         self.members.insert((pool.to_owned(), real_server));
-        if up {
+        if is_up {
             self.up.insert(real_server);
         }
     }
 
-    /// Whether the pool did not have it. One that was up in another pool is not new: who renames a pool or splits one empties none.
+    /// Whether a real server is new to its pool. A server that was up in another pool is not new, so that renaming or
+    /// splitting a pool does not empty it.
     pub(super) fn is_new(&self, key: &Key) -> bool {
         !self.members.contains(key) && !self.up.contains(&key.1)
     }
 }
 
-/// Whether the pool holds new real servers for down.
-pub(super) fn waits(pool: &Pool) -> bool {
+/// Whether the pool treats new real servers as down until they pass their health checks.
+pub(super) fn new_servers_start_down(pool: &Pool) -> bool {
     pool.new_servers == NewServers::Down && !pool.checks.is_empty()
 }

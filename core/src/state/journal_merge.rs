@@ -1,5 +1,5 @@
-//! Commits a holder's journal in one entry. A drain or override in it loses to every entry that the holder had not
-//! applied when it was made.
+//! Commits a holder's journal as one entry. A journaled drain or override is superseded by any conflicting entry that
+//! the holder had not yet applied when it was made.
 //!
 //! Conflicts are per real server address. With finer targets, an `undrain` of a whole machine could be dropped while
 //! the earlier drain of one of its ports is kept.
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::State;
-use super::event_log::Weighed;
+use super::event_log::AffectedPools;
 use crate::command::{Command, LocalChange, Merge, Place};
 use crate::events::{Event, Kind};
 use crate::pki::operators::OperatorRole;
@@ -18,21 +18,21 @@ use crate::version::Feature;
 const MAX_TARGETS: usize = 4096;
 const MAX_JOURNALS: usize = 16;
 
-/// What an operator's command changes.
+/// The target of a drain or override command, for conflict detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChangeTarget {
     /// The real server's address.
     pub address: IpAddr,
-    /// Its overrides; otherwise its drains.
+    /// True for the real server's overrides, false for its drains.
     pub overrides: bool,
 }
 
 /// The last committed command for a target, even if it changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastChange {
-    /// Its log index.
+    /// Log index of the command.
     pub index: u64,
-    /// The journal that it came from, whose later commands do not conflict with it.
+    /// ID of the journal that the command came from. Later commands of that journal do not conflict with it.
     pub journal: Option<u64>,
 }
 
@@ -41,16 +41,16 @@ pub struct LastChange {
 pub struct RecentChanges {
     /// The most recently changed targets.
     pub targets: BTreeMap<ChangeTarget, LastChange>,
-    /// Any other target may have changed up to this log index.
+    /// Highest log index evicted from `targets`. Any unlisted target may have changed up to this index.
     pub evicted: u64,
-    /// Recent journals, oldest first, each with the number of its last merged command.
+    /// IDs of recent journals, oldest first, each with the number of its last merged command.
     pub merged: VecDeque<(u64, u64)>,
 }
 
-/// The real servers of a drain or override, and whether it is an override.
-pub(super) fn targets(command: &Command) -> Option<(&[Place], bool)> {
+/// Returns the places of a drain or override command, and whether it is an override.
+pub(super) fn command_targets(command: &Command) -> Option<(&[Place], bool)> {
     if let Command::Asked { command, .. } = command {
-        targets(command.as_deref()?)
+        command_targets(command.as_deref()?)
     } else if let Command::Drain { places, .. } | Command::Rebooted { places } = command {
         Some((places, false))
     } else if let Command::Override { places, .. } = command {
@@ -75,14 +75,14 @@ impl State {
     /// Records the targets of a command of the current entry.
     pub(super) fn record_change(&mut self, command: &Command, journal: Option<u64>) {
         let Some((places, overrides)) =
-            targets(command).filter(|_| self.allows(Feature::JournalMerge))
+            command_targets(command).filter(|_| self.allows(Feature::JournalMerge))
         else {
             return;
         };
         let recent = Arc::make_mut(&mut self.recent_changes);
         for place in places {
             let target = ChangeTarget { address: place.address, overrides };
-            recent.targets.insert(target, LastChange { index: self.applied, journal });
+            recent.targets.insert(target, LastChange { index: self.applied_index, journal });
         }
         while recent.targets.len() > MAX_TARGETS {
             let oldest = recent.targets.values().map(|it| it.index).min().unwrap_or(0);
@@ -91,7 +91,7 @@ impl State {
         }
     }
 
-    /// The number of that journal's last merged command; 0 if there is none.
+    /// Returns the number of the journal's last merged command, or 0 if there is none.
     #[must_use]
     pub fn last_merged(&self, journal: u64) -> u64 {
         self.recent_changes
@@ -101,7 +101,8 @@ impl State {
             .map_or(0, |(_, number)| *number)
     }
 
-    /// What still applies of a command that was made after entry `base`, and an event for each dropped part.
+    /// Checks a command that was made after entry `base` for conflicts. Returns the part that still applies, and an
+    /// event for each dropped place.
     #[must_use]
     pub fn check_local_change(
         &self,
@@ -110,17 +111,17 @@ impl State {
         command: &Command,
     ) -> (Option<Command>, Vec<Event>) {
         let Some((places, overrides)) =
-            targets(command).filter(|_| self.allows(Feature::JournalMerge))
+            command_targets(command).filter(|_| self.allows(Feature::JournalMerge))
         else {
             return (Some(command.clone()), Vec::new());
         };
-        let (author, what) = if let Command::Asked { act, .. } = command {
+        let (author, description) = if let Command::Asked { act, .. } = command {
             (&*act.author, &*act.what)
         } else {
             ("", "")
         };
         let revoked = self.is_revoked(author);
-        let superseded = |place: &Place| {
+        let is_superseded = |place: &Place| {
             let last = self
                 .recent_changes
                 .targets
@@ -130,7 +131,7 @@ impl State {
             })
         };
         let (dropped, kept): (Vec<Place>, Vec<Place>) =
-            places.iter().cloned().partition(|place| revoked || superseded(place));
+            places.iter().cloned().partition(|place| revoked || is_superseded(place));
         let cause = if revoked {
             "whose access was revoked"
         } else {
@@ -140,21 +141,21 @@ impl State {
             real_server: place.real_server(),
             service: place.service.unwrap_or_default(),
             author: author.to_owned(),
-            reason: format!("`{what}` was run by {author}, {cause}"),
+            reason: format!("`{description}` was run by {author}, {cause}"),
             ..Event::new(Kind::LocalChangeDropped)
         };
-        let rest = (!kept.is_empty()).then(|| {
-            let mut rest = command.clone();
-            set_places(&mut rest, kept);
-            rest
+        let remaining = (!kept.is_empty()).then(|| {
+            let mut remaining = command.clone();
+            set_places(&mut remaining, kept);
+            remaining
         });
-        (rest, dropped.into_iter().map(event).collect())
+        (remaining, dropped.into_iter().map(event).collect())
     }
 
     fn is_revoked(&self, author: &str) -> bool {
         match author.split_once('/') {
             // Only the built-in CA records operators.
-            Some(("operator", name)) if !self.doors.are_unused() => {
+            Some(("operator", name)) if !self.join_tokens.are_unused() => {
                 !self.operators.all().any(|it| it.name == name && it.role >= OperatorRole::Operator)
             }
             Some(("local", node)) => self.member_by_name(node).is_none(),
@@ -164,30 +165,31 @@ impl State {
 
     pub(super) fn merge(&mut self, Merge { journal, changes }: &Merge) {
         let mut last = self.last_merged(*journal);
-        // With observations, this is the history that the holder has served and sent notifications for. Without,
-        // it may be interleaved with another holder's, and only the result is checked against the pools' quorums.
-        let replay = changes.iter().any(|change| targets(&change.command).is_none());
-        // Before anything is recorded, which would hide the conflicts.
+        // If the journal has observations, replay it step by step: the holder has served that history and sent
+        // notifications for it. Otherwise it may be interleaved with another holder's history, so only the end result
+        // is checked against the pools' quorums.
+        let replay = changes.iter().any(|change| command_targets(&change.command).is_none());
+        // Check all changes first, because recording one would hide conflicts.
         let checked: Vec<_> = changes
             .iter()
             .filter(|change| change.number > last)
             .map(|change| (change, self.check_local_change(*journal, change.base, &change.command)))
             .collect();
         let mut dropped = Vec::new();
-        for (LocalChange { number, unix_ms, .. }, (rest, events)) in checked {
+        for (LocalChange { number, unix_ms, .. }, (remaining, events)) in checked {
             last = last.max(*number);
             dropped.extend(events);
-            let Some(command) = rest else { continue };
+            let Some(command) = remaining else { continue };
             self.record_change(&command, Some(*journal));
             if replay {
                 self.apply_locally(*unix_ms, command);
             } else {
-                self.perform(command, *unix_ms);
-                self.conclude(Weighed::None, *unix_ms);
+                self.execute_command(command, *unix_ms);
+                self.finish_entry(AffectedPools::None, *unix_ms);
             }
         }
-        // Last, so that the other events keep the numbers under which the holder has sent them.
-        dropped.into_iter().for_each(|event| self.events.note(event));
+        // Emit these last, so that the other events keep the numbers under which the holder sent them.
+        dropped.into_iter().for_each(|event| self.events.emit(event));
         let merged = &mut Arc::make_mut(&mut self.recent_changes).merged;
         merged.retain(|(id, _)| id != journal);
         merged.push_back((*journal, last));

@@ -1,4 +1,5 @@
-//! What a director of routed VIP groups adds to the state from its own health checks. Such a view must never be stored or replicated.
+//! Overlays a director's own health check results on the state, for routed VIP groups. The resulting view must never be
+//! stored or replicated.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,25 +8,26 @@ use super::State;
 use crate::health::{LocalFailures, Unhealthy};
 
 impl State {
-    /// Makes this the view of a director that has lost the log.
+    /// Marks this state as the local view of a director that is cut off from the log.
     pub fn detach(&mut self) {
-        self.detached = Some(Arc::new(self.health.keys().cloned().collect()));
+        self.down_when_detached = Some(Arc::new(self.health_faults.keys().cloned().collect()));
     }
 
     /// Whether [`Self::detach`] was called.
     #[must_use]
     pub const fn is_detached(&self) -> bool {
-        self.detached.is_some()
+        self.down_when_detached.is_some()
     }
 
-    /// Makes this the view that a director programs its own kernel from.
+    /// Adds this director's own health check failures, for the view from which it programs its kernel.
     pub fn set_local_failures(&mut self, failures: Arc<LocalFailures>) {
         self.local_failures = failures;
     }
 
-    /// Why this director alone sends that real server no new connections of routed groups.
-    pub(crate) fn local_failure(&self, pool: &str, at: SocketAddr) -> Option<&Unhealthy> {
-        self.local_failures.get(pool)?.get(&at)
+    /// Returns why a real server fails this director's own health check. Affects only this director's routed VIP
+    /// groups.
+    pub(crate) fn local_failure(&self, pool: &str, address: SocketAddr) -> Option<&Unhealthy> {
+        self.local_failures.get(pool)?.get(&address)
     }
 
     /// Whether both states are views of the same kind, with the same local failures.
@@ -33,9 +35,12 @@ impl State {
         self.is_detached() == other.is_detached() && self.local_failures == other.local_failures
     }
 
-    /// Whether a failure of that real server can only have been found by this director.
-    pub(crate) fn is_checked_locally(&self, pool: &str, at: SocketAddr) -> bool {
-        self.fault(pool, at).is_none()
-            || self.detached.as_ref().is_some_and(|down| !down.contains(&(pool.to_owned(), at)))
+    /// Whether a failure of the real server can only come from this director's own health checks.
+    pub(crate) fn is_checked_locally(&self, pool: &str, address: SocketAddr) -> bool {
+        self.fault(pool, address).is_none()
+            || self
+                .down_when_detached
+                .as_ref()
+                .is_some_and(|down| !down.contains(&(pool.to_owned(), address)))
     }
 }

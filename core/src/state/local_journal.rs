@@ -1,7 +1,8 @@
-//! Commands that the holder has acted on while the log could not commit them.
+//! The journal of commands that the holder applied locally while the log could not commit them.
 //!
-//! *In*: health check results, drains, overrides and notification progress, and the replicated state. *Out*: the state with those applied, and the
-//! commands in order, to be committed later. Applying one of them twice changes nothing, so the view stays the same while the log catches up.
+//! *In*: health check results, drains, overrides, notification progress, and the replicated state. *Out*: a view of the
+//! state with those commands applied, and the commands in order, to be committed later. The commands are idempotent, so
+//! the view does not change while the log catches up.
 
 #[cfg(test)]
 mod tests;
@@ -9,30 +10,29 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::State;
-use super::journal_merge::targets;
-use crate::command::{Command, HealthChange, LocalChange, Merge, Rating};
+use super::journal_merge::command_targets;
+use crate::command::{Command, DynamicWeight, HealthChange, LocalChange, Merge};
 use crate::events::{Event, Fact};
 use crate::health_probes::routed_pools;
 
-/// A longer journal is replaced by its net effect, which loses single events from the history.
-const LIMIT: usize = 512;
+/// A journal with more commands is compacted to its net effect, which drops individual events from the history.
+const MAX_COMMANDS: usize = 512;
 
-/// So is one with more results than this, because it has to fit into one log entry.
+/// A journal with more per-server results is also compacted, because it must fit into one log entry.
 const MAX_RESULTS: usize = 50_000;
 
-/// A command that waits for the log.
+/// A journaled command that is not committed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// Rises with each command.
+    /// Sequence number within the journal.
     pub number: u64,
-    /// When it took effect, in milliseconds since 1970.
+    /// When the command took effect locally, in Unix milliseconds.
     pub unix_ms: u64,
-    /// What to commit.
     pub command: Command,
-    /// For notification progress: the last event that was sent. If the log gives its number to another event, the command is dropped, and the
-    /// notification is repeated.
-    about: Option<Event>,
-    /// As in [`LocalChange`].
+    /// For notification progress, the last event that was sent. If the log assigns that number to another event, the
+    /// command is dropped and the notification is sent again.
+    notified_event: Option<Event>,
+    /// See [`LocalChange::base`].
     base: u64,
 }
 
@@ -41,17 +41,17 @@ pub struct Pending {
 pub struct Journal {
     id: u64,
     pending: VecDeque<Pending>,
-    count: u64,
+    last_number: u64,
 }
 
 impl Journal {
-    /// An empty journal. `id` must differ from that of every other journal.
+    /// Creates an empty journal. `id` must be unique among journals.
     #[must_use]
     pub fn new(id: u64) -> Self {
         Self { id, ..Self::default() }
     }
 
-    /// All commands, for one log entry.
+    /// Returns all commands as one log entry.
     #[must_use]
     pub fn merge(&self) -> Merge {
         let change = |Pending { number, base, unix_ms, command, .. }| LocalChange {
@@ -63,13 +63,12 @@ impl Journal {
         Merge { journal: self.id, changes: self.pending.iter().cloned().map(change).collect() }
     }
 
-    /// The number that the next command gets.
     #[must_use]
     pub const fn next_number(&self) -> u64 {
-        self.count + 1
+        self.last_number + 1
     }
 
-    /// The oldest command.
+    /// Returns the oldest command.
     #[must_use]
     pub fn first(&self) -> Option<&Pending> {
         self.pending.front()
@@ -78,45 +77,54 @@ impl Journal {
     /// Adds a command and applies it to `view`, which is [`Self::view`] of `replicated`.
     pub fn push(&mut self, replicated: &State, view: &mut State, unix_ms: u64, command: Command) {
         self.append(view, unix_ms, command);
-        let results: usize = self.pending.iter().map(|it| results(&it.command)).sum();
-        if self.pending.len() > LIMIT || results > MAX_RESULTS {
+        let total_results: usize = self.pending.iter().map(|it| result_count(&it.command)).sum();
+        if self.pending.len() > MAX_COMMANDS || total_results > MAX_RESULTS {
             self.compact(replicated, view, unix_ms);
         }
     }
 
     fn append(&mut self, view: &mut State, unix_ms: u64, command: Command) {
-        self.count += 1;
-        let about = subject(view, &command);
+        self.last_number += 1;
+        let notified = notified_event(view, &command);
         view.apply_locally(unix_ms, command.clone());
         let base = view.applied();
-        self.pending.push_back(Pending { number: self.count, unix_ms, command, about, base });
+        self.pending.push_back(Pending {
+            number: self.last_number,
+            unix_ms,
+            command,
+            notified_event: notified,
+            base,
+        });
     }
 
     fn compact(&mut self, replicated: &State, view: &mut State, unix_ms: u64) {
-        let net = self.net(replicated, view);
-        let known = view.events().known().clone();
+        let net_commands = self.net_effect(replicated, view);
+        let reported = view.events().reported_state().clone();
         self.forget_observations();
         *view = self.view(replicated);
-        for command in net.into_iter().filter(|command| !is_operators(command)) {
+        for command in net_commands.into_iter().filter(|command| !is_drain_or_override(command)) {
             self.append(view, unix_ms, command);
         }
-        let upto = view.events().known().last;
-        for (target, _) in known.told.into_iter().filter(|(_, told)| told.done >= known.last) {
+        let upto = view.events().reported_state().last;
+        for (target, _) in
+            reported.told.into_iter().filter(|(_, progress)| progress.done >= reported.last)
+        {
             self.append(view, unix_ms, Command::Seen(vec![Fact::Sent { target, upto }]));
         }
     }
 
-    /// Removes a command that the log has.
+    /// Removes a command that the log has committed.
     pub fn committed(&mut self, number: u64) {
         self.pending.retain(|pending| pending.number != number);
     }
 
-    /// Keeps only what operators have asked for: another node leads, and makes its own observations.
+    /// Drops everything except operator commands, because another node now leads and makes its own observations.
     pub fn forget_observations(&mut self) {
-        self.pending.retain(|pending| is_operators(&pending.command));
+        self.pending.retain(|pending| is_drain_or_override(&pending.command));
     }
 
-    /// Drops the failures in pools that only routed groups use. This director found them without a second opinion, perhaps because it was cut off.
+    /// Drops the failures in pools that only routed groups use. No other director confirmed them, and this director may
+    /// have been partitioned.
     pub fn forget_unconfirmed_failures(&mut self, replicated: &State) {
         let routed = routed_pools(replicated.document());
         self.pending.retain_mut(|pending| {
@@ -128,48 +136,54 @@ impl Journal {
         });
     }
 
-    /// The replicated state with the commands that a merge would apply. Removes those that are merged already.
+    /// Returns the replicated state with the commands that a merge would apply. Removes commands that are already
+    /// merged.
     pub fn view(&mut self, replicated: &State) -> State {
         let mut view = replicated.clone();
         self.pending.retain(|pending| {
             let valid = pending.number > replicated.last_merged(self.id)
-                && subject(&view, &pending.command) == pending.about;
+                && notified_event(&view, &pending.command) == pending.notified_event;
             if valid
-                && let (Some(rest), _) =
+                && let (Some(remaining), _) =
                     replicated.check_local_change(self.id, pending.base, &pending.command)
             {
-                view.apply_locally(pending.unix_ms, rest);
+                view.apply_locally(pending.unix_ms, remaining);
             }
             valid
         });
         view
     }
 
-    /// The fewest commands that give `replicated` the health, weights, drains and overrides of `view`.
+    /// Returns the fewest commands that give `replicated` the health, weights, drains and overrides of `view`.
     #[must_use]
-    pub fn net(&self, replicated: &State, view: &State) -> Vec<Command> {
+    pub fn net_effect(&self, replicated: &State, view: &State) -> Vec<Command> {
         let mut health = BTreeMap::new();
-        for (pool, at, _) in replicated.faults().chain(view.faults()) {
-            let fault = view.health_fault(pool, at);
-            if fault != replicated.health_fault(pool, at) {
+        for (pool, address, _) in replicated.faults().chain(view.faults()) {
+            let fault = view.health_fault(pool, address);
+            if fault != replicated.health_fault(pool, address) {
                 health.insert(
-                    (pool, at),
-                    HealthChange { pool: pool.to_owned(), real_server: at, fault: fault.cloned() },
+                    (pool, address),
+                    HealthChange {
+                        pool: pool.to_owned(),
+                        real_server: address,
+                        fault: fault.cloned(),
+                    },
                 );
             }
         }
-        let mut ratings: BTreeMap<_, Rating> = BTreeMap::new();
+        let mut weights: BTreeMap<_, DynamicWeight> = BTreeMap::new();
         let mut commands = Vec::new();
         for Pending { command, base, .. } in &self.pending {
-            if let Command::Ratings(news) = command {
-                ratings
-                    .extend(news.iter().map(|it| ((it.pool.as_str(), it.real_server), it.clone())));
-            } else if is_operators(command) {
+            if let Command::Ratings(updates) = command {
+                weights.extend(
+                    updates.iter().map(|it| ((it.pool.as_str(), it.real_server), it.clone())),
+                );
+            } else if is_drain_or_override(command) {
                 commands.extend(replicated.check_local_change(self.id, *base, command).0);
             }
         }
         commands.extend(
-            (!ratings.is_empty()).then(|| Command::Ratings(ratings.into_values().collect())),
+            (!weights.is_empty()).then(|| Command::Ratings(weights.into_values().collect())),
         );
         commands
             .extend((!health.is_empty()).then(|| Command::Health(health.into_values().collect())));
@@ -177,14 +191,14 @@ impl Journal {
     }
 }
 
-/// Whether the command is a drain or an override, or ends one.
+/// Whether the command sets or ends a drain or an override.
 #[must_use]
-pub fn is_operators(command: &Command) -> bool {
-    targets(command).is_some()
+pub fn is_drain_or_override(command: &Command) -> bool {
+    command_targets(command).is_some()
 }
 
-/// How many real servers a command reports on.
-fn results(command: &Command) -> usize {
+/// Returns the number of real servers that a command reports on.
+fn result_count(command: &Command) -> usize {
     if let Command::Health(changes) = command {
         changes.len()
     } else if let Command::Ratings(ratings) = command {
@@ -196,8 +210,9 @@ fn results(command: &Command) -> usize {
     }
 }
 
-/// The event that a command about notification progress refers to, without its time: the log may have the same event from an earlier proposal.
-fn subject(state: &State, command: &Command) -> Option<Event> {
+/// Returns the event that a notification progress command refers to. The timestamp is cleared, because the log may have
+/// the same event from an earlier proposal.
+fn notified_event(state: &State, command: &Command) -> Option<Event> {
     let Command::Seen(facts) = command else { return None };
     let [Fact::Sending { upto, .. } | Fact::Sent { upto, .. }] = facts.as_slice() else {
         return None;

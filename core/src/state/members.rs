@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use super::{DEPARTED, State};
+use super::{MAX_FORMER_MEMBERS, State};
 use crate::command::{Candidate, Enrol, Outcome, Place, Readiness, Rejection};
 use crate::model::{Member, NodeId, Role};
 use crate::pki::join_tokens::Bearer;
 use crate::version::Feature;
 
 impl State {
-    /// Whether a machine that joins gets traffic at the moment, as far as agents are concerned.
+    /// Whether a joining real server already gets traffic, judging by pool membership and readiness.
     fn is_serving(&self, candidate: &Candidate) -> bool {
         let pools = self.document().pools.iter();
-        let mut listed = pools.flat_map(|pool| self.real_servers(pool)).map(|real| real.address);
-        let ready =
+        let mut listed =
+            pools.flat_map(|pool| self.real_servers(pool)).map(|real_server| real_server.address);
+        let is_ready =
             |member: &Member| self.readiness.get(member.id).is_some_and(|it| it.fault.is_none());
         candidate.roles.contains(&Role::RealServer)
             && listed
@@ -21,13 +22,13 @@ impl State {
             && self
                 .member_by_name(&candidate.name)
                 .filter(|old| old.is_real_server())
-                .is_none_or(ready)
+                .is_none_or(is_ready)
     }
 
     pub(super) fn admit(&mut self, candidate: Candidate) -> NodeId {
         let adopted = self.version >= Feature::ItemReadiness.level() && self.is_serving(&candidate);
         if let Some(old) = self.member_by_name(&candidate.name).map(|member| member.id) {
-            self.depart(old);
+            self.remove_member(old);
         }
         let id = NodeId(self.next_id);
         self.next_id += 1;
@@ -37,7 +38,7 @@ impl State {
         if adopted {
             self.readiness.insert(Readiness::adopted(id));
         }
-        self.forget_left();
+        self.prune_removed_addresses();
         id
     }
 
@@ -45,9 +46,9 @@ impl State {
         let Enrol { token, candidate, key, from, unix_ms } = enrol;
         let replaced = self.member_by_name(&candidate.name).map(|member| member.roles.clone());
         let bearer = Bearer { name: &candidate.name, roles: &candidate.roles, from };
-        self.doors.enter(&token, bearer, replaced.as_ref(), unix_ms)?;
+        self.join_tokens.enter(&token, bearer, replaced.as_ref(), unix_ms)?;
         let id = self.admit(candidate);
-        self.doors.keep(id, key);
+        self.join_tokens.keep(id, key);
         Ok(Outcome::Admitted { id })
     }
 
@@ -59,28 +60,28 @@ impl State {
         if self.members.len() == 1 {
             return Err(Rejection::LastVoter { name });
         }
-        self.depart(member.id);
+        self.remove_member(member.id);
         self.routes.drains.remove(&name);
         if vacates {
-            let places: Vec<_> = member.addresses.iter().copied().map(Place::whole).collect();
-            self.said.forget(&places);
-            self.forget_shares();
-            self.left.note(&member);
-            self.forget_left();
+            let places: Vec<_> = member.addresses.iter().copied().map(Place::all_ports).collect();
+            self.drains_and_overrides.clear(&places);
+            self.prune_slow_starts();
+            self.removed_addresses.insert(&member);
+            self.prune_removed_addresses();
         }
         Ok(Outcome::Removed { id: member.id })
     }
 
-    fn depart(&mut self, id: NodeId) {
+    fn remove_member(&mut self, id: NodeId) {
         self.readiness.remove(id);
-        self.doors.forget(id);
+        self.join_tokens.forget(id);
         self.events.forget_node(id);
         if let Some(member) = Arc::make_mut(&mut self.members).remove(&id) {
-            self.routes.forget(&member.name);
-            if self.departed.len() == DEPARTED {
-                self.departed.pop_front();
+            self.routes.remove_director(&member.name);
+            if self.former_members.len() == MAX_FORMER_MEMBERS {
+                self.former_members.pop_front();
             }
-            self.departed.push_back(member);
+            self.former_members.push_back(member);
         }
     }
 }

@@ -1,29 +1,28 @@
-//! What operators have said of real servers, whatever the document, sources and checks say: drains and overrides.
+//! Storage for drains and overrides, keyed by the real servers and services that they apply to.
 
 use std::collections::BTreeMap;
 
 use crate::command::{Drain, Override, Place};
 use crate::model::RealServer;
 
-/// All that stands of one kind.
+/// Drains or overrides by place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Placed<T>(pub(super) BTreeMap<Place, T>);
+pub(super) struct PlaceMap<T>(pub(super) BTreeMap<Place, T>);
 
-/// Real servers that get no new connection.
-pub(super) type Drains = Placed<Drain>;
+pub(super) type Drains = PlaceMap<Drain>;
 
-/// Real servers of which an operator knows better.
-pub(super) type Overrides = Placed<Override>;
+pub(super) type Overrides = PlaceMap<Override>;
 
-impl<T> Default for Placed<T> {
+impl<T> Default for PlaceMap<T> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<T: Clone> Placed<T> {
-    /// What was said of that real server in that service, or without one in all of them, and of what: of it alone, or of its address.
-    pub(super) fn of(
+impl<T: Clone> PlaceMap<T> {
+    /// Returns the most specific entry that matches a real server. If `service` is `None`, per-service entries are
+    /// ignored.
+    pub(super) fn lookup(
         &self,
         real_server: &RealServer,
         service: Option<&str>,
@@ -31,58 +30,60 @@ impl<T: Clone> Placed<T> {
         if self.0.is_empty() {
             return None;
         }
-        let here = self.0.range(Place::whole(real_server.address)..);
-        let here = here.take_while(|(place, _)| place.address == real_server.address);
-        let counts = |place: &Place| {
+        let same_address = self.0.range(Place::all_ports(real_server.address)..);
+        let same_address =
+            same_address.take_while(|(place, _)| place.address == real_server.address);
+        let applies = |place: &Place| {
             place.has(real_server)
                 && (place.service.is_none() || place.service.as_deref() == service)
         };
-        // In their order, what says more comes later.
-        here.filter(|(place, _)| counts(place)).last()
+        // More specific places sort later.
+        same_address.filter(|(place, _)| applies(place)).last()
     }
 
-    /// Says that of these places, or takes back what was said of them and of parts of them.
-    pub(super) fn set(&mut self, places: &[Place], what: Option<&T>) {
+    /// Sets the value for `places`. `None` removes the entries that `places` cover.
+    pub(super) fn set(&mut self, places: &[Place], value: Option<&T>) {
         for place in places {
-            match what {
-                Some(what) => {
-                    self.0.insert(place.clone(), what.clone());
+            match value {
+                Some(value) => {
+                    self.0.insert(place.clone(), value.clone());
                 }
-                None => self.0.retain(|known, _| !place.covers(known)),
+                None => self.0.retain(|existing, _| !place.covers(existing)),
             }
         }
     }
 
-    /// What was said of these places or of parts of them.
-    pub(super) fn within(&self, places: &[Place]) -> Vec<Place> {
-        let known = self.0.keys().filter(|known| places.iter().any(|place| place.covers(known)));
-        known.cloned().collect()
+    /// Returns the places with an entry that `places` cover.
+    pub(super) fn covered_by(&self, places: &[Place]) -> Vec<Place> {
+        let covered =
+            self.0.keys().filter(|covered| places.iter().any(|place| place.covers(covered)));
+        covered.cloned().collect()
     }
 }
 
 impl Drains {
-    /// Drains of these places what is not drained yet.
-    pub(super) fn add(&mut self, places: &[Place], drain: &Drain) {
+    /// Drains those of `places` that are not drained yet.
+    pub(super) fn insert_missing(&mut self, places: &[Place], drain: &Drain) {
         for place in places {
             self.0.entry(place.clone()).or_insert_with(|| drain.clone());
         }
     }
 
-    /// Takes back what was drained for a reboot there.
-    pub(super) fn rebooted(&mut self, places: &[Place]) {
+    /// Removes the reboot drains of `places`.
+    pub(super) fn remove_reboot_drains(&mut self, places: &[Place]) {
         self.0.retain(|place, drain| !(drain.for_reboot && places.contains(place)));
     }
 
-    /// Forgets what was said for services that are not there any more.
-    pub(super) fn forget_services(&mut self, is_there: impl Fn(&str) -> bool) {
-        self.0.retain(|place, _| place.service.as_deref().is_none_or(&is_there));
+    /// Removes the drains of services that no longer exist.
+    pub(super) fn retain_services(&mut self, service_exists: impl Fn(&str) -> bool) {
+        self.0.retain(|place, _| place.service.as_deref().is_none_or(&service_exists));
     }
 }
 
 impl Overrides {
-    /// Takes back those that end then or earlier.
-    pub(super) fn end(&mut self, unix_ms: u64) {
-        self.0.retain(|_, said| said.end_ms.is_none_or(|end| end > unix_ms));
+    /// Removes overrides that expire at or before `unix_ms`.
+    pub(super) fn remove_expired(&mut self, unix_ms: u64) {
+        self.0.retain(|_, entry| entry.end_ms.is_none_or(|end| end > unix_ms));
     }
 }
 
@@ -96,8 +97,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_for_one_service_is_said_for_no_other_and_ends_with_what_covers_it() {
-        let real = RealServer::new([192, 0, 2, 3].into(), 80, 1);
+    fn service_drain_affects_only_that_service_and_ends_with_covering_undrain() {
+        let real_server = RealServer::new([192, 0, 2, 3].into(), 80, 1);
         let drain = |author: &str| Drain {
             author: author.into(),
             unix_ms: 1,
@@ -116,27 +117,29 @@ mod tests {
         ];
         for (places, all, web, mail) in cases {
             let mut drains = Drains::default();
-            for (by, place) in places.iter().enumerate() {
-                drains.set(std::slice::from_ref(place), Some(&drain(&by.to_string())));
+            for (author_index, place) in places.iter().enumerate() {
+                drains.set(std::slice::from_ref(place), Some(&drain(&author_index.to_string())));
             }
-            let by = |service| drains.of(&real, service).map(|(_, it)| it.author.parse().unwrap());
+            let author_index = |service| {
+                drains.lookup(&real_server, service).map(|(_, it)| it.author.parse().unwrap())
+            };
             assert_eq!(
-                [by(None), by(Some("web")), by(Some("mail"))],
+                [author_index(None), author_index(Some("web")), author_index(Some("mail"))],
                 [all, web, mail],
                 "{places:?}"
             );
-            let (mut one, mut other) = (drains.clone(), drains.clone());
-            one.set(&[place(3, None, Some("mail"))], None);
-            assert_eq!(one, drains, "nothing was said for that one");
-            other.set(&[place(3, None, None)], None);
-            assert_eq!(other.of(&real, Some("web")), None, "{places:?}");
+            let (mut mail_undrained, mut all_undrained) = (drains.clone(), drains.clone());
+            mail_undrained.set(&[place(3, None, Some("mail"))], None);
+            assert_eq!(mail_undrained, drains, "nothing was said for that one");
+            all_undrained.set(&[place(3, None, None)], None);
+            assert_eq!(all_undrained.lookup(&real_server, Some("web")), None, "{places:?}");
         }
     }
 
     #[test]
-    fn a_drain_is_of_a_port_or_of_the_whole_address() {
+    fn drain_applies_to_one_port_or_whole_address() {
         let place = |last, port| place(last, port, None);
-        let real = |last, port| RealServer::new([192, 0, 2, last].into(), port, 1);
+        let real_server = |last, port| RealServer::new([192, 0, 2, last].into(), port, 1);
         let drain = |message: &str| Drain {
             author: "operator/ann".into(),
             unix_ms: 1,
@@ -146,8 +149,9 @@ mod tests {
         let mut drains = Drains::default();
         drains.set(&[place(3, Some(80)), place(4, None)], Some(&drain("new kernel")));
         let drained = |drains: &Drains| {
-            let all = [real(3, 80), real(3, 81), real(4, 80), real(5, 80)];
-            all.map(|real| drains.of(&real, None).is_some())
+            let all =
+                [real_server(3, 80), real_server(3, 81), real_server(4, 80), real_server(5, 80)];
+            all.map(|real_server| drains.lookup(&real_server, None).is_some())
         };
         assert_eq!(drained(&drains), [true, false, true, false]);
         drains.set(&[place(4, Some(80))], None);
@@ -159,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_reboot_a_machine_takes_back_what_it_drained_for_it_and_nothing_else() {
+    fn reboot_ends_only_reboot_drains() {
         let place = |port| place(3, port, None);
         let drain = |author: &str, for_reboot| Drain {
             author: author.into(),
@@ -167,25 +171,26 @@ mod tests {
             message: String::new(),
             for_reboot,
         };
-        let (own, anns) = (drain("local/rs-1", true), drain("operator/ann", false));
+        let (reboot_drain, operator_drain) =
+            (drain("local/rs-1", true), drain("operator/ann", false));
         #[rustfmt::skip]
         let cases = [
-            // why                              drained before          drained meanwhile       what stays
+            // case                             drained before          drained during reboot   still drained
             ("nobody else did",                 &[][..],                &[][..],                &[][..]),
             ("it was drained before",           &[place(None)],         &[],                    &[place(None)]),
             ("a port was",                      &[place(Some(80))],     &[],                    &[place(Some(80))]),
             ("somebody drains it meanwhile",    &[],                    &[place(None)],         &[place(None)]),
             ("a port of it",                    &[],                    &[place(Some(80))],     &[place(Some(80))]),
         ];
-        for (why, before, meanwhile, stays) in cases {
+        for (case, before, during, expected) in cases {
             let mut drains = Drains::default();
-            drains.set(before, Some(&anns));
-            drains.add(&[place(None)], &own);
-            drains.set(meanwhile, Some(&anns));
-            drains.rebooted(&[place(None)]);
-            let left: Vec<Place> = drains.0.keys().cloned().collect();
-            assert_eq!(left, stays, "{why}");
-            assert!(drains.0.values().all(|drain| *drain == anns), "{why}");
+            drains.set(before, Some(&operator_drain));
+            drains.insert_missing(&[place(None)], &reboot_drain);
+            drains.set(during, Some(&operator_drain));
+            drains.remove_reboot_drains(&[place(None)]);
+            let remaining: Vec<Place> = drains.0.keys().cloned().collect();
+            assert_eq!(remaining, expected, "{case}");
+            assert!(drains.0.values().all(|drain| *drain == operator_drain), "{case}");
         }
     }
 }

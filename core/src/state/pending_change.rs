@@ -1,32 +1,32 @@
-//! A change that is taken back by itself unless somebody confirms it.
+//! A change that is rolled back automatically unless it is confirmed.
 
 use std::sync::Arc;
 
 use crate::model::Document;
 
-/// The revision in force is on trial.
+/// Rollback state of the current revision while it awaits confirmation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trial {
-    /// Who made the change.
+pub struct PendingChange {
     pub author: String,
-    /// The revision that was confirmed last; 0: none was.
+    /// The rollback target, which is the last confirmed revision; 0 if there is none.
     pub back_to: u64,
-    /// Its document.
+    /// The document of revision `back_to`.
     pub before: Arc<Document>,
-    /// How long there is to confirm the change, in milliseconds.
+    /// The confirmation timeout, in milliseconds.
     pub within_ms: u64,
-    /// What was left of that when the log said it last.
+    /// The remaining time as last recorded in the log, in milliseconds.
     pub left_ms: u64,
-    /// The entry that said it.
+    /// Index of the entry that recorded `left_ms`.
     pub index: u64,
-    /// When, by the leader's wall clock, in milliseconds since 1970; for people, never for decisions.
+    /// When `left_ms` was recorded, in Unix milliseconds by the leader's wall clock. For display only.
     pub unix_ms: u64,
-    /// What was well before the change, as in [`Try`](crate::command::Try).
+    /// Services and VIP groups that were healthy before the change; see
+    /// [`TentativeChange`](crate::command::TentativeChange).
     pub well: Vec<String>,
 }
 
-impl Trial {
-    /// When the change is taken back, by the leader's wall clock.
+impl PendingChange {
+    /// Returns the rollback deadline, in Unix milliseconds by the leader's wall clock.
     #[must_use]
     pub const fn end_ms(&self) -> u64 {
         self.unix_ms.saturating_add(self.left_ms)

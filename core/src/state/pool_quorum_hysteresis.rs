@@ -1,26 +1,29 @@
-//! Pools that have fallen below their quorum and come back only well above it.
+//! Quorum hysteresis: a pool that fell below its quorum recovers only when its weight reaches quorum plus hysteresis.
 //!
-//! What was before counts here, so it is part of the state: it follows from the log alone, and snapshots have it. Pools without `hysteresis` need none of
-//! this.
+//! The result depends on earlier weights, so it is replicated state: it is derived from the log alone and stored in
+//! snapshots. Pools without `hysteresis` are not tracked.
 
 use std::collections::BTreeSet;
 
 use crate::model::Pool;
 
-/// Their names.
+/// Names of the pools with hysteresis that are below their quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Short(pub(super) BTreeSet<String>);
+pub(super) struct PoolsBelowQuorum(pub(super) BTreeSet<String>);
 
-impl Short {
-    /// The weight that must be up for a pool to serve; 1 if nothing stands in for it.
-    pub(super) fn needed(&self, pool: &Pool) -> u64 {
-        pool.sorry.as_ref().map_or(1, |sorry| sorry.needed(self.0.contains(&pool.name)))
+impl PoolsBelowQuorum {
+    /// Returns the total weight that must be up for a pool to meet its quorum, or 1 if it has no sorry settings.
+    pub(super) fn required_weight(&self, pool: &Pool) -> u64 {
+        pool.sorry.as_ref().map_or(1, |sorry| sorry.required_weight(self.0.contains(&pool.name)))
     }
 
-    /// Which pools are short now, with the weight that is `up` in each.
-    pub(super) fn weighed(&self, pools: &[Pool], up: impl Fn(&Pool) -> u64) -> Self {
-        let hysteretic = |pool: &&Pool| pool.sorry.as_ref().is_some_and(|it| it.hysteresis > 0);
-        let short = pools.iter().filter(hysteretic).filter(|pool| up(pool) < self.needed(pool));
-        Self(short.map(|pool| pool.name.clone()).collect())
+    /// Returns the pools that are now below their quorum.
+    pub(super) fn evaluate(&self, pools: &[Pool], available_weight: impl Fn(&Pool) -> u64) -> Self {
+        let has_hysteresis = |pool: &&Pool| pool.sorry.as_ref().is_some_and(|it| it.hysteresis > 0);
+        let below_quorum = pools
+            .iter()
+            .filter(has_hysteresis)
+            .filter(|pool| available_weight(pool) < self.required_weight(pool));
+        Self(below_quorum.map(|pool| pool.name.clone()).collect())
     }
 }

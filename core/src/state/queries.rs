@@ -1,16 +1,16 @@
-//! What everybody else may ask of a state.
+//! Read-only accessors of the state.
 
 use std::net::SocketAddr;
 
 use super::State;
 use super::audit_log::AuditLog;
-use super::document_diff::Step;
-use super::dynamic_weights::Ratings;
+use super::document_diff::DocumentDiff;
+use super::dynamic_weights::DynamicWeights;
 use super::event_log::Events;
 use super::history::Revision;
 use super::idempotency::IdempotencyCache;
-use super::pending_change::Trial;
-use crate::command::{Discovered, Drain, Override, Place, Readiness, Share};
+use super::pending_change::PendingChange;
+use crate::command::{Discovered, Drain, Override, Place, Readiness, SlowStartStep};
 use crate::events::Fact;
 use crate::health::Unhealthy;
 use crate::model::{Member, NodeId, RealServer};
@@ -21,24 +21,25 @@ use crate::pki::operators::Operators;
 use crate::version::Feature;
 
 impl State {
-    /// What directors have reported about routed VIP groups, and which of them are drained.
+    /// Returns the directors' route reports for routed VIP groups, and the director drains.
     #[must_use]
     pub const fn routes(&self) -> &super::Routes {
         &self.routes
     }
 
-    /// One revision, if it is still remembered.
+    /// Returns a revision if it is still in the history.
     #[must_use]
-    pub fn at(&self, revision: u64) -> Option<Revision> {
-        self.history.revisions().find(|kept| kept.summary.revision == revision)
+    pub fn get_revision(&self, revision: u64) -> Option<Revision> {
+        self.history.revisions().find(|stored| stored.summary.revision == revision)
     }
 
-    /// The highest feature level that agents may write. Every member reads it, and no machine is admitted that does not.
+    /// Returns the highest feature level that agents may write. All members support it, and so must any node that
+    /// joins.
     #[must_use]
     pub fn cluster_version(&self) -> u32 {
         // The release of level 3 could use these two before it wrote an entry that raises the version.
         let used = [
-            (Feature::OwnCa, !self.doors.are_unused()),
+            (Feature::OwnCa, !self.join_tokens.are_unused()),
             (Feature::LeaseKeyRotation, self.lease_keys != LeaseKeys::default()),
         ];
         used.into_iter()
@@ -53,145 +54,142 @@ impl State {
         self.cluster_version() >= feature.level()
     }
 
-    /// The id that the next node gets; above every id that was ever given.
+    /// Returns the ID for the next admitted node, which is greater than every ID assigned so far.
     #[must_use]
     pub const fn next_id(&self) -> NodeId {
         NodeId(self.next_id)
     }
 
-    /// The last [`DEPARTED`](super::DEPARTED) nodes that ceased to be members, the last to go last. Until Raft's configuration has forgotten such a node, its
-    /// vote counts, and it must be reached: of two voters neither can take the other's vote without it.
+    /// Returns the last [`MAX_FORMER_MEMBERS`](super::MAX_FORMER_MEMBERS) removed members, oldest first. Such a node
+    /// still votes until it is removed from the Raft configuration, so it must stay reachable: with two voters, that
+    /// configuration change needs both.
     pub fn departed(&self) -> impl ExactSizeIterator<Item = &Member> {
-        self.departed.iter()
+        self.former_members.iter()
     }
 
-    /// Tokens, and the keys of members; nothing in a fleet whose certificates are not its own.
+    /// Returns the join tokens and the members' keys. Empty unless the fleet uses the built-in CA.
     #[must_use]
-    pub const fn doors(&self) -> &JoinTokens {
-        &self.doors
+    pub const fn join_tokens(&self) -> &JoinTokens {
+        &self.join_tokens
     }
 
-    /// Who signs certificates; nothing until the first authority was replaced.
+    /// Returns the CAs that sign certificates. Empty until the first CA rotation.
     #[must_use]
     pub const fn authorities(&self) -> &Authorities {
         &self.authorities
     }
 
-    /// What seals the lease's datagrams; nothing until the first key was replaced.
+    /// Returns the HMAC keys for lease datagrams. Empty until the first key rotation.
     #[must_use]
     pub const fn lease_keys(&self) -> &LeaseKeys {
         &self.lease_keys
     }
 
-    /// Certificates that the fleet has made for operators, and takes.
+    /// Returns the operator certificates that the fleet has issued and accepts.
     #[must_use]
     pub const fn operators(&self) -> &Operators {
         &self.operators
     }
 
-    /// What operators did lately, beside changing the document.
+    /// Returns recent operator actions other than document changes.
     #[must_use]
-    pub const fn acts(&self) -> &AuditLog {
-        &self.acts
+    pub const fn audit_log(&self) -> &AuditLog {
+        &self.audit_log
     }
 
-    /// What came of requests that have a name.
     #[must_use]
-    pub const fn answered(&self) -> &IdempotencyCache {
-        &self.answered
+    pub const fn idempotency_cache(&self) -> &IdempotencyCache {
+        &self.idempotency_cache
     }
 
-    /// What the fleet goes back to if nobody confirms the revision in force; `None`: it stays.
+    /// Returns the rollback state if the current revision awaits confirmation.
     #[must_use]
-    pub const fn trial(&self) -> Option<&Trial> {
-        self.trial.as_ref()
+    pub const fn pending_change(&self) -> Option<&PendingChange> {
+        self.pending_change.as_ref()
     }
 
-    /// What happened lately.
     #[must_use]
     pub const fn events(&self) -> &Events {
         &self.events
     }
 
-    /// Whether a fact would make an event, or is to be remembered for one.
+    /// Whether a fact would emit an event or change the reported state.
     #[must_use]
     pub fn is_news(&self, fact: &Fact) -> bool {
-        self.events.is_news(fact, &self.members)
+        self.events.is_new_fact(fact, &self.members)
     }
 
-    /// What the node last said about its realserver side; `None` if it never did.
+    /// Returns a node's latest readiness report, if any.
     #[must_use]
     pub fn readiness(&self, id: NodeId) -> Option<&Readiness> {
         self.readiness.get(id)
     }
 
-    /// The latest readiness report of each node.
     #[must_use]
     pub const fn all_readiness(&self) -> &super::ReadinessReports {
         &self.readiness
     }
 
-    /// The tenths of its weight that a real server has in its slow start; `None`: it has all.
+    /// Returns the tenths of its weight that a real server has during slow start, or `None` if it has its full weight.
     #[must_use]
-    pub fn share(&self, pool: &str, real_server: SocketAddr) -> Option<u8> {
-        self.shares.of(pool, real_server)
+    pub fn slow_start_tenths(&self, pool: &str, real_server: SocketAddr) -> Option<u8> {
+        self.slow_starts.get(pool, real_server)
     }
 
-    /// Every real server that has not got its whole weight yet.
-    pub fn shares(&self) -> impl Iterator<Item = Share> {
-        self.shares.all()
+    /// Returns the progress of all real servers in slow start.
+    pub fn slow_starts(&self) -> impl Iterator<Item = SlowStartStep> {
+        self.slow_starts.iter()
     }
 
-    /// The weights that checks have given.
-    pub(crate) const fn ratings(&self) -> &Ratings {
-        &self.ratings
+    pub(crate) const fn dynamic_weights(&self) -> &DynamicWeights {
+        &self.dynamic_weights
     }
 
-    /// How the document in force differs from the one before it.
-    pub(crate) const fn step(&self) -> &Step {
-        &self.step
+    /// Returns the diff from the previous document to the current one.
+    pub(crate) const fn document_diff(&self) -> &DocumentDiff {
+        &self.document_diff
     }
 
-    /// What sources said last, by pool.
+    /// Returns the latest discovery result of each pool.
     pub(crate) fn discoveries(&self) -> impl Iterator<Item = (&str, &Discovered)> {
         self.discovered.iter().map(|(pool, discovered)| (pool.as_str(), discovered))
     }
 
-    /// Real servers that are down, by pool and address, and why.
+    /// Returns the pool, address and fault of each real server that fails its health checks.
     pub(crate) fn faults(&self) -> impl Iterator<Item = (&str, SocketAddr, &Unhealthy)> {
-        self.health.iter().map(|((pool, at), fault)| (pool.as_str(), *at, fault))
+        self.health_faults.iter().map(|((pool, address), fault)| (pool.as_str(), *address, fault))
     }
 
-    /// Why a real server gets no new connection of that service, or without one of any, whatever its weight; and what an operator has to name to take it
-    /// back.
+    /// Returns the drain that applies to a real server, and the place to name to undrain it. If `service` is `None`,
+    /// per-service drains are ignored.
     #[must_use]
     pub fn drained(
         &self,
         real_server: &RealServer,
         service: Option<&str>,
     ) -> Option<(&Place, &Drain)> {
-        self.said.drains.of(real_server, service)
+        self.drains_and_overrides.drains.lookup(real_server, service)
     }
 
-    /// Every drain that stands, by address.
+    /// Returns all active drains, ordered by address.
     pub fn drains(&self) -> impl Iterator<Item = (&Place, &Drain)> {
-        self.said.drains.0.iter()
+        self.drains_and_overrides.drains.0.iter()
     }
 
-    /// What an operator says of that real server in place of the document and its check.
+    /// Returns the override that applies to a real server.
     #[must_use]
     pub fn overridden(&self, real_server: &RealServer) -> Option<&Override> {
-        self.said.overrides.of(real_server, None).map(|(_, said)| said)
+        self.drains_and_overrides.overrides.lookup(real_server, None).map(|(_, entry)| entry)
     }
 
-    /// What an operator has to name to take that back.
+    /// Returns the place to name to remove the override that applies to a real server.
     #[must_use]
     pub fn overridden_at(&self, real_server: &RealServer) -> Option<&Place> {
-        self.said.overrides.of(real_server, None).map(|(place, _)| place)
+        self.drains_and_overrides.overrides.lookup(real_server, None).map(|(place, _)| place)
     }
 
-    /// Every override that stands, by address.
+    /// Returns all active overrides, ordered by address.
     pub fn overrides(&self) -> impl Iterator<Item = (&Place, &Override)> {
-        self.said.overrides.0.iter()
+        self.drains_and_overrides.overrides.0.iter()
     }
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use crate::command::Readiness;
 use crate::model::NodeId;
 
-/// Reports by node.
+/// Readiness reports by node.
 ///
-/// Every node copies its state for each log entry. Copies share the reports, so copying or comparing unchanged ones takes the same time in any fleet.
+/// The state is cloned for each log entry. Clones share the reports, so cloning and comparing unchanged reports takes
+/// constant time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadinessReports(Arc<BTreeMap<NodeId, Arc<Readiness>>>);
 
@@ -21,7 +22,7 @@ impl ReadinessReports {
         self.0.values().map(Arc::as_ref)
     }
 
-    /// Returns the report that it replaces.
+    /// Stores a report and returns the node's previous one.
     pub(super) fn insert(&mut self, report: Readiness) -> Option<Arc<Readiness>> {
         Arc::make_mut(&mut self.0).insert(report.node, Arc::new(report))
     }
@@ -30,8 +31,11 @@ impl ReadinessReports {
         Arc::make_mut(&mut self.0).remove(&node);
     }
 
-    /// The nodes whose report is different in `other`, or missing in either.
-    pub(crate) fn differing<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = NodeId> + 'a {
+    /// Returns the nodes whose report is different in `other`, or missing in either.
+    pub(crate) fn changed_nodes<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = NodeId> + 'a {
         let changed = self.0.iter().filter(|(node, report)| other.0.get(node) != Some(report));
         let added = other.0.keys().filter(|node| !self.0.contains_key(node));
         changed.map(|(node, _)| node).chain(added).copied()
@@ -47,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_shares_unchanged_reports_and_tells_which_differ() {
+    fn clone_shares_unchanged_reports_and_lists_changed_nodes() {
         let mut before = ReadinessReports::default();
         for node in 1..=4 {
             before.insert(report(node, 1));
@@ -58,7 +62,7 @@ mod tests {
         after.insert(report(3, 2));
         after.remove(NodeId(4));
         after.insert(report(5, 1));
-        assert_eq!(before.differing(&after).collect::<Vec<_>>(), [3, 4, 5].map(NodeId));
+        assert_eq!(before.changed_nodes(&after).collect::<Vec<_>>(), [3, 4, 5].map(NodeId));
         assert!(std::ptr::eq(before.get(NodeId(1)).unwrap(), after.get(NodeId(1)).unwrap()));
     }
 }

@@ -1,36 +1,42 @@
-//! Real servers that are back and get their weight in steps, which the leader counts.
+//! Slow start: the leader raises the weight of a recovered real server in steps.
 //!
-//! Steps are part of the state, so that all directors have the same table, a new leader goes on where the last one was, and an agent that was restarted
-//! knows what it knew.
+//! Progress is replicated, so that all directors have the same IPVS table, and a new leader or a restarted agent
+//! resumes at the current step.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::command::{Share, WHOLE};
+use crate::command::{FULL_WEIGHT_TENTHS, SlowStartStep};
 
-/// Tenths of their weight, by pool and address; less than all.
+/// The current tenths of each real server's weight, by pool and address. Always below the full weight.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Shares(pub(super) BTreeMap<(String, SocketAddr), u8>);
+pub(super) struct SlowStarts(pub(super) BTreeMap<(String, SocketAddr), u8>);
 
-impl Shares {
-    pub(super) fn of(&self, pool: &str, real_server: SocketAddr) -> Option<u8> {
+impl SlowStarts {
+    pub(super) fn get(&self, pool: &str, real_server: SocketAddr) -> Option<u8> {
         if self.0.is_empty() {
             return None;
         }
         self.0.get(&(pool.to_owned(), real_server)).copied()
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = Share> {
-        self.0.iter().map(|((pool, real_server), tenths)| Share {
+    pub(super) fn iter(&self) -> impl Iterator<Item = SlowStartStep> {
+        self.0.iter().map(|((pool, real_server), tenths)| SlowStartStep {
             pool: pool.clone(),
             real_server: *real_server,
             tenths: *tenths,
         })
     }
 
-    /// Takes note of a change: whether a real server got no new connections before, and does now; `None`: there is no slow start for it.
-    pub(super) fn follow(&mut self, key: (String, SocketAddr), rested: bool, rests: Option<bool>) {
-        match (rested, rests) {
+    /// Begins a slow start when a real server becomes active, and cancels it when the server becomes inactive.
+    /// `is_inactive` is `None` if slow start does not apply to the server.
+    pub(super) fn update_activity(
+        &mut self,
+        key: (String, SocketAddr),
+        was_inactive: bool,
+        is_inactive: Option<bool>,
+    ) {
+        match (was_inactive, is_inactive) {
             (true, Some(false)) => {
                 self.0.insert(key, 1);
             }
@@ -41,14 +47,14 @@ impl Shares {
         }
     }
 
-    /// Takes the leader's count. One that went down meanwhile is no longer there.
-    pub(super) fn take(&mut self, shares: Vec<Share>) {
-        for Share { pool, real_server, tenths } in shares {
+    /// Applies the leader's progress updates. Ignores real servers whose slow start has since been cancelled.
+    pub(super) fn advance(&mut self, steps: Vec<SlowStartStep>) {
+        for SlowStartStep { pool, real_server, tenths } in steps {
             let key = (pool, real_server);
-            if tenths >= WHOLE {
+            if tenths >= FULL_WEIGHT_TENTHS {
                 self.0.remove(&key);
-            } else if let Some(had) = self.0.get_mut(&key) {
-                *had = tenths.max(*had);
+            } else if let Some(current) = self.0.get_mut(&key) {
+                *current = tenths.max(*current);
             }
         }
     }

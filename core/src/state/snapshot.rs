@@ -1,27 +1,27 @@
-//! A state in parts, as snapshots keep it.
+//! Conversion between the state and its snapshot contents.
 
 use std::sync::Arc;
 
-use super::override_map::Placed;
-use super::{DEPARTED, Inconsistent, Parts, RemovedAddresses, Short, State};
-use crate::command::{HealthChange, WHOLE};
+use super::override_map::PlaceMap;
+use super::{Inconsistent, MAX_FORMER_MEMBERS, Parts, PoolsBelowQuorum, RemovedAddresses, State};
+use crate::command::{FULL_WEIGHT_TENTHS, HealthChange};
 use crate::version::OLDEST;
 
 impl State {
-    /// Takes the state apart.
+    /// Returns the contents of a snapshot of this state.
     #[must_use]
     pub fn parts(&self) -> Parts {
         Parts {
-            applied: self.applied,
-            fleet: self.fleet.clone(),
+            applied: self.applied_index,
+            fleet: self.fleet_name.clone(),
             history: self.history.clone(),
             version: self.version,
             members: self.members.values().cloned().collect(),
-            departed: self.departed.iter().cloned().collect(),
+            departed: self.former_members.iter().cloned().collect(),
             next_id: self.next_id,
             readiness: self.readiness.iter().cloned().collect(),
             health: self
-                .health
+                .health_faults
                 .iter()
                 .map(|((pool, real_server), fault)| HealthChange {
                     pool: pool.clone(),
@@ -29,43 +29,43 @@ impl State {
                     fault: Some(fault.clone()),
                 })
                 .collect(),
-            shares: self.shares().collect(),
-            ratings: self.ratings.all().collect(),
+            shares: self.slow_starts().collect(),
+            ratings: self.dynamic_weights.iter().collect(),
             discovered: self.discovered.values().cloned().collect(),
-            left: self.left.0.iter().copied().collect(),
-            drains: self.said.drains.0.clone().into_iter().collect(),
-            overrides: self.said.overrides.0.clone().into_iter().collect(),
-            short: self.short.0.iter().cloned().collect(),
-            doors: self.doors.clone(),
+            left: self.removed_addresses.0.iter().copied().collect(),
+            drains: self.drains_and_overrides.drains.0.clone().into_iter().collect(),
+            overrides: self.drains_and_overrides.overrides.0.clone().into_iter().collect(),
+            short: self.pools_below_quorum.0.iter().cloned().collect(),
+            doors: self.join_tokens.clone(),
             authorities: self.authorities.clone(),
             lease_keys: self.lease_keys,
             operators: self.operators.clone(),
-            acts: self.acts.clone(),
-            answered: self.answered.clone(),
+            acts: self.audit_log.clone(),
+            answered: self.idempotency_cache.clone(),
             events: self.events.clone(),
-            trial: self.trial.clone(),
+            trial: self.pending_change.clone(),
             routes: self.routes.clone(),
             fleet_id: self.fleet_id,
             recent_changes: (*self.recent_changes).clone(),
         }
     }
 
-    /// Puts a state together again. Observations about something that the state does not have are dropped, as applying an entry drops them: a
-    /// leftover must not keep a node from starting.
+    /// Restores a state from snapshot contents. Observations about unknown objects are dropped, as they are when an
+    /// entry is applied, so that stale data cannot prevent a node from starting.
     ///
     /// # Errors
     ///
-    /// If the members contradict each other.
+    /// If the member lists are inconsistent.
     pub fn from_parts(parts: Parts) -> Result<Self, Inconsistent> {
         let mut state = Self {
-            applied: parts.applied,
-            fleet: parts.fleet,
+            applied_index: parts.applied,
+            fleet_name: parts.fleet,
             history: parts.history,
             version: parts.version.max(OLDEST),
             next_id: parts.next_id.max(1),
             authorities: parts.authorities,
             lease_keys: parts.lease_keys,
-            trial: parts.trial,
+            pending_change: parts.trial,
             routes: parts.routes,
             fleet_id: parts.fleet_id,
             recent_changes: Arc::new(parts.recent_changes),
@@ -73,8 +73,8 @@ impl State {
         };
         for member in parts.members {
             let (id, name) = (member.id, member.name.clone());
-            let known = state.member_by_name(&name).is_some() || state.member(id).is_some();
-            if known || id.0 == 0 || id.0 >= state.next_id {
+            let is_duplicate = state.member_by_name(&name).is_some() || state.member(id).is_some();
+            if is_duplicate || id.0 == 0 || id.0 >= state.next_id {
                 return Err(Inconsistent::Member { id, name });
             }
             Arc::make_mut(&mut state.members).insert(id, member);
@@ -82,39 +82,43 @@ impl State {
 
         for member in parts.departed {
             let (id, name) = (member.id, member.name.clone());
-            let wrong = state.member(id).is_some() || id.0 == 0 || id.0 >= state.next_id;
-            if wrong || state.departed.len() == DEPARTED {
+            let is_invalid = state.member(id).is_some() || id.0 == 0 || id.0 >= state.next_id;
+            if is_invalid || state.former_members.len() == MAX_FORMER_MEMBERS {
                 return Err(Inconsistent::Member { id, name });
             }
-            state.departed.push_back(member);
+            state.former_members.push_back(member);
         }
 
         for discovered in parts.discovered {
-            state.note_discovered(discovered);
+            state.record_discovered(discovered);
         }
-        state.said.drains = Placed(parts.drains.into_iter().collect());
-        state.said.overrides = Placed(parts.overrides.into_iter().collect());
-        state.doors = parts.doors;
-        let strangers = state.doors.keys().map(|(id, _)| id);
-        for id in strangers.filter(|id| state.member(*id).is_none()).collect::<Vec<_>>() {
-            state.doors.forget(id);
+        state.drains_and_overrides.drains = PlaceMap(parts.drains.into_iter().collect());
+        state.drains_and_overrides.overrides = PlaceMap(parts.overrides.into_iter().collect());
+        state.join_tokens = parts.doors;
+        let key_holders = state.join_tokens.keys().map(|(id, _)| id);
+        for id in key_holders.filter(|id| state.member(*id).is_none()).collect::<Vec<_>>() {
+            state.join_tokens.forget(id);
         }
         state.operators = parts.operators;
-        state.acts = parts.acts;
-        state.answered = parts.answered;
-        state.left = RemovedAddresses(parts.left.into_iter().collect());
-        state.forget_left();
+        state.audit_log = parts.acts;
+        state.idempotency_cache = parts.answered;
+        state.removed_addresses = RemovedAddresses(parts.left.into_iter().collect());
+        state.prune_removed_addresses();
         for readiness in parts.readiness {
-            state.note_readiness(readiness);
+            state.record_readiness(readiness);
         }
-        state.note_health(parts.health);
-        let shares = parts.shares.into_iter().filter(|share| (1..WHOLE).contains(&share.tenths));
-        state.shares.0 = shares.map(|it| ((it.pool, it.real_server), it.tenths)).collect();
-        state.forget_shares();
-        state.note_ratings(parts.ratings);
-        state.short = Short(parts.short.into_iter().collect());
-        state.short = state.weighed();
-        // Last, because what is said above is no news.
+        state.record_health(parts.health);
+        let slow_starts = parts
+            .shares
+            .into_iter()
+            .filter(|share| (1..FULL_WEIGHT_TENTHS).contains(&share.tenths));
+        state.slow_starts.0 =
+            slow_starts.map(|it| ((it.pool, it.real_server), it.tenths)).collect();
+        state.prune_slow_starts();
+        state.record_dynamic_weights(parts.ratings);
+        state.pools_below_quorum = PoolsBelowQuorum(parts.short.into_iter().collect());
+        state.pools_below_quorum = state.evaluate_pool_quorums();
+        // Restore the events last, to discard those that the calls above emitted.
         state.events = parts.events;
         Ok(state)
     }

@@ -1,4 +1,4 @@
-//! What snapshots have of a state.
+//! The parts of the state that a snapshot stores.
 
 use std::net::IpAddr;
 
@@ -7,9 +7,11 @@ use super::event_log::Events;
 use super::history::History;
 use super::idempotency::IdempotencyCache;
 use super::journal_merge::RecentChanges;
-use super::pending_change::Trial;
+use super::pending_change::PendingChange;
 use super::route_reports::Routes;
-use crate::command::{Discovered, Drain, HealthChange, Override, Place, Rating, Readiness, Share};
+use crate::command::{
+    Discovered, Drain, DynamicWeight, HealthChange, Override, Place, Readiness, SlowStartStep,
+};
 use crate::fleet_id::FleetId;
 use crate::model::Member;
 use crate::pki::ca_rotation::Authorities;
@@ -17,61 +19,56 @@ use crate::pki::join_tokens::JoinTokens;
 use crate::pki::lease_keys::LeaseKeys;
 use crate::pki::operators::Operators;
 
-/// A [`State`](super::State) taken apart, for snapshots.
+/// The contents of a [`State`](super::State) snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parts {
     /// Index of the last applied entry.
     pub applied: u64,
     /// Name of the fleet.
     pub fleet: String,
-    /// The document in force, and those before it.
+    /// The current document and earlier revisions.
     pub history: History,
-    /// The cluster version, as entries have set it; 0 is taken as the oldest.
+    /// The cluster version, as set by log entries. 0 is read as the oldest version.
     pub version: u32,
-    /// By rising id.
+    /// Current members, in ascending order of ID.
     pub members: Vec<Member>,
-    /// Nodes that were members, the last to go last; at most [`DEPARTED`](super::DEPARTED).
+    /// Removed members, oldest first; at most [`MAX_FORMER_MEMBERS`](super::MAX_FORMER_MEMBERS).
     pub departed: Vec<Member>,
-    /// The id that the next node gets; above every id that was ever given.
+    /// The ID for the next admitted node, which is greater than every ID assigned so far.
     pub next_id: u64,
-    /// By rising id.
+    /// Readiness reports, in ascending order of node ID.
     pub readiness: Vec<Readiness>,
-    /// Real servers that are down, by pool and address; each has its fault.
+    /// Health check failures, ordered by pool and address. `fault` is always set.
     pub health: Vec<HealthChange>,
-    /// Real servers in their slow start.
-    pub shares: Vec<Share>,
-    /// Weights that checks have given.
-    pub ratings: Vec<Rating>,
-    /// By pool.
+    /// Progress of the real servers in slow start.
+    pub shares: Vec<SlowStartStep>,
+    /// Dynamic weights.
+    pub ratings: Vec<DynamicWeight>,
+    /// Discovery results, ordered by pool.
     pub discovered: Vec<Discovered>,
-    /// Addresses that pools name and whose agents have left the fleet.
+    /// Addresses of removed nodes that are still listed in a pool.
     pub left: Vec<IpAddr>,
-    /// Real servers that are drained.
     pub drains: Vec<(Place, Drain)>,
-    /// As [`State::overrides`](super::State::overrides).
     pub overrides: Vec<(Place, Override)>,
-    /// Names of pools with a hysteresis that are below their quorum.
+    /// Names of the pools with hysteresis that are below their quorum.
     pub short: Vec<String>,
-    /// As [`State::doors`](super::State::doors).
+    /// Join tokens and the members' keys.
     pub doors: JoinTokens,
-    /// As [`State::authorities`](super::State::authorities).
+    /// The CAs that sign certificates.
     pub authorities: Authorities,
-    /// As [`State::lease_keys`](super::State::lease_keys).
     pub lease_keys: LeaseKeys,
-    /// As [`State::operators`](super::State::operators).
+    /// Operator certificates.
     pub operators: Operators,
-    /// As [`State::acts`](super::State::acts).
+    /// The audit log.
     pub acts: AuditLog,
-    /// As [`State::answered`](super::State::answered).
+    /// The idempotency cache.
     pub answered: IdempotencyCache,
-    /// As [`State::events`](super::State::events).
     pub events: Events,
-    /// As [`State::trial`](super::State::trial).
-    pub trial: Option<Trial>,
-    /// As [`State::routes`](super::State::routes).
+    /// Set while the current revision awaits confirmation.
+    pub trial: Option<PendingChange>,
+    /// Route reports and director drains for routed VIP groups.
     pub routes: Routes,
-    /// As [`State::fleet_id`](super::State::fleet_id).
     pub fleet_id: Option<FleetId>,
-    /// What a journal is checked against when it is merged.
+    /// Used to detect conflicts when a journal is merged.
     pub recent_changes: RecentChanges,
 }

@@ -1,30 +1,17 @@
-//! What is wrong with a snapshot's parts.
+//! Errors from restoring a snapshot.
 
 use crate::model::NodeId;
 
-/// A snapshot that no sequence of commands can have led to.
+/// A snapshot that no sequence of commands could have produced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Inconsistent {
-    /// Revisions are not consecutive, or more than are kept.
+    /// Revisions are not consecutive, or there are too many.
     #[error("history: found revision {found}, expected {expected}")]
-    History {
-        /// What the one before it, or the limit, asks for.
-        expected: u64,
-        /// What is there.
-        found: u64,
-    },
-    /// A revision is kept as what it changes of a document that is not the next one.
+    History { expected: u64, found: u64 },
+    /// A revision's delta does not apply to the next revision's document.
     #[error("history: cannot reconstruct revision {revision} from the next one")]
-    Document {
-        /// Its number.
-        revision: u64,
-    },
-    /// A node's id or name is there twice, or the id is one that was not given yet.
+    Document { revision: u64 },
+    /// A node's ID or name is duplicated, or the ID has not been assigned yet.
     #[error("members: node {id} (`{name}`) is listed twice or has not joined yet")]
-    Member {
-        /// Its id.
-        id: NodeId,
-        /// Its name.
-        name: String,
-    },
+    Member { id: NodeId, name: String },
 }

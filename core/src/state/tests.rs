@@ -11,18 +11,18 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::command::{Act, Command};
+use crate::command::{AuditRecord, Command};
 use crate::document::changes;
 use crate::model::{
-    Amendment, Check, CheckKind, DnsRecord, DnsSource, Fleet, RealServer, Role, Scheduler, Service,
-    Vip,
+    Check, CheckKind, DnsRecord, DnsSource, DocumentDelta, Fleet, RealServer, Role, Scheduler,
+    Service, Vip,
 };
 use crate::pki::ca_rotation::{Authority, RotationStep};
 use crate::pki::join_tokens::{Token, TokenRefusal};
 use crate::pki::operators::{Operator, OperatorRole};
 
-fn candidate(name: &str, last: u8) -> Candidate {
-    let address = IpAddr::from([192, 0, 2, last]);
+fn candidate(name: &str, last_octet: u8) -> Candidate {
+    let address = IpAddr::from([192, 0, 2, last_octet]);
     Candidate {
         name: name.to_owned(),
         roles: [Role::Director].into(),
@@ -32,8 +32,8 @@ fn candidate(name: &str, last: u8) -> Candidate {
     }
 }
 
-fn server(last: u8) -> RealServer {
-    RealServer::new(IpAddr::from([10, 0, 0, last]), 80, 1)
+fn server(last_octet: u8) -> RealServer {
+    RealServer::new(IpAddr::from([10, 0, 0, last_octet]), 80, 1)
 }
 
 fn document(servers: &[u8]) -> Document {
@@ -46,7 +46,7 @@ fn document(servers: &[u8]) -> Document {
     }
 }
 
-fn dns(name: &str) -> PoolSource {
+fn dns_source(name: &str) -> PoolSource {
     PoolSource::Discovery(Discovery::Dns(DnsSource {
         name: name.to_owned(),
         record: DnsRecord::Srv,
@@ -67,15 +67,15 @@ fn apply(document: Document, expected_revision: Option<u64>) -> Command {
     })
 }
 
-fn down(last: u8) -> Command {
+fn server_down(last_octet: u8) -> Command {
     Command::Health(vec![HealthChange {
         pool: "web".into(),
-        real_server: server(last).socket_addr(),
+        real_server: server(last_octet).socket_addr(),
         fault: Some("connection refused".into()),
     }])
 }
 
-fn found(servers: &[u8], status: SourceStatus) -> Command {
+fn discovery_result(servers: &[u8], status: SourceStatus) -> Command {
     let real_servers = servers.iter().copied().map(server).collect();
     Command::Discovered(Discovered {
         pool: "web".into(),
@@ -86,9 +86,9 @@ fn found(servers: &[u8], status: SourceStatus) -> Command {
 }
 
 type Change = fn(&mut Document);
-type Damage = fn(&mut Parts);
+type Corruption = fn(&mut Parts);
 
-/// A fleet `blue` with members `a` (1) and `b` (2), and one log index after the other.
+/// A fleet `blue` with members `a` (ID 1) and `b` (ID 2). Commands are applied at consecutive log indexes.
 struct Fixture {
     state: State,
     index: u64,
@@ -96,7 +96,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        // As the oldest release leaves a fleet.
+        // Start at the oldest cluster version.
         let state = State { version: OLDEST, ..State::init("blue", candidate("a", 1)) };
         let mut fixture = Self { state, index: 0 };
         let admitted = fixture.run(Command::Admit(candidate("b", 2)));
@@ -109,13 +109,13 @@ impl Fixture {
         self.state.apply(self.index, command)
     }
 
-    fn is_down(&self, last: u8) -> bool {
-        self.state.health_fault("web", server(last).socket_addr()).is_some()
+    fn is_down(&self, last_octet: u8) -> bool {
+        self.state.health_fault("web", server(last_octet).socket_addr()).is_some()
     }
 }
 
 #[test]
-fn a_document_becomes_the_next_revision() {
+fn applied_document_becomes_next_revision() {
     let mut fleet = Fixture::new();
     assert_eq!(fleet.state.revision(), 0);
 
@@ -123,7 +123,7 @@ fn a_document_becomes_the_next_revision() {
     assert_eq!(fleet.run(apply(document(&[3, 4]), None)), Outcome::Applied { revision: 2 });
 
     assert_eq!(**fleet.state.document(), document(&[3, 4]));
-    assert_eq!(*fleet.state.at(1).unwrap().document, document(&[3]));
+    assert_eq!(*fleet.state.get_revision(1).unwrap().document, document(&[3]));
     let last = fleet.state.history().summaries().next_back().unwrap();
     assert_eq!(
         (last.revision, last.author.as_str(), last.message.as_str()),
@@ -133,7 +133,7 @@ fn a_document_becomes_the_next_revision() {
 }
 
 #[test]
-fn the_document_in_force_makes_no_revision_whatever_was_expected() {
+fn reapplying_current_document_is_unchanged_for_any_expected_revision() {
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3]), None));
     for expected in [None, Some(0), Some(1), Some(9)] {
@@ -144,7 +144,7 @@ fn the_document_in_force_makes_no_revision_whatever_was_expected() {
 }
 
 #[test]
-fn a_second_writer_on_the_same_revision_is_turned_away_and_told_what_changed() {
+fn stale_write_is_rejected_with_intervening_changes() {
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3]), None));
     fleet.run(apply(document(&[3, 4]), Some(1)));
@@ -171,7 +171,7 @@ fn a_second_writer_on_the_same_revision_is_turned_away_and_told_what_changed() {
 fn amend(base: u64, before: &Document, document: &Document) -> Command {
     Command::Amend(Amend {
         base,
-        amendment: Amendment::between(before, document),
+        amendment: DocumentDelta::between(before, document),
         author: "operator/ann".into(),
         message: "why".into(),
         unix_ms: 1_700_000_000_000,
@@ -179,39 +179,39 @@ fn amend(base: u64, before: &Document, document: &Document) -> Command {
 }
 
 #[test]
-fn a_change_makes_the_revision_that_its_whole_document_would() {
+fn delta_creates_same_revision_as_full_document() {
     let (before, after) = (document(&[3, 4]), document(&[3, 5]));
-    let (mut whole, mut changed) = (Fixture::new(), Fixture::new());
-    for fleet in [&mut whole, &mut changed] {
+    let (mut by_document, mut by_delta) = (Fixture::new(), Fixture::new());
+    for fleet in [&mut by_document, &mut by_delta] {
         fleet.run(apply(before.clone(), None));
         assert_eq!(fleet.state.cluster_version(), OLDEST);
     }
-    assert_eq!(whole.run(apply(after.clone(), None)), Outcome::Applied { revision: 2 });
-    assert_eq!(changed.run(amend(1, &before, &after)), Outcome::Applied { revision: 2 });
-    assert_eq!(whole.state.history(), changed.state.history());
-    assert_eq!(changed.state.cluster_version(), 3, "every member reads changes from now on");
+    assert_eq!(by_document.run(apply(after.clone(), None)), Outcome::Applied { revision: 2 });
+    assert_eq!(by_delta.run(amend(1, &before, &after)), Outcome::Applied { revision: 2 });
+    assert_eq!(by_document.state.history(), by_delta.state.history());
+    assert_eq!(by_delta.state.cluster_version(), 3, "every member reads changes from now on");
 
     let Outcome::Rejected(Rejection::Stale { expected: 1, actual: 2, since }) =
-        changed.run(amend(1, &before, &document(&[9])))
+        by_delta.run(amend(1, &before, &document(&[9])))
     else {
         panic!("it was made against a document that is no longer in force");
     };
     assert_eq!(since.len(), 1);
-    assert_eq!(changed.run(amend(2, &after, &after)), Outcome::Unchanged { revision: 2 });
-    let foreign = document(&[1, 2, 3, 4, 5, 6]);
-    let refused = changed.run(amend(2, &foreign, &document(&[6])));
+    assert_eq!(by_delta.run(amend(2, &after, &after)), Outcome::Unchanged { revision: 2 });
+    let unrelated = document(&[1, 2, 3, 4, 5, 6]);
+    let refused = by_delta.run(amend(2, &unrelated, &document(&[6])));
     assert!(matches!(refused, Outcome::Rejected(Rejection::Stale { .. })), "{refused:?}");
 }
 
 #[test]
-fn a_revision_from_the_future_is_stale_too() {
+fn future_expected_revision_is_rejected_as_stale() {
     let mut fleet = Fixture::new();
     let stale = Rejection::Stale { expected: 4, actual: 0, since: vec![] };
     assert_eq!(fleet.run(apply(document(&[3]), Some(4))), Outcome::Rejected(stale));
 }
 
 #[test]
-fn a_document_for_another_fleet_is_refused() {
+fn document_for_another_fleet_is_rejected() {
     let mut fleet = Fixture::new();
     let mut other = document(&[3]);
     other.fleet.name = "green".into();
@@ -221,29 +221,29 @@ fn a_document_for_another_fleet_is_refused() {
 }
 
 #[test]
-fn the_last_200_revisions_are_remembered() {
+fn history_keeps_last_200_revisions() {
     let mut fleet = Fixture::new();
-    for revision in 1..=u64::try_from(HISTORY).unwrap() + 5 {
+    for revision in 1..=u64::try_from(MAX_REVISIONS).unwrap() + 5 {
         let mut changed = document(&[3]);
         changed.pools[0].min_healthy = u32::try_from(revision).unwrap();
         assert_eq!(fleet.run(apply(changed, None)), Outcome::Applied { revision });
     }
-    assert_eq!(fleet.state.history().summaries().count(), HISTORY);
+    assert_eq!(fleet.state.history().summaries().count(), MAX_REVISIONS);
     assert_eq!(fleet.state.history().summaries().next().unwrap().revision, 6);
-    assert_eq!(fleet.state.at(6).unwrap().document.pools[0].min_healthy, 6);
-    assert!(fleet.state.at(5).is_none());
+    assert_eq!(fleet.state.get_revision(6).unwrap().document.pools[0].min_healthy, 6);
+    assert!(fleet.state.get_revision(5).is_none());
     assert_eq!(fleet.state.revision(), 205);
 }
 
 #[test]
-fn a_name_that_joins_again_gets_an_id_that_was_never_used() {
+fn rejoining_node_gets_unused_id() {
     let mut fleet = Fixture::new();
     fleet.run(Command::Ready(Readiness { node: NodeId(2), digest: 7, fault: None, items: None }));
     assert!(fleet.state.readiness(NodeId(2)).is_some());
 
-    let mut again = candidate("b", 9);
-    again.roles = [Role::RealServer].into();
-    assert_eq!(fleet.run(Command::Admit(again)), Outcome::Admitted { id: NodeId(3) });
+    let mut rejoining = candidate("b", 9);
+    rejoining.roles = [Role::RealServer].into();
+    assert_eq!(fleet.run(Command::Admit(rejoining)), Outcome::Admitted { id: NodeId(3) });
 
     assert!(fleet.state.member(NodeId(2)).is_none());
     assert!(fleet.state.readiness(NodeId(2)).is_none());
@@ -255,7 +255,7 @@ fn a_name_that_joins_again_gets_an_id_that_was_never_used() {
 }
 
 #[test]
-fn removing_takes_the_readiness_along_but_never_the_last_voter() {
+fn removal_drops_readiness_and_last_voter_cannot_be_removed() {
     let mut fleet = Fixture::new();
     fleet.run(Command::Ready(Readiness { node: NodeId(1), digest: 7, fault: None, items: None }));
 
@@ -283,8 +283,8 @@ fn removing_takes_the_readiness_along_but_never_the_last_voter() {
 }
 
 #[test]
-fn the_address_of_a_node_that_left_is_remembered_until_it_is_listed_anew() {
-    let left = |fleet: &Fixture| fleet.state.has_left(server(3).address);
+fn removed_node_address_is_excluded_until_relisted_or_rejoined() {
+    let has_left = |fleet: &Fixture| fleet.state.has_left(server(3).address);
     let remove = |vacates| Command::Remove { name: "web".into(), vacates };
     let admit = || {
         let addresses = vec![server(3).address];
@@ -295,28 +295,28 @@ fn the_address_of_a_node_that_left_is_remembered_until_it_is_listed_anew() {
     fleet.run(apply(document(&[3, 4]), None));
     fleet.run(admit());
     fleet.run(remove(false));
-    assert!(!left(&fleet), "as an older version meant it");
+    assert!(!has_left(&fleet), "as an older version meant it");
 
     fleet.run(admit());
     fleet.run(remove(true));
-    assert!(left(&fleet));
+    assert!(has_left(&fleet));
     fleet.run(apply(document(&[3]), None));
-    assert!(left(&fleet), "another change says nothing about it");
+    assert!(has_left(&fleet), "another change says nothing about it");
     fleet.run(apply(document(&[4]), None));
     fleet.run(apply(document(&[3]), None));
-    assert!(!left(&fleet), "whoever lists it anew wants it without an agent");
+    assert!(!has_left(&fleet), "whoever lists it anew wants it without an agent");
 
     fleet.run(admit());
     fleet.run(remove(true));
     fleet.run(admit());
-    assert!(!left(&fleet), "it is back");
+    assert!(!has_left(&fleet), "it is back");
 }
 
 #[test]
-fn health_follows_the_document() {
+fn health_faults_are_pruned_when_document_changes() {
     #[rustfmt::skip]
     let cases: [(&str, Change, bool); 6] = [
-        // why                          what changes                                        .3 still down
+        // case                         change                                              .3 still down
         ("something else changed",      |d| d.pools[0].min_healthy = 1,                     true),
         ("a weight changed",            |d| d.pools[0].source = PoolSource::Listed(
                                             vec![RealServer { weight: 9, ..server(3) }]),   true),
@@ -326,29 +326,29 @@ fn health_follows_the_document() {
         ("the pool has another name",   |d| d.pools[0].name = "new".into(),                 false),
         ("nobody probes any more",      |d| d.pools[0].checks.clear(),                      false),
     ];
-    for (why, change, still) in cases {
+    for (case, change, still_down) in cases {
         let mut fleet = Fixture::new();
         fleet.run(apply(document(&[3, 4]), None));
-        fleet.run(down(3));
-        assert!(fleet.is_down(3), "{why}: setup");
+        fleet.run(server_down(3));
+        assert!(fleet.is_down(3), "{case}: setup");
         let mut changed = document(&[3, 4]);
         change(&mut changed);
         fleet.run(apply(changed, None));
-        assert_eq!(fleet.is_down(3), still, "{why}");
+        assert_eq!(fleet.is_down(3), still_down, "{case}");
         fleet.run(apply(document(&[3, 4]), None));
-        assert_eq!(fleet.is_down(3), still, "{why}: coming back revives nothing");
+        assert_eq!(fleet.is_down(3), still_down, "{case}: coming back revives nothing");
     }
 }
 
 #[test]
-fn verdicts_about_what_nobody_probes_are_ignored() {
+fn health_results_for_unchecked_servers_are_ignored() {
     let mut fleet = Fixture::new();
-    fleet.run(down(3));
+    fleet.run(server_down(3));
     assert!(!fleet.is_down(3), "no document yet");
     fleet.run(apply(document(&[3]), None));
-    fleet.run(down(4));
+    fleet.run(server_down(4));
     assert!(!fleet.is_down(4), "not in the pool");
-    fleet.run(down(3));
+    fleet.run(server_down(3));
     assert!(fleet.is_down(3));
     let up = HealthChange { pool: "web".into(), real_server: server(3).socket_addr(), fault: None };
     fleet.run(Command::Health(vec![up]));
@@ -356,26 +356,26 @@ fn verdicts_about_what_nobody_probes_are_ignored() {
 }
 
 #[test]
-fn what_a_source_found_follows_the_document() {
-    let asked = |name: &str| {
+fn discovery_result_follows_pool_source_changes() {
+    let document_with_dns = |name: &str| {
         let mut document = document(&[]);
-        document.pools[0].source = dns(name);
+        document.pools[0].source = dns_source(name);
         document
     };
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3]), None));
-    fleet.run(found(&[3], SourceStatus::Synced));
+    fleet.run(discovery_result(&[3], SourceStatus::Synced));
     assert!(fleet.state.discovered("web").is_none(), "a listed pool has no source");
 
-    fleet.run(apply(asked("one"), None));
-    fleet.run(found(&[3, 4], SourceStatus::Synced));
-    fleet.run(down(3));
-    fleet.run(down(4));
-    fleet.run(found(&[4], SourceStatus::Synced));
+    fleet.run(apply(document_with_dns("one"), None));
+    fleet.run(discovery_result(&[3, 4], SourceStatus::Synced));
+    fleet.run(server_down(3));
+    fleet.run(server_down(4));
+    fleet.run(discovery_result(&[4], SourceStatus::Synced));
     assert!(!fleet.is_down(3), "gone from the source");
     assert!(fleet.is_down(4));
 
-    fleet.run(apply(asked("two"), None));
+    fleet.run(apply(document_with_dns("two"), None));
     let kept = fleet.state.discovered("web").unwrap();
     assert_eq!(kept.real_servers, [server(4)], "the last good set stands");
     assert!(matches!(kept.status, SourceStatus::Stale(_)));
@@ -386,22 +386,22 @@ fn what_a_source_found_follows_the_document() {
 }
 
 #[test]
-fn a_new_question_forgets_a_source_that_never_answered() {
-    let mut asked = document(&[]);
-    asked.pools[0].source = dns("one");
+fn changed_query_drops_empty_discovery_result() {
+    let mut with_dns = document(&[]);
+    with_dns.pools[0].source = dns_source("one");
     let mut fleet = Fixture::new();
-    fleet.run(apply(asked.clone(), None));
-    fleet.run(found(&[], SourceStatus::Lost("no such name".into())));
-    asked.pools[0].min_healthy = 1;
-    fleet.run(apply(asked.clone(), None));
+    fleet.run(apply(with_dns.clone(), None));
+    fleet.run(discovery_result(&[], SourceStatus::Lost("no such name".into())));
+    with_dns.pools[0].min_healthy = 1;
+    fleet.run(apply(with_dns.clone(), None));
     assert!(fleet.state.discovered("web").is_some(), "the same question");
-    asked.pools[0].source = dns("two");
-    fleet.run(apply(asked, None));
+    with_dns.pools[0].source = dns_source("two");
+    fleet.run(apply(with_dns, None));
     assert!(fleet.state.discovered("web").is_none());
 }
 
 #[test]
-fn changes_name_the_object_and_both_values() {
+fn change_summary_names_object_and_both_values() {
     let old = document(&[3]);
     #[rustfmt::skip]
     let cases: [(Change, &[&str]); 13] = [
@@ -418,7 +418,7 @@ fn changes_name_the_object_and_both_values() {
         (|d| d.pools[0].checks[0].port = Some(81), &["pools/web: check.port none -> 81"]),
         (|d| d.pools[0].source = PoolSource::Listed(vec![RealServer { weight: 3, ..server(3) }]),
             &["pools/web: real server 10.0.0.3:80 weight 1 -> 3"]),
-        (|d| d.pools[0].source = dns("_web._tcp.example."),
+        (|d| d.pools[0].source = dns_source("_web._tcp.example."),
             &["pools/web: source 1 listed real servers -> dns srv _web._tcp.example. every 5s"]),
         (|d| { d.fleet.name = "green".into(); d.vips[0].vrrp.vrid = 52; d.pools[0].min_healthy = 1; },
             &["fleet: name blue -> green", "vips/web: vrrp.vrid 51 -> 52", "pools/web: min_healthy 0 -> 1"]),
@@ -431,7 +431,7 @@ fn changes_name_the_object_and_both_values() {
 }
 
 #[test]
-fn order_alone_is_a_change() {
+fn reordering_is_reported_as_change() {
     assert_eq!(
         changes(&document(&[3, 4]), &document(&[4, 3])),
         ["pools/web: real server order changed"]
@@ -444,37 +444,37 @@ fn order_alone_is_a_change() {
 }
 
 #[test]
-fn contradicting_members_are_refused_and_stray_observations_dropped() {
+fn restore_rejects_inconsistent_members_and_drops_stray_observations() {
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3]), None));
     fleet.run(apply(document(&[3, 4]), None));
-    fleet.run(down(3));
+    fleet.run(server_down(3));
     let good = fleet.state.parts();
     assert_eq!(State::from_parts(good.clone()).as_ref(), Ok(&fleet.state));
 
     #[rustfmt::skip]
-    let cases: [(&str, Damage); 4] = [
+    let cases: [(&str, Corruption); 4] = [
         ("an id that was not given",    |p| p.next_id = 2),
         ("id 0",                        |p| p.members[0].id = NodeId(0)),
         ("a name twice",                |p| p.members[1].name = "a".into()),
         ("a departed member",           |p| p.departed.push(p.members[0].clone())),
     ];
-    for (why, damage) in cases {
+    for (case, corrupt) in cases {
         let mut parts = good.clone();
-        damage(&mut parts);
-        assert!(State::from_parts(parts).is_err(), "{why}");
+        corrupt(&mut parts);
+        assert!(State::from_parts(parts).is_err(), "{case}");
     }
     #[rustfmt::skip]
-    let cases: [(&str, Damage); 3] = [
+    let cases: [(&str, Corruption); 3] = [
         ("readiness of a stranger",     |p| p.readiness.push(Readiness { node: NodeId(7), digest: 0, fault: None, items: None })),
         ("health of a stranger",        |p| p.health.push(HealthChange { pool: "other".into(), ..p.health[0].clone() })),
         ("a source for a listed pool",  |p| p.discovered.push(Discovered {
                                             pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![], unhealthy: [].into() })),
     ];
-    for (why, damage) in cases {
+    for (case, corrupt) in cases {
         let mut parts = good.clone();
-        damage(&mut parts);
-        assert_eq!(State::from_parts(parts).as_ref(), Ok(&fleet.state), "{why}");
+        corrupt(&mut parts);
+        assert_eq!(State::from_parts(parts).as_ref(), Ok(&fleet.state), "{case}");
     }
 }
 
@@ -494,7 +494,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                 document.pools[0].checks.clear();
             }
             if let Some(name) = source {
-                document.pools[0].source = dns(name);
+                document.pools[0].source = dns_source(name);
             }
             document
         });
@@ -506,8 +506,8 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => (1u64..9, any::<u64>()).prop_map(|(node, digest)| {
             Command::Ready(Readiness { node: NodeId(node), digest, fault: None, items: None })
         }),
-        2 => (1u8..5).prop_map(down),
-        2 => servers().prop_map(|servers| found(&servers, SourceStatus::Synced)),
+        2 => (1u8..5).prop_map(server_down),
+        2 => servers().prop_map(|servers| discovery_result(&servers, SourceStatus::Synced)),
     ]
 }
 
@@ -516,19 +516,19 @@ proptest! {
     fn apply_is_deterministic_and_revisions_only_rise(
         commands in proptest::collection::vec(any_command(), 0..60),
     ) {
-        let mut one = State::init("blue", candidate("a", 1));
-        let mut other = one.clone();
+        let mut state = State::init("blue", candidate("a", 1));
+        let mut replica = state.clone();
         let mut highest_id = NodeId(1);
         for (index, command) in (1u64..).zip(commands) {
-            let (revision, before) = (one.revision(), Arc::clone(one.document()));
-            let outcome = one.apply(index, command.clone());
-            prop_assert_eq!(&outcome, &other.apply(index, command));
-            prop_assert_eq!(&one, &other);
+            let (revision, before) = (state.revision(), Arc::clone(state.document()));
+            let outcome = state.apply(index, command.clone());
+            prop_assert_eq!(&outcome, &replica.apply(index, command));
+            prop_assert_eq!(&state, &replica);
 
             match outcome {
                 Outcome::Applied { revision: next } => {
                     prop_assert_eq!(next, revision + 1);
-                    let line = &one.at(next).unwrap().summary.changes;
+                    let line = &state.get_revision(next).unwrap().summary.changes;
                     prop_assert!(!line.is_empty(), "a revision that says nothing");
                 }
                 Outcome::Admitted { id } => {
@@ -536,37 +536,37 @@ proptest! {
                     highest_id = id;
                 }
                 Outcome::Unchanged { .. } | Outcome::Removed { .. } | Outcome::Noted | Outcome::Rejected(_) => {
-                    prop_assert_eq!(&before, one.document());
-                    prop_assert_eq!(revision, one.revision());
+                    prop_assert_eq!(&before, state.document());
+                    prop_assert_eq!(revision, state.revision());
                 }
             }
-            prop_assert!(one.members().len() > 0);
-            prop_assert_eq!(State::from_parts(one.parts()), Ok(one.clone()), "parts lose something");
+            prop_assert!(state.members().len() > 0);
+            prop_assert_eq!(State::from_parts(state.parts()), Ok(state.clone()), "parts lose something");
         }
     }
 }
 
 #[test]
-fn what_a_source_finds_anew_waits_for_its_check_and_a_snapshot_forgets_nobody() {
+fn discovered_server_is_down_until_probed_and_survives_snapshot() {
     let mut fleet = Fixture::new();
-    let mut found = document(&[]);
-    found.pools[0].source = dns("web.example");
-    found.pools[0].new_servers = crate::model::NewServers::Down;
-    fleet.run(apply(found, None));
-    let answers = |lasts: &[u8]| {
+    let mut with_dns = document(&[]);
+    with_dns.pools[0].source = dns_source("web.example");
+    with_dns.pools[0].new_servers = crate::model::NewServers::Down;
+    fleet.run(apply(with_dns, None));
+    let discover = |last_octets: &[u8]| {
         Command::Discovered(Discovered {
             pool: "web".into(),
             status: SourceStatus::Synced,
-            real_servers: lasts.iter().map(|&last| server(last)).collect(),
+            real_servers: last_octets.iter().map(|&last| server(last)).collect(),
             unhealthy: [].into(),
         })
     };
-    fleet.run(answers(&[3]));
+    fleet.run(discover(&[3]));
     assert!(fleet.is_down(3), "nobody has probed it");
     let up = HealthChange { pool: "web".into(), real_server: server(3).socket_addr(), fault: None };
     fleet.run(Command::Health(vec![up]));
-    fleet.run(answers(&[3, 4]));
+    fleet.run(discover(&[3, 4]));
     assert_eq!((fleet.is_down(3), fleet.is_down(4)), (false, true));
-    let again = State::from_parts(fleet.state.parts()).unwrap();
-    assert_eq!(again, fleet.state);
+    let restored = State::from_parts(fleet.state.parts()).unwrap();
+    assert_eq!(restored, fleet.state);
 }

@@ -111,7 +111,7 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
         if pool.min_healthy > 0 {
             out.note(format!("pool {}: keepalived has no min_healthy", pool.name));
         }
-        let behind = pool.stand_in().and_then(|name| document.pool(name));
+        let behind = pool.sorry_pool().and_then(|name| document.pool(name));
         let Some(behind) = behind else { continue };
         if matches!(&behind.source, PoolSource::Listed(listed) if listed.len() > 1) {
             out.note(format!(
@@ -125,7 +125,7 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
                 behind.name
             ));
         }
-        if behind.stand_in().is_some() {
+        if behind.sorry_pool().is_some() {
             out.note(format!(
                 "pool {}: keepalived has no fallback for a sorry server",
                 behind.name

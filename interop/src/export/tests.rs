@@ -107,7 +107,7 @@ fn instead(document: &Document, service: &Service, pool: &Pool) -> Instead {
         PoolSource::Listed(listed) => listed.first().copied(),
         PoolSource::Discovery(_) => None,
     };
-    let real_server = pool.stand_in().and_then(|name| document.pool(name)).and_then(first);
+    let real_server = pool.sorry_pool().and_then(|name| document.pool(name)).and_then(first);
     let real_server = real_server.map(|RealServer { address, port, forwarding, .. }| {
         let forwarding = forwarding.filter(|own| *own != service.forwarding);
         RealServer { forwarding, ..RealServer::new(address, port, 1) }
@@ -142,7 +142,7 @@ fn meanings(document: &Document) -> Vec<Meaning> {
                 let mut check = check.clone();
                 check.port = check.port.filter(|port| listed.iter().any(|it| it.port != *port));
                 // keepalived makes no handshake alone, looks at no certificate, asks by GET at the real server's own address, and takes one success for enough.
-                if check.kind == CheckKind::Tls || check.kind.asks_for_health() {
+                if check.kind == CheckKind::Tls || check.kind.is_grpc() {
                     (check.kind, check.host, check.service) = (CheckKind::Tcp, None, None);
                 }
                 check.verify = check.kind != CheckKind::Https;

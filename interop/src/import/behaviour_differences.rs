@@ -11,7 +11,7 @@ pub(super) fn document(document: &Document) -> Vec<String> {
 
 fn unprobed(document: &Document) -> Option<String> {
     // Nothing is behind a sorry server that could take its place.
-    let last = document.pools.iter().filter_map(Pool::stand_in);
+    let last = document.pools.iter().filter_map(Pool::sorry_pool);
     let last: BTreeSet<&str> = last.collect();
     let bare = document.pools.iter().filter(|pool| {
         pool.checks.is_empty()

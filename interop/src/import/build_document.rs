@@ -54,7 +54,7 @@ pub fn assemble(
     }
     // What serves comes before what stands in.
     let pools = &mut made.document.pools;
-    let behind = pools.iter().filter_map(|pool| pool.stand_in().map(ToOwned::to_owned));
+    let behind = pools.iter().filter_map(|pool| pool.sorry_pool().map(ToOwned::to_owned));
     let behind: BTreeSet<String> = behind.collect();
     pools.sort_by_key(|pool| behind.contains(&pool.name));
     report.lead(behaviour_differences::document(&made.document));

@@ -94,7 +94,7 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
     }
     let flags: BTreeSet<SchedulerFlag> = SchedulerFlag::ALL
         .into_iter()
-        .filter(|flag| flag.is_of(scheduler) && spec.flags & flag.bit() != 0)
+        .filter(|flag| flag.is_valid_for(scheduler) && spec.flags & flag.bit() != 0)
         .collect();
     let service = Service {
         listen,

@@ -1,6 +1,6 @@
 //! What is shown to operators: history and faults.
 
-use lvsmesh_core::command::{Act, RevisionSummary};
+use lvsmesh_core::command::{AuditRecord, RevisionSummary};
 use lvsmesh_core::document::Fault;
 use lvsmesh_core::service_health::Reason;
 
@@ -27,9 +27,9 @@ impl From<v1::Revision> for RevisionSummary {
 }
 
 /// An act and the revision that was in force.
-impl From<&(u64, Act)> for v1::Act {
-    fn from((revision, act): &(u64, Act)) -> Self {
-        let Act { author, from, unix_ms, what, request: _ } = act.clone();
+impl From<&(u64, AuditRecord)> for v1::Act {
+    fn from((revision, act): &(u64, AuditRecord)) -> Self {
+        let AuditRecord { author, from, unix_ms, what, request: _ } = act.clone();
         Self { unix_ms, author, from, what, revision: *revision }
     }
 }

@@ -39,11 +39,11 @@ impl World {
             let machine = &mut self.machines[node];
             let local = machine.clock.local(self.now);
             let Some(agent) = machine.agent.as_mut().filter(|_| !machine.paused) else { continue };
-            let due = agent.countdown.look(local, agent.state.trial(), None);
+            let due = agent.countdown.poll(local, agent.state.pending_change(), None);
             let leads = leaders.contains(&node) && agent.raft.view().settled;
             if let Some(due) = due.filter(|_| leads) {
                 let revision = agent.state.revision();
-                let fate = due.fate(format!("node/node-{}", node + 1), 0);
+                let fate = due.into_update(format!("node/node-{}", node + 1), 0);
                 self.propose(node, &Command::Trial { revision, fate });
             }
         }

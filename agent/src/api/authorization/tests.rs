@@ -163,7 +163,7 @@ fn peers_call_what_is_between_agents_and_operators_do_not() {
     let (own, other) = (der("spiffe://web/node/lvs-1"), der("spiffe://web/node/lvs-1"));
     let mut doors = JoinTokens::default();
     doors.keep(LVS_1, fingerprint_of(&own).unwrap());
-    let known = Arc::new(fleet.state.clone().with_doors(doors));
+    let known = Arc::new(fleet.state.clone().with_join_tokens(doors));
     sender.send_modify(|applied| applied.state = known);
     assert!(authority.decide(look, Some(&own), None).is_ok());
     assert!(authority.decide(control, Some(&own), passed_on(Admin)).is_ok());

@@ -8,7 +8,7 @@ use http::Request;
 use http::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http_body_util::Empty;
 use hyper::body::Bytes;
-use lvsmesh_core::model::{self, Header, Method, Page, Statuses};
+use lvsmesh_core::model::{self, Header, HttpCheck, Method, Statuses};
 use md5::{Digest as _, Md5};
 use regex_lite::Regex;
 
@@ -24,14 +24,18 @@ const MOST: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub(in crate::health) struct HttpProbe {
     host: Option<String>,
-    page: Page,
-    /// Of [`Page::body`]. The document's rules have compiled it before.
+    page: HttpCheck,
+    /// Of [`HttpCheck::body`]. The document's rules have compiled it before.
     expression: Option<Regex>,
     allowed: Arc<AllowedPrograms>,
 }
 
 impl HttpProbe {
-    pub(super) fn new(host: Option<String>, page: Page, allowed: Arc<AllowedPrograms>) -> Self {
+    pub(super) fn new(
+        host: Option<String>,
+        page: HttpCheck,
+        allowed: Arc<AllowedPrograms>,
+    ) -> Self {
         let expression = page.body.as_deref().and_then(|body| Regex::new(body).ok());
         Self { host, page, expression, allowed }
     }
@@ -172,7 +176,7 @@ mod tests {
         (listener, at)
     }
 
-    async fn probe(at: SocketAddr, page: Page, patience: Duration) -> ProbeResult {
+    async fn probe(at: SocketAddr, page: HttpCheck, patience: Duration) -> ProbeResult {
         let host = Some("www.example.org".to_owned());
         let check = Check { host, page: Some(page), ..Check::new(CheckKind::Http) };
         Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
@@ -180,8 +184,8 @@ mod tests {
             .await
     }
 
-    fn page(path: &str) -> Page {
-        Page { path: path.to_owned(), ..Page::default() }
+    fn page(path: &str) -> HttpCheck {
+        HttpCheck { path: path.to_owned(), ..HttpCheck::default() }
     }
 
     #[tokio::test]
@@ -195,7 +199,7 @@ mod tests {
             .route("/large", get(async || "x".repeat(MOST + 1)));
         tokio::spawn(async move { axum::serve(listener, router).await });
 
-        let with = |path: &str, change: fn(&mut Page)| {
+        let with = |path: &str, change: fn(&mut HttpCheck)| {
             let mut page = page(path);
             change(&mut page);
             page
@@ -224,7 +228,7 @@ mod tests {
                 .map_or(ProbeResult::Well, |fault| ProbeResult::Failed(fault.replace("SUM", &sum)));
             assert_eq!(found, expected, "{page:?}");
         }
-        let right = Page { digest: Some(sum.to_uppercase()), ..page("/ready") };
+        let right = HttpCheck { digest: Some(sum.to_uppercase()), ..page("/ready") };
         assert_eq!(probe(at, right, Duration::from_secs(20)).await, ProbeResult::Well);
     }
 
@@ -248,7 +252,7 @@ mod tests {
         let text = |text: &str| model::HeaderValue::Text(text.to_owned());
         let headers = vec![header("X-Probe", text("1")), header("user-agent", text("me")), secret];
         let body = r#"^\["1"\] \["Basic YTpi"\] \["me"\]$"#;
-        let page = Page { headers, body: Some(body.to_owned()), ..page("/") };
+        let page = HttpCheck { headers, body: Some(body.to_owned()), ..page("/") };
         let check = Check { page: Some(page), ..Check::new(CheckKind::Http) };
         let allowed =
             Arc::new(AllowedPrograms::new(&crate::config::Checks::default(), directory.path()));
@@ -297,13 +301,13 @@ mod tests {
         for (why, answer, keeps) in cases {
             for http2 in [false, true] {
                 let at = answering(answer.clone().into_bytes(), keeps).await;
-                let asked = Page { http2, body: Some("ready".into()), ..page("/") };
+                let asked = HttpCheck { http2, body: Some("ready".into()), ..page("/") };
                 let found = probe(at, asked, Duration::from_millis(300)).await;
                 assert!(matches!(found, ProbeResult::Failed(_)), "{why}, http2 {http2}: {found:?}");
             }
         }
         let at = answering(endless.into_bytes(), true).await;
-        let asked = Page { body: Some("ready".into()), ..page("/") };
+        let asked = HttpCheck { body: Some("ready".into()), ..page("/") };
         let found = probe(at, asked, Duration::from_secs(20)).await;
         let fault = format!("http://{at}/ does not match `check.body`");
         assert_eq!(found, ProbeResult::Failed(fault), "no more is read than the limit");
@@ -327,7 +331,7 @@ mod tests {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let found = runtime.block_on(async {
                 let at = answering(answer.clone(), false).await;
-                let asked = Page { body: Some("^ready$".into()), ..page("/") };
+                let asked = HttpCheck { body: Some("^ready$".into()), ..page("/") };
                 probe(at, asked, Duration::from_secs(20)).await
             });
             prop_assert!(found != ProbeResult::Well || answer.ends_with(b"ready"), "{:?}", answer);

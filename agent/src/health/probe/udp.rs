@@ -64,7 +64,9 @@ impl UdpProbe {
             }
         };
         match received {
-            Ok(length) if self.reply.as_ref().is_none_or(|it| it.begins(&answer[..length])) => {
+            Ok(length)
+                if self.reply.as_ref().is_none_or(|it| it.is_prefix_of(&answer[..length])) =>
+            {
                 ProbeResult::Well
             }
             Ok(_) => ProbeResult::Failed(format!("{what}: the reply does not match `check.reply`")),

@@ -42,7 +42,7 @@ async fn a_real_server_that_is_back_gets_its_whole_weight_in_the_end() {
     let task = tokio::spawn(lead(log, state.subscribe()));
     let mut shares = vec![];
     loop {
-        let share = seen.borrow_and_update().state.share("web", at);
+        let share = seen.borrow_and_update().state.slow_start_tenths("web", at);
         let Some(tenths) = share else { break };
         shares.push(tenths);
         seen.changed().await.unwrap();

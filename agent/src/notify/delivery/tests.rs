@@ -93,7 +93,7 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
         log.propose(Command::Seen(vec![fact])).await.unwrap();
     }
     let told = |state: &State, path: &str| {
-        state.events().known().told.get(&format!("{url}/{path}")).map(|told| told.done)
+        state.events().reported_state().told.get(&format!("{url}/{path}")).map(|told| told.done)
     };
     let until = async |path: &str| {
         let mut seen = seen.clone();
@@ -152,7 +152,7 @@ async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
         log.propose(Command::Seen(vec![fact])).await.unwrap();
         let mut seen = seen.clone();
         let told = seen.wait_for(|applied| {
-            let known = applied.state.events().known();
+            let known = applied.state.events().reported_state();
             known.told.values().all(|told| told.done == known.last)
         });
         timeout(Duration::from_secs(60), told).await.expect("told in time").unwrap();

@@ -33,7 +33,7 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn new(zone: &DnsZone, secrets: &Secrets) -> Self {
         Self {
-            name: Registry::Dns(zone.clone()).place(),
+            name: Registry::Dns(zone.clone()).description(),
             at: zone.server,
             key_file: zone.key_file.clone(),
             secrets: secrets.clone(),

@@ -56,7 +56,7 @@ impl Survivor {
             state.apply(index, Command::Admit(candidate(name, 1)));
         }
         let keys = [(NodeId(1), [1; 32]), (NodeId(2), [2; 32]), (NodeId(3), [3; 32])];
-        let state = state.with_doors(JoinTokens::restored([], keys));
+        let state = state.with_join_tokens(JoinTokens::restored([], keys));
         std::fs::create_dir(&config.data_dir).unwrap();
         let mut store = RedbStore::open(&log_path(&config.data_dir)).unwrap();
         initial_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
@@ -147,7 +147,7 @@ async fn a_survivor_becomes_a_fleet_of_its_own_in_a_new_epoch() {
     let state = convert::decode_snapshot(&store.stored_snapshot().unwrap().unwrap().data).unwrap();
     assert_eq!((state.revision(), state.next_id()), (1, NodeId(4)), "no id is given twice");
     assert_eq!(state.departed().map(|member| member.id.0).collect::<Vec<_>>(), [3, 1]);
-    assert_eq!(state.doors().keys().collect::<Vec<_>>(), [(NodeId(2), &[2; 32])]);
+    assert_eq!(state.join_tokens().keys().collect::<Vec<_>>(), [(NodeId(2), &[2; 32])]);
     drop(store);
     // Again, as after a failure on the way.
     assert_eq!(force_new_fleet(&survivor.config, "web", "n2").await.unwrap().epoch, 2);

@@ -227,7 +227,8 @@ fn owners(document: &mut Document) -> Vec<Owner<'_>> {
     }
     for (index, publication) in document.fleet.publish.iter_mut().enumerate() {
         let registry = &mut publication.registry;
-        let (id, path) = (registry.place(), format!("fleet.publish[{index}].{}", registry.name()));
+        let (id, path) =
+            (registry.description(), format!("fleet.publish[{index}].{}", registry.name()));
         match registry {
             Registry::Consul(ConsulAgent { tls, .. }) | Registry::Etcd(EtcdSource { tls, .. }) => {
                 all.push(Owner { id, path, tls, shows_ca: false, format: None });

@@ -5,8 +5,8 @@ use crate::document::health_check;
 use crate::document::pool::{SETTINGS, check_name};
 use crate::model::{
     By, Check, CheckKind, ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, Exchange,
-    FileSource, Guard, Header, HeaderValue, HttpSource, KubernetesSource, Lookup, Method,
-    NacosSource, Page, Pool, PoolSource, RealServer, RecordType, Sorry, Statuses, Through,
+    FileSource, Guard, Header, HeaderValue, HttpCheck, HttpSource, KubernetesSource, Lookup,
+    Method, NacosSource, Pool, PoolSource, RealServer, RecordType, Sorry, Statuses, Through,
     TlsFiles, text,
 };
 use crate::version::OLDEST;
@@ -110,7 +110,7 @@ as_old_as_its_parent! {
     NacosSource => NacosSource {
         service: _, url: _, group: _, namespace: _, clusters: _, user: _, password_file: _, verify: _, tls: _, interval: _,
     },
-    Page => Page { path: _, method: _, http2: _, headers: _, status: _, body: _, digest: _ },
+    HttpCheck => HttpCheck { path: _, method: _, http2: _, headers: _, status: _, body: _, digest: _ },
     Method => Method::Get | Method::Head,
     Header => Header { name: _, value: HeaderValue::Text(_) | HeaderValue::File(_) },
     Statuses => Statuses { first: _, last: _ },

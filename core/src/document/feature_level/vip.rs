@@ -59,7 +59,7 @@ pub(super) fn newer_keys(vip: &Vip) -> Vec<(&'static str, String)> {
     };
     let keys = [
         ("attach", routed),
-        ("addresses", prefixes.keys().next().map(|address| vip.written(*address))),
+        ("addresses", prefixes.keys().next().map(|address| vip.format_address(*address))),
         ("vrrp.virtual_mac", virtual_mac.then(|| true.to_string())),
         ("unnumbered", unnumbered.then(|| true.to_string())),
         ("routes", routes.first().map(ToString::to_string)),

@@ -7,7 +7,7 @@ use crate::document::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, object, string, values,
 };
 use crate::document::grammar::{Key, Kind};
-use crate::model::{Header, HeaderValue, Page};
+use crate::model::{Header, HeaderValue, HttpCheck};
 
 #[rustfmt::skip]
 pub(crate) const HEADER: Object = Object { name: "Header", planned: &[], keys: &[
@@ -48,7 +48,7 @@ fn header(at: At<'_>, faults: &mut Faults) -> Header {
     Header { name, value }
 }
 
-pub(super) fn write(page: &Page) -> Option<Value> {
+pub(super) fn write(page: &HttpCheck) -> Option<Value> {
     let header = |header: &Header| {
         let (text, file) = match &header.value {
             HeaderValue::Text(text) => (Some(text.as_str().into()), None),
@@ -95,7 +95,7 @@ pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
     }
 }
 
-pub(super) fn differences(old: &Page, new: &Page, difference: &mut Difference) {
+pub(super) fn differences(old: &HttpCheck, new: &HttpCheck, difference: &mut Difference) {
     let told = |Header { name, value }: &Header| match value {
         // The text may be a secret.
         HeaderValue::Text(_) => name.clone(),

@@ -6,7 +6,7 @@ use super::headers;
 use crate::document::grammar::{
     Difference, Findings, Map, Value, Words, boolean, list, range, string, values,
 };
-use crate::model::{Method, Page, Statuses};
+use crate::model::{HttpCheck, Method, Statuses};
 
 pub(crate) const METHOD: Words<Method> =
     Words { noun: "method", all: &Method::ALL, name: Method::name, planned: &[] };
@@ -19,7 +19,7 @@ const PATH: RangeInclusive<usize> = 1..=2000;
 /// Characters of an expression.
 const BODY: RangeInclusive<usize> = 1..=1000;
 
-pub(super) fn read(map: &mut Map<'_, '_>, default: Page) -> Page {
+pub(super) fn read(map: &mut Map<'_, '_>, default: HttpCheck) -> HttpCheck {
     let status = map.optional("status", |at, faults| {
         list(at, faults, |at, faults| {
             range(at, faults, ["status", "statuses"], &STATUS, "`200`, or `200-299`")
@@ -31,7 +31,7 @@ pub(super) fn read(map: &mut Map<'_, '_>, default: Page) -> Page {
             .map(|read| read.map_or(Statuses { first: 200, last: 299 }, range))
             .collect()
     };
-    Page {
+    HttpCheck {
         path: map.optional("path", string).unwrap_or(default.path),
         method: map.word("method", &METHOD).unwrap_or(default.method),
         http2: map.optional("http2", boolean).unwrap_or(default.http2),
@@ -42,7 +42,7 @@ pub(super) fn read(map: &mut Map<'_, '_>, default: Page) -> Page {
     }
 }
 
-pub(super) fn write_status(page: &Page) -> Value {
+pub(super) fn write_status(page: &HttpCheck) -> Value {
     values(&page.status, |range| {
         if range.first == range.last {
             u32::from(range.first).into()
@@ -52,7 +52,7 @@ pub(super) fn write_status(page: &Page) -> Value {
     })
 }
 
-pub(super) fn rules(path: &str, page: &Page, found: &mut Findings) {
+pub(super) fn rules(path: &str, page: &HttpCheck, found: &mut Findings) {
     let at = |key: &str| format!("{path}.{key}");
     if !PATH.contains(&page.path.len()) {
         found.length(&at("path"), page.path.len(), "characters", &PATH);
@@ -90,7 +90,7 @@ pub(super) fn rules(path: &str, page: &Page, found: &mut Findings) {
     }
 }
 
-pub(super) fn differences(old: &Page, new: &Page, difference: &mut Difference) {
+pub(super) fn differences(old: &HttpCheck, new: &HttpCheck, difference: &mut Difference) {
     difference.field("check.path", &old.path, &new.path);
     difference.field("check.method", old.method.name(), new.method.name());
     difference.field("check.http2", old.http2, new.http2);

@@ -14,7 +14,7 @@ fn a_registry_needs_no_more_than_its_place() {
         { dns: { zone: "lab.test", server: "192.0.2.53" }, services: ["web"], ttl: "1m" },
         { etcd: { prefix: "/web/" } },
     ]));
-    let places: Vec<String> = all.iter().map(|it| it.registry.place()).collect();
+    let places: Vec<String> = all.iter().map(|it| it.registry.description()).collect();
     assert_snapshot!(places.join("\n"), @r"
     consul at http://127.0.0.1:8500
     dns zone lab.test at 192.0.2.53:53
@@ -76,7 +76,7 @@ fn a_registry_that_may_be_the_same_is_not_taken_for_another() {
     ];
     for (publish, expected) in cases {
         let all = decoded(publish);
-        assert_eq!(all[0].registry.may_be(&all[1].registry), expected, "{all:?}");
+        assert_eq!(all[0].registry.may_be_same_as(&all[1].registry), expected, "{all:?}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! What is said to hold a real server back is what does.
 
 use super::*;
-use crate::command::Act;
+use crate::command::AuditRecord;
 use crate::health::Unhealthy;
 
 /// Chains say of each real server what the table of `lvs-1` has, and that table is the plan's.
@@ -132,7 +132,7 @@ fn a_fault_is_told_with_its_beginning() {
     let mut fleet = Fleet3::ready(reference());
     // From then on events are remembered.
     let (author, what) = ("operator/ann".to_owned(), "failover".to_owned());
-    let act = Act { author, from: String::new(), unix_ms: 1, what, request: String::new() };
+    let act = AuditRecord { author, from: String::new(), unix_ms: 1, what, request: String::new() };
     fleet.run(Command::Asked { act, command: None });
     let (real_server, fault) = (rs(3, 3).socket_addr(), Some("refused".into()));
     let down = Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault }]);

@@ -94,7 +94,7 @@ fn a_slow_start_shows_in_the_table_and_counts_for_no_quorum() {
     );
     let share = |tenths| {
         let (pool, real_server) = ("web".to_owned(), rs(10, 1).socket_addr());
-        Command::Shares(vec![Share { pool, real_server, tenths }])
+        Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
     };
     for (tenths, weight) in [(4, 8), (3, 8), (10, 20), (5, 20)] {
         fleet.run(share(tenths));
@@ -154,7 +154,11 @@ fn a_real_server_that_an_operator_holds_up_does_not_start_again_when_its_check_p
     fleet.overrule(3, Some(Verdict::Up));
     assert_eq!(fleet.table()[0].1, [(3, 3), (102, 30)]);
     let (pool, real_server) = ("web".to_owned(), rs(3, 3).socket_addr());
-    fleet.run(Command::Shares(vec![Share { pool, real_server, tenths: WHOLE }]));
+    fleet.run(Command::Shares(vec![SlowStartStep {
+        pool,
+        real_server,
+        tenths: FULL_WEIGHT_TENTHS,
+    }]));
     assert_eq!(fleet.table()[0].1, [(3, 30), (102, 30)]);
     fleet.check(3, None);
     assert_eq!(fleet.table()[0].1, [(3, 30), (102, 30)]);
@@ -242,7 +246,7 @@ fn a_dynamic_check_gives_the_weight_for_as_long_as_the_pool_has_it() {
     };
     let rate = |weight| {
         let (pool, real_server) = ("web".to_owned(), rs(10, 1).socket_addr());
-        Command::Ratings(vec![Rating { pool, real_server, weight }])
+        Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
     };
     let mut fleet = Fleet3::new(document(true, 2));
     let sorry = vec![(9, 0), (10, 0), (20, 1)];

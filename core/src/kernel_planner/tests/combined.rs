@@ -1,7 +1,7 @@
 //! Every scheduler, protocol, persistence and slow start, with every pair of operations: no client is refused, and no real server starves.
 
 use super::*;
-use crate::command::{Amend, Fate, Try};
+use crate::command::{Amend, ConfirmationUpdate, TentativeChange};
 use crate::plan::hash_schedulers::Resting;
 use crate::service_health::Facts;
 
@@ -43,7 +43,7 @@ impl Fleet3 {
         document.pools[0].slow_start = None;
         document.pools[0].min_healthy = 1;
         let (author, message, amendment) =
-            (String::new(), String::new(), Amendment::between(&before, &document));
+            (String::new(), String::new(), DocumentDelta::between(&before, &document));
         let amend = Amend {
             base: self.state.revision(),
             amendment,
@@ -51,8 +51,8 @@ impl Fleet3 {
             message,
             unix_ms: 0,
         };
-        self.run(Command::Try(Try { amend, within_ms: 1000, well: Vec::new() }));
-        let fate = Fate::TakenBack { author, why: String::new(), unix_ms: 0 };
+        self.run(Command::Try(TentativeChange { amend, within_ms: 1000, well: Vec::new() }));
+        let fate = ConfirmationUpdate::TakenBack { author, why: String::new(), unix_ms: 0 };
         self.run(Command::Trial { revision: self.state.revision(), fate });
         assert_eq!(*self.state.document(), before);
     }

@@ -74,7 +74,7 @@ fn event() -> impl Strategy<Value = Event> {
             }
         ),
         2 => (at(), any::<[bool; 3]>()).prop_map(|(pool, how)| Event::Decide(pool, how)),
-        1 => (0..=WHOLE).prop_map(Event::Ease),
+        1 => (0..=FULL_WEIGHT_TENTHS).prop_map(Event::Ease),
         2 => prop::collection::vec(last(), 1..4).prop_map(Event::Discover),
         3 => (at(), at(), any::<bool>()).prop_map(|(pool, real, up)| Event::Health(pool, real, up)),
         4 => (node, report).prop_map(|(node, report)| Event::Report(node, report)),
@@ -248,8 +248,9 @@ impl Fleet3 {
                 pool.slow_start = slowly.then_some(Duration::from_secs(30));
             }),
             Event::Ease(tenths) => {
-                let shares = self.state.shares();
-                let shares = shares.map(|share| Share { tenths: *tenths, ..share }).collect();
+                let shares = self.state.slow_starts();
+                let shares =
+                    shares.map(|share| SlowStartStep { tenths: *tenths, ..share }).collect();
                 self.run(Command::Shares(shares));
             }
             Event::Discover(lasts) => {

@@ -1,13 +1,13 @@
-//! Datagrams, as people write them: text, or hexadecimal digits after `0x`.
+//! Payloads of UDP health checks, written as text or as hexadecimal digits after `0x`.
 
 use std::fmt;
 
-/// A datagram, and the answer that is well.
+/// The payload and the expected reply of a UDP health check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Exchange {
-    /// A [`Pattern`] without gaps. Default one line feed.
+    /// A [`Pattern`] without wildcards. Default one line feed.
     pub payload: String,
-    /// The [`Pattern`] that an answer begins with; empty: any answer. `None`: none has to come.
+    /// The [`Pattern`] that the reply must start with. Empty accepts any reply, and `None` requires no reply.
     pub reply: Option<String>,
 }
 
@@ -17,64 +17,64 @@ impl Default for Exchange {
     }
 }
 
-/// Bytes, some of whose halves may be anything.
+/// A byte pattern in which any nibble may be a wildcard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pattern(Vec<[Option<u8>; 2]>);
 
 impl Pattern {
-    /// Reads `text`, `0x74657874` or `0x74 65 XX`, where `X` is any digit. `None`: what follows `0x` are no pairs of digits.
+    /// Parses `text`, `0x74657874` or `0x74 65 XX`, where `X` is a wildcard. Returns `None` if `0x` is not followed by
+    /// pairs of hexadecimal digits.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let Some(digits) = text.strip_prefix("0x") else {
-            let halves = |byte: u8| [Some(byte >> 4), Some(byte & 0xf)];
-            return Some(Self(text.bytes().map(halves).collect()));
+            let nibbles = |byte: u8| [Some(byte >> 4), Some(byte & 0xf)];
+            return Some(Self(text.bytes().map(nibbles).collect()));
         };
-        let half = |digit: char| match digit {
+        let parse_nibble = |digit: char| match digit {
             'x' | 'X' => Some(None),
             digit => Some(Some(u8::try_from(digit.to_digit(16)?).ok()?)),
         };
-        let halves: Vec<_> =
-            digits.chars().filter(|c| *c != ' ').map(half).collect::<Option<_>>()?;
-        let (pairs, rest) = halves.as_chunks();
+        let nibbles: Vec<_> =
+            digits.chars().filter(|c| *c != ' ').map(parse_nibble).collect::<Option<_>>()?;
+        let (pairs, rest) = nibbles.as_chunks();
         rest.is_empty().then(|| Self(pairs.to_vec()))
     }
 
-    /// The bytes, if none of them may be anything.
+    /// Returns the bytes, or `None` if the pattern has a wildcard.
     #[must_use]
     pub fn bytes(&self) -> Option<Vec<u8>> {
         self.0.iter().map(|[high, low]| Some((*high)? << 4 | (*low)?)).collect()
     }
 
-    /// How many bytes it has.
+    /// Returns the length in bytes.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has no bytes, and every datagram begins with it.
+    /// Whether the pattern is empty, and thus matches every datagram.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a datagram begins with it.
+    /// Whether `datagram` starts with this pattern.
     #[must_use]
-    pub fn begins(&self, datagram: &[u8]) -> bool {
-        let same = |half: Option<u8>, found: u8| half.is_none_or(|half| half == found);
+    pub fn is_prefix_of(&self, datagram: &[u8]) -> bool {
+        let nibble_matches =
+            |nibble: Option<u8>, actual: u8| nibble.is_none_or(|nibble| nibble == actual);
         datagram.len() >= self.0.len()
-            && self
-                .0
-                .iter()
-                .zip(datagram)
-                .all(|([high, low], byte)| same(*high, byte >> 4) && same(*low, byte & 0xf))
+            && self.0.iter().zip(datagram).all(|([high, low], byte)| {
+                nibble_matches(*high, byte >> 4) && nibble_matches(*low, byte & 0xf)
+            })
     }
 }
 
 impl fmt::Display for Pattern {
-    /// `746578XX`.
+    /// Formats as hexadecimal digits, such as `746578XX`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().flatten().try_for_each(|half| match half {
-            Some(half) => write!(f, "{half:X}"),
+        self.0.iter().flatten().try_for_each(|nibble| match nibble {
+            Some(nibble) => write!(f, "{nibble:X}"),
             None => write!(f, "X"),
         })
     }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_text_or_digits() {
+    fn pattern_parses_text_and_hex_with_wildcards() {
         #[rustfmt::skip]
         let cases = [
             ("ping",       Some("70696E67")),
@@ -107,17 +107,17 @@ mod tests {
         assert_eq!((pattern.len(), pattern.bytes()), (2, None));
         let datagrams: [(&[u8], bool); 5] =
             [(b"A2", true), (b"Abc", true), (b"A", false), (b"AC", false), (b"", false)];
-        for (datagram, begins) in datagrams {
-            assert_eq!(pattern.begins(datagram), begins, "{datagram:?}");
+        for (datagram, expected) in datagrams {
+            assert_eq!(pattern.is_prefix_of(datagram), expected, "{datagram:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn bytes_are_read_back(bytes in proptest::collection::vec(any::<u8>(), 0..20), text in ".{0,9}") {
+        fn pattern_round_trips_through_hex(bytes in proptest::collection::vec(any::<u8>(), 0..20), text in ".{0,9}") {
             let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
             let pattern = Pattern::read(&format!("0x{digits}")).unwrap();
-            prop_assert!(pattern.begins(&bytes));
+            prop_assert!(pattern.is_prefix_of(&bytes));
             prop_assert_eq!(pattern.bytes(), Some(bytes));
             if let Some(pattern) = Pattern::read(&text) {
                 prop_assert_eq!(Pattern::read(&format!("0x{pattern}")), Some(pattern));

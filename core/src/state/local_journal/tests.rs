@@ -4,25 +4,29 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::command::{Act, Apply, Candidate, Drain, Override, Place, Verdict};
+use crate::command::{Apply, AuditRecord, Candidate, Drain, Override, Place, Verdict};
 use crate::events::Kind;
 use crate::model::{Check, CheckKind, Document, Mail, MailTls, NodeId, Pool, RealServer, Role};
 use crate::pki::join_tokens::JoinTokens;
 use crate::pki::operators::{Operator, OperatorRole};
 
-fn at(last: u8) -> SocketAddr {
-    SocketAddr::from(([192, 0, 2, last], 80))
+fn server_addr(last_octet: u8) -> SocketAddr {
+    SocketAddr::from(([192, 0, 2, last_octet], 80))
 }
 
-fn health(last: u8, up: bool) -> Command {
-    let fault = (!up).then(|| "refused".into());
-    Command::Health(vec![HealthChange { pool: "web".into(), real_server: at(last), fault }])
+fn health_command(last_octet: u8, is_up: bool) -> Command {
+    let fault = (!is_up).then(|| "refused".into());
+    Command::Health(vec![HealthChange {
+        pool: "web".into(),
+        real_server: server_addr(last_octet),
+        fault,
+    }])
 }
 
-fn drain(last: u8) -> Command {
+fn drain_command(last_octet: u8) -> Command {
     let drain =
         Drain { author: "ada".into(), unix_ms: 1, message: String::new(), for_reboot: false };
-    Command::Drain { places: vec![Place::at(at(last))], drain: Some(drain) }
+    Command::Drain { places: vec![Place::at(server_addr(last_octet))], drain: Some(drain) }
 }
 
 /// A holder without a quorum.
@@ -35,9 +39,15 @@ struct Holder {
 impl Holder {
     fn new() -> Self {
         let (name, roles) = ("lvs-1".into(), [Role::Director].into());
-        let first =
-            Candidate { name, roles, addresses: vec![at(1).ip()], grpc: at(1), lease: at(1) };
-        let real_servers = [3, 4, 5].map(|last| RealServer::new(at(last).ip(), 80, 1)).to_vec();
+        let first = Candidate {
+            name,
+            roles,
+            addresses: vec![server_addr(1).ip()],
+            grpc: server_addr(1),
+            lease: server_addr(1),
+        };
+        let real_servers =
+            [3, 4, 5].map(|last| RealServer::new(server_addr(last).ip(), 80, 1)).to_vec();
         let mut document = Document::default();
         document.fleet.name = "web".into();
         document.fleet.notifications.mail = Some(Mail {
@@ -75,8 +85,8 @@ impl Holder {
         self.journal.push(&self.replicated, &mut self.view, 7, command);
     }
 
-    fn notify(&mut self) {
-        let upto = self.view.events().known().last;
+    fn mark_events_sent(&mut self) {
+        let upto = self.view.events().reported_state().last;
         self.push(Command::Seen(vec![Fact::Sent { target: "mail".into(), upto }]));
     }
 
@@ -85,29 +95,37 @@ impl Holder {
         self.view = self.journal.view(&self.replicated);
     }
 
-    fn down(&self) -> Vec<SocketAddr> {
-        self.view.faults().map(|(_, at, _)| at).collect()
+    fn down_servers(&self) -> Vec<SocketAddr> {
+        self.view.faults().map(|(_, address, _)| address).collect()
     }
 
-    /// Events that no mail has reported.
-    fn unsent(&self) -> u64 {
-        let known = self.view.events().known();
-        known.last - known.told["mail"].done
+    /// Returns the number of events not yet sent by mail.
+    fn unsent_count(&self) -> u64 {
+        let reported = self.view.events().reported_state();
+        reported.last - reported.told["mail"].done
     }
 }
 
 #[test]
-fn the_view_does_not_change_while_the_log_catches_up() {
+fn view_is_stable_while_log_catches_up() {
     let mut holder = Holder::new();
-    for command in [health(3, false), health(3, true), drain(5), health(4, false), health(3, false)]
-    {
+    for command in [
+        health_command(3, false),
+        health_command(3, true),
+        drain_command(5),
+        health_command(4, false),
+        health_command(3, false),
+    ] {
         holder.push(command);
-        holder.notify();
+        holder.mark_events_sent();
     }
     let events = holder.view.events().clone();
     while let Some(Pending { number, unix_ms, command, .. }) = holder.journal.first().cloned() {
         holder.commit(unix_ms, command);
-        assert_eq!((holder.down(), holder.view.drains().count()), (vec![at(3), at(4)], 1));
+        assert_eq!(
+            (holder.down_servers(), holder.view.drains().count()),
+            (vec![server_addr(3), server_addr(4)], 1)
+        );
         assert_eq!(*holder.view.events(), events, "no event is lost or mailed twice");
         holder.journal.committed(number);
     }
@@ -116,60 +134,66 @@ fn the_view_does_not_change_while_the_log_catches_up() {
 }
 
 #[test]
-fn an_event_that_the_log_puts_first_is_not_taken_for_sent() {
+fn event_committed_ahead_of_journal_is_not_marked_sent() {
     let mut holder = Holder::new();
-    holder.push(health(3, false));
-    holder.notify();
-    assert_eq!(holder.unsent(), 0);
-    holder.commit(9, health(4, false));
-    assert_eq!(holder.unsent(), 2);
+    holder.push(health_command(3, false));
+    holder.mark_events_sent();
+    assert_eq!(holder.unsent_count(), 0);
+    holder.commit(9, health_command(4, false));
+    assert_eq!(holder.unsent_count(), 2);
 }
 
 #[test]
-fn a_long_outage_keeps_the_net_effect_and_every_drain() {
+fn compaction_keeps_net_effect_and_all_drains() {
     let mut holder = Holder::new();
-    holder.push(drain(5));
-    holder.push(health(4, false));
-    for flap in 0..2 * LIMIT {
-        holder.push(health(3, flap % 2 == 1));
-        holder.notify();
-        assert!(holder.journal.pending.len() <= LIMIT && holder.unsent() == 0, "{flap}");
+    holder.push(drain_command(5));
+    holder.push(health_command(4, false));
+    for flap in 0..2 * MAX_COMMANDS {
+        holder.push(health_command(3, flap % 2 == 1));
+        holder.mark_events_sent();
+        assert!(
+            holder.journal.pending.len() <= MAX_COMMANDS && holder.unsent_count() == 0,
+            "{flap}"
+        );
     }
     assert_eq!(holder.journal.view(&holder.replicated), holder.view);
-    assert_eq!(holder.journal.net(&holder.replicated, &holder.view), [drain(5), health(4, false)]);
+    assert_eq!(
+        holder.journal.net_effect(&holder.replicated, &holder.view),
+        [drain_command(5), health_command(4, false)]
+    );
 
     holder.journal.forget_observations();
     let view = holder.journal.view(&holder.replicated);
     assert_eq!((view.faults().count(), view.drains().count()), (0, 1));
 }
 
-fn asked(author: &str, command: Command) -> Command {
+fn audited(author: &str, command: Command) -> Command {
     let (from, what, request) = Default::default();
     Command::Asked {
-        act: Act { author: author.into(), unix_ms: 1, from, what, request },
+        act: AuditRecord { author: author.into(), unix_ms: 1, from, what, request },
         command: Some(Box::new(command)),
     }
 }
 
-fn count(state: &State, kind: Kind) -> usize {
+fn count_events(state: &State, kind: Kind) -> usize {
     state.events().all().filter(|event| event.kind == kind).count()
 }
 
-/// A server's last address byte, and whether its override is meant instead of its drain.
+/// The last octet of a real server's address, and whether to change its override instead of its drain.
 type Target = (u8, bool);
 
-fn set((last, overrides): Target, on: bool) -> Command {
-    let (places, (author, message)) = (vec![Place::at(at(last))], Default::default());
+fn set_command((last, overrides): Target, on: bool) -> Command {
+    let (places, (author, message)) = (vec![Place::at(server_addr(last))], Default::default());
     let down = Override { verdict: Verdict::Down, author, message, unix_ms: 1, end_ms: None };
     match (overrides, on) {
         (true, _) => Command::Override { places, said: on.then_some(down) },
-        (false, true) => drain(last),
+        (false, true) => drain_command(last),
         (false, false) => Command::Drain { places, drain: None },
     }
 }
 
 fn is_set(state: &State, (last, overrides): Target) -> bool {
-    let place = Place::at(at(last));
+    let place = Place::at(server_addr(last));
     if overrides {
         state.overrides().any(|it| *it.0 == place)
     } else {
@@ -178,24 +202,29 @@ fn is_set(state: &State, (last, overrides): Target) -> bool {
 }
 
 #[test]
-fn one_merge_commits_the_holders_history() {
+fn single_merge_commits_whole_journal() {
     let mut holder = Holder::new();
-    for command in [health(3, false), drain(5), health(4, false), health(3, true)] {
+    for command in [
+        health_command(3, false),
+        drain_command(5),
+        health_command(4, false),
+        health_command(3, true),
+    ] {
         holder.push(command);
-        holder.notify();
+        holder.mark_events_sent();
     }
     let events = holder.view.events().clone();
     holder.commit(9, Command::Merge(holder.journal.merge()));
-    assert_eq!((holder.journal.first(), holder.down()), (None, vec![at(4)]));
+    assert_eq!((holder.journal.first(), holder.down_servers()), (None, vec![server_addr(4)]));
     assert_eq!(*holder.replicated.events(), events);
 }
 
 #[test]
-fn a_merge_drops_changes_of_revoked_authors_and_reports_no_intermediate_state() {
+fn merge_drops_revoked_authors_changes_and_reports_no_intermediate_state() {
     let mut holder = Holder::new();
     let mut keys = JoinTokens::default();
     keys.keep(NodeId(1), [1; 32]);
-    holder.replicated = holder.replicated.with_doors(keys);
+    holder.replicated = holder.replicated.with_join_tokens(keys);
     for (name, key) in [("ada", 2), ("bob", 3)] {
         let operator = Operator {
             name: name.into(),
@@ -208,24 +237,33 @@ fn a_merge_drops_changes_of_revoked_authors_and_reports_no_intermediate_state() 
         };
         holder.commit(1, Command::AddOperator { operator, unix_ms: 1 });
     }
-    for command in [drain(3), drain(4), drain(5), set((4, false), false), set((5, false), false)] {
-        holder.push(asked("operator/ada", command));
+    for command in [
+        drain_command(3),
+        drain_command(4),
+        drain_command(5),
+        set_command((4, false), false),
+        set_command((5, false), false),
+    ] {
+        holder.push(audited("operator/ada", command));
     }
-    holder.push(asked("operator/bob", drain(4)));
-    holder.push(asked("local/removed", drain(5)));
+    holder.push(audited("operator/bob", drain_command(4)));
+    holder.push(audited("local/removed", drain_command(5)));
     holder.commit(8, Command::RevokeOperator { which: "bob".into() });
     holder.commit(9, Command::Merge(holder.journal.merge()));
     let state = &holder.replicated;
     assert_eq!([3, 4, 5].map(|last| is_set(state, (last, false))), [true, false, false]);
-    assert_eq!((count(state, Kind::LocalChangeDropped), count(state, Kind::PoolShort)), (2, 0));
+    assert_eq!(
+        (count_events(state, Kind::LocalChangeDropped), count_events(state, Kind::PoolShort)),
+        (2, 0)
+    );
 }
 
 #[test]
-fn a_change_older_than_the_recorded_targets_is_dropped() {
+fn change_older_than_evicted_targets_is_dropped() {
     let mut holder = Holder::new();
-    holder.push(drain(3));
-    holder.commit(8, set((3, false), false));
-    let places = (0..4096_u32).map(|n| Place::whole(n.to_be_bytes().into())).collect();
+    holder.push(drain_command(3));
+    holder.commit(8, set_command((3, false), false));
+    let places = (0..4096_u32).map(|n| Place::all_ports(n.to_be_bytes().into())).collect();
     holder.commit(8, Command::Drain { places, drain: None });
     assert_eq!(holder.replicated.parts().recent_changes.targets.len(), 4096);
     assert_eq!(holder.view.drains().count(), 0);
@@ -249,10 +287,10 @@ proptest! {
             match action {
                 0..=2 => {
                     local.push((holder.journal.next_number(), target, (!unseen.contains(&target)).then_some(on)));
-                    holder.push(set(target, on));
+                    holder.push(set_command(target, on));
                 }
                 3 | 4 => {
-                    log.apply(log.applied() + 1, set(target, on));
+                    log.apply(log.applied() + 1, set_command(target, on));
                     committed.insert(target, on);
                     unseen.push(target);
                     local.iter_mut().filter(|it| it.1 == target).for_each(|it| it.2 = None);
@@ -283,6 +321,6 @@ proptest! {
             }
         }
         prop_assert_eq!(holder.journal.first(), None);
-        prop_assert_eq!(count(&log, Kind::LocalChangeDropped), dropped);
+        prop_assert_eq!(count_events(&log, Kind::LocalChangeDropped), dropped);
     }
 }

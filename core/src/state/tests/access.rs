@@ -4,7 +4,7 @@ use super::*;
 use crate::command::Enrol;
 
 #[test]
-fn a_token_lets_a_machine_in_once_and_its_key_goes_with_it() {
+fn single_use_token_admits_one_node_and_removal_drops_its_key() {
     let token = Token {
         id: "abcd".into(),
         hash: [7; 32],
@@ -34,20 +34,20 @@ fn a_token_lets_a_machine_in_once_and_its_key_goes_with_it() {
     assert_eq!(state.members().len(), 1);
     assert_eq!(state.apply(4, enrol("b", 999)), Outcome::Admitted { id: NodeId(2) });
     assert_eq!(state.apply(5, enrol("c", 999)), refused(TokenRefusal::UsedUp { id: id() }));
-    assert_eq!(state.doors().key(NodeId(2)), Some(&[3; 32]));
+    assert_eq!(state.join_tokens().key(NodeId(2)), Some(&[3; 32]));
     assert_eq!(State::from_parts(state.parts()), Ok(state.clone()));
 
     state.apply(6, Command::Remove { name: "b".into(), vacates: true });
-    assert_eq!(state.doors().key(NodeId(2)), None, "whoever has the key is nobody");
+    assert_eq!(state.join_tokens().key(NodeId(2)), None, "whoever has the key is nobody");
     assert_eq!(state.apply(7, Command::RevokeToken { id: id() }), Outcome::Noted);
     let again = state.apply(8, Command::RevokeToken { id: id() });
     assert_eq!(again, refused(TokenRefusal::Unknown { id: id() }));
 }
 
 #[test]
-fn a_request_with_a_name_is_carried_out_once() {
-    let asked = |author: &str, request: &str, servers: &[u8]| Command::Asked {
-        act: Act {
+fn request_with_id_is_executed_once() {
+    let request_command = |author: &str, request: &str, servers: &[u8]| Command::Asked {
+        act: AuditRecord {
             author: author.into(),
             from: String::new(),
             unix_ms: 5,
@@ -58,56 +58,56 @@ fn a_request_with_a_name_is_carried_out_once() {
     };
     let mut fleet = Fixture::new();
     let applied = |revision| Outcome::Applied { revision };
-    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1));
-    assert_eq!(fleet.run(asked("bob", "x", &[4])), applied(2), "another one's");
-    // Without its name this would undo what came in between.
-    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1));
+    assert_eq!(fleet.run(request_command("ada", "x", &[3])), applied(1));
+    assert_eq!(fleet.run(request_command("bob", "x", &[4])), applied(2), "another one's");
+    // Without the request ID, this retry would undo the intervening change.
+    assert_eq!(fleet.run(request_command("ada", "x", &[3])), applied(1));
     assert_eq!(**fleet.state.document(), document(&[4]));
     fleet.state = State::from_parts(fleet.state.parts()).unwrap();
-    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1), "snapshots know it");
-    assert_eq!(fleet.run(asked("ada", "", &[3])), applied(3));
-    assert_eq!(fleet.run(asked("ada", "", &[3])), Outcome::Unchanged { revision: 3 });
+    assert_eq!(fleet.run(request_command("ada", "x", &[3])), applied(1), "snapshots know it");
+    assert_eq!(fleet.run(request_command("ada", "", &[3])), applied(3));
+    assert_eq!(fleet.run(request_command("ada", "", &[3])), Outcome::Unchanged { revision: 3 });
     for name in 0..300 {
-        fleet.run(asked("ada", &name.to_string(), &[3]));
+        fleet.run(request_command("ada", &name.to_string(), &[3]));
     }
-    assert_eq!(fleet.state.answered().all().len(), 256);
+    assert_eq!(fleet.state.idempotency_cache().all().len(), 256);
 }
 
 #[test]
-fn who_did_what_is_remembered_if_it_was_done() {
-    let act = |what: &str| Act {
+fn only_successful_requests_are_audited() {
+    let record = |what: &str| AuditRecord {
         author: "operator/ada".into(),
         from: "192.0.2.7".into(),
         unix_ms: 5,
         what: what.into(),
         request: String::new(),
     };
-    let asked = |what: &str, command: Option<Command>| Command::Asked {
-        act: act(what),
+    let audited = |what: &str, command: Option<Command>| Command::Asked {
+        act: record(what),
         command: command.map(Box::new),
     };
     let mut fleet = Fixture::new();
-    let gone = Command::Remove { name: "z".into(), vacates: true };
-    let outcome = fleet.run(asked("node remove z", Some(gone)));
+    let remove_unknown = Command::Remove { name: "z".into(), vacates: true };
+    let outcome = fleet.run(audited("node remove z", Some(remove_unknown)));
     assert!(matches!(outcome, Outcome::Rejected(Rejection::UnknownNode { .. })), "{outcome:?}");
-    fleet.run(asked("failover to a", None));
+    fleet.run(audited("failover to a", None));
     fleet.run(apply(document(&[3]), None));
-    let again = || asked("", Some(apply(document(&[4]), None)));
+    let again = || audited("", Some(apply(document(&[4]), None)));
     assert_eq!(fleet.run(again()), Outcome::Applied { revision: 2 });
     assert_eq!(fleet.run(again()), Outcome::Unchanged { revision: 2 });
 
     let state = fleet.state;
-    let acts: Vec<_> = state.acts().all().collect();
-    assert_eq!(acts, [&(0, act("failover to a"))]);
-    let from: Vec<_> = state.history().summaries().map(|one| one.from.as_str()).collect();
+    let records: Vec<_> = state.audit_log().all().collect();
+    assert_eq!(records, [&(0, record("failover to a"))]);
+    let from: Vec<_> = state.history().summaries().map(|summary| summary.from.as_str()).collect();
     assert_eq!(from, ["", "192.0.2.7"]);
     assert_eq!(state.cluster_version(), 3, "no version gets this that does not read it");
     let again = State::from_parts(state.parts()).unwrap();
-    assert_eq!((again.acts(), again.history()), (state.acts(), state.history()));
+    assert_eq!((again.audit_log(), again.history()), (state.audit_log(), state.history()));
 }
 
 #[test]
-fn certificates_of_operators_end_with_the_authority_that_made_them() {
+fn operator_certificates_are_dropped_when_their_ca_is_retired() {
     let mut fleet = Fixture::new();
     let operator = |name: &str, key| Command::AddOperator {
         operator: Operator {
@@ -134,7 +134,7 @@ fn certificates_of_operators_end_with_the_authority_that_made_them() {
     fleet.run(Command::Authority(RotationStep::Sign([2; 20])));
     fleet.run(operator("eve", 3));
     let names = |fleet: &Fixture| -> Vec<(String, bool)> {
-        fleet.state.operators().all().map(|one| (one.name.clone(), one.outgoing)).collect()
+        fleet.state.operators().all().map(|entry| (entry.name.clone(), entry.outgoing)).collect()
     };
     let all = [("ada".into(), true), ("bob".into(), true), ("eve".into(), false)];
     assert_eq!(names(&fleet), all);
@@ -143,7 +143,7 @@ fn certificates_of_operators_end_with_the_authority_that_made_them() {
 }
 
 #[test]
-fn expired_and_used_tokens_make_room_from_cluster_version_5() {
+fn expired_and_used_tokens_are_evicted_from_cluster_version_5() {
     for (version, uses, end_ms, accepted) in
         [(5, 1, 9, true), (5, 0, 99, true), (5, 1, 99, false), (4, 1, 9, false)]
     {

@@ -7,38 +7,42 @@ const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 
 impl Fixture {
-    /// What the command makes happen, at that moment.
-    fn tells(&mut self, unix_ms: u64, command: Command) -> Vec<String> {
-        let last = self.state.events().known().last;
+    /// Applies a command at `unix_ms` and returns the text of the events that it emitted.
+    fn apply_and_collect_events(&mut self, unix_ms: u64, command: Command) -> Vec<String> {
+        let last = self.state.events().reported_state().last;
         self.index += 1;
         self.state.apply_at(self.index, unix_ms, command);
-        let told: Vec<&Event> = self.state.events().after(last).collect();
-        assert!(told.iter().all(|event| event.unix_ms == unix_ms));
+        let events: Vec<&Event> = self.state.events().after(last).collect();
+        assert!(events.iter().all(|event| event.unix_ms == unix_ms));
         assert_eq!(State::from_parts(self.state.parts()).as_ref(), Ok(&self.state));
-        told.into_iter().map(ToString::to_string).collect()
+        events.into_iter().map(ToString::to_string).collect()
     }
 }
 
-fn holds(node: NodeId, why: &str) -> Fact {
-    Fact::Holds { node, why: why.into() }
+fn holds(node: NodeId, reason: &str) -> Fact {
+    Fact::Holds { node, why: reason.into() }
 }
 
-fn up(last: u8) -> Command {
-    let real_server = server(last).socket_addr();
+fn server_up(last_octet: u8) -> Command {
+    let real_server = server(last_octet).socket_addr();
     Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault: None }])
 }
 
-fn spare(document: &mut Document) {
+fn add_sorry_pool(document: &mut Document) {
     document.pools[0].sorry = Some(Sorry::new("spare"));
     document.pools.push(Pool::new("spare", vec![server(9)]));
 }
 
 #[test]
-fn what_the_log_decides_is_told_once() {
+fn each_state_change_emits_one_event() {
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3, 4]), None));
-    assert_eq!(fleet.tells(1, down(3)), [""; 0], "older members would not remember it");
-    fleet.run(up(3));
+    assert_eq!(
+        fleet.apply_and_collect_events(1, server_down(3)),
+        [""; 0],
+        "older members would not remember it"
+    );
+    fleet.run(server_up(3));
 
     let ready = |fault: Option<&str>| {
         Command::Ready(Readiness {
@@ -48,7 +52,7 @@ fn what_the_log_decides_is_told_once() {
             items: None,
         })
     };
-    let place = Place::whole(server(4).address);
+    let place = Place::all_ports(server(4).address);
     let drain = |drained: bool| Command::Drain {
         places: vec![place.clone()],
         drain: drained.then(|| Drain {
@@ -59,36 +63,36 @@ fn what_the_log_decides_is_told_once() {
         }),
     };
     let mut sorry = document(&[3, 4]);
-    spare(&mut sorry);
+    add_sorry_pool(&mut sorry);
     let refused = "real server 10.0.0.3:80 of pool web is down: connection refused";
     #[rustfmt::skip]
     let steps: [(Command, &[&str]); 16] = [
         (Command::Seen(vec![]),     &[]),
-        (down(3),                   &[refused]),
-        (down(3),                   &[]),
+        (server_down(3),                   &[refused]),
+        (server_down(3),                   &[]),
         (drain(true),               &["real server 10.0.0.4 is drained by operator/ann: disk",
                                       "pool web is below its quorum: no real server accepts new connections"]),
         (drain(true),               &[]),
-        (up(3),                     &["real server 10.0.0.3:80 of pool web is up", "pool web has recovered"]),
-        (up(3),                     &[]),
+        (server_up(3),                     &["real server 10.0.0.3:80 of pool web is up", "pool web has recovered"]),
+        (server_up(3),                     &[]),
         (drain(false),              &["real server 10.0.0.4 is no longer drained"]),
         (ready(None),               &[]),
         (ready(Some("no lo")),      &["b is not ready as a real server: no lo"]),
         (ready(Some("still none")), &[]),
         (ready(None),               &["b is ready as a real server again"]),
         (apply(sorry, None),        &[]),
-        (down(4),                   &["real server 10.0.0.4:80 of pool web is down: connection refused"]),
-        (down(3),                   &[refused, "pool web is below its quorum: no real server accepts new connections; using sorry pool spare"]),
-        // A pool that is new and has nothing is being built.
+        (server_down(4),                   &["real server 10.0.0.4:80 of pool web is down: connection refused"]),
+        (server_down(3),                   &[refused, "pool web is below its quorum: no real server accepts new connections; using sorry pool spare"]),
+        // A new, empty pool is still being set up and emits no event.
         (apply(document(&[]), None), &[]),
     ];
     for (step, (command, expected)) in steps.into_iter().enumerate() {
-        assert_eq!(fleet.tells(9, command), expected, "step {step}");
+        assert_eq!(fleet.apply_and_collect_events(9, command), expected, "step {step}");
     }
 }
 
 #[test]
-fn what_the_leader_sees_is_told_when_it_is_news() {
+fn leader_observations_emit_events_only_on_change() {
     let repaired =
         |run, count, last: &str| Fact::Repaired { node: B, run, count, last: last.into() };
     let ends = |end_ms| Fact::Ends { node: B, end_ms, what: "tls.cert expires in 9 days".into() };
@@ -98,7 +102,7 @@ fn what_the_leader_sees_is_told_when_it_is_news() {
     let regained = || Fact::Regained { since_ms: 951_782_400_000, span_ms: 90_400 };
     #[rustfmt::skip]
     let steps: [(u64, Vec<Fact>, &[&str]); 21] = [
-        // ms       facts                                   told
+        // ms       facts                                   events
         (1,         vec![unheld()],                         &[]),
         (1,         vec![holds(A, "")],                     &["a holds the VIPs"]),
         (1,         vec![holds(A, "")],                     &[]),
@@ -123,20 +127,24 @@ fn what_the_leader_sees_is_told_when_it_is_news() {
     ];
     let mut fleet = Fixture::new();
     for (step, (unix_ms, facts, expected)) in steps.into_iter().enumerate() {
-        assert_eq!(fleet.tells(unix_ms, Command::Seen(facts)), expected, "step {step}");
+        assert_eq!(
+            fleet.apply_and_collect_events(unix_ms, Command::Seen(facts)),
+            expected,
+            "step {step}"
+        );
     }
-    fleet.tells(90_011, Command::Seen(vec![Fact::Silent(A)]));
+    fleet.apply_and_collect_events(90_011, Command::Seen(vec![Fact::Silent(A)]));
     fleet.run(Command::Remove { name: "a".into(), vacates: true });
-    assert_eq!(fleet.state.events().known().silent, [], "nobody waits for it");
+    assert_eq!(fleet.state.events().reported_state().silent, [], "nobody waits for it");
 }
 
 #[test]
-fn the_last_thousand_are_remembered() {
+fn event_log_keeps_last_1000_events() {
     let mut fleet = Fixture::new();
-    let last = u64::try_from(EVENTS).unwrap() + 5;
-    for turn in 0..last {
-        let fact = if turn % 2 == 0 { Fact::Silent(A) } else { Fact::Answers(A) };
-        assert_eq!(fleet.tells(turn, Command::Seen(vec![fact])).len(), 1);
+    let last = u64::try_from(MAX_EVENTS).unwrap() + 5;
+    for round in 0..last {
+        let fact = if round % 2 == 0 { Fact::Silent(A) } else { Fact::Answers(A) };
+        assert_eq!(fleet.apply_and_collect_events(round, Command::Seen(vec![fact])).len(), 1);
     }
     let events = fleet.state.events();
     let numbers: Vec<u64> = events.all().map(|event| event.number).collect();

@@ -4,31 +4,31 @@ use super::*;
 use crate::command::Drain;
 use crate::events::Fact;
 
-/// When the documents of these tests were applied.
-const BEGIN: u64 = 1_700_000_000_000;
+/// Timestamp of all documents in these tests.
+const START_MS: u64 = 1_700_000_000_000;
 
-/// What is to be known later.
+/// The parts of the state that `as_of` must reconstruct.
 #[derive(Debug, PartialEq, Eq)]
-struct Then {
+struct StateSummary {
     holder: Option<String>,
-    silent: BTreeSet<String>,
+    unreachable: BTreeSet<String>,
     faults: Vec<(SocketAddr, String)>,
     drains: Vec<(Place, String)>,
     revision: u64,
 }
 
-fn then(state: &State, holder: Option<String>, silent: BTreeSet<String>) -> Then {
-    Then {
+fn summarize(state: &State, holder: Option<String>, unreachable: BTreeSet<String>) -> StateSummary {
+    StateSummary {
         holder,
-        silent,
-        faults: state.faults().map(|(_, at, fault)| (at, fault.to_string())).collect(),
+        unreachable,
+        faults: state.faults().map(|(_, address, fault)| (address, fault.to_string())).collect(),
         drains: state.drains().map(|(place, drain)| (place.clone(), drain.to_string())).collect(),
         revision: state.revision(),
     }
 }
 
 #[test]
-fn each_moment_that_is_remembered_can_be_seen_again() {
+fn as_of_reconstructs_every_recorded_state() {
     let health = |last: u8, fault: Option<&str>| {
         let fault = fault.map(str::to_owned);
         let real_server = server(last).socket_addr();
@@ -41,7 +41,7 @@ fn each_moment_that_is_remembered_can_be_seen_again() {
     let drain = |last: u8, message: Option<&str>| Command::Drain {
         places: vec![Place {
             port: (last == 4).then_some(80),
-            ..Place::whole(server(last).address)
+            ..Place::all_ports(server(last).address)
         }],
         drain: message.map(|message| Drain {
             author: "operator/ann".into(),
@@ -55,7 +55,7 @@ fn each_moment_that_is_remembered_can_be_seen_again() {
     let unheld = || Fact::Unheld { why: "no carrier".into() };
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3, 4, 5]), None));
-    // From here on there are events.
+    // Raises the cluster version, which enables the event log.
     fleet.run(Command::Seen(vec![]));
     let steps = [
         facts(&[holds(1)]),
@@ -73,28 +73,28 @@ fn each_moment_that_is_remembered_can_be_seen_again() {
         facts(&[holds(1), Fact::Silent(NodeId(2))]),
         apply(document(&[3, 4]), None),
     ];
-    let mut remembered = Vec::new();
+    let mut recorded = Vec::new();
     for (step, command) in steps.into_iter().enumerate() {
-        let unix_ms = BEGIN + u64::try_from(step).unwrap() * 1000;
+        let unix_ms = START_MS + u64::try_from(step).unwrap() * 1000;
         let changes_document = matches!(command, Command::Apply(_));
         fleet.index += 1;
         fleet.state.apply_at(fleet.index, unix_ms, command);
         let state = &fleet.state;
-        let known = state.events().known();
-        let holder = Some(known.holder.clone()).filter(|_| !known.unheld);
-        let silent = known.silent.iter().map(|id| state.member(*id).unwrap().name.clone());
+        let reported = state.events().reported_state();
+        let holder = Some(reported.holder.clone()).filter(|_| !reported.unheld);
+        let silent = reported.silent.iter().map(|id| state.member(*id).unwrap().name.clone());
         if !changes_document {
-            remembered.push((unix_ms, then(state, holder, silent.collect())));
+            recorded.push((unix_ms, summarize(state, holder, silent.collect())));
         }
     }
-    for (unix_ms, mut expected) in remembered {
-        // The fixture's documents are all of one moment, so the last one was in force ever since.
+    for (unix_ms, mut expected) in recorded {
+        // All of the fixture's documents have the same timestamp, so the last one is current throughout.
         expected.revision = 2;
         let past = fleet.state.as_of(unix_ms + 1).expect("it is remembered");
-        let seen = then(&past.state, past.holder.clone(), past.silent.clone());
-        assert_eq!(seen, expected, "{} s", (unix_ms - BEGIN) / 1000);
+        let actual = summarize(&past.state, past.holder.clone(), past.silent.clone());
+        assert_eq!(actual, expected, "{} s", (unix_ms - START_MS) / 1000);
     }
-    assert_eq!(fleet.state.remembers_since(), Some(BEGIN));
-    assert_eq!(fleet.state.as_of(BEGIN - 1), None);
-    assert_eq!(State::default().as_of(BEGIN), None);
+    assert_eq!(fleet.state.history_start_ms(), Some(START_MS));
+    assert_eq!(fleet.state.as_of(START_MS - 1), None);
+    assert_eq!(State::default().as_of(START_MS), None);
 }

@@ -1,11 +1,11 @@
 use super::*;
-use crate::command::{Fate, Try};
+use crate::command::{ConfirmationUpdate, TentativeChange};
 
-fn attempt(state: &State, next: &Document, within_ms: u64) -> Command {
-    Command::Try(Try {
+fn tentative_command(state: &State, next: &Document, within_ms: u64) -> Command {
+    Command::Try(TentativeChange {
         amend: Amend {
             base: state.revision(),
-            amendment: Amendment::between(state.document(), next),
+            amendment: DocumentDelta::between(state.document(), next),
             author: "operator/ann".into(),
             message: "why".into(),
             unix_ms: 5,
@@ -15,124 +15,132 @@ fn attempt(state: &State, next: &Document, within_ms: u64) -> Command {
     })
 }
 
-fn fate(revision: u64, fate: Fate) -> Command {
+fn update_command(revision: u64, fate: ConfirmationUpdate) -> Command {
     Command::Trial { revision, fate }
 }
 
-fn over() -> Fate {
-    let why = "it was not confirmed within 5m".into();
-    Fate::TakenBack { author: "node/a".into(), why, unix_ms: 9 }
+fn timed_out() -> ConfirmationUpdate {
+    let reason = "it was not confirmed within 5m".into();
+    ConfirmationUpdate::TakenBack { author: "node/a".into(), why: reason, unix_ms: 9 }
 }
 
-fn confirmed() -> Fate {
-    Fate::Confirmed { author: "operator/ann".into() }
+fn confirmed() -> ConfirmationUpdate {
+    ConfirmationUpdate::Confirmed { author: "operator/ann".into() }
 }
 
 impl Fixture {
-    fn attempt(&mut self, next: &Document, within_ms: u64) -> Outcome {
-        self.run(attempt(&self.state, next, within_ms))
+    fn run_tentative(&mut self, next: &Document, within_ms: u64) -> Outcome {
+        self.run(tentative_command(&self.state, next, within_ms))
     }
 
-    fn told(&self) -> Vec<String> {
-        let told = |event: &Event| {
-            let trials = [Kind::OnTrial, Kind::Confirmed, Kind::TakenBack];
-            trials.contains(&event.kind).then(|| event.to_string())
+    fn confirmation_events(&self) -> Vec<String> {
+        let describe = |event: &Event| {
+            let kinds = [Kind::OnTrial, Kind::Confirmed, Kind::TakenBack];
+            kinds.contains(&event.kind).then(|| event.to_string())
         };
-        self.state.events().all().filter_map(told).collect()
+        self.state.events().all().filter_map(describe).collect()
     }
 }
 
 #[test]
-fn a_change_that_nobody_confirms_is_taken_back_and_the_history_says_so() {
+fn unconfirmed_change_is_rolled_back_and_recorded_in_history() {
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3]), None));
-    assert_eq!(fleet.attempt(&document(&[4]), 300_000), Outcome::Applied { revision: 2 });
-    let trial = fleet.state.trial().unwrap();
-    assert_eq!((trial.back_to, trial.left_ms, trial.index), (1, 300_000, fleet.index));
-    fleet.run(fate(2, Fate::Left(200_000)));
-    let trial = fleet.state.trial().unwrap();
-    assert_eq!((trial.within_ms, trial.left_ms, trial.index), (300_000, 200_000, fleet.index));
+    assert_eq!(fleet.run_tentative(&document(&[4]), 300_000), Outcome::Applied { revision: 2 });
+    let pending = fleet.state.pending_change().unwrap();
+    assert_eq!((pending.back_to, pending.left_ms, pending.index), (1, 300_000, fleet.index));
+    fleet.run(update_command(2, ConfirmationUpdate::Left(200_000)));
+    let pending = fleet.state.pending_change().unwrap();
+    assert_eq!(
+        (pending.within_ms, pending.left_ms, pending.index),
+        (300_000, 200_000, fleet.index)
+    );
 
-    assert_eq!(fleet.run(fate(2, over())), Outcome::Applied { revision: 3 });
+    assert_eq!(fleet.run(update_command(2, timed_out())), Outcome::Applied { revision: 3 });
     assert_eq!(**fleet.state.document(), document(&[3]));
-    assert!(fleet.state.trial().is_none());
+    assert!(fleet.state.pending_change().is_none());
     let last = fleet.state.history().summaries().next_back().unwrap();
     assert_eq!(last.author, "node/a");
     assert_eq!(last.message, "revision 2 was rolled back: it was not confirmed within 5m");
     assert_eq!(
-        fleet.told(),
+        fleet.confirmation_events(),
         [
             "revision 2 will be rolled back in 5m unless it is confirmed",
             "revision 2 was rolled back: it was not confirmed within 5m; revision 1 is restored",
         ]
     );
-    // Two leaders in a row may say it.
-    let late = fleet.run(fate(2, over()));
+    // Two consecutive leaders may both propose the rollback.
+    let late = fleet.run(update_command(2, timed_out()));
     assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }));
 }
 
 #[test]
-fn a_confirmation_or_another_change_ends_the_trial() {
+fn confirmation_or_later_change_clears_pending_change() {
     type End = fn(&mut Fixture) -> Outcome;
     let endings: [(&str, End, u64); 4] = [
-        ("confirmed", |fleet| fleet.run(fate(2, confirmed())), 2),
+        ("confirmed", |fleet| fleet.run(update_command(2, confirmed())), 2),
         ("another change", |fleet| fleet.run(apply(document(&[5]), None)), 3),
         ("the same document", |fleet| fleet.run(apply(document(&[4]), None)), 2),
         (
             "an amendment",
             |fleet| {
-                let Command::Try(tried) = attempt(&fleet.state, &document(&[5]), 1) else {
+                let Command::Try(change) = tentative_command(&fleet.state, &document(&[5]), 1)
+                else {
                     unreachable!()
                 };
-                fleet.run(Command::Amend(tried.amend))
+                fleet.run(Command::Amend(change.amend))
             },
             3,
         ),
     ];
-    for (why, end, revision) in endings {
+    for (case, end, revision) in endings {
         let mut fleet = Fixture::new();
         fleet.run(apply(document(&[3]), None));
-        fleet.attempt(&document(&[4]), 300_000);
-        assert!(!matches!(end(&mut fleet), Outcome::Rejected(_)), "{why}");
-        assert!(fleet.state.trial().is_none(), "{why}");
-        assert_eq!(fleet.told()[1..], ["revision 2 was confirmed by operator/ann"], "{why}");
-        let late = fleet.run(fate(2, over()));
-        assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }), "{why}");
-        assert_eq!(fleet.state.revision(), revision, "{why}");
+        fleet.run_tentative(&document(&[4]), 300_000);
+        assert!(!matches!(end(&mut fleet), Outcome::Rejected(_)), "{case}");
+        assert!(fleet.state.pending_change().is_none(), "{case}");
+        assert_eq!(
+            fleet.confirmation_events()[1..],
+            ["revision 2 was confirmed by operator/ann"],
+            "{case}"
+        );
+        let late = fleet.run(update_command(2, timed_out()));
+        assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }), "{case}");
+        assert_eq!(fleet.state.revision(), revision, "{case}");
     }
 }
 
 #[test]
-fn another_change_on_trial_puts_the_end_off_and_the_way_back_stays() {
+fn second_tentative_change_restarts_timer_and_keeps_rollback_target() {
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3]), None));
-    fleet.attempt(&document(&[4]), 300_000);
-    // A change that is refused is none.
+    fleet.run_tentative(&document(&[4]), 300_000);
+    // A rejected change does not confirm the pending one.
     let stale = fleet.run(apply(document(&[9]), Some(1)));
     assert!(matches!(stale, Outcome::Rejected(Rejection::Stale { .. })));
-    fleet.run(fate(2, Fate::Left(1000)));
-    assert_eq!(fleet.attempt(&document(&[5]), 60_000), Outcome::Applied { revision: 3 });
-    assert_eq!(fleet.attempt(&document(&[5]), 90_000), Outcome::Unchanged { revision: 3 });
-    let trial = fleet.state.trial().unwrap();
-    assert_eq!((trial.back_to, trial.left_ms), (1, 90_000));
+    fleet.run(update_command(2, ConfirmationUpdate::Left(1000)));
+    assert_eq!(fleet.run_tentative(&document(&[5]), 60_000), Outcome::Applied { revision: 3 });
+    assert_eq!(fleet.run_tentative(&document(&[5]), 90_000), Outcome::Unchanged { revision: 3 });
+    let pending = fleet.state.pending_change().unwrap();
+    assert_eq!((pending.back_to, pending.left_ms), (1, 90_000));
 
-    // A snapshot has the way back, however little of the history it has.
+    // A snapshot contains the rollback target even if its history does not.
     let mut parts = fleet.state.parts();
-    parts.history = History::whole(vec![fleet.state.at(3).unwrap()]).unwrap();
+    parts.history = History::from_revisions(vec![fleet.state.get_revision(3).unwrap()]).unwrap();
     let mut restored = State::from_parts(parts).unwrap();
-    restored.apply(fleet.index + 1, fate(3, over()));
+    restored.apply(fleet.index + 1, update_command(3, timed_out()));
     assert_eq!((restored.revision(), &**restored.document()), (4, &document(&[3])));
 }
 
 #[test]
-fn the_first_document_is_taken_back_as_well_and_what_is_in_force_is_not_tried() {
+fn first_document_can_roll_back_and_unchanged_document_is_not_pending() {
     let mut fleet = Fixture::new();
-    assert_eq!(fleet.attempt(&document(&[3]), 1000), Outcome::Applied { revision: 1 });
-    assert_eq!(fleet.run(fate(1, over())), Outcome::Applied { revision: 2 });
+    assert_eq!(fleet.run_tentative(&document(&[3]), 1000), Outcome::Applied { revision: 1 });
+    assert_eq!(fleet.run(update_command(1, timed_out())), Outcome::Applied { revision: 2 });
     assert_eq!(fleet.state.document().fleet.name, "blue");
     assert!(fleet.state.document().services.is_empty());
 
     fleet.run(apply(document(&[3]), None));
-    assert_eq!(fleet.attempt(&document(&[3]), 1000), Outcome::Unchanged { revision: 3 });
-    assert!(fleet.state.trial().is_none());
+    assert_eq!(fleet.run_tentative(&document(&[3]), 1000), Outcome::Unchanged { revision: 3 });
+    assert!(fleet.state.pending_change().is_none());
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::model::{By, Check, CheckKind, HeaderValue, Method, Page, Pattern, Through};
+use lvsmesh_core::model::{By, Check, CheckKind, HeaderValue, HttpCheck, Method, Pattern, Through};
 
 use super::writer::{Writer, quoted, seconds};
 
@@ -57,10 +57,7 @@ impl Writer {
             }
         };
         note(check.kind == CheckKind::Tls, "keepalived has no TLS-only health check");
-        note(
-            check.kind.asks_for_health(),
-            "keepalived checks gRPC servers only with a TCP connection",
-        );
+        note(check.kind.is_grpc(), "keepalived checks gRPC servers only with a TCP connection");
         if let Some(command) = unknown {
             let what = format!(
                 "add a MISC_CHECK with the program named `{command}` in `agent.toml`, or export with --agent-config"
@@ -92,7 +89,7 @@ impl Writer {
         note(check.rise > 1, "keepalived has no `rise`: one success is enough");
     }
 
-    fn page_check(&mut self, check: &Check, page: &Page, usual: Duration) {
+    fn page_check(&mut self, check: &Check, page: &HttpCheck, usual: Duration) {
         self.block("url", |out| {
             out.line(format_args!("path {}", quoted(&page.path)));
             let status: Vec<String> = page.status.iter().map(ToString::to_string).collect();

@@ -87,7 +87,7 @@ impl BuiltDocument {
         }
         let used: BTreeSet<&str> = services.iter().map(|service| service.pool.as_str()).collect();
         let fronts = pools.iter().filter(|pool| used.contains(pool.name.as_str()));
-        let behind: BTreeSet<&str> = fronts.filter_map(Pool::stand_in).collect();
+        let behind: BTreeSet<&str> = fronts.filter_map(Pool::sorry_pool).collect();
         let used = |pool: &Pool| [&used, &behind].iter().any(|it| it.contains(pool.name.as_str()));
         let kept: Vec<bool> = pools.iter().map(used).collect();
         let mut flags = kept.iter();

@@ -58,7 +58,7 @@ fn flag(name: &str, scheduler: Scheduler) -> Option<SchedulerFlag> {
     let named = SchedulerFlag::ALL.into_iter().find(|flag| flag.name() == name)?;
     SchedulerFlag::ALL.into_iter().find(|flag| {
         let numbered = name.starts_with("flag-") && flag.bit() == named.bit();
-        flag.is_of(scheduler) && (*flag == named || numbered)
+        flag.is_valid_for(scheduler) && (*flag == named || numbered)
     })
 }
 

@@ -60,7 +60,7 @@ impl From<&Pool> for v1::Pool {
             check: pool.checks.first().map(Into::into),
             more_checks: pool.checks.iter().skip(1).map(Into::into).collect(),
             min_healthy: pool.min_healthy,
-            sorry: pool.stand_in().unwrap_or_default().to_owned(),
+            sorry: pool.sorry_pool().unwrap_or_default().to_owned(),
             quorum: sorry.map(|sorry| sorry.quorum).unwrap_or_default(),
             hysteresis: sorry.map(|sorry| sorry.hysteresis).unwrap_or_default(),
             // Earlier versions know no such fields, and the defaults are what they do.

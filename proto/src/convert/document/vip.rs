@@ -143,10 +143,10 @@ impl From<&Vip> for v1::Vip {
         };
         Self {
             name: vip.name.clone(),
-            addresses: vip.advertised().iter().map(|it| vip.written(*it)).collect(),
+            addresses: vip.advertised().iter().map(|it| vip.format_address(*it)).collect(),
             excluded: vip.addresses[vip.advertised().len()..]
                 .iter()
-                .map(|it| vip.written(*it))
+                .map(|it| vip.format_address(*it))
                 .collect(),
             interface: vip.interface.clone(),
             attach: attach.into(),

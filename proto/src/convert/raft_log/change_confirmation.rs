@@ -2,32 +2,36 @@
 
 use std::sync::Arc;
 
-use lvsmesh_core::command::{Command, Fate, Try};
-use lvsmesh_core::model::{Amendment, Document};
-use lvsmesh_core::state::Trial;
+use lvsmesh_core::command::{Command, ConfirmationUpdate, TentativeChange};
+use lvsmesh_core::model::{Document, DocumentDelta};
+use lvsmesh_core::state::PendingChange;
 
 use super::document_delta;
 use super::error::DecodeError;
 use crate::internal::v1 as internal;
 
-impl From<&Try> for internal::Tried {
-    fn from(tried: &Try) -> Self {
-        let Try { amend, within_ms, well } = tried;
+impl From<&TentativeChange> for internal::Tried {
+    fn from(tried: &TentativeChange) -> Self {
+        let TentativeChange { amend, within_ms, well } = tried;
         Self { amend: Some(amend.into()), within_ms: *within_ms, well: well.clone() }
     }
 }
 
-pub(super) fn tried(wire: internal::Tried) -> Result<Try, DecodeError> {
+pub(super) fn tried(wire: internal::Tried) -> Result<TentativeChange, DecodeError> {
     let amend = wire.amend.ok_or(DecodeError::Missing { field: "tried.amend" })?;
-    Ok(Try { amend: document_delta::amend(amend)?, within_ms: wire.within_ms, well: wire.well })
+    Ok(TentativeChange {
+        amend: document_delta::amend(amend)?,
+        within_ms: wire.within_ms,
+        well: wire.well,
+    })
 }
 
-pub(super) fn fate(revision: u64, fate: &Fate) -> internal::TrialFate {
+pub(super) fn fate(revision: u64, fate: &ConfirmationUpdate) -> internal::TrialFate {
     use internal::trial_fate::Fate as Wire;
     let fate = match fate.clone() {
-        Fate::Left(left_ms) => Wire::Left(left_ms),
-        Fate::Confirmed { author } => Wire::Confirmed(author),
-        Fate::TakenBack { author, why, unix_ms } => {
+        ConfirmationUpdate::Left(left_ms) => Wire::Left(left_ms),
+        ConfirmationUpdate::Confirmed { author } => Wire::Confirmed(author),
+        ConfirmationUpdate::TakenBack { author, why, unix_ms } => {
             Wire::TakenBack(internal::TakenBack { author, why, unix_ms })
         }
     };
@@ -37,22 +41,22 @@ pub(super) fn fate(revision: u64, fate: &Fate) -> internal::TrialFate {
 pub(super) fn read_fate(wire: internal::TrialFate) -> Result<Command, DecodeError> {
     use internal::trial_fate::Fate as Wire;
     let fate = match wire.fate.ok_or(DecodeError::Missing { field: "trial.fate" })? {
-        Wire::Left(left_ms) => Fate::Left(left_ms),
-        Wire::Confirmed(author) => Fate::Confirmed { author },
+        Wire::Left(left_ms) => ConfirmationUpdate::Left(left_ms),
+        Wire::Confirmed(author) => ConfirmationUpdate::Confirmed { author },
         Wire::TakenBack(internal::TakenBack { author, why, unix_ms }) => {
-            Fate::TakenBack { author, why, unix_ms }
+            ConfirmationUpdate::TakenBack { author, why, unix_ms }
         }
     };
     Ok(Command::Trial { revision: wire.revision, fate })
 }
 
 /// One that stands, for a snapshot whose last revision has that document.
-pub(super) fn standing(trial: &Trial, document: &Document) -> internal::Trial {
-    let Trial { author, back_to, before, within_ms, left_ms, index, unix_ms, well } = trial;
+pub(super) fn standing(trial: &PendingChange, document: &Document) -> internal::Trial {
+    let PendingChange { author, back_to, before, within_ms, left_ms, index, unix_ms, well } = trial;
     internal::Trial {
         author: author.clone(),
         back_to: *back_to,
-        back: Some((&Amendment::between(document, before)).into()),
+        back: Some((&DocumentDelta::between(document, before)).into()),
         within_ms: *within_ms,
         left_ms: *left_ms,
         index: *index,
@@ -64,10 +68,11 @@ pub(super) fn standing(trial: &Trial, document: &Document) -> internal::Trial {
 pub(super) fn read_standing(
     wire: internal::Trial,
     document: &Document,
-) -> Result<Trial, DecodeError> {
+) -> Result<PendingChange, DecodeError> {
     let missing = DecodeError::Missing { field: "trial.back" };
-    let back = wire.back.map(document_delta::read).transpose()?.and_then(|back| back.on(document));
+    let back =
+        wire.back.map(document_delta::read).transpose()?.and_then(|back| back.apply_to(document));
     let internal::Trial { author, back_to, within_ms, left_ms, index, unix_ms, well, .. } = wire;
     let before = Arc::new(back.ok_or(missing)?);
-    Ok(Trial { author, back_to, before, within_ms, left_ms, index, unix_ms, well })
+    Ok(PendingChange { author, back_to, before, within_ms, left_ms, index, unix_ms, well })
 }

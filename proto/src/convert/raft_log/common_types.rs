@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::command::{
-    Candidate, Discovered, HealthChange, Rating, Readiness, Share, SourceStatus,
+    Candidate, Discovered, DynamicWeight, HealthChange, Readiness, SlowStartStep, SourceStatus,
 };
 use lvsmesh_core::health::Unhealthy;
 use lvsmesh_core::model::{Member, NodeId, RealServer, Role, text};
@@ -131,8 +131,8 @@ impl TryFrom<internal::HealthChange> for HealthChange {
     }
 }
 
-impl From<&Rating> for internal::Rating {
-    fn from(rating: &Rating) -> Self {
+impl From<&DynamicWeight> for internal::Rating {
+    fn from(rating: &DynamicWeight) -> Self {
         Self {
             pool: rating.pool.clone(),
             real_server: rating.real_server.to_string(),
@@ -141,7 +141,7 @@ impl From<&Rating> for internal::Rating {
     }
 }
 
-impl TryFrom<internal::Rating> for Rating {
+impl TryFrom<internal::Rating> for DynamicWeight {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Rating) -> Result<Self, DecodeError> {
@@ -150,8 +150,8 @@ impl TryFrom<internal::Rating> for Rating {
     }
 }
 
-impl From<&Share> for internal::Share {
-    fn from(share: &Share) -> Self {
+impl From<&SlowStartStep> for internal::Share {
+    fn from(share: &SlowStartStep) -> Self {
         Self {
             pool: share.pool.clone(),
             real_server: share.real_server.to_string(),
@@ -160,7 +160,7 @@ impl From<&Share> for internal::Share {
     }
 }
 
-impl TryFrom<internal::Share> for Share {
+impl TryFrom<internal::Share> for SlowStartStep {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Share) -> Result<Self, DecodeError> {

@@ -1,16 +1,16 @@
 //! What one document has and another has not.
 
 use lvsmesh_core::command::Amend;
-use lvsmesh_core::model::{Amendment, Filled, Run};
+use lvsmesh_core::model::{DocumentDelta, PoolDelta, Run};
 
 use super::error::DecodeError;
 use crate::convert::document;
 use crate::internal::v1 as internal;
 
-impl From<&Amendment> for internal::Amendment {
-    fn from(amendment: &Amendment) -> Self {
+impl From<&DocumentDelta> for internal::Amendment {
+    fn from(amendment: &DocumentDelta) -> Self {
         let runs = |runs: &[Run]| runs.iter().map(Into::into).collect();
-        let filled = |filled: &Filled| internal::Filled {
+        let filled = |filled: &PoolDelta| internal::Filled {
             pool: filled.pool as u64,
             from: filled.from as u64,
             real_servers: runs(&filled.real_servers),
@@ -32,16 +32,16 @@ impl From<&Run> for internal::Run {
 }
 
 /// Reads an amendment that was committed. Its items follow rules only together with those of its base, which was checked before.
-pub(super) fn read(wire: internal::Amendment) -> Result<Amendment, DecodeError> {
+pub(super) fn read(wire: internal::Amendment) -> Result<DocumentDelta, DecodeError> {
     let new = wire.new.ok_or(DecodeError::Missing { field: "amendment.new" })?;
     let filled = |filled: internal::Filled| {
-        Ok(Filled {
+        Ok(PoolDelta {
             pool: place(filled.pool)?,
             from: place(filled.from)?,
             real_servers: runs(filled.real_servers)?,
         })
     };
-    Ok(Amendment {
+    Ok(DocumentDelta {
         new: document::committed(&new)?,
         vips: runs(wire.vips)?,
         pools: runs(wire.pools)?,

@@ -32,7 +32,7 @@ pub(super) fn place(text: &str) -> Result<Place, DecodeError> {
     let (at, service) = text.split_once('/').map_or((text, None), |(at, it)| (at, Some(it)));
     let place = match at.parse::<SocketAddr>() {
         Ok(at) => Place::at(at),
-        Err(_) => Place::whole(parse("drain.place", at, ADDRESS)?),
+        Err(_) => Place::all_ports(parse("drain.place", at, ADDRESS)?),
     };
     Ok(Place { service: service.map(ToOwned::to_owned), ..place })
 }

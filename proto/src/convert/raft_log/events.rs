@@ -2,7 +2,7 @@
 
 use lvsmesh_core::events::{Event, Fact, Kind, Partner};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::state::{Events, Known, Told};
+use lvsmesh_core::state::{Events, NotificationProgress, ReportedState};
 
 use super::error::DecodeError;
 use crate::internal::v1::fact::Fact as Wire;
@@ -165,7 +165,7 @@ pub(super) fn standing(events: &Events) -> (Vec<v1::Event>, Option<internal::Kno
     if *events == Events::default() {
         return (Vec::new(), None);
     }
-    let known = events.known();
+    let known = events.reported_state();
     let pools = |has| {
         let pools = known.pools.iter().filter(move |(_, enough)| **enough == has);
         pools.map(|(name, _)| name.clone()).collect()
@@ -204,7 +204,7 @@ pub(super) fn standing(events: &Events) -> (Vec<v1::Event>, Option<internal::Kno
         told: known
             .told
             .iter()
-            .map(|(target, &Told { done, begun })| internal::Told {
+            .map(|(target, &NotificationProgress { done, begun })| internal::Told {
                 target: target.clone(),
                 upto: done,
                 begun,
@@ -221,7 +221,7 @@ pub(super) fn read_standing(
     let Some(known) = known else { return Ok(Events::default()) };
     let events: Vec<Event> = events.into_iter().map(read_event).collect::<Result<_, _>>()?;
     let well = known.well.into_iter().map(|name| (name, true));
-    let known = Known {
+    let known = ReportedState {
         last: known.last,
         holder: known.holder,
         unheld: known.unheld,
@@ -242,7 +242,7 @@ pub(super) fn read_standing(
         told: known
             .told
             .into_iter()
-            .map(|told| (told.target, Told { done: told.upto, begun: told.begun }))
+            .map(|told| (told.target, NotificationProgress { done: told.upto, begun: told.begun }))
             .collect(),
         failing: known.failing.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         pools: well.chain(known.short.into_iter().map(|name| (name, false))).collect(),

@@ -1,8 +1,8 @@
 //! Operators: their certificates, and what they did.
 
-use lvsmesh_core::command::Act;
+use lvsmesh_core::command::AuditRecord;
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
-use lvsmesh_core::state::Answer;
+use lvsmesh_core::state::CachedOutcome;
 
 use super::error::DecodeError;
 use super::tokens::digest;
@@ -60,24 +60,24 @@ impl TryFrom<internal::Operator> for Operator {
 }
 
 /// `revision`: that was in force, of an act that is remembered.
-pub(super) fn act(act: &Act, revision: u64) -> internal::Act {
-    let Act { author, from, unix_ms, what, request: request_id } = act.clone();
+pub(super) fn act(act: &AuditRecord, revision: u64) -> internal::Act {
+    let AuditRecord { author, from, unix_ms, what, request: request_id } = act.clone();
     internal::Act { author, from, unix_ms, what, revision, request_id }
 }
 
-pub(super) fn read_act(wire: internal::Act) -> (u64, Act) {
+pub(super) fn read_act(wire: internal::Act) -> (u64, AuditRecord) {
     let internal::Act { author, from, unix_ms, what, revision, request_id: request } = wire;
-    (revision, Act { author, from, unix_ms, what, request })
+    (revision, AuditRecord { author, from, unix_ms, what, request })
 }
 
-impl From<&Answer> for internal::Answer {
-    fn from(answer: &Answer) -> Self {
-        let Answer { author, request: request_id, revision, unchanged } = answer.clone();
+impl From<&CachedOutcome> for internal::Answer {
+    fn from(answer: &CachedOutcome) -> Self {
+        let CachedOutcome { author, request: request_id, revision, unchanged } = answer.clone();
         Self { author, request_id, revision, unchanged }
     }
 }
 
-impl From<internal::Answer> for Answer {
+impl From<internal::Answer> for CachedOutcome {
     fn from(wire: internal::Answer) -> Self {
         let internal::Answer { author, request_id: request, revision, unchanged } = wire;
         Self { author, request, revision, unchanged }

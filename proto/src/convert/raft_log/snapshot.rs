@@ -7,7 +7,7 @@ use lvsmesh_core::document::feature_level::{for_client, level};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::pki::join_tokens::{JoinTokens, Token};
 use lvsmesh_core::pki::operators::Operator;
-use lvsmesh_core::state::{Earlier, History, Inconsistent, Parts, Revision, State};
+use lvsmesh_core::state::{EarlierRevision, History, Inconsistent, Parts, Revision, State};
 use lvsmesh_core::version::{Feature, OLDEST};
 use prost::Message as _;
 
@@ -38,7 +38,7 @@ pub(crate) fn encode_snapshot_at(client: u32, state: &State) -> Vec<u8> {
     if earlier.chain([&**state.document()]).any(|document| level(document) > client) {
         let document = Arc::new(for_client(state.document(), client));
         let current = parts.history.revisions().next().map(|it| Revision { document, ..it });
-        parts.history = History::whole(current.into_iter().collect()).unwrap_or_default();
+        parts.history = History::from_revisions(current.into_iter().collect()).unwrap_or_default();
         // It refers to an earlier revision.
         parts.trial = None;
     }
@@ -225,18 +225,18 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
 /// Revisions, oldest first: each with its document, or all but the last with how they differ from the next.
 fn history(mut stored: Vec<internal::StoredRevision>) -> Result<History, DecodeError> {
     if stored.iter().all(|revision| revision.change.is_none()) {
-        return Ok(History::whole(collect(stored, revision)?)?);
+        return Ok(History::from_revisions(collect(stored, revision)?)?);
     }
     let missing = DecodeError::Missing { field: "snapshot.history" };
     let last = revision(stored.pop().ok_or(missing)?)?;
     let earlier = collect(stored, |stored| {
         let change = stored.change.ok_or(DecodeError::Missing { field: "revision.change" })?;
-        Ok::<_, DecodeError>(Earlier {
+        Ok::<_, DecodeError>(EarlierRevision {
             summary: summary(stored.summary)?,
             document: document_delta::read(change)?,
         })
     })?;
-    Ok(History::of(earlier, last)?)
+    Ok(History::from_deltas(earlier, last)?)
 }
 
 fn revision(stored: internal::StoredRevision) -> Result<Revision, DecodeError> {

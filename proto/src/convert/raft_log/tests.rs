@@ -4,13 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use lvsmesh_core::command::{
-    Act, Amend, Apply, Candidate, Command, Discovered, Drain, Enrol, Fate, HealthChange, Outcome,
-    Override, Place, Rating, Readiness, RevisionSummary, Share, SourceStatus, Try, Verdict,
+    Amend, Apply, AuditRecord, Candidate, Command, ConfirmationUpdate, Discovered, Drain,
+    DynamicWeight, Enrol, HealthChange, Outcome, Override, Place, Readiness, RevisionSummary,
+    SlowStartStep, SourceStatus, TentativeChange, Verdict,
 };
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::health::Unhealthy;
 use lvsmesh_core::model::{
-    Amendment, Document, NodeId, Pool, PoolSource, RealServer, Role, Service,
+    Document, DocumentDelta, NodeId, Pool, PoolSource, RealServer, Role, Service,
 };
 use lvsmesh_core::pki::ca_rotation::{Authority, RotationStep};
 use lvsmesh_core::pki::join_tokens::Token;
@@ -121,8 +122,8 @@ fn operator() -> impl Strategy<Value = Operator> {
     )
 }
 
-fn act() -> impl Strategy<Value = Act> {
-    (text(), text(), any::<u64>(), text()).prop_map(|(author, from, unix_ms, what)| Act {
+fn act() -> impl Strategy<Value = AuditRecord> {
+    (text(), text(), any::<u64>(), text()).prop_map(|(author, from, unix_ms, what)| AuditRecord {
         request: from.clone(),
         author,
         from,
@@ -154,22 +155,20 @@ fn fact() -> impl Strategy<Value = Fact> {
     ]
 }
 
-fn fate() -> impl Strategy<Value = Fate> {
+fn fate() -> impl Strategy<Value = ConfirmationUpdate> {
     prop_oneof![
-        any::<u64>().prop_map(Fate::Left),
-        text().prop_map(|author| Fate::Confirmed { author }),
-        (text(), text(), any::<u64>()).prop_map(|(author, why, unix_ms)| Fate::TakenBack {
-            author,
-            why,
-            unix_ms
+        any::<u64>().prop_map(ConfirmationUpdate::Left),
+        text().prop_map(|author| ConfirmationUpdate::Confirmed { author }),
+        (text(), text(), any::<u64>()).prop_map(|(author, why, unix_ms)| {
+            ConfirmationUpdate::TakenBack { author, why, unix_ms }
         }),
     ]
 }
 
-fn attempt(state: &State, document: &Document, within_ms: u64, well: String) -> Try {
-    let (base, amendment) = (state.revision(), Amendment::between(state.document(), document));
+fn attempt(state: &State, document: &Document, within_ms: u64, well: String) -> TentativeChange {
+    let (base, amendment) = (state.revision(), DocumentDelta::between(state.document(), document));
     let (author, message) = ("operator/ann".into(), "why".into());
-    Try {
+    TentativeChange {
         amend: Amend { base, amendment, author, message, unix_ms: 7 },
         within_ms,
         well: vec![well],
@@ -214,7 +213,7 @@ fn command() -> impl Strategy<Value = Command> {
         (proptest::collection::vec(place, 0..3), option::of(drain))
             .prop_map(|(places, drain)| Command::Drain { places, drain }),
         amend.prop_map(|(before, after, base, author, unix_ms)| {
-            let (amendment, message) = (Amendment::between(&before, &after), "why".to_owned());
+            let (amendment, message) = (DocumentDelta::between(&before, &after), "why".to_owned());
             Command::Amend(Amend { base, amendment, author, message, unix_ms })
         }),
         apply.prop_map(|(document, expected_revision, author, message, unix_ms)| {
@@ -242,10 +241,10 @@ fn command() -> impl Strategy<Value = Command> {
         }),
         proptest::collection::vec(change, 0..4).prop_map(Command::Health),
         (text(), socket(), any::<Option<u32>>()).prop_map(|(pool, real_server, weight)| {
-            Command::Ratings(vec![Rating { pool, real_server, weight }])
+            Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
         }),
         (text(), socket(), any::<u8>()).prop_map(|(pool, real_server, tenths)| {
-            Command::Shares(vec![Share { pool, real_server, tenths }])
+            Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
         }),
         proptest::collection::vec(any::<u64>(), 0..4).prop_map(|nodes| {
             let report =
@@ -311,9 +310,9 @@ fn state() -> impl Strategy<Value = State> {
             let document_on_trial = document.clone();
             let command = if unix_ms == 1 {
                 let (base, amendment) =
-                    (state.revision(), Amendment::between(state.document(), &document));
+                    (state.revision(), DocumentDelta::between(state.document(), &document));
                 let (by, from) = ("local/a".into(), "192.0.2.7".into());
-                let act = Act {
+                let act = AuditRecord {
                     author: by,
                     from,
                     unix_ms: 7,
@@ -323,7 +322,7 @@ fn state() -> impl Strategy<Value = State> {
                 run(&mut state, Command::Asked { act: act.clone(), command: None });
                 let amend = Amend { base, amendment, author, message, unix_ms };
                 // The same request again would be made once.
-                let act = Act { request: "y".into(), ..act };
+                let act = AuditRecord { request: "y".into(), ..act };
                 Command::Asked { act, command: Some(Box::new(Command::Amend(amend))) }
             } else {
                 let expected_revision = None;
@@ -342,10 +341,10 @@ fn state() -> impl Strategy<Value = State> {
         let drain = Drain { author, unix_ms: 7, message, for_reboot: true };
         let places = found.iter().zip([None, Some(80)]);
         let places = places
-            .map(|(real, port)| Place { port, service: None, ..Place::whole(real.address) })
+            .map(|(real, port)| Place { port, service: None, ..Place::all_ports(real.address) })
             .collect();
         run(&mut state, Command::Drain { places, drain: Some(drain) });
-        let places = found.iter().map(|real| Place::whole(real.address)).collect();
+        let places = found.iter().map(|real| Place::all_ports(real.address)).collect();
         let verdict = Verdict::Weight(7);
         let (author, message) = (fault.clone(), fault.clone());
         let said = Override { verdict, author, unix_ms: 7, message, end_ms: Some(9) };
@@ -451,7 +450,7 @@ fn a_snapshot_leaves_out_the_oldest_revisions_that_do_not_fit() {
         };
         Revision { summary, document: Arc::clone(&document) }
     };
-    let history = |from| History::whole((from..12).map(revision).collect()).unwrap();
+    let history = |from| History::from_revisions((from..12).map(revision).collect()).unwrap();
     let all = remembered(documents(&history(7)), HISTORY_BYTES).0;
     assert_eq!(all.len(), 5);
     let size = |kept: &[internal::StoredRevision]| -> usize {
@@ -506,7 +505,7 @@ fn two_hundred_weights_take_the_room_of_weights() {
     let whole = encode_entry(&Command::Apply(first.clone()), "", 1, 1).len();
     state.apply(1, Command::Apply(first));
     for change in 1..=200 {
-        let amendment = Amendment::between(state.document(), &large(1 + change));
+        let amendment = DocumentDelta::between(state.document(), &large(1 + change));
         let (author, message) = ("operator/ann".into(), "a little more".into());
         let base = state.revision();
         let amend = Command::Amend(Amend { base, amendment, author, message, unix_ms: 0 });
@@ -517,7 +516,7 @@ fn two_hundred_weights_take_the_room_of_weights() {
     }
     let snapshot = encode_snapshot(&state);
     assert!(snapshot.len() < whole + 200 * 300, "{} bytes, {whole} for one", snapshot.len());
-    assert_eq!(state.at(151).unwrap().document.pools, large(151).pools);
+    assert_eq!(state.get_revision(151).unwrap().document.pools, large(151).pools);
     assert_eq!(decode_snapshot(&snapshot), Ok(state));
 }
 
@@ -680,7 +679,7 @@ fn changes_of_one_weight_cost_what_they_change_and_not_the_document() {
         let mut next = document.clone();
         let PoolSource::Listed(listed) = &mut next.pools[index].source else { unreachable!() };
         listed[3].weight = 7;
-        let amendment = Amendment::between(&document, &next);
+        let amendment = DocumentDelta::between(&document, &next);
         let (base, author, message) = (state.revision(), author.clone(), message.clone());
         let amend = Amend { base, amendment, author, message, unix_ms: 0 };
         changes += run(&mut state, Command::Amend(amend));

@@ -91,7 +91,7 @@ impl Timing {
             (3, interval)
         } else if check.kind == CheckKind::Command {
             (0, Duration::from_secs(1))
-        } else if check.kind.asks_for_a_page() {
+        } else if check.kind.is_http() {
             (1, Duration::from_secs(3))
         } else {
             (1, Duration::from_secs(1))

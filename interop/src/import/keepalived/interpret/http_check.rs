@@ -1,6 +1,6 @@
 //! What `HTTP_GET` and `SSL_GET` ask for.
 
-use lvsmesh_core::model::{Check, CheckKind, Page, Statuses};
+use lvsmesh_core::model::{Check, CheckKind, HttpCheck, Statuses};
 use regex_lite::Regex;
 
 use crate::import::keepalived::syntax_tree::Node;
@@ -35,8 +35,8 @@ pub(super) fn page_checks(
     found
 }
 
-fn page(url: &Node, outcomes: &mut Outcomes) -> Page {
-    let mut found = Page::default();
+fn page(url: &Node, outcomes: &mut Outcomes) -> HttpCheck {
+    let mut found = HttpCheck::default();
     let inverted = url.children.iter().any(|node| node.keyword() == "regex_no_match");
     for node in &url.children {
         let value = node.value(1).unwrap_or_default();

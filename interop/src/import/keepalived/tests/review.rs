@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lvsmesh_core::model::{
-    Check, CheckKind, Exchange, Forwarding, Lookup, NewServers, NoQuorum, OnFailure, Page, Pool,
-    RealServer, RecordType, Sorry,
+    Check, CheckKind, Exchange, Forwarding, HttpCheck, Lookup, NewServers, NoQuorum, OnFailure,
+    Pool, RealServer, RecordType, Sorry,
 };
 
 use super::*;
@@ -235,9 +235,9 @@ fn a_page_is_asked_for_as_keepalived_did() {
     let (checks, report) = asked(
         "  HTTP_GET {\n   url {\n    regex down\n    regex_no_match\n   }\n   url {\n    path /two\n   }\n  }\n",
     );
-    let two = Page { path: "/two".into(), ..Page::default() };
+    let two = HttpCheck { path: "/two".into(), ..HttpCheck::default() };
     let pages: Vec<_> = checks.into_iter().map(|check| (check.kind, check.page)).collect();
-    assert_eq!(pages, [Page::default(), two].map(|page| (CheckKind::Http, Some(page))));
+    assert_eq!(pages, [HttpCheck::default(), two].map(|page| (CheckKind::Http, Some(page))));
     assert!(report.text().contains("negated matches are not supported"), "{}", report.text());
 }
 

@@ -107,8 +107,8 @@ enum Step {
     Plain(Command),
     Amend(Document),
     Try(Document),
-    Trial(Fate),
-    Asked(Act, Box<Self>),
+    Trial(ConfirmationUpdate),
+    Asked(AuditRecord, Box<Self>),
 }
 
 impl Step {
@@ -157,14 +157,14 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
         message: String::new(),
         end_ms,
     });
-    let whole = last().prop_map(|last| vec![Place::whole(real(last).address)]);
+    let whole = last().prop_map(|last| vec![Place::all_ports(real(last).address)]);
     vec![
         vec(health, 0..5).prop_map(Command::Health).boxed(),
         (0..9_u128).prop_map(|id| Command::SetFleetId(FleetId::for_upgraded_fleet(id))).boxed(),
         (0..3_u64, 1..9_u64, 0..60_u64, last(), option::of(drain.clone()))
             .prop_map(|(journal, number, base, last, drain)| {
                 let command =
-                    Command::Drain { places: vec![Place::whole(real(last).address)], drain };
+                    Command::Drain { places: vec![Place::all_ports(real(last).address)], drain };
                 Command::Merge(Merge {
                     journal,
                     changes: vec![LocalChange { number, base, unix_ms: 3, command }],
@@ -194,12 +194,12 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
         (0..3_u64).prop_map(|unix_ms| Command::EndOverrides { unix_ms }).boxed(),
         (key(), 0..12_u8)
             .prop_map(|((pool, real_server), tenths)| {
-                Command::Shares(vec![Share { pool, real_server, tenths }])
+                Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
             })
             .boxed(),
         (key(), option::of(0..4_u32))
             .prop_map(|((pool, real_server), weight)| {
-                Command::Ratings(vec![Rating { pool, real_server, weight }])
+                Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
             })
             .boxed(),
         (key(), status(), servers())
@@ -398,11 +398,11 @@ fn slow_start_of_a_removed_node() -> State {
     for command in [
         Step::Amend(document).command(&state),
         Command::Health(vec![HealthChange { pool, real_server, fault: Some("refused".into()) }]),
-        Command::Override { places: vec![Place::whole(real(3).address)], said: Some(up) },
+        Command::Override { places: vec![Place::all_ports(real(3).address)], said: Some(up) },
     ] {
         state.apply(state.applied() + 1, command);
     }
-    assert_eq!(state.shares().count(), 1);
+    assert_eq!(state.slow_starts().count(), 1);
     state.apply(state.applied() + 1, Command::Remove { name: node(3).name, vacates: true });
     state
 }
@@ -411,7 +411,7 @@ fn slow_start_of_a_removed_node() -> State {
 fn a_slow_start_that_the_previous_release_left_in_a_snapshot_is_dropped() {
     let state = slow_start_of_a_removed_node();
     let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
-    let share = Share { pool: "a".into(), real_server: real(3).socket_addr(), tenths: 1 };
+    let share = SlowStartStep { pool: "a".into(), real_server: real(3).socket_addr(), tenths: 1 };
     snapshot.shares = vec![(&share).into()];
     assert_eq!(decode_snapshot(&snapshot.encode_to_vec()), Ok(state));
 }
