@@ -1,4 +1,4 @@
-//! The gRPC server: one port for operators and agents, one table for who may call what.
+//! The gRPC server. Operators and agents share one port and one authorization table.
 
 mod apply;
 pub mod authorization;
@@ -57,7 +57,7 @@ use control_service::ControlService;
 use grpc_health::HealthService;
 pub use handler_state::Handles;
 use peer_service::PeerService;
-pub(crate) use pending_change::Changes;
+pub(crate) use pending_change::ChangeHandles;
 pub(crate) use push_pool_members::PoolSync;
 
 use crate::raft::transport::MAX_BATCH_BYTES;
@@ -68,75 +68,79 @@ use crate::transport::unix_socket::LocalSocket;
 #[doc(hidden)]
 pub use {crate::released_paths::in_api::*, crate::status::ipvs_table as table, crate::ui as page};
 
-/// A request longer than this is refused. A Raft message may carry a snapshot with 200 documents.
-const LONGEST_RAFT_BATCH: usize = MAX_BATCH_BYTES + (1 << 20);
-/// A document of ten thousand real servers has about 1 MiB.
-const LONGEST_REQUEST: usize = 8 << 20;
-/// Calls at once on one connection.
-const STREAMS: u32 = 256;
-/// A client that has vanished is noticed after the sum of both.
+/// Maximum size of a `Peer` request, in bytes. A Raft message may carry a snapshot with 200 revisions.
+const MAX_PEER_REQUEST_LEN: usize = MAX_BATCH_BYTES + (1 << 20);
+/// Maximum size of a `Control` request, in bytes. A document with 10,000 real servers takes about 1 MiB.
+const MAX_CONTROL_REQUEST_LEN: usize = 8 << 20;
+const MAX_CONCURRENT_STREAMS: u32 = 256;
+/// A dead client is detected after this interval plus `KEEPALIVE_TIMEOUT`.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why there is no server.
+/// An error that prevents the gRPC server from starting or running.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// Another program has the address.
+    /// The listen address cannot be bound, usually because it is in use.
     #[error("cannot listen on listen.grpc {address}")]
     Bind {
         address: SocketAddr,
         #[source]
         source: std::io::Error,
     },
-    /// The certificates, or the listener broke.
+    /// The certificates are unusable, or the listener failed.
     #[error("the gRPC server failed")]
     Serve(#[source] tonic::transport::Error),
-    /// What the program was built with.
+    /// The compiled-in protobuf descriptors are invalid.
     #[error("cannot start the gRPC reflection service")]
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
-/// The server's listener, bound.
+/// The gRPC server's bound listeners.
 #[derive(Debug)]
 pub struct Api {
     listener: TcpListener,
-    local: Option<LocalSocket>,
+    local_socket: Option<LocalSocket>,
 }
 
 impl Api {
-    /// Takes the address.
+    /// Binds the TCP listener.
     ///
     /// # Errors
     ///
-    /// If another program has it.
+    /// If the address cannot be bound, usually because it is in use.
     pub async fn bind(address: SocketAddr) -> Result<Self, ServerError> {
         let listener = TcpListener::bind(address)
             .await
             .map_err(|source| ServerError::Bind { address, source })?;
-        Ok(Self { listener, local: None })
+        Ok(Self { listener, local_socket: None })
     }
 
-    /// Also serves operators on this machine, over a socket in that directory. The agent goes on without one.
+    /// Adds a Unix socket in `run_dir` for local operators. A failure is logged, and the agent continues without the
+    /// socket.
     #[must_use]
-    pub fn and_locally(self, run_dir: &Path) -> Self {
-        let local = LocalSocket::bind(run_dir)
+    pub fn with_local_socket(self, run_dir: &Path) -> Self {
+        let local_socket = LocalSocket::bind(run_dir)
             .map_err(|error| {
                 let run_dir = run_dir.display();
                 tracing::warn!(%error, %run_dir, "cannot create the local socket for lvsctl; lvsctl now needs a client certificate, even as root on this machine");
             })
             .ok();
-        Self { local, ..self }
+        Self { local_socket, ..self }
     }
 
-    /// Serves until shutdown, and then until the calls under way are answered. `pages`: those for Prometheus.
+    /// Serves until shutdown, then finishes the requests in flight. `prometheus_routes` are served on the same port.
     ///
     /// # Errors
     ///
-    /// If the certificates cannot be used, or the listener breaks.
-    pub async fn serve(self, handles: Handles, pages: axum::Router) -> Result<(), ServerError> {
+    /// If the certificates are unusable or the listener fails.
+    pub async fn serve(
+        self,
+        handles: Handles,
+        prometheus_routes: axum::Router,
+    ) -> Result<(), ServerError> {
         let Handles { fleet, pki, shutdown, .. } = &handles;
         let credentials = pki.credentials.as_ref();
-        let authority = match credentials {
+        let authorization = match credentials {
             Some(_) => Authorization::Certificates {
                 fleet: fleet.identity.fleet.clone(),
                 state: fleet.raft.state.clone(),
@@ -144,37 +148,42 @@ impl Api {
             None => Authorization::Anybody,
         };
         let control = ControlServer::new(ControlService::new(handles.clone()))
-            .max_decoding_message_size(LONGEST_REQUEST);
+            .max_decoding_message_size(MAX_CONTROL_REQUEST_LEN);
         let peer = PeerServer::new(PeerService::new(handles.clone()))
-            .max_decoding_message_size(LONGEST_RAFT_BATCH);
+            .max_decoding_message_size(MAX_PEER_REQUEST_LEN);
         let health = HealthServer::new(HealthService::new(fleet.clone(), shutdown.clone()));
-        let (current, older) = (reflection::current(shutdown)?, reflection::older(shutdown)?);
-        let server = |authority: Authorization| {
+        let (reflection_v1, reflection_v1alpha) =
+            (reflection::v1_service(shutdown)?, reflection::v1alpha_service(shutdown)?);
+        let server = |authorization: Authorization| {
             let peers = fleet.authenticator();
             Server::builder()
-                .max_concurrent_streams(STREAMS)
+                .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
                 .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
                 .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-                .layer(tower::layer::layer_fn(move |inner| authority.guard(peers.clone(), inner)))
-                .add_routes(Routes::default().into_axum_router().merge(pages.clone()).into())
+                .layer(tower::layer::layer_fn(move |inner| {
+                    authorization.guard(peers.clone(), inner)
+                }))
+                .add_routes(
+                    Routes::default().into_axum_router().merge(prometheus_routes.clone()).into(),
+                )
                 .add_service(control.clone())
                 .add_service(health.clone())
-                .add_service(current.clone())
-                .add_service(older.clone())
+                .add_service(reflection_v1.clone())
+                .add_service(reflection_v1alpha.clone())
         };
-        let local = async {
-            let Some(socket) = self.local else { return Ok(()) };
+        let serve_local = async {
+            let Some(socket) = self.local_socket else { return Ok(()) };
             let identity = &fleet.identity;
-            let authority = Authorization::Local {
+            let authorization = Authorization::Local {
                 id: identity.id,
                 name: identity.name.clone(),
                 state: fleet.raft.state.clone(),
             };
             let stopping = shutdown.cancelled();
-            server(authority).serve_with_incoming_shutdown(socket.connections(), stopping).await
+            server(authorization).serve_with_incoming_shutdown(socket.connections(), stopping).await
         };
-        let everywhere = async {
-            let server = server(authority).add_service(peer);
+        let serve_tcp = async {
+            let server = server(authorization).add_service(peer);
             let stopping = shutdown.cancelled();
             match credentials {
                 Some(credentials) => {
@@ -188,6 +197,6 @@ impl Api {
                 }
             }
         };
-        tokio::try_join!(everywhere, local).map(drop).map_err(ServerError::Serve)
+        tokio::try_join!(serve_tcp, serve_local).map(drop).map_err(ServerError::Serve)
     }
 }

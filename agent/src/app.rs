@@ -166,7 +166,7 @@ impl Parts {
             warn_without_ipvs().await;
         }
         make_run_dir(&config.run_dir)?;
-        let api = api.and_locally(&config.run_dir);
+        let api = api.with_local_socket(&config.run_dir);
         let applied = AppliedIndex::open(&config.run_dir, &identity.fleet, identity.id)
             .map_err(system("open the applied index file"))?;
         let guard = start_guard(config).await?;

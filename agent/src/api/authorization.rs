@@ -1,7 +1,7 @@
-//! Who may call what: one table, and the layer that checks every call against it before the handler runs.
+//! Authorization: the access table for all RPCs, and the layer that checks each request before its handler runs.
 //!
-//! *In*: the path of a call and the certificate of the caller. *Out*: a [`Caller`] among the request's extensions and a span around the
-//! handler, or a refusal.
+//! *In*: the request path and the client certificate. *Out*: a [`Caller`] in the request's extensions and a span around
+//! the handler, or an error response.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -39,39 +39,38 @@ use crate::tls::peer_identity::{
 };
 use crate::transport::authenticator::{Authenticator, read_callee, read_claim, write_identity};
 
-/// Who may call.
+/// The callers that may use an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Operators of that role or a higher one, and members that pass on what such an operator asked of them. Of its own accord a node only looks.
+    /// Operators with at least this role, and members that forward such an operator's request. A node acting for itself
+    /// is a viewer.
     Role(OperatorRole),
-    /// The same; and any member, for what belongs to its own machine alone.
+    /// Like `Role`, and also any member for requests that concern only its own machine.
     RoleOrOwn(OperatorRole),
-    /// Members of the fleet.
     Member,
-    /// Directors.
     Director,
-    /// Directors, and a witness while it leads.
+    /// Directors, and a witness while it is the leader.
     DirectorOrLeader,
-    /// Nodes that the handler identifies by each message, because earlier releases send their ID only there.
+    /// Nodes that the handler identifies from each message, because earlier releases send their ID only there.
     IdentifiedByMessage,
-    /// Any node certificate, to join.
+    /// Any caller with a node certificate, so that it can join.
     Node,
-    /// Machines that are to become nodes, or whose certificates have ended: they need not show one. The call itself asks for another proof.
+    /// No certificate is required, for machines that are enrolling or whose certificate has expired. The handler
+    /// requires other proof.
     Anybody,
 }
 
-/// An RPC and who may call it.
+/// An entry of the access table.
 #[derive(Clone, Copy, Debug)]
 pub struct Rpc {
-    /// As in the HTTP/2 path: `/PACKAGE.SERVICE/METHOD`.
+    /// The HTTP/2 path: `/PACKAGE.SERVICE/METHOD`.
     pub path: &'static str,
-    /// Who may call it.
     pub access: Access,
-    /// Name of the span around its handler; `None` for calls that would only be noise in a trace.
+    /// Name of the handler's span; `None` for calls that would only add noise to a trace.
     pub span: Option<&'static str>,
 }
 
-/// Every RPC there is, with the least role that may call it. One that is not here is refused.
+/// The access table. Requests for unlisted RPCs are denied.
 #[rustfmt::skip]
 pub const RPCS: [Rpc; 74] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
@@ -150,39 +149,38 @@ pub const RPCS: [Rpc; 74] = [
     Rpc { path: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", access: Role(Viewer), span: None },
 ];
 
-/// What Prometheus gets on the same port, by plain HTTP/2.
-const PAGES: [Rpc; 2] = [
+/// Plain HTTP/2 endpoints for Prometheus on the same port.
+const PROMETHEUS_ENDPOINTS: [Rpc; 2] = [
     Rpc { path: "/metrics", access: Role(Viewer), span: None },
     Rpc { path: "/targets", access: Role(Viewer), span: None },
 ];
 
-/// Whose calls are accepted.
+/// The authorization policy of a listener.
 #[derive(Clone, Debug)]
 pub enum Authorization {
-    /// Callers with a certificate of this fleet; of nodes, those that are members.
+    /// Accepts callers with a certificate of this fleet. Nodes must also be members.
     Certificates {
         fleet: String,
-        /// Who is a member.
+        /// Used to check membership.
         state: watch::Receiver<Applied>,
     },
-    /// Of whoever runs this machine, over its socket: an admin on a director, elsewhere a viewer.
+    /// Accepts the machine's administrator on the Unix socket, as an admin on a director and as a viewer elsewhere.
     Local {
-        /// This node.
         id: NodeId,
         name: String,
-        /// Whether it is a director.
+        /// Used to check whether this node is a director.
         state: watch::Receiver<Applied>,
     },
-    /// Anybody's: `--insecure`.
+    /// Accepts all callers (`--insecure`).
     Anybody,
 }
 
-/// What a request presents.
+/// The path and credentials of a request.
 struct Call<'a> {
     path: &'a str,
     certificate: Option<&'a [u8]>,
-    /// For whom the caller says that it asks.
-    behalf: Option<ForwardedCaller>,
+    /// The original caller on whose behalf the request claims to be forwarded.
+    forwarded_for: Option<ForwardedCaller>,
     claim: Claim,
     callee: Option<NodeId>,
     /// Set once the caller is identified as a member.
@@ -197,16 +195,18 @@ impl Call<'_> {
         }
         match rpc.access {
             IdentifiedByMessage => return Ok(()),
-            Role(_) | RoleOrOwn(_) | Node | Anybody if self.behalf.is_none() => return Ok(()),
+            Role(_) | RoleOrOwn(_) | Node | Anybody if self.forwarded_for.is_none() => {
+                return Ok(());
+            }
             Role(_) | RoleOrOwn(_) | Node | Anybody | Member | Director | DirectorOrLeader => {}
         }
         let sender = view.identify(&self.claim)?;
         if !sender.is_member() {
             return Err(Mismatch::Unassigned.into());
         }
-        let for_directors = rpc.access == Director
+        let requires_director = rpc.access == Director
             || (rpc.access == DirectorOrLeader && sender.node != view.leader);
-        if for_directors && !sender.is_director() {
+        if requires_director && !sender.is_director() {
             return Err(CallError::NotDirector { action: format!("call {}", rpc.path) });
         }
         self.sender = Some(sender);
@@ -215,9 +215,14 @@ impl Call<'_> {
 }
 
 impl Authorization {
-    /// Puts a service behind the table.
-    pub(super) fn guard<S>(&self, peers: Authenticator, inner: S) -> Guarded<S> {
-        Guarded { authority: self.clone(), peers, logged: Arc::default(), inner }
+    /// Wraps a service in the authorization check.
+    pub(super) fn guard<S>(&self, authenticator: Authenticator, inner: S) -> Guarded<S> {
+        Guarded {
+            authorization: self.clone(),
+            authenticator,
+            last_logged_minute: Arc::default(),
+            inner,
+        }
     }
 
     fn authorize(
@@ -228,24 +233,24 @@ impl Authorization {
         let (path, certificate) = (call.path, call.certificate);
         let rpc = RPCS
             .into_iter()
-            .chain(PAGES)
+            .chain(PROMETHEUS_ENDPOINTS)
             .find(|rpc| rpc.path == path)
             .ok_or_else(|| CallError::NoSuchCall { path: path.to_owned() })?;
-        let looks = Grant { role: Viewer, only: None };
+        let viewer_grant = Grant { role: Viewer, only: None };
         let fleet = match self {
             Self::Certificates { fleet, .. } => fleet,
             Self::Anybody => {
                 call.identify_agent(rpc, view)?;
-                return Ok((Caller::Unverified, Grant { role: Admin, ..looks }, rpc));
+                return Ok((Caller::Unverified, Grant { role: Admin, ..viewer_grant }, rpc));
             }
             Self::Local { id, name, state } => {
-                return local(rpc, *id, name, &state.borrow().state)
+                return authorize_local(rpc, *id, name, &state.borrow().state)
                     .map(|grant| (Caller::Local(name.clone()), grant, rpc));
             }
         };
         let certificate = match certificate {
             Some(certificate) => certificate,
-            None if rpc.access == Anybody => return Ok((Caller::Stranger, looks, rpc)),
+            None if rpc.access == Anybody => return Ok((Caller::Stranger, viewer_grant, rpc)),
             None => return Err(CallError::NoCertificate),
         };
         let peer = Peer::from_der(certificate).map_err(CallError::Nobody)?;
@@ -253,18 +258,20 @@ impl Authorization {
             return Err(CallError::OtherFleet { fleet: fleet.clone(), peer });
         }
         let grant = match peer.kind {
-            PeerKind::Operator(role) => operator(rpc, role, &peer, certificate, &view.state),
+            PeerKind::Operator(role) => {
+                authorize_operator(rpc, role, &peer, certificate, &view.state)
+            }
             PeerKind::Node => {
                 call.claim.certificate = Some(node_certificate(&peer, certificate));
-                node(rpc, call, &peer, view)
+                authorize_node(rpc, call, &peer, view)
             }
         };
         grant.map(|grant| (Caller::Certified(peer), grant, rpc))
     }
 }
 
-/// Whoever runs the machine of that node.
-fn local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Grant, CallError> {
+/// Authorizes a caller on the node's Unix socket.
+fn authorize_local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Grant, CallError> {
     let member = state.member(id);
     let role = if member.is_some_and(model::Member::is_director) { Admin } else { Viewer };
     let grant = match rpc.grant(role, member.map(|_| name)) {
@@ -282,62 +289,73 @@ fn local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Grant, CallE
     grant?.ok_or_else(|| CallError::NoSuchCall { path: rpc.path.to_owned() })
 }
 
-/// An operator with a certificate.
-fn operator(
+/// Authorizes a caller with an operator certificate.
+fn authorize_operator(
     rpc: Rpc,
     role: OperatorRole,
     peer: &Peer,
     certificate: &[u8],
     state: &State,
 ) -> Result<Grant, CallError> {
-    // Connections and resumed TLS sessions outlive the handshake's check.
+    // Check expiry on every request, because connections and resumed TLS sessions outlive the handshake.
     if has_expired(certificate, unix_ms()) {
         return Err(CallError::Expired { peer: peer.clone() });
     }
-    // A fleet that made the certificate has its key on record until it is withdrawn.
-    let known = || state.operators().of_key(&fingerprint_of(certificate)?);
-    if !state.join_tokens().are_unused() && known().is_none() {
+    // With the built-in CA, a certificate's key is on record until it is revoked.
+    let find_record = || state.operators().of_key(&fingerprint_of(certificate)?);
+    if !state.join_tokens().are_unused() && find_record().is_none() {
         return Err(CallError::Withdrawn { peer: peer.clone() });
     }
     match rpc.grant(role, None) {
         Ok(Some(grant)) => Ok(grant),
         Ok(None) if rpc.access == Anybody => Ok(Grant { role, only: None }),
         Ok(None) => Err(CallError::Denied { path: rpc.path.to_owned(), peer: peer.clone() }),
-        Err(needed) => Err(lack(peer.to_string(), role, needed, state)),
+        Err(needed) => Err(insufficient_role_error(peer.to_string(), role, needed, state)),
     }
 }
 
-/// A node's agent, perhaps for somebody who has asked it.
-fn node(rpc: Rpc, call: &mut Call<'_>, peer: &Peer, view: &FleetView) -> Result<Grant, CallError> {
+/// Authorizes a node's agent, which may be forwarding another caller's request.
+fn authorize_node(
+    rpc: Rpc,
+    call: &mut Call<'_>,
+    peer: &Peer,
+    view: &FleetView,
+) -> Result<Grant, CallError> {
     call.identify_agent(rpc, view)?;
-    let (state, behalf) = (&view.state, call.behalf.take());
-    // Clients such as Prometheus may use a node's certificate, and know no fleet ID.
-    let client = || {
+    let (state, forwarded_for) = (&view.state, call.forwarded_for.take());
+    // Clients such as Prometheus may use a node's certificate, and send no fleet ID.
+    let identify_by_certificate = || {
         view.identify_node(None, call.claim.certificate.as_ref()).ok().filter(|it| it.is_member())
     };
-    let member = call.sender.or_else(client);
+    let member = call.sender.or_else(identify_by_certificate);
     if member.is_none() && matches!(rpc.access, Role(_) | RoleOrOwn(_)) {
         return Err(CallError::Stranger { peer: peer.clone() });
     }
-    // In a fleet that makes its own certificates operators ask directors. What else comes from a real server, nobody has asked it for.
-    let believed = state.join_tokens().are_unused() || member.is_some_and(Identified::is_director);
-    let role = behalf.as_ref().map_or(Viewer, |behalf| behalf.role);
-    let (role, own) = match role {
+    // With the built-in CA, operators connect to directors, so a role that a real server forwards is not trusted.
+    let is_trusted_forwarder =
+        state.join_tokens().are_unused() || member.is_some_and(Identified::is_director);
+    let role = forwarded_for.as_ref().map_or(Viewer, |forwarded_for| forwarded_for.role);
+    let (role, own_node) = match role {
         Viewer => (Viewer, member.map(|_| peer.name.as_str())),
-        role if believed => (role, None),
+        role if is_trusted_forwarder => (role, None),
         Operator | Editor | Admin => (Viewer, None),
     };
-    match (rpc.grant(role, own), behalf) {
+    match (rpc.grant(role, own_node), forwarded_for) {
         (Ok(grant), _) => Ok(grant.unwrap_or(Grant { role, only: None })),
-        (Err(needed), Some(ForwardedCaller { author, role })) if believed => {
-            Err(lack(author, role, needed, state))
+        (Err(needed), Some(ForwardedCaller { author, role })) if is_trusted_forwarder => {
+            Err(insufficient_role_error(author, role, needed, state))
         }
         (Err(_), _) => Err(CallError::NoOperator { peer: peer.clone() }),
     }
 }
 
-/// Their role is not enough.
-fn lack(who: String, role: OperatorRole, needed: OperatorRole, state: &State) -> CallError {
+/// Builds the error for a caller whose role is too low.
+fn insufficient_role_error(
+    who: String,
+    role: OperatorRole,
+    needed: OperatorRole,
+    state: &State,
+) -> CallError {
     let hint = match state.join_tokens().are_unused() {
         true => {
             format!("this operation needs a client certificate with the URI {}", role_uri(needed))
@@ -348,13 +366,18 @@ fn lack(who: String, role: OperatorRole, needed: OperatorRole, state: &State) ->
 }
 
 impl Rpc {
-    /// Whether somebody of that role may call it, or if not, a machine for itself. `None`: it is for agents, whatever the role.
+    /// Returns the grant for a caller with `role`, falling back to a grant limited to `own_node` where the RPC allows
+    /// it. Returns `None` if the RPC is for agents, regardless of role.
     ///
     /// # Errors
     ///
-    /// The role that is needed.
-    fn grant(self, role: OperatorRole, own: Option<&str>) -> Result<Option<Grant>, OperatorRole> {
-        match (self.access, own) {
+    /// The required role.
+    fn grant(
+        self,
+        role: OperatorRole,
+        own_node: Option<&str>,
+    ) -> Result<Option<Grant>, OperatorRole> {
+        match (self.access, own_node) {
             (Role(needed) | RoleOrOwn(needed), _) if role >= needed => {
                 Ok(Some(Grant { role, only: None }))
             }
@@ -367,12 +390,12 @@ impl Rpc {
     }
 }
 
-/// What somebody of that role may call of the service `Control`, and a machine for itself.
-pub(super) fn permissions(role: OperatorRole, own: Option<&str>) -> Vec<v1::Permission> {
+/// Lists the permissions on the `Control` service for a caller with `role` that may also act on `own_node`.
+pub(super) fn permissions(role: OperatorRole, own_node: Option<&str>) -> Vec<v1::Permission> {
     let permission = |rpc: Rpc| {
         let call = rpc.path.strip_prefix("/lvsmesh.v1.Control/")?;
         let (Role(needed) | RoleOrOwn(needed)) = rpc.access else { return None };
-        let grant = rpc.grant(role, own).ok().flatten();
+        let grant = rpc.grant(role, own_node).ok().flatten();
         Some(v1::Permission {
             call: call.to_owned(),
             role: needed.to_string(),
@@ -399,13 +422,14 @@ impl<S> Layer<S> for Authorization {
     }
 }
 
-/// A service behind the table.
+/// A service wrapped in the authorization check.
 #[derive(Clone, Debug)]
 pub struct Guarded<S> {
-    authority: Authorization,
-    peers: Authenticator,
-    /// The minute in which a rejected agent was last logged. Agents retry several times a second.
-    logged: Arc<AtomicU64>,
+    authorization: Authorization,
+    authenticator: Authenticator,
+    /// The minute in which a rejected agent was last logged. Limits logging, because agents retry several times a
+    /// second.
+    last_logged_minute: Arc<AtomicU64>,
     inner: S,
 }
 
@@ -425,7 +449,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let view = self.peers.view();
+        let view = self.authenticator.view();
         let (decision, claim, sender) = {
             let certificates = request
                 .extensions()
@@ -436,26 +460,27 @@ where
             let mut call = Call {
                 path: request.uri().path(),
                 certificate: leaf.map(CertificateDer::as_ref),
-                behalf: ForwardedCaller::of(headers),
+                forwarded_for: ForwardedCaller::of(headers),
                 claim: read_claim(headers),
                 callee: read_callee(headers),
                 sender: None,
             };
-            (self.authority.authorize(&mut call, &view), call.claim, call.sender)
+            (self.authorization.authorize(&mut call, &view), call.claim, call.sender)
         };
         let (caller, grant, rpc) = match decision {
             Ok(decision) => decision,
             Err(refusal) => {
                 let minute = unix_ms() / 60_000;
                 if !matches!(refusal, CallError::Unidentified(_))
-                    || self.logged.swap(minute, Ordering::Relaxed) != minute
+                    || self.last_logged_minute.swap(minute, Ordering::Relaxed) != minute
                 {
                     let node = claim.certificate.map(|certificate| certificate.name);
                     tracing::warn!(path = request.uri().path(), node, %refusal, "request denied");
                 }
                 let mut response = Status::from(refusal).into_http();
-                // gRPC refuses with 200, which Prometheus would take for an empty page.
-                if PAGES.iter().any(|page| page.path == request.uri().path()) {
+                // gRPC errors have HTTP status 200, which Prometheus would treat as an empty scrape.
+                if PROMETHEUS_ENDPOINTS.iter().any(|endpoint| endpoint.path == request.uri().path())
+                {
                     *response.status_mut() = StatusCode::FORBIDDEN;
                 }
                 return Box::pin(async { Ok(response) });
@@ -475,7 +500,7 @@ where
             async {
                 let mut response = call.await?;
                 response.headers_mut().extend(identity);
-                note_outcome(&response);
+                record_grpc_status(&response);
                 Ok(response)
             }
             .instrument(span),
@@ -483,7 +508,7 @@ where
     }
 }
 
-/// The span of one call, a child of the caller's.
+/// Creates the server span of a request, as a child of the caller's span.
 fn server_span<B>(name: &'static str, request: &Request<B>) -> Span {
     let span = info_span!(
         "api.call",
@@ -498,8 +523,8 @@ fn server_span<B>(name: &'static str, request: &Request<B>) -> Span {
     span
 }
 
-/// A call that fails before its first message has its status among the headers (gRPC's "trailers only").
-fn note_outcome<R>(response: &Response<R>) {
+/// Records an error in the span if the response is a gRPC "trailers-only" response, whose status is in the headers.
+fn record_grpc_status<R>(response: &Response<R>) {
     if let Some(status) = Status::from_header_map(response.headers())
         && status.code() != tonic::Code::Ok
     {

@@ -1,4 +1,4 @@
-//! `lvsctl snapshot save`: the state in the form of a backup, as a stream.
+//! `lvsctl snapshot save`: streams the state in the backup format.
 
 use std::pin::Pin;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -13,36 +13,37 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
-/// Bytes of one message.
-const PIECE: usize = 256 << 10;
+/// Size of one streamed chunk, in bytes.
+const CHUNK_LEN: usize = 256 << 10;
 
-/// The stream.
-pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<SaveSnapshotResponse, Status>> + Send>>;
+pub(super) type ChunkStream =
+    Pin<Box<dyn Stream<Item = Result<SaveSnapshotResponse, Status>> + Send>>;
 
-/// Sends the leader's state, which a majority has just confirmed to be the newest; with `stale`, what this node has applied.
+/// Streams the leader's state after a majority has confirmed its leadership. With `stale`, streams this node's applied
+/// state instead.
 pub(super) async fn save(
     fleet: &FleetHandle,
     context: &CallContext,
     stale: bool,
-) -> Result<Pieces, CallError> {
+) -> Result<ChunkStream, CallError> {
     if stale {
-        return Ok(pieces(&here(fleet, context, true)));
+        return Ok(into_chunks(&encode_local_state(fleet, context, true)));
     }
     let started = Instant::now();
-    let answer = fleet.leader.call(
+    let response = fleet.leader.call(
         context,
         || async {
             fleet.leader.confirm().await?;
-            Ok(pieces(&here(fleet, context, false)))
+            Ok(into_chunks(&encode_local_state(fleet, context, false)))
         },
         async |channels, address| {
             let request = context.request(SaveSnapshotRequest { stale: false });
-            let answer = channels.control_client(address).save_snapshot(request).await?;
-            Ok(answer.into_inner().boxed() as Pieces)
+            let response = channels.control_client(address).save_snapshot(request).await?;
+            Ok(response.into_inner().boxed() as ChunkStream)
         },
     );
-    answer.await.map_err(|error| {
-        // A read changes nothing, so there is nothing to confirm.
+    response.await.map_err(|error| {
+        // A read has no effect that could be unconfirmed, so report the missing quorum.
         if matches!(error, CallError::Unconfirmed { .. }) {
             CallError::NoQuorum { waited_ms: started.elapsed().as_millis() }
         } else {
@@ -51,19 +52,19 @@ pub(super) async fn save(
     })
 }
 
-fn here(fleet: &FleetHandle, context: &CallContext, stale: bool) -> Vec<u8> {
+fn encode_local_state(fleet: &FleetHandle, context: &CallContext, stale: bool) -> Vec<u8> {
     let state = fleet.raft.state.borrow().state.clone();
     let status = fleet.raft.status.borrow().clone();
     let ids = |ids: &std::collections::BTreeSet<_>| {
         ids.iter().map(|id: &lvsmesh_core::model::NodeId| id.0).collect()
     };
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let header = SnapshotHeader {
         epoch: fleet.identity.epoch,
         term: status.term,
         voters: ids(&status.voters),
         learners: ids(&status.learners),
-        taken_unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+        taken_unix_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
         taken_by: fleet.identity.name.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         stale,
@@ -72,10 +73,10 @@ fn here(fleet: &FleetHandle, context: &CallContext, stale: bool) -> Vec<u8> {
     backup::encode_for(context.level, header, &state)
 }
 
-fn pieces(file: &[u8]) -> Pieces {
-    let pieces: Vec<_> = file
-        .chunks(PIECE)
-        .map(|piece| Ok(SaveSnapshotResponse { piece: piece.to_vec() }))
+fn into_chunks(file: &[u8]) -> ChunkStream {
+    let chunks: Vec<_> = file
+        .chunks(CHUNK_LEN)
+        .map(|chunk| Ok(SaveSnapshotResponse { piece: chunk.to_vec() }))
         .collect();
-    stream::iter(pieces).boxed()
+    stream::iter(chunks).boxed()
 }

@@ -1,4 +1,4 @@
-//! `lvsctl ca`: who trusts whom, and another authority in place of the one that signs.
+//! `lvsctl ca`: lists the nodes' certificates and rotates the CA.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::pki::handle::Pki;
 use crate::tls::fingerprint::Pin;
 
 pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
-    let answers = pki.fleet.answers().await;
+    let reports = pki.fleet.answers().await;
     let state = pki.fleet.applied();
     let made_by = match (&pki.keys, &pki.credentials) {
         (Some(_), _) => "fleet",
@@ -25,24 +25,24 @@ pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
         (None, None) => "none",
     };
     let node = |member: &lvsmesh_core::model::Member| {
-        let silent = |reason: &str| v1::NodeCertificate {
+        let unavailable = |reason: &str| v1::NodeCertificate {
             silent: reason.to_owned(),
             ..v1::NodeCertificate::default()
         };
-        let shown = match answers.get(&member.id) {
-            Some(Ok(said)) => {
-                let too_old = || silent("its version does not report certificates");
-                said.certificate.clone().unwrap_or_else(too_old)
+        let certificate = match reports.get(&member.id) {
+            Some(Ok(report)) => {
+                let too_old = || unavailable("its version does not report certificates");
+                report.certificate.clone().unwrap_or_else(too_old)
             }
-            Some(Err(reason)) => silent(&reason.to_string()),
-            None => silent("it was not queried"),
+            Some(Err(reason)) => unavailable(&reason.to_string()),
+            None => unavailable("it was not queried"),
         };
-        v1::NodeCertificate { node: member.name.clone(), ..shown }
+        v1::NodeCertificate { node: member.name.clone(), ..certificate }
     };
     v1::ListCertificatesResponse {
         made_by: made_by.to_owned(),
         nodes: state.members().map(node).collect(),
-        rotation: progress(&state, &answers),
+        rotation: progress(&state, &reports),
     }
 }
 
@@ -53,14 +53,14 @@ pub(super) async fn rotate(
     if pki.keys.is_none() {
         return Err(CallError::NotItsOwn);
     }
-    // Whoever repeats it finds the replacement under way.
+    // Safe to retry, because a repeated request finds the rotation in progress.
     let context = CallContext::from_call(&request, "", true);
     let message = request.into_inner();
     pki.fleet
         .leader
         .call(
             &context,
-            || rotate_here(pki, &context, &message),
+            || rotate_on_leader(pki, &context, &message),
             async |channels, address| {
                 channels
                     .control_client(address)
@@ -72,7 +72,7 @@ pub(super) async fn rotate(
         .await
 }
 
-async fn rotate_here(
+async fn rotate_on_leader(
     pki: &Pki,
     context: &CallContext,
     message: &v1::RotateAuthorityRequest,
@@ -87,7 +87,7 @@ async fn rotate_here(
     };
     let without = message.without.iter().map(id).collect::<Result<BTreeSet<_>, _>>()?;
     let tokens = || u32::try_from(state.join_tokens().tokens().len()).unwrap_or(u32::MAX);
-    let (to, tokens, under_way) = match &state.authorities().rotation {
+    let (to, tokens, in_progress) = match &state.authorities().rotation {
         Some(rotation) if rotation.signs => (rotation.next.pin, 0, true),
         Some(rotation) => (rotation.next.pin, tokens(), true),
         None => (begin(pki, context.author.clone()).await?.pin, tokens(), false),
@@ -95,21 +95,28 @@ async fn rotate_here(
     if !without.is_empty() {
         pki.fleet.leader.propose(Command::Authority(RotationStep::Without(without))).await?;
     }
-    let ending =
+    let expiring =
         state.operators().all().filter(|it| it.end_ms > unix_ms() && it.ahead_by != Some(to));
-    let signs = state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
-    let ending = ending.filter(|it| it.outgoing || !signs).map(Into::into).collect();
+    let next_ca_signs =
+        state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
+    let expiring = expiring.filter(|it| it.outgoing || !next_ca_signs).map(Into::into).collect();
     let renewed = super::operator_certificates::renew(pki, context, &message.renewal, to).await?;
     let to = Pin::from(to).to_string();
-    if !under_way {
+    if !in_progress {
         pki.fleet.remember(context, "ca rotate".to_owned()).await?;
     }
-    tracing::info!(to, under_way, author = context.author, "CA rotation requested");
-    Ok(v1::RotateAuthorityResponse { to, under_way, tokens, ending, renewed })
+    tracing::info!(to, under_way = in_progress, author = context.author, "CA rotation requested");
+    Ok(v1::RotateAuthorityResponse {
+        to,
+        under_way: in_progress,
+        tokens,
+        ending: expiring,
+        renewed,
+    })
 }
 
-/// A key of lease datagrams, for a member that lacks it.
-pub(super) fn lease_key(
+/// Returns a lease HMAC key to a member that lacks it.
+pub(super) fn fetch_lease_key(
     pki: &Pki,
     request: &FetchLeaseKeyRequest,
 ) -> Result<FetchLeaseKeyResponse, CallError> {

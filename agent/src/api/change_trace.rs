@@ -1,4 +1,4 @@
-//! `lvsctl trace`: asks every node what it remembers of a change, and puts the answers together.
+//! `lvsctl trace`: collects a change's spans from every node and merges them.
 
 use lvsmesh_core::change_trace::{Offset, Step, story};
 use lvsmesh_core::model::Member;
@@ -19,18 +19,18 @@ use crate::transport::channels::one_line;
 #[derive(Clone, Debug)]
 pub(crate) struct Traces {
     pub(crate) fleet: FleetHandle,
-    pub(crate) memory: TraceBuffer,
+    pub(crate) trace_buffer: TraceBuffer,
 }
 
-/// One node's response.
+/// One node's spans and clock offset.
 struct NodeSpans {
     member: Member,
-    answer: Result<(RecallResponse, Offset), String>,
+    response: Result<(RecallResponse, Offset), String>,
 }
 
-/// What this node remembers.
-pub(super) fn recall(traces: &Traces, request: &RecallRequest) -> RecallResponse {
-    let (trace_id, steps) = traces.memory.recall(request.revision).unwrap_or_default();
+/// Returns this node's recorded spans for a revision.
+pub(super) fn local_spans(traces: &Traces, request: &RecallRequest) -> RecallResponse {
+    let (trace_id, steps) = traces.trace_buffer.recall(request.revision).unwrap_or_default();
     let steps = steps.into_iter().map(|step| RememberedStep {
         id: step.id,
         parent: step.parent,
@@ -56,28 +56,29 @@ pub(super) async fn trace(
         let oldest = state.history().summaries().next().map_or(0, |oldest| oldest.revision);
         return Err(CallError::UnknownRevision { revision, current, oldest });
     }
-    let heard = ask(traces, context, state.members().cloned().collect(), revision).await;
+    let responses =
+        collect_spans(traces, context, state.members().cloned().collect(), revision).await;
 
     let mut trace_id = String::new();
     let (mut steps, mut nodes) = (Vec::new(), Vec::new());
-    for NodeSpans { member, answer } in heard {
+    for NodeSpans { member, response } in responses {
         let node = member.name;
-        let (answer, offset) = match answer {
-            Ok(answer) => answer,
+        let (response, offset) = match response {
+            Ok(response) => response,
             Err(fault) => {
                 nodes.push(v1::TracedNode { node, fault, ..v1::TracedNode::default() });
                 continue;
             }
         };
-        let silent = answer.steps.is_empty();
-        let fault = if silent {
+        let has_no_spans = response.steps.is_empty();
+        let fault = if has_no_spans {
             "no trace: its agent was restarted after the change, or was offline at the time"
         } else {
             ""
         };
-        steps.extend(answer.steps.into_iter().map(|step| corrected(&node, step, offset)));
+        steps.extend(response.steps.into_iter().map(|step| to_local_step(&node, step, offset)));
         if trace_id.is_empty() {
-            trace_id = answer.trace_id;
+            trace_id = response.trace_id;
         }
         nodes.push(v1::TracedNode {
             node,
@@ -86,33 +87,33 @@ pub(super) async fn trace(
             clock_error_us: offset.error_us,
         });
     }
-    let story = story(steps, revision);
-    let Some(begun) = story.iter().map(|(_, step)| step.begun_us).min() else {
+    let step_tree = story(steps, revision);
+    let Some(start_us) = step_tree.iter().map(|(_, step)| step.begun_us).min() else {
         return Err(CallError::NotThere {
             what: format!("no reachable node has a trace of revision {revision}"),
             hint: "agents keep traces of the last 200 changes since they started; `lvsctl history` shows the author".to_owned(),
         });
     };
-    let steps = story.into_iter().map(|(depth, step)| v1::TraceStep {
+    let steps = step_tree.into_iter().map(|(depth, step)| v1::TraceStep {
         depth,
         node: step.node,
         name: step.name,
         what: step.what,
         error: step.error,
-        begun_us: step.begun_us - begun,
+        begun_us: step.begun_us - start_us,
         took_us: step.took_us,
     });
     Ok(v1::TraceResponse {
         revision,
         trace_id,
-        begun_unix_us: begun,
+        begun_unix_us: start_us,
         steps: steps.collect(),
         nodes,
     })
 }
 
-/// A step by the clock of this node.
-fn corrected(node: &str, step: RememberedStep, offset: Offset) -> Step {
+/// Converts a remote step's timestamp to this node's clock.
+fn to_local_step(node: &str, step: RememberedStep, offset: Offset) -> Step {
     Step {
         id: step.id,
         parent: step.parent,
@@ -126,43 +127,43 @@ fn corrected(node: &str, step: RememberedStep, offset: Offset) -> Step {
     }
 }
 
-/// Asks all at once; the answers come in the nodes' order.
-async fn ask(
+/// Queries all nodes concurrently and returns the responses in order of node ID.
+async fn collect_spans(
     traces: &Traces,
     context: &CallContext,
     members: Vec<Member>,
     revision: u64,
 ) -> Vec<NodeSpans> {
-    let until = context.deadline.min(Instant::now() + traces.fleet.timeouts.answer);
+    let deadline = context.deadline.min(Instant::now() + traces.fleet.timeouts.answer);
     let mut tasks = JoinSet::new();
     for member in members {
         let traces = traces.clone();
         tasks.spawn(async move {
             let request = RecallRequest { revision };
             if member.id == traces.fleet.identity.id {
-                let answer = Ok((recall(&traces, &request), Offset::default()));
-                return NodeSpans { member, answer };
+                let response = Ok((local_spans(&traces, &request), Offset::default()));
+                return NodeSpans { member, response };
             }
             let mut peer = traces.fleet.channels.peer_client(&member);
-            let asked = now_us();
-            let answer = match timeout_at(until, peer.recall(request)).await {
-                Ok(Ok(answer)) => {
-                    let answer = answer.into_inner();
-                    let offset = Offset::measured(asked, answer.unix_us, now_us());
-                    Ok((answer, offset))
+            let sent_at_us = now_us();
+            let response = match timeout_at(deadline, peer.recall(request)).await {
+                Ok(Ok(response)) => {
+                    let response = response.into_inner();
+                    let offset = Offset::measured(sent_at_us, response.unix_us, now_us());
+                    Ok((response, offset))
                 }
-                Ok(Err(status)) => Err(fault(&status)),
+                Ok(Err(status)) => Err(describe_error(&status)),
                 Err(_) => Err("request timed out".to_owned()),
             };
-            NodeSpans { member, answer }
+            NodeSpans { member, response }
         });
     }
-    let mut heard = tasks.join_all().await;
-    heard.sort_by_key(|heard| heard.member.id);
-    heard
+    let mut spans = tasks.join_all().await;
+    spans.sort_by_key(|spans| spans.member.id);
+    spans
 }
 
-fn fault(status: &Status) -> String {
-    let old = status.code() == Code::Unimplemented;
-    if old { "its version keeps no traces".to_owned() } else { one_line(status) }
+fn describe_error(status: &Status) -> String {
+    let is_unsupported = status.code() == Code::Unimplemented;
+    if is_unsupported { "its version keeps no traces".to_owned() } else { one_line(status) }
 }

@@ -1,4 +1,4 @@
-//! `lvsctl apply --confirm-within` and `lvsctl confirm`: a change that is taken back unless somebody confirms it.
+//! `lvsctl apply --confirm-within` and `lvsctl confirm`: changes that are rolled back unless they are confirmed.
 
 use std::time::Duration;
 
@@ -8,51 +8,54 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::{apply_here, check_name, checked, is_repeatable, need};
-use super::pending_change::Changes;
+use super::apply::{
+    apply_on_leader, is_repeatable, required_feature, validate_request, validate_request_id,
+};
+use super::pending_change::ChangeHandles;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::status::watch::standing;
 
-/// How long there may be to confirm a change.
-const WITHIN: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(7 * 24 * 3600)];
+/// Minimum and maximum confirmation timeout.
+const CONFIRM_TIMEOUT_RANGE: [Duration; 2] =
+    [Duration::from_secs(1), Duration::from_secs(7 * 24 * 3600)];
 
 pub(super) async fn apply(
-    changes: &Changes,
+    changes: &ChangeHandles,
     request: Request<v1::ApplyOnTrialRequest>,
 ) -> Result<v1::ApplyOnTrialResponse, CallError> {
     let change = request.get_ref().change.clone().unwrap_or_default();
     let repeatable = is_repeatable(&changes.fleet, &change);
     let context = CallContext::from_call(&request, &change.unverified_author, repeatable);
-    let within_ms = within(request.get_ref().confirm_within_ms)?;
-    let document = checked(&change)?;
+    let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
+    let document = validate_request(&change)?;
     let message = request.into_inner();
-    changes.fleet.check_members(&need(&document, true)).await?;
-    let here = async || {
-        let answer =
-            apply_here(changes, document.clone(), &change, &context, Some(within_ms)).await?;
-        let trial = standing(&changes.fleet.applied(), unix_ms()).filter(|_| !change.dry_run);
-        Ok(v1::ApplyOnTrialResponse { change: Some(answer), trial })
+    changes.fleet.check_members(&required_feature(&document, true)).await?;
+    let on_leader = async || {
+        let response =
+            apply_on_leader(changes, document.clone(), &change, &context, Some(within_ms)).await?;
+        let pending = standing(&changes.fleet.applied(), unix_ms()).filter(|_| !change.dry_run);
+        Ok(v1::ApplyOnTrialResponse { change: Some(response), trial: pending })
     };
     changes
         .fleet
         .leader
-        .call(&context, here, async |channels, address| {
+        .call(&context, on_leader, async |channels, address| {
             let request = context.request(message.clone());
             channels.control_client(address).apply_on_trial(request).await.map(Response::into_inner)
         })
         .await
 }
 
-fn within(given_ms: u64) -> Result<u64, CallError> {
-    let [least, most] = WITHIN;
-    let given = Duration::from_millis(given_ms);
-    if (least..=most).contains(&given) {
-        return Ok(given_ms);
+fn validate_confirm_timeout(timeout_ms: u64) -> Result<u64, CallError> {
+    let [min, max] = CONFIRM_TIMEOUT_RANGE;
+    let timeout = Duration::from_millis(timeout_ms);
+    if (min..=max).contains(&timeout) {
+        return Ok(timeout_ms);
     }
-    let [given, least, most] = [given, least, most].map(text::duration);
-    let reason = format!("{given} is not between {least} and {most}");
+    let [timeout, min, max] = [timeout, min, max].map(text::duration);
+    let reason = format!("{timeout} is not between {min} and {max}");
     Err(CallError::Field { field: "confirm_within_ms", reason })
 }
 
@@ -64,8 +67,8 @@ pub(super) async fn confirm(
     let context =
         CallContext::from_call(&request, &request.get_ref().unverified_author, repeatable);
     let message = request.into_inner();
-    check_name(&message.request_id)?;
-    let here = async || {
+    validate_request_id(&message.request_id)?;
+    let on_leader = async || {
         fleet.leader.confirm().await?;
         let state = fleet.applied();
         let request = &message.request_id;
@@ -78,17 +81,17 @@ pub(super) async fn confirm(
             revision if state.pending_change().is_none() => {
                 return Err(Rejection::NotOnTrial { revision }.into());
             }
-            named => named,
+            requested => requested,
         };
-        let fate = ConfirmationUpdate::Confirmed { author: context.author.clone() };
-        let command = Command::Trial { revision, fate };
+        let update = ConfirmationUpdate::Confirmed { author: context.author.clone() };
+        let command = Command::Trial { revision, fate: update };
         fleet.propose_once(&context, request, format!("confirm {revision}"), command).await?;
         tracing::info!(revision, author = context.author, "change confirmed");
         Ok(v1::ConfirmResponse { revision })
     };
     fleet
         .leader
-        .call(&context, here, async |channels, address| {
+        .call(&context, on_leader, async |channels, address| {
             let request = context.request(message.clone());
             channels.control_client(address).confirm(request).await.map(Response::into_inner)
         })

@@ -1,4 +1,4 @@
-//! The service `Control`: what `lvsctl` calls.
+//! The `Control` gRPC service, which `lvsctl` calls.
 
 use std::pin::Pin;
 
@@ -17,24 +17,23 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::status::{ipvs_table, traffic, watch};
 use crate::ui;
 
-/// The service.
+/// Implements the `Control` gRPC service.
 #[derive(Clone, Debug)]
 pub struct ControlService {
     handles: Handles,
-    picture: watch::StatusCache,
-    figures: traffic::TrafficCache,
+    status_cache: watch::StatusCache,
+    traffic_cache: traffic::TrafficCache,
 }
 
 impl ControlService {
-    /// Answers for this node, and for the fleet through it.
     #[must_use]
     pub fn new(handles: Handles) -> Self {
-        let picture = watch::StatusCache::default();
-        let figures = traffic::TrafficCache::new(picture.clone());
-        Self { handles, picture, figures }
+        let status_cache = watch::StatusCache::default();
+        let traffic_cache = traffic::TrafficCache::new(status_cache.clone());
+        Self { handles, status_cache, traffic_cache }
     }
 
-    /// What a call to one node needs besides its message.
+    /// Builds the call context of a request that has no unverified author.
     fn context<T>(request: &Request<T>, repeatable: bool) -> CallContext {
         CallContext::from_call(request, "", repeatable)
     }
@@ -75,19 +74,19 @@ impl Control for ControlService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let (wanted, context) = (request.get_ref().revision, Self::context(&request, true));
-        let client = context.level;
-        let (answer, stale) = read_desired_state::read(
+        let (requested, context) = (request.get_ref().revision, Self::context(&request, true));
+        let client_level = context.level;
+        let (response, stale) = read_desired_state::read(
             &self.handles.fleet,
             context,
-            |state| read_desired_state::get(state, wanted, client),
+            |state| read_desired_state::get(state, requested, client_level),
             async |channels, address, context| {
-                let request = context.request(v1::GetRequest { revision: wanted });
+                let request = context.request(v1::GetRequest { revision: requested });
                 channels.control_client(address).get(request).await.map(Response::into_inner)
             },
         )
         .await?;
-        Ok(Response::new(v1::GetResponse { stale, ..answer }))
+        Ok(Response::new(v1::GetResponse { stale, ..response }))
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
@@ -99,7 +98,7 @@ impl Control for ControlService {
         request: Request<v1::HistoryRequest>,
     ) -> Result<Response<v1::HistoryResponse>, Status> {
         let limit = request.get_ref().limit;
-        let (answer, stale) = read_desired_state::read(
+        let (response, stale) = read_desired_state::read(
             &self.handles.fleet,
             Self::context(&request, true),
             |state| Ok(read_desired_state::history(state, limit)),
@@ -109,7 +108,7 @@ impl Control for ControlService {
             },
         )
         .await?;
-        Ok(Response::new(v1::HistoryResponse { stale, ..answer }))
+        Ok(Response::new(v1::HistoryResponse { stale, ..response }))
     }
 
     async fn list_events(
@@ -117,7 +116,7 @@ impl Control for ControlService {
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
         let limit = request.get_ref().limit;
-        let (answer, stale) = read_desired_state::read(
+        let (response, stale) = read_desired_state::read(
             &self.handles.fleet,
             Self::context(&request, true),
             |state| Ok(events::list(state, limit)),
@@ -131,7 +130,7 @@ impl Control for ControlService {
             },
         )
         .await?;
-        Ok(Response::new(v1::ListEventsResponse { stale, ..answer }))
+        Ok(Response::new(v1::ListEventsResponse { stale, ..response }))
     }
 
     type WatchEventsStream =
@@ -154,7 +153,7 @@ impl Control for ControlService {
         request: Request<StatusRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let after = request.get_ref().after;
-        let stream = watch::watch(self.handles.fleet.clone(), self.picture.clone(), after)
+        let stream = watch::watch(self.handles.fleet.clone(), self.status_cache.clone(), after)
             .take_until(self.handles.shutdown.clone().cancelled_owned())
             .take_until(watch::withdrawn(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
@@ -167,7 +166,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::WatchTrafficRequest>,
     ) -> Result<Response<Self::WatchTrafficStream>, Status> {
-        let stream = traffic::watch(self.handles.kernel.clone(), self.figures.clone())
+        let stream = traffic::watch(self.handles.kernel.clone(), self.traffic_cache.clone())
             .take_until(self.handles.shutdown.clone().cancelled_owned())
             .take_until(watch::withdrawn(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
@@ -236,7 +235,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove_node::force(&self.handles.handover, request).await?))
+        Ok(Response::new(remove_node::force_remove(&self.handles.handover, request).await?))
     }
 
     async fn list_ipvs(
@@ -245,7 +244,7 @@ impl Control for ControlService {
     ) -> Result<Response<v1::ListIpvsResponse>, Status> {
         let context = Self::context(&request, true);
         let name = request.into_inner().node;
-        let answer = self.handles.fleet.at_node(
+        let response = self.handles.fleet.at_node(
             &context,
             &name,
             async || ipvs_table::read(&self.handles.kernel).await,
@@ -253,10 +252,10 @@ impl Control for ControlService {
                 control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
             },
         );
-        Ok(Response::new(answer.await?))
+        Ok(Response::new(response.await?))
     }
 
-    type ListIpvsConnectionsStream = ipvs::Pieces;
+    type ListIpvsConnectionsStream = ipvs::ConnectionStream;
 
     async fn list_ipvs_connections(
         &self,
@@ -264,17 +263,17 @@ impl Control for ControlService {
     ) -> Result<Response<Self::ListIpvsConnectionsStream>, Status> {
         let context = Self::context(&request, true);
         let name = request.into_inner().node;
-        let pieces = self.handles.fleet.at_node(
+        let chunks = self.handles.fleet.at_node(
             &context,
             &name,
-            async || ipvs::connections(&self.handles.fleet),
+            async || ipvs::stream_connections(&self.handles.fleet),
             async |mut control, node| {
                 let request = context.request(v1::ListIpvsConnectionsRequest { node });
-                let answer = control.list_ipvs_connections(request).await?;
-                Ok(answer.map(|pieces| -> ipvs::Pieces { pieces.boxed() }))
+                let response = control.list_ipvs_connections(request).await?;
+                Ok(response.map(|chunks| -> ipvs::ConnectionStream { chunks.boxed() }))
             },
         );
-        let stream = pieces.await?.take_until(self.handles.shutdown.clone().cancelled_owned());
+        let stream = chunks.await?.take_until(self.handles.shutdown.clone().cancelled_owned());
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -284,15 +283,15 @@ impl Control for ControlService {
     ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
         let context = Self::context(&request, true);
         let name = request.into_inner().node;
-        let answer = self.handles.fleet.at_node(
+        let response = self.handles.fleet.at_node(
             &context,
             &name,
-            async || ipvs::config(&self.handles.fleet).await,
+            async || ipvs::read_config(&self.handles.fleet).await,
             async |mut control, node| {
                 control.get_ipvs_config(context.request(v1::GetIpvsConfigRequest { node })).await
             },
         );
-        Ok(Response::new(answer.await?))
+        Ok(Response::new(response.await?))
     }
 
     async fn examine(
@@ -300,15 +299,15 @@ impl Control for ControlService {
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
         let context = Self::context(&request, true);
-        let own = &self.handles.fleet.identity.name;
+        let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
-        let answer = self.handles.fleet.at_node(
+        let response = self.handles.fleet.at_node(
             &context,
-            name.as_ref().unwrap_or(own),
+            name.as_ref().unwrap_or(own_name),
             async || {
                 let findings = self.handles.doctor.examine().await;
                 Ok(v1::ExamineResponse {
-                    node: own.clone(),
+                    node: own_name.clone(),
                     findings: findings.iter().map(Into::into).collect(),
                 })
             },
@@ -316,7 +315,7 @@ impl Control for ControlService {
                 control.examine(context.request(v1::ExamineRequest { node })).await
             },
         );
-        Ok(Response::new(answer.await?))
+        Ok(Response::new(response.await?))
     }
 
     async fn describe(
@@ -324,17 +323,17 @@ impl Control for ControlService {
         request: Request<v1::DescribeRequest>,
     ) -> Result<Response<v1::DescribeResponse>, Status> {
         let context = Self::context(&request, true);
-        let own = &self.handles.fleet.identity.name;
+        let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
-        let answer = self.handles.fleet.at_node(
+        let response = self.handles.fleet.at_node(
             &context,
-            name.as_ref().unwrap_or(own),
-            async || Ok(diagnostics::describe(own, &self.handles.diagnostics).await),
+            name.as_ref().unwrap_or(own_name),
+            async || Ok(diagnostics::describe(own_name, &self.handles.diagnostics).await),
             async |mut control, node| {
                 control.describe(context.request(v1::DescribeRequest { node })).await
             },
         );
-        Ok(Response::new(answer.await?))
+        Ok(Response::new(response.await?))
     }
 
     async fn zero_ipvs(
@@ -343,16 +342,16 @@ impl Control for ControlService {
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
         let context = Self::context(&request, false);
         let message = request.into_inner();
-        let answer = self.handles.fleet.at_node(
+        let response = self.handles.fleet.at_node(
             &context,
             &message.node,
-            async || ipvs::zero(&self.handles.fleet, &context, &message).await,
+            async || ipvs::zero_counters(&self.handles.fleet, &context, &message).await,
             async |mut control, node| {
                 let message = v1::ZeroIpvsRequest { node, ..message.clone() };
                 control.zero_ipvs(context.request(message)).await
             },
         );
-        Ok(Response::new(answer.await?))
+        Ok(Response::new(response.await?))
     }
 
     async fn restore_ipvs(
@@ -361,42 +360,42 @@ impl Control for ControlService {
     ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
         let context = Self::context(&request, false);
         let message = request.into_inner();
-        let answer = self.handles.fleet.at_node(
+        let response = self.handles.fleet.at_node(
             &context,
             &message.node,
-            async || ipvs::bring_back(&self.handles.kernel, &context, &message).await,
+            async || ipvs::restore_table(&self.handles.kernel, &context, &message).await,
             async |mut control, node| {
                 let message = v1::RestoreIpvsRequest { node, ..message.clone() };
                 control.restore_ipvs(context.request(message)).await
             },
         );
-        Ok(Response::new(answer.await?))
+        Ok(Response::new(response.await?))
     }
 
-    type SyncPoolStream = push_pool_members::Answers;
+    type SyncPoolStream = push_pool_members::ResponseStream;
 
     async fn sync_pool(
         &self,
         request: Request<Streaming<v1::SyncPoolRequest>>,
     ) -> Result<Response<Self::SyncPoolStream>, Status> {
-        let withdrawn = watch::withdrawn(&self.handles.fleet, &request);
-        let answers = push_pool_members::sync(&self.handles.pools, request).await?;
-        let answers = answers
+        let revoked = watch::withdrawn(&self.handles.fleet, &request);
+        let responses = push_pool_members::sync(&self.handles.pools, request).await?;
+        let responses = responses
             .take_until(self.handles.shutdown.clone().cancelled_owned())
-            .take_until(withdrawn);
-        Ok(Response::new(Box::pin(answers)))
+            .take_until(revoked);
+        Ok(Response::new(Box::pin(responses)))
     }
 
-    type SaveSnapshotStream = backup::Pieces;
+    type SaveSnapshotStream = backup::ChunkStream;
 
     async fn save_snapshot(
         &self,
         request: Request<v1::SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
         let context = Self::context(&request, true);
-        let pieces = backup::save(&self.handles.fleet, &context, request.get_ref().stale).await?;
+        let chunks = backup::save(&self.handles.fleet, &context, request.get_ref().stale).await?;
         Ok(Response::new(Box::pin(
-            pieces.take_until(self.handles.shutdown.clone().cancelled_owned()),
+            chunks.take_until(self.handles.shutdown.clone().cancelled_owned()),
         )))
     }
 

@@ -1,4 +1,4 @@
-//! `lvsctl drain` and `undrain`: real servers get no new connection, whatever weight they have.
+//! `lvsctl drain` and `undrain`. A drained real server gets no new connections, regardless of its weight.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::check_message;
+use super::apply::validate_message;
 use super::explain_weights;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
@@ -28,11 +28,11 @@ pub(super) async fn drain(
     let unverified = request.get_ref().unverified_author.clone();
     let context = CallContext::from_call(&request, &unverified, true);
     let message = request.into_inner();
-    check_message(&message.message)?;
+    validate_message(&message.message)?;
     fleet
         .call_steering(
             &context,
-            || drain_here(fleet, &message, &context),
+            || execute_drain(fleet, &message, &context),
             async |channels, address| {
                 channels
                     .control_client(address)
@@ -44,43 +44,50 @@ pub(super) async fn drain(
         .await
 }
 
-async fn drain_here(
+async fn execute_drain(
     fleet: &FleetHandle,
     request: &v1::DrainRequest,
     context: &CallContext,
 ) -> Result<v1::DrainResponse, CallError> {
     let author = context.author.as_str();
     let state = fleet.serving.state();
-    let mut places = asked(&state, request)?;
+    let mut places = parse_targets(&state, request)?;
     let for_reboot = request.for_reboot;
-    let meant = meant(&state, &places, request)?;
-    let mut answer = v1::DrainResponse {
+    let selected = select_real_servers(&state, &places, request)?;
+    let mut response = v1::DrainResponse {
         warnings: Vec::new(),
-        real_servers: meant.iter().map(ToString::to_string).collect(),
+        real_servers: selected.iter().map(ToString::to_string).collect(),
         services: kernel_planner::listens(&state, &request.service)
             .iter()
             .map(Into::into)
             .collect(),
     };
     let nothing_drained = request.undo && !state.allows(Feature::Drains);
-    if nothing_drained || for_reboot && nothing_to_do(&state, &places, &meant, request.undo) {
+    if nothing_drained || for_reboot && is_reboot_noop(&state, &places, &selected, request.undo) {
         if let Some(node) = &context.only {
-            places = own(&state, node, places, false, author).unwrap_or_default();
+            places =
+                restrict_to_own_places(&state, node, places, false, author).unwrap_or_default();
         }
         if request.undo && !places.is_empty() {
-            answer.warnings.extend(
-                fleet.steer_unchanged(context, act(request), Command::Rebooted { places }).await?,
+            response.warnings.extend(
+                fleet
+                    .steer_unchanged(
+                        context,
+                        audit_description(request),
+                        Command::Rebooted { places },
+                    )
+                    .await?,
             );
         }
-        return Ok(answer);
+        return Ok(response);
     }
     if let Some(node) = &context.only {
-        // Of others' drains one for a reboot changes none, as the log sees to.
+        // Ending reboot drains needs no ownership check, because the state machine leaves other drains in place.
         let undo = request.undo && !for_reboot;
-        places = own(&state, node, places, undo, author)?;
+        places = restrict_to_own_places(&state, node, places, undo, author)?;
     }
     let need = cluster_version::command("drain", Feature::Drains);
-    answer.warnings.extend(fleet.require(context, &need).await?);
+    response.warnings.extend(fleet.require(context, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),
         unix_ms: unix_ms(),
@@ -92,9 +99,9 @@ async fn drain_here(
         false => Command::Drain { places, drain },
     };
     if !request.undo {
-        answer.warnings.extend(harm(&state, &request.service, &meant));
+        response.warnings.extend(drain_warnings(&state, &request.service, &selected));
     }
-    answer.warnings.extend(fleet.steer(context, act(request), command).await?);
+    response.warnings.extend(fleet.steer(context, audit_description(request), command).await?);
     tracing::info!(
         what = request.what,
         service = request.service,
@@ -102,16 +109,22 @@ async fn drain_here(
         author,
         "drain"
     );
-    Ok(answer)
+    Ok(response)
 }
 
-/// What draining these real servers does to clients, of that service or of all. `state` is from before.
-fn harm(state: &State, only: &str, drained: &BTreeSet<SocketAddr>) -> Vec<String> {
+/// Returns warnings about the effect on clients of draining these real servers. An empty `only_service` covers all
+/// services. `state` is from before the drain.
+fn drain_warnings(
+    state: &State,
+    only_service: &str,
+    drained: &BTreeSet<SocketAddr>,
+) -> Vec<String> {
     let ipvs = &state.document().fleet.ipvs;
-    let hashed_alone = ipvs.connections == Connections::Keep && ipvs.sync.is_none();
-    let mut lines = Vec::new();
-    for view in
-        kernel_planner::explain(state).iter().filter(|view| only.is_empty() || view.name == only)
+    let relies_on_hashing = ipvs.connections == Connections::Keep && ipvs.sync.is_none();
+    let mut warnings = Vec::new();
+    for view in kernel_planner::explain(state)
+        .iter()
+        .filter(|view| only_service.is_empty() || view.name == only_service)
     {
         let ready = view.real_servers.iter().filter(|it| it.is_ready());
         let (leaving, staying): (Vec<_>, Vec<_>) =
@@ -120,48 +133,51 @@ fn harm(state: &State, only: &str, drained: &BTreeSet<SocketAddr>) -> Vec<String
         if leaving.is_empty() {
             continue;
         } else if staying.is_empty() {
-            let then = if view.sorry.is_empty() { "are refused" } else { "go to its sorry pool" };
-            lines.push(format!("service {name} has no other real server: new clients {then}"));
+            let consequence =
+                if view.sorry.is_empty() { "are refused" } else { "go to its sorry pool" };
+            warnings.push(format!(
+                "service {name} has no other real server: new clients {consequence}"
+            ));
         } else if view.scheduler == Scheduler::Dh.name() {
-            lines.push(refused_by_dh(name));
+            warnings.push(refused_by_dh(name));
         }
-        if hashed_alone && view.scheduler == Scheduler::Mh.name() {
-            lines.push(format!("without `fleet.ipvs.sync`, a failover drops the open connections of service {name} to a drained real server"));
+        if relies_on_hashing && view.scheduler == Scheduler::Mh.name() {
+            warnings.push(format!("without `fleet.ipvs.sync`, a failover drops the open connections of service {name} to a drained real server"));
         }
     }
-    lines
+    warnings
 }
 
-/// The command that does it, for the history.
-fn act(request: &v1::DrainRequest) -> String {
+/// Formats the request as an `lvsctl` command for the audit log.
+fn audit_description(request: &v1::DrainRequest) -> String {
     let v1::DrainRequest { what, undo, message, service, .. } = request;
-    let mut act = format!("{} {what}", if *undo { "undrain" } else { "drain" });
+    let mut description = format!("{} {what}", if *undo { "undrain" } else { "drain" });
     if !service.is_empty() {
-        act += &format!(" --service {service}");
+        description += &format!(" --service {service}");
     }
     if !undo && !message.is_empty() {
-        act += &format!(": {message}");
+        description += &format!(": {message}");
     }
-    act
+    description
 }
 
-/// Whether a machine that goes down is in no pool, or one that is back has drained nothing.
-fn nothing_to_do(
+/// Whether a reboot request has no effect: the machine is in no pool or, with `undo`, has no reboot drain.
+fn is_reboot_noop(
     state: &State,
     places: &[Place],
-    meant: &BTreeSet<SocketAddr>,
+    selected: &BTreeSet<SocketAddr>,
     undo: bool,
 ) -> bool {
     match undo {
         true => !state.drains().any(|(place, drain)| drain.for_reboot && places.contains(place)),
-        false => meant.is_empty(),
+        false => selected.is_empty(),
     }
 }
 
-/// What a request is about.
-fn asked(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>, CallError> {
+/// Resolves the request's target and service to places.
+fn parse_targets(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>, CallError> {
     let v1::DrainRequest { what, for_reboot, service, .. } = request;
-    let places = places(state, what)?;
+    let places = resolve_places(state, what)?;
     if service.is_empty() {
         return Ok(places);
     }
@@ -169,30 +185,30 @@ fn asked(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>, CallEr
         let reason = "a machine that reboots is drained for all services".to_owned();
         return Err(CallError::Field { field: "service", reason });
     }
-    if state.document().services.iter().all(|known| known.name != *service) {
-        return Err(explain_weights::no_service(state, service));
+    if state.document().services.iter().all(|existing| existing.name != *service) {
+        return Err(explain_weights::unknown_service_error(state, service));
     }
-    let alone = |place| Place { service: Some(service.clone()), ..place };
-    Ok(places.into_iter().map(alone).collect())
+    let for_service = |place| Place { service: Some(service.clone()), ..place };
+    Ok(places.into_iter().map(for_service).collect())
 }
 
-/// What `NODE`, `ADDRESS` or `ADDRESS:PORT` stands for.
-pub(super) fn places(state: &State, what: &str) -> Result<Vec<Place>, CallError> {
-    if let Ok(at) = what.parse::<SocketAddr>() {
-        return Ok(vec![Place::at(at)]);
+/// Resolves `NODE`, `ADDRESS` or `ADDRESS:PORT` to places.
+pub(super) fn resolve_places(state: &State, target: &str) -> Result<Vec<Place>, CallError> {
+    if let Ok(socket_addr) = target.parse::<SocketAddr>() {
+        return Ok(vec![Place::at(socket_addr)]);
     }
-    if let Ok(address) = what.parse::<IpAddr>() {
+    if let Ok(address) = target.parse::<IpAddr>() {
         return Ok(vec![Place::all_ports(address)]);
     }
     let member = state
-        .member_by_name(what)
-        .ok_or_else(|| CallError::UnknownNode { name: what.to_owned() })?;
+        .member_by_name(target)
+        .ok_or_else(|| CallError::UnknownNode { name: target.to_owned() })?;
     Ok(member.addresses.iter().copied().map(Place::all_ports).collect())
 }
 
-/// What of these places a machine may change that asks for itself: its own addresses, unless somebody else has drained them. To drain those again would
-/// only hide who it was.
-fn own(
+/// Restricts a machine's request to its own addresses. Places that another author has drained are skipped, because
+/// draining them again would hide that author; undraining them is an error.
+fn restrict_to_own_places(
     state: &State,
     node: &str,
     places: Vec<Place>,
@@ -203,63 +219,71 @@ fn own(
     if let Some(place) = places.iter().find(|place| !addresses.contains(&place.address)) {
         return Err(CallError::NotOwn { node: node.to_owned(), what: place.to_string() });
     }
-    let others = |place: &Place| {
+    let drain_by_other = |place: &Place| {
         state.drains().find(|(drained, drain)| {
-            let touched = *drained == place || (undo && place.covers(drained));
-            touched && drain.author != author
+            let is_affected = *drained == place || (undo && place.covers(drained));
+            is_affected && drain.author != author
         })
     };
-    match places.iter().find_map(others) {
+    match places.iter().find_map(drain_by_other) {
         Some((place, drain)) if undo => {
             Err(CallError::DrainedByOthers { what: place.to_string(), drain: drain.to_string() })
         }
-        Some(_) | None => Ok(places.into_iter().filter(|place| others(place).is_none()).collect()),
+        Some(_) | None => {
+            Ok(places.into_iter().filter(|place| drain_by_other(place).is_none()).collect())
+        }
     }
 }
 
-/// The real servers that are to be drained, or taken back.
-fn meant(
+/// Returns the real servers that the request drains or undrains.
+fn select_real_servers(
     state: &State,
     places: &[Place],
     request: &v1::DrainRequest,
 ) -> Result<BTreeSet<SocketAddr>, CallError> {
     let v1::DrainRequest { what, undo, for_reboot, service, .. } = request;
     if !undo {
-        let meant = match service.as_str() {
-            "" => there(state, places, |_| true),
-            service => behind(state, places, service),
+        let selected = match service.as_str() {
+            "" => matching_real_servers(state, places, |_| true),
+            service => service_real_servers(state, places, service),
         };
-        return match meant.is_empty() && !for_reboot {
+        return match selected.is_empty() && !for_reboot {
             true if service.is_empty() => Err(CallError::UnknownRealServer { what: what.clone() }),
             true => Err(CallError::NotThere {
                 what: format!("service `{service}` has no real server {what}"),
                 hint: format!("`lvsctl explain {service}` lists them"),
             }),
-            false => Ok(meant),
+            false => Ok(selected),
         };
     }
-    let ends = |place: &Place, drain: &Drain| match for_reboot {
+    let is_ended = |place: &Place, drain: &Drain| match for_reboot {
         true => drain.for_reboot && places.contains(place),
-        false => places.iter().any(|own| own.covers(place)),
+        false => places.iter().any(|target| target.covers(place)),
     };
-    let counts = |place: &Place| {
+    let applies_to_service = |place: &Place| {
         service.is_empty() || place.service.as_ref().is_none_or(|other| other == service)
     };
-    let drains = |real: &RealServer| {
-        let real = *real;
-        state.drains().filter(move |(place, _)| place.has(&real) && counts(place))
+    let drains_of = |real_server: &RealServer| {
+        let real_server = *real_server;
+        state
+            .drains()
+            .filter(move |(place, _)| place.has(&real_server) && applies_to_service(place))
     };
-    let back = there(state, places, |real| {
-        drains(real).next().is_some() && drains(real).all(|(place, drain)| ends(place, drain))
+    let undrained = matching_real_servers(state, places, |real_server| {
+        drains_of(real_server).next().is_some()
+            && drains_of(real_server).all(|(place, drain)| is_ended(place, drain))
     });
-    // What was said of more than these places is not taken back for them.
-    let stays = |real: &RealServer| {
-        drains(real).find(|(place, drain)| !ends(place, drain)).map(|(place, _)| place.clone())
+    // A drain that covers more than these places is not ended.
+    let remaining_drain = |real_server: &RealServer| {
+        drains_of(real_server)
+            .find(|(place, drain)| !is_ended(place, drain))
+            .map(|(place, _)| place.clone())
     };
     let pools = state.document().pools.iter().flat_map(|pool| state.real_servers(pool));
-    let mut here = pools.filter(|real| places.iter().any(|place| place.has(real)));
-    match here.find_map(stays) {
-        Some(place) if back.is_empty() && !for_reboot => Err(CallError::NotThere {
+    let mut matching =
+        pools.filter(|real_server| places.iter().any(|place| place.has(real_server)));
+    match matching.find_map(remaining_drain) {
+        Some(place) if undrained.is_empty() && !for_reboot => Err(CallError::NotThere {
             what: match (service.as_str(), &place.service) {
                 ("", _) | (_, Some(_)) => {
                     format!(
@@ -272,27 +296,31 @@ fn meant(
             },
             hint: format!("undrain it with `lvsctl undrain {place}`"),
         }),
-        Some(_) | None => Ok(back),
+        Some(_) | None => Ok(undrained),
     }
 }
 
-/// The real servers at these places that are behind that service.
-fn behind(state: &State, places: &[Place], service: &str) -> BTreeSet<SocketAddr> {
+/// Returns the real servers of `service` that match `places`.
+fn service_real_servers(state: &State, places: &[Place], service: &str) -> BTreeSet<SocketAddr> {
     let pools = kernel_planner::chains(state, service).unwrap_or_default();
-    let all: BTreeSet<SocketAddr> =
+    let service_addresses: BTreeSet<SocketAddr> =
         pools.iter().flat_map(|pool| &pool.real_servers).map(|chain| chain.address).collect();
-    there(state, places, |real| all.contains(&real.socket_addr()))
+    matching_real_servers(state, places, |real_server| {
+        service_addresses.contains(&real_server.socket_addr())
+    })
 }
 
-/// The real servers at these places, of any pool, that also are as asked.
-pub(super) fn there(
+/// Returns the real servers of all pools that match `places` and `predicate`.
+pub(super) fn matching_real_servers(
     state: &State,
     places: &[Place],
-    also: impl Fn(&RealServer) -> bool,
+    predicate: impl Fn(&RealServer) -> bool,
 ) -> BTreeSet<SocketAddr> {
     let pools = state.document().pools.iter();
-    let there = |real: &&RealServer| places.iter().any(|place| place.has(real)) && also(real);
-    let all = pools.flat_map(|pool| state.real_servers(pool)).filter(there);
+    let is_match = |real_server: &&RealServer| {
+        places.iter().any(|place| place.has(real_server)) && predicate(real_server)
+    };
+    let all = pools.flat_map(|pool| state.real_servers(pool)).filter(is_match);
     all.map(RealServer::socket_addr).collect()
 }
 
@@ -301,39 +329,45 @@ mod tests {
     use super::*;
     use crate::fixtures::TestFleet;
 
-    fn drain(author: &str, for_reboot: bool) -> Drain {
+    fn sample_drain(author: &str, for_reboot: bool) -> Drain {
         Drain { author: author.into(), unix_ms: 1, message: "old disk".into(), for_reboot }
     }
 
-    fn asked(what: &str, undo: bool, for_reboot: bool) -> v1::DrainRequest {
+    fn drain_request(what: &str, undo: bool, for_reboot: bool) -> v1::DrainRequest {
         v1::DrainRequest { what: what.into(), undo, for_reboot, ..v1::DrainRequest::default() }
     }
 
-    /// How many real servers a request means.
-    fn count(state: &State, request: &v1::DrainRequest) -> Result<usize, String> {
-        let places = super::asked(state, request).map_err(|error| error.to_string())?;
-        meant(state, &places, request).map(|meant| meant.len()).map_err(|error| error.to_string())
+    /// Returns the number of real servers that a request selects.
+    fn count_selected(state: &State, request: &v1::DrainRequest) -> Result<usize, String> {
+        let places = parse_targets(state, request).map_err(|error| error.to_string())?;
+        select_real_servers(state, &places, request)
+            .map(|selected| selected.len())
+            .map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_node_stands_for_its_addresses() {
+    fn node_name_resolves_to_its_addresses() {
         let mut fleet = TestFleet::new();
         let member = fleet.state.member_by_name("web-1").unwrap().clone();
         let place = Place::all_ports(member.addresses[0]);
-        let same = std::slice::from_ref(&place);
-        assert_eq!(places(&fleet.state, "web-1").unwrap(), same);
-        assert_eq!(places(&fleet.state, &member.addresses[0].to_string()).unwrap(), same);
-        let one = places(&fleet.state, "192.0.2.9:80").unwrap();
-        assert_eq!(one[0].port, Some(80));
-        let unknown = places(&fleet.state, "web-9").unwrap_err();
+        let expected = std::slice::from_ref(&place);
+        assert_eq!(resolve_places(&fleet.state, "web-1").unwrap(), expected);
+        assert_eq!(
+            resolve_places(&fleet.state, &member.addresses[0].to_string()).unwrap(),
+            expected
+        );
+        let with_port = resolve_places(&fleet.state, "192.0.2.9:80").unwrap();
+        assert_eq!(with_port[0].port, Some(80));
+        let unknown = resolve_places(&fleet.state, "web-9").unwrap_err();
         assert_eq!(unknown.to_string(), "node `web-9` not found");
 
-        let count = |state: &State, what, undo| count(state, &asked(what, undo, false));
+        let count =
+            |state: &State, what, undo| count_selected(state, &drain_request(what, undo, false));
         assert_eq!(count(&fleet.state, "web-1", false), Ok(1));
         let unknown = count(&fleet.state, "192.0.2.9:80", false).unwrap_err();
         assert_eq!(unknown, "real server 192.0.2.9:80 is not in any pool");
         assert_eq!(count(&fleet.state, "web-1", true), Ok(0), "it is not drained");
-        let drain = Some(drain("ann", false));
+        let drain = Some(sample_drain("ann", false));
         fleet.run(Command::Drain { places: vec![place], drain });
         assert_eq!(count(&fleet.state, "web-1", true), Ok(1));
         let port = count(&fleet.state, "192.168.3.3:80", true).unwrap_err();
@@ -344,87 +378,122 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_may_be_for_one_service_and_is_taken_back_for_it_or_with_all() {
+    fn service_drain_is_ended_by_service_or_full_undrain() {
         let mut fleet = TestFleet::new();
-        let ask = |service: &str, undo| {
+        let service_request = |service: &str, undo| {
             let service = service.to_owned();
-            v1::DrainRequest { service, message: "trial".into(), ..asked("web-1", undo, false) }
+            v1::DrainRequest {
+                service,
+                message: "trial".into(),
+                ..drain_request("web-1", undo, false)
+            }
         };
-        assert_eq!(act(&ask("web", false)), "drain web-1 --service web: trial");
-        assert_eq!(act(&ask("web", true)), "undrain web-1 --service web");
-        assert_eq!(count(&fleet.state, &ask("web", false)), Ok(1));
-        assert_eq!(count(&fleet.state, &ask("wbe", false)), Err("service `wbe` not found".into()));
-        let elsewhere = v1::DrainRequest { what: "lvs-1".into(), ..ask("web", false) };
+        assert_eq!(
+            audit_description(&service_request("web", false)),
+            "drain web-1 --service web: trial"
+        );
+        assert_eq!(audit_description(&service_request("web", true)), "undrain web-1 --service web");
+        assert_eq!(count_selected(&fleet.state, &service_request("web", false)), Ok(1));
+        assert_eq!(
+            count_selected(&fleet.state, &service_request("wbe", false)),
+            Err("service `wbe` not found".into())
+        );
+        let elsewhere = v1::DrainRequest { what: "lvs-1".into(), ..service_request("web", false) };
         let refused = "service `web` has no real server lvs-1".to_owned();
-        assert_eq!(count(&fleet.state, &elsewhere), Err(refused));
-        let reboot = v1::DrainRequest { for_reboot: true, ..ask("web", false) };
-        assert!(count(&fleet.state, &reboot).unwrap_err().starts_with("service: "));
+        assert_eq!(count_selected(&fleet.state, &elsewhere), Err(refused));
+        let reboot = v1::DrainRequest { for_reboot: true, ..service_request("web", false) };
+        assert!(count_selected(&fleet.state, &reboot).unwrap_err().starts_with("service: "));
 
-        let alone = super::asked(&fleet.state, &ask("web", false)).unwrap();
-        let all = places(&fleet.state, "web-1").unwrap();
-        let all_but = "web-1 is drained for all services, not only for service web".to_owned();
+        let web_only = parse_targets(&fleet.state, &service_request("web", false)).unwrap();
+        let all = resolve_places(&fleet.state, "web-1").unwrap();
+        let drained_for_all_error =
+            "web-1 is drained for all services, not only for service web".to_owned();
         #[rustfmt::skip]
         let cases = [
-            // drained              taken back for web  taken back
+            // drained              undrain for web     undrain for all
             (vec![],                Ok(0),              Ok(0)),
-            (vec![&alone],          Ok(1),              Ok(1)),
-            (vec![&all],            Err(all_but.clone()), Ok(1)),
-            (vec![&alone, &all],    Err(all_but),       Ok(1)),
+            (vec![&web_only],          Ok(1),              Ok(1)),
+            (vec![&all],            Err(drained_for_all_error.clone()), Ok(1)),
+            (vec![&web_only, &all],    Err(drained_for_all_error),       Ok(1)),
         ];
-        for (drained, for_web, whole) in cases {
+        for (drained, for_web, for_all) in cases {
             fleet.run(Command::Drain { places: all.clone(), drain: None });
             for places in &drained {
-                let drain = Some(drain("ann", false));
+                let drain = Some(sample_drain("ann", false));
                 fleet.run(Command::Drain { places: (*places).clone(), drain });
             }
-            assert_eq!(count(&fleet.state, &ask("web", true)), for_web, "{drained:?}");
-            assert_eq!(count(&fleet.state, &ask("", true)), whole, "{drained:?}");
+            assert_eq!(
+                count_selected(&fleet.state, &service_request("web", true)),
+                for_web,
+                "{drained:?}"
+            );
+            assert_eq!(
+                count_selected(&fleet.state, &service_request("", true)),
+                for_all,
+                "{drained:?}"
+            );
         }
     }
 
     #[test]
-    fn a_reboot_is_no_matter_for_a_machine_without_real_servers_and_undoes_no_others_drain() {
+    fn reboot_is_noop_without_real_servers_and_keeps_other_drains() {
         let mut fleet = TestFleet::new();
-        assert_eq!(count(&fleet.state, &asked("lvs-1", false, true)), Ok(0));
-        let idle = |state: &State, undo| {
-            let (request, places) = (asked("web-1", undo, true), places(state, "web-1").unwrap());
-            nothing_to_do(state, &places, &meant(state, &places, &request).unwrap(), undo)
+        assert_eq!(count_selected(&fleet.state, &drain_request("lvs-1", false, true)), Ok(0));
+        let is_noop = |state: &State, undo| {
+            let (request, places) =
+                (drain_request("web-1", undo, true), resolve_places(state, "web-1").unwrap());
+            is_reboot_noop(
+                state,
+                &places,
+                &select_real_servers(state, &places, &request).unwrap(),
+                undo,
+            )
         };
-        assert!(!idle(&fleet.state, false));
-        assert!(idle(&fleet.state, true), "nothing was drained");
-        let places = places(&fleet.state, "web-1").unwrap();
+        assert!(!is_noop(&fleet.state, false));
+        assert!(is_noop(&fleet.state, true), "nothing was drained");
+        let places = resolve_places(&fleet.state, "web-1").unwrap();
         for (author, for_reboot) in [("operator/ann", false), ("local/web-1", true)] {
             let places = places.clone();
             fleet.run(Command::Drain { places: places.clone(), drain: None });
-            fleet.run(Command::Drain { places, drain: Some(drain(author, for_reboot)) });
-            assert_eq!(idle(&fleet.state, true), !for_reboot, "{author}");
-            let back = usize::from(for_reboot);
-            assert_eq!(count(&fleet.state, &asked("web-1", true, true)), Ok(back), "{author}");
+            fleet.run(Command::Drain { places, drain: Some(sample_drain(author, for_reboot)) });
+            assert_eq!(is_noop(&fleet.state, true), !for_reboot, "{author}");
+            let expected = usize::from(for_reboot);
+            assert_eq!(
+                count_selected(&fleet.state, &drain_request("web-1", true, true)),
+                Ok(expected),
+                "{author}"
+            );
         }
     }
 
     #[test]
-    fn a_machine_drains_itself_alone_and_undoes_what_it_did() {
+    fn node_can_drain_only_itself_and_undrain_only_its_own_drains() {
         let mut fleet = TestFleet::new();
-        let ask = |state: &State, what: &str, undo| {
-            own(state, "web-1", places(state, what).unwrap(), undo, "local/web-1")
-                .map(|places| places.len())
-                .map_err(|error| error.to_string())
+        let restrict = |state: &State, what: &str, undo| {
+            restrict_to_own_places(
+                state,
+                "web-1",
+                resolve_places(state, what).unwrap(),
+                undo,
+                "local/web-1",
+            )
+            .map(|places| places.len())
+            .map_err(|error| error.to_string())
         };
-        assert_eq!(ask(&fleet.state, "web-1", false), Ok(1));
-        let refused = ask(&fleet.state, "lvs-2", false).unwrap_err();
+        assert_eq!(restrict(&fleet.state, "web-1", false), Ok(1));
+        let refused = restrict(&fleet.state, "lvs-2", false).unwrap_err();
         assert_eq!(
             refused,
             "node `web-1` may change only its own real servers, and 192.168.3.102 is not one of them"
         );
-        for (author, undone) in [("local/web-1", true), ("operator/ann", false)] {
-            let places = places(&fleet.state, "web-1").unwrap();
-            fleet.run(Command::Drain { places, drain: Some(drain(author, false)) });
-            assert_eq!(ask(&fleet.state, "web-1", true).is_ok(), undone, "{author}");
+        for (author, can_undrain) in [("local/web-1", true), ("operator/ann", false)] {
+            let places = resolve_places(&fleet.state, "web-1").unwrap();
+            fleet.run(Command::Drain { places, drain: Some(sample_drain(author, false)) });
+            assert_eq!(restrict(&fleet.state, "web-1", true).is_ok(), can_undrain, "{author}");
         }
-        assert_eq!(ask(&fleet.state, "web-1", false), Ok(0), "it stays ann's");
+        assert_eq!(restrict(&fleet.state, "web-1", false), Ok(0), "it stays ann's");
         assert_eq!(
-            ask(&fleet.state, "192.168.3.3", true).unwrap_err(),
+            restrict(&fleet.state, "192.168.3.3", true).unwrap_err(),
             "192.168.3.3 was drained by operator/ann: old disk"
         );
     }

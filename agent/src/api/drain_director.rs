@@ -1,4 +1,4 @@
-//! `lvsctl drain --director`: a director leaves its VIP groups to the others.
+//! `lvsctl drain --director`: moves a director's VIP groups to the other directors.
 
 use lvsmesh_core::command::{Command, Drain};
 use lvsmesh_core::model::Vip;
@@ -8,7 +8,7 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::check_message;
+use super::apply::validate_message;
 use crate::fleet::call_error::CallError;
 use crate::fleet::fleet_view::of_answers;
 use crate::fleet::handle::FleetHandle;
@@ -20,10 +20,10 @@ pub(super) async fn drain(
 ) -> Result<v1::DrainDirectorResponse, CallError> {
     let context = CallContext::from_call(&request, &request.get_ref().unverified_author, true);
     let message = request.into_inner();
-    check_message(&message.message)?;
+    validate_message(&message.message)?;
     let call = fleet.leader.call(
         &context,
-        || drain_here(fleet, &message, &context),
+        || drain_on_leader(fleet, &message, &context),
         async |channels, address| {
             channels
                 .control_client(address)
@@ -35,7 +35,7 @@ pub(super) async fn drain(
     call.await
 }
 
-async fn drain_here(
+async fn drain_on_leader(
     fleet: &FleetHandle,
     request: &v1::DrainDirectorRequest,
     context: &CallContext,
@@ -46,10 +46,10 @@ async fn drain_here(
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     let groups: Vec<&Vip> =
         state.document().routed().filter(|vip| vip.routed.includes(member)).collect();
-    let holds = member.is_director() && state.allows(Feature::FitnessReports);
-    let held = || state.document().held().filter(|_| holds);
-    let mut answer = v1::DrainDirectorResponse {
-        vips: groups.iter().copied().chain(held()).map(|vip| vip.name.clone()).collect(),
+    let can_drain_held_groups = member.is_director() && state.allows(Feature::FitnessReports);
+    let held_groups = || state.document().held().filter(|_| can_drain_held_groups);
+    let mut response = v1::DrainDirectorResponse {
+        vips: groups.iter().copied().chain(held_groups()).map(|vip| vip.name.clone()).collect(),
         warnings: Vec::new(),
     };
     if *undo {
@@ -57,9 +57,9 @@ async fn drain_here(
             let command = Command::DrainDirector { name: name.clone(), drain: None };
             fleet.propose_for(context, format!("undrain --director {name}"), command).await?;
         }
-        return Ok(answer);
+        return Ok(response);
     }
-    if answer.vips.is_empty() {
+    if response.vips.is_empty() {
         return Err(CallError::NotThere {
             what: format!("{name} is not a director of any VIP group that can be drained"),
             hint: "groups that are not routed need cluster version 5: see `lvsctl upgrade status`"
@@ -71,21 +71,21 @@ async fn drain_here(
             return Err(CallError::LastDirector { name: name.clone(), group: vip.name.clone() });
         }
         if !is_relieved(&state, vip, member.id) {
-            answer.warnings.push(format!(
+            response.warnings.push(format!(
                 "no other director of VIP group {} is known to export a ready route; {name} keeps a spare (backup) route until one is",
                 vip.name
             ));
         }
     }
-    if held().next().is_some() {
-        let (voters, answers) = fleet.voters_answers().await;
-        if !of_answers(&state, &voters, &answers).has_substitute(member.id) {
-            answer
+    if held_groups().next().is_some() {
+        let (voters, reports) = fleet.voters_answers().await;
+        if !of_answers(&state, &voters, &reports).has_substitute(member.id) {
+            response
                 .warnings
                 .push(format!("no other director is ready; {name} holds the VIPs until one is"));
         }
     } else if fleet.identity.id == member.id && !state.document().is_all_routed() {
-        answer.warnings.push(format!(
+        response.warnings.push(format!(
             "{name} still holds the VIP groups that are not routed; `lvsctl failover` moves them"
         ));
     }
@@ -95,14 +95,14 @@ async fn drain_here(
         message: message.clone(),
         for_reboot: false,
     };
-    let act =
+    let description =
         format!("drain --director {name}{}{message}", if message.is_empty() { "" } else { ": " });
     fleet
         .propose_for(
             context,
-            act,
+            description,
             Command::DrainDirector { name: name.clone(), drain: Some(drain) },
         )
         .await?;
-    Ok(answer)
+    Ok(response)
 }

@@ -1,4 +1,4 @@
-//! What a change would have this node do to its kernel.
+//! Previews the kernel operations that a change would cause on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,16 +21,16 @@ use crate::lease::Tenure;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::failed;
 
-/// What people read of one node. A kernel that is set up anew has more.
-const SHOWN: usize = 1000;
+/// Maximum number of operations listed per node. Programming an empty kernel can take more.
+const MAX_LISTED_OPERATIONS: usize = 1000;
 
-/// An entry that the asking node knows may take so long to get here.
-const LATE: Duration = Duration::from_secs(2);
+/// Maximum time to wait for this node to apply the requested revision.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-const DOING: &str = "compute the planned changes";
+const ERROR_CONTEXT: &str = "compute the planned changes";
 
-/// Answers another node.
-pub(super) async fn asked(
+/// Previews an encoded log entry for another node. An empty `entry` previews the current state.
+pub(super) async fn preview_entry(
     kernel: &KernelReader,
     entry: &[u8],
     revision: u64,
@@ -38,91 +38,93 @@ pub(super) async fn asked(
     let command = match entry {
         [] => None,
         entry => {
-            let read = decode_entry(entry);
-            let field = |error| CallError::Field { field: "entry", reason: chain(&error) };
-            Some(read.map_err(field)?.command)
+            let decoded = decode_entry(entry);
+            let invalid_entry = |error| CallError::Field { field: "entry", reason: chain(&error) };
+            Some(decoded.map_err(invalid_entry)?.command)
         }
     };
-    own(kernel, command, revision).await
+    preview_command(kernel, command, revision).await
 }
 
-/// Works it out for this node, as of that revision.
-pub(super) async fn own(
+/// Previews `command` on this node, based on `revision`.
+pub(super) async fn preview_command(
     kernel: &KernelReader,
     command: Option<Command>,
     revision: u64,
 ) -> Result<v1::PlannedNode, CallError> {
-    let internal = |reason: String| CallError::Internal { doing: DOING, reason };
+    let internal_error = |reason: String| CallError::Internal { doing: ERROR_CONTEXT, reason };
     let mut applied = kernel.fleet.raft.state.clone();
-    // One that is behind for longer says so by refusing the change.
+    // If this node is still behind after the timeout, the change is rejected as stale.
     let reached = applied.wait_for(|applied| applied.state.revision() >= revision);
-    drop(timeout(LATE, reached).await);
+    drop(timeout(CATCH_UP_TIMEOUT, reached).await);
     let state = kernel.fleet.applied();
     let id = kernel.fleet.identity.id;
     let holding = *kernel.fleet.lease.tenure.borrow() != Tenure::None;
-    let director = state.member(id).is_some_and(Member::is_director);
+    let is_director = state.member(id).is_some_and(Member::is_director);
     let ahead = move || {
-        let now = if state.document().routed().next().is_some() {
+        let current_plan = if state.document().routed().next().is_some() {
             place(&state, id, holding)
         } else {
             NodePlan::default()
         };
-        Ahead::of(&state, command).map(|ahead| (now, ahead.plans(id, holding)))
+        Ahead::of(&state, command).map(|ahead| (current_plan, ahead.plans(id, holding)))
     };
     let plans =
-        tokio::task::spawn_blocking(ahead).await.map_err(|error| internal(chain(&error)))?;
-    let (now, plans) = plans?;
+        tokio::task::spawn_blocking(ahead).await.map_err(|error| internal_error(chain(&error)))?;
+    let (current_plan, plans) = plans?;
 
-    let owned = kernel.owned.load().map_err(|error| internal(chain(&error)))?;
-    let scope = Scope::of(director || !owned.services.is_empty(), &plans[0], &owned);
-    let refused = |error| failed(&kernel.fleet, DOING, error);
-    let observed = Linux::open().map_err(refused)?.observe(&scope).await.map_err(refused)?;
-    let foreseen = foresee(&observed, &owned, &plans);
-    let mut withheld = foreseen.first.withheld;
+    let owned = kernel.owned.load().map_err(|error| internal_error(chain(&error)))?;
+    let scope = Scope::of(is_director || !owned.services.is_empty(), &plans[0], &owned);
+    let kernel_error = |error| failed(&kernel.fleet, ERROR_CONTEXT, error);
+    let observed =
+        Linux::open().map_err(kernel_error)?.observe(&scope).await.map_err(kernel_error)?;
+    let preview = foresee(&observed, &owned, &plans);
+    let mut withheld = preview.first.withheld;
     if observed.table.is_none() && plans.iter().any(|plan| !plan.table.is_empty()) {
         withheld.push(chain(&ipvs_missing()));
     }
-    let counted = match counted(&observed).await {
-        Ok(counted) => counted,
-        Err(error) => return Err(refused(error)),
+    let counters = match read_connection_counters(&observed).await {
+        Ok(counters) => counters,
+        Err(error) => return Err(kernel_error(error)),
     };
 
     let operation = |op: &Op, later| v1::PlannedOperation {
         what: op.action.to_string(),
         kind: op.action.kind().to_owned(),
         reason: op.reason.clone(),
-        connections_cut: cut(&op.action, &counted),
+        connections_cut: cut(&op.action, &counters),
         later,
     };
-    let routed: BTreeSet<&ServiceKey> = now.director.routed_services().collect();
-    let of_routed = foreseen
+    let routed: BTreeSet<&ServiceKey> = current_plan.director.routed_services().collect();
+    let routed_ops = preview
         .first
         .ops
         .iter()
-        .chain(&foreseen.then)
+        .chain(&preview.then)
         .filter(|op| op.action.service().is_some_and(|key| routed.contains(key)));
-    let routed_connections_cut = of_routed.map(|op| cut(&op.action, &counted)).sum();
-    let first = foreseen.first.ops.iter().map(|op| operation(op, false));
-    let all: Vec<_> = first.chain(foreseen.then.iter().map(|op| operation(op, true))).collect();
+    let routed_connections_cut = routed_ops.map(|op| cut(&op.action, &counters)).sum();
+    let first = preview.first.ops.iter().map(|op| operation(op, false));
+    let operations: Vec<_> =
+        first.chain(preview.then.iter().map(|op| operation(op, true))).collect();
     Ok(v1::PlannedNode {
         node: kernel.fleet.identity.name.clone(),
         fault: String::new(),
         holding,
         routed_connections_cut,
-        count: all.len() as u64,
-        connections_cut: all.iter().map(|operation| operation.connections_cut).sum(),
-        operations: all.into_iter().take(SHOWN).collect(),
+        count: operations.len() as u64,
+        connections_cut: operations.iter().map(|operation| operation.connections_cut).sum(),
+        operations: operations.into_iter().take(MAX_LISTED_OPERATIONS).collect(),
         withheld,
-        foreign: foreseen.first.foreign.iter().map(ToString::to_string).collect(),
+        foreign: preview.first.foreign.iter().map(ToString::to_string).collect(),
     })
 }
 
-type Counted = BTreeMap<(ServiceKey, SocketAddr), Counters>;
+type ConnectionCounters = BTreeMap<(ServiceKey, SocketAddr), Counters>;
 
-/// The connections of each real server.
-async fn counted(observed: &Observed) -> Result<Counted, KernelError> {
+/// Reads the connection counters of each real server.
+async fn read_connection_counters(observed: &Observed) -> Result<ConnectionCounters, KernelError> {
     if observed.table.as_ref().is_none_or(BTreeMap::is_empty) {
-        return Ok(Counted::new());
+        return Ok(ConnectionCounters::new());
     }
     Ok(Ipvs::open().await?.list().await?.counters)
 }

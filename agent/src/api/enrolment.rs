@@ -1,4 +1,4 @@
-//! The way into a fleet that makes its own certificates: a machine shows a token, or the key that is on record, and gets a certificate.
+//! Enrolment with the built-in CA: a machine presents a join token, or its recorded key, and receives a certificate.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,29 +24,29 @@ use crate::pki::join_token::Secret;
 use crate::pki::key_store::KeyStore;
 use crate::tls::peer_identity::Caller;
 
-/// Admits a machine that shows a token.
+/// Admits a machine that presents a join token.
 pub(super) async fn enrol(
     pki: &Pki,
     request: Request<EnrolRequest>,
 ) -> Result<EnrolResponse, CallError> {
-    let keys = own(pki)?;
+    let keys = key_store(pki)?;
     let caller = request.extensions().get::<Caller>().cloned();
-    // Not repeatable: a second admission uses the token a second time.
+    // Not safe to retry, because a second admission would consume another use of the token.
     let context = CallContext::from_call(&request, "", false);
-    let passed_on = context.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
-    let source = source(&request);
+    let is_forwarded = context.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
+    let source = source_address(&request);
     let mut message = request.into_inner();
-    if !passed_on {
+    if !is_forwarded {
         message.from = source.map_or_else(String::new, |source| source.to_string());
     }
-    let source = source.filter(|_| !passed_on);
-    begin(pki, source)?;
-    let answer = pki
+    let source = source.filter(|_| !is_forwarded);
+    check_rate_limit(pki, source)?;
+    let response = pki
         .fleet
         .leader
         .call(
             &context,
-            || admit(pki, keys, &message),
+            || admit_on_leader(pki, keys, &message),
             async |channels, address| {
                 channels
                     .peer_client(address)
@@ -56,33 +56,32 @@ pub(super) async fn enrol(
             },
         )
         .await;
-    if let (Ok(_), Some(source)) = (&answer, source) {
+    if let (Ok(_), Some(source)) = (&response, source) {
         pki.rate_limit.forgive(source);
     }
-    answer
+    response
 }
 
-/// Where a call comes from.
-fn source<T>(request: &Request<T>) -> Option<IpAddr> {
+fn source_address<T>(request: &Request<T>) -> Option<IpAddr> {
     request.remote_addr().map(|address| address.ip().to_canonical())
 }
 
-/// Counts a try of somebody who need not be anybody.
-fn begin(pki: &Pki, source: Option<IpAddr>) -> Result<(), CallError> {
+/// Counts an unauthenticated attempt against the source address's rate limit.
+fn check_rate_limit(pki: &Pki, source: Option<IpAddr>) -> Result<(), CallError> {
     let Some(source) = source else { return Ok(()) };
-    let begun = pki.rate_limit.begin(source, Instant::now());
-    begun.map_err(|wait| CallError::TooManyTries {
+    let result = pki.rate_limit.begin(source, Instant::now());
+    result.map_err(|wait| CallError::TooManyTries {
         source_address: source,
         seconds: wait.as_secs() + 1,
     })
 }
 
-fn own(pki: &Pki) -> Result<&KeyStore, CallError> {
+fn key_store(pki: &Pki) -> Result<&KeyStore, CallError> {
     pki.keys.as_ref().ok_or(CallError::NoAuthority)
 }
 
-/// What the leader does.
-async fn admit(
+/// Verifies the token, admits the machine and signs its certificate. Runs on the leader.
+async fn admit_on_leader(
     pki: &Pki,
     keys: &KeyStore,
     message: &EnrolRequest,
@@ -92,14 +91,14 @@ async fn admit(
     }
     let issuer = pki.issuer(keys).await?;
     let state = pki.fleet.applied();
-    let token = allowed(state.join_tokens().token(&message.token), message)?;
-    let candidate = candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
+    let token = verify_token(state.join_tokens().token(&message.token), message)?;
+    let candidate = parse_candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
     let _admission = pki.fleet.may_join(&candidate.name, message.level).await?;
     if let Some(member) = state.member_by_name(&candidate.name) {
-        vacant(&pki.fleet, member).await?;
+        ensure_not_running(&pki.fleet, member).await?;
     }
-    let request = signing_request(&message.request)?;
-    // A name that no certificate can have must fail before the token is spent.
+    let request = parse_signing_request(&message.request)?;
+    // Sign once as a test, so that a name that is invalid in a certificate fails before the token is consumed.
     sign(pki, &issuer, &request, &candidate.name, None)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let enrol = Enrol {
@@ -107,7 +106,7 @@ async fn admit(
         candidate,
         key: request.fingerprint(),
         from: message.from.parse().ok(),
-        unix_ms: millis(now),
+        unix_ms: saturating_millis(now),
     };
     let name = enrol.candidate.name.clone();
     let outcome = pki.fleet.leader.propose(Command::Enrol(enrol)).await?;
@@ -118,8 +117,8 @@ async fn admit(
     Ok(EnrolResponse { joined: Some(joined), papers: Some(bundle) })
 }
 
-/// The token that the machine shows, if it knows its secret.
-fn allowed<'a>(
+/// Returns the token if it exists and the request has its secret.
+fn verify_token<'a>(
     token: Option<&'a lvsmesh_core::pki::join_tokens::Token>,
     message: &EnrolRequest,
 ) -> Result<&'a lvsmesh_core::pki::join_tokens::Token, CallError> {
@@ -133,8 +132,11 @@ fn allowed<'a>(
     }
 }
 
-/// The machine as it describes itself; what it does says the token, unless it says so itself.
-fn candidate(mut wire: wire::Candidate, roles: &BTreeSet<Role>) -> Result<Candidate, CallError> {
+/// Parses the machine's description of itself. If that has no roles, the token's roles are used.
+fn parse_candidate(
+    mut wire: wire::Candidate,
+    roles: &BTreeSet<Role>,
+) -> Result<Candidate, CallError> {
     if !wire.director && !wire.real_server {
         wire.director = roles.contains(&Role::Director);
         wire.real_server = roles.contains(&Role::RealServer);
@@ -143,17 +145,20 @@ fn candidate(mut wire: wire::Candidate, roles: &BTreeSet<Role>) -> Result<Candid
         .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })
 }
 
-/// Refuses a name whose node runs. Two machines with one host name are commoner than one that comes back with an empty disk.
-pub(super) async fn vacant(fleet: &FleetHandle, member: &Member) -> Result<(), CallError> {
-    let runs = member.id == fleet.identity.id
+/// Rejects a name whose node is still running. A duplicate host name is more common than a node with a wiped disk.
+pub(super) async fn ensure_not_running(
+    fleet: &FleetHandle,
+    member: &Member,
+) -> Result<(), CallError> {
+    let is_running = member.id == fleet.identity.id
         || whoever_answers(&fleet.channels, member, fleet.timeouts.answer).await.is_some();
-    match runs {
+    match is_running {
         true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
         false => Ok(()),
     }
 }
 
-fn signing_request(der: &[u8]) -> Result<issuer::Request, CallError> {
+fn parse_signing_request(der: &[u8]) -> Result<issuer::Request, CallError> {
     issuer::Request::read(der)
         .map_err(|error| CallError::Field { field: "request", reason: chain(&error) })
 }
@@ -173,23 +178,23 @@ fn sign(
     Ok(Papers { certificate, authority })
 }
 
-fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+fn saturating_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A new certificate for a member's key.
+/// Issues a new certificate for a member's recorded key.
 pub(super) fn renew(
     pki: &Pki,
     request: &Request<RenewRequest>,
 ) -> Result<RenewResponse, CallError> {
-    let issuer = own(pki)?.issuer().ok_or(CallError::NoAuthorityKey)?;
-    let source = source(request);
-    begin(pki, source)?;
+    let issuer = key_store(pki)?.issuer().ok_or(CallError::NoAuthorityKey)?;
+    let source = source_address(request);
+    check_rate_limit(pki, source)?;
     let RenewRequest { id, request } = request.get_ref();
     let state = pki.fleet.applied();
     let unknown = || CallError::UnknownKey { id: *id };
     let member = state.member(NodeId(*id)).ok_or_else(unknown)?;
-    let request = signing_request(request)?;
+    let request = parse_signing_request(request)?;
     if state.join_tokens().key(member.id) != Some(&request.fingerprint()) {
         return Err(unknown());
     }
@@ -201,15 +206,15 @@ pub(super) fn renew(
     Ok(RenewResponse { papers: Some(bundle) })
 }
 
-/// An authority's key, for a director that has it not yet.
-pub(super) fn entrust(
+/// Returns a CA's private key to a director that does not have it yet.
+pub(super) fn share_ca_key(
     pki: &Pki,
     request: &Request<EntrustRequest>,
 ) -> Result<EntrustResponse, CallError> {
-    let wanted = &request.get_ref().authority;
-    let issuer = match wanted.as_slice() {
-        [] => own(pki)?.issuer(),
-        pin => own(pki)?.issuers().into_iter().find(|issuer| issuer.pin().bytes() == pin),
+    let requested_pin = &request.get_ref().authority;
+    let issuer = match requested_pin.as_slice() {
+        [] => key_store(pki)?.issuer(),
+        pin => key_store(pki)?.issuers().into_iter().find(|issuer| issuer.pin().bytes() == pin),
     };
     let issuer = issuer.ok_or(CallError::NoAuthorityKey)?;
     let Some(Caller::Certified(peer)) = request.extensions().get::<Caller>() else {

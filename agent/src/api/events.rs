@@ -1,4 +1,4 @@
-//! `ListEvents` and `WatchEvents`: what happened to the fleet, as this node's state has it.
+//! `ListEvents` and `WatchEvents`: reads the event log from this node's state.
 
 use std::time::{Duration, Instant};
 
@@ -16,30 +16,30 @@ use crate::raft::{Applied, RaftStatus};
 pub(super) fn list(state: &State, limit: u32) -> v1::ListEventsResponse {
     let all = state.events().all();
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
-    let older = all.len().saturating_sub(limit);
-    v1::ListEventsResponse { events: all.skip(older).map(Into::into).collect(), stale: false }
+    let skipped = all.len().saturating_sub(limit);
+    v1::ListEventsResponse { events: all.skip(skipped).map(Into::into).collect(), stale: false }
 }
 
-/// Every event after the one with that number, as it happens; an error if this node finds no leader, because others may know more.
+/// Streams the events after event number `after`. Fails if this node has no leader, because it could then miss events.
 pub(super) fn watch(
     fleet: &FleetHandle,
     after: u64,
 ) -> impl Stream<Item = Result<v1::WatchEventsResponse, Status>> + use<> {
     let (state, status) = (fleet.raft.state.clone(), fleet.raft.status.clone());
-    let watcher = Watcher { state, status, patience: fleet.timeouts.leader, after };
+    let watcher = Watcher { state, status, leader_timeout: fleet.timeouts.leader, after };
     stream::unfold(Some(watcher), async |watcher| watcher?.next().await)
 }
 
 struct Watcher {
     state: watch::Receiver<Applied>,
     status: watch::Receiver<RaftStatus>,
-    /// So long a leader is waited for.
-    patience: Duration,
+    /// Maximum time without a leader before the stream fails.
+    leader_timeout: Duration,
     after: u64,
 }
 
 impl Watcher {
-    /// The next events, and who waits for those after them; `None` when the agent ends.
+    /// Returns the next batch of events and the watcher for the following one, or `None` when the agent stops.
     async fn next(mut self) -> Option<(Result<v1::WatchEventsResponse, Status>, Option<Self>)> {
         loop {
             let state = self.state.borrow_and_update().state.clone();
@@ -51,7 +51,7 @@ impl Watcher {
             let started = Instant::now();
             tokio::select! {
                 changed = self.state.changed() => changed.ok()?,
-                () = alone(&mut self.status, self.patience) => {
+                () = wait_for_leader_loss(&mut self.status, self.leader_timeout) => {
                     let waited_ms = started.elapsed().as_millis();
                     return Some((Err(CallError::NoQuorum { waited_ms }.into()), None));
                 }
@@ -60,14 +60,14 @@ impl Watcher {
     }
 }
 
-/// Returns when no leader was known for so long.
-async fn alone(status: &mut watch::Receiver<RaftStatus>, patience: Duration) {
+/// Returns once there has been no leader for `leader_timeout`.
+async fn wait_for_leader_loss(status: &mut watch::Receiver<RaftStatus>, leader_timeout: Duration) {
     loop {
         if status.wait_for(|status| !status.has_working_leader()).await.is_err() {
-            // Raft has ended, and so does the state.
+            // Raft has stopped, so the state channel closes too and ends the stream.
             return std::future::pending().await;
         }
-        if timeout(patience, status.wait_for(RaftStatus::has_working_leader)).await.is_err() {
+        if timeout(leader_timeout, status.wait_for(RaftStatus::has_working_leader)).await.is_err() {
             return;
         }
     }

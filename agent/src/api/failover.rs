@@ -21,8 +21,9 @@ pub(super) async fn failover(
             &context,
             || async {
                 tracing::info!(to = message.to, author = context.author, "failover requested");
-                let wish = Trigger::Operator(&context);
-                let moved = vip_handover::to(handover, &message.to, context.deadline, wish).await?;
+                let trigger = Trigger::Operator(&context);
+                let moved =
+                    vip_handover::to(handover, &message.to, context.deadline, trigger).await?;
                 let only_leadership = handover.fleet.applied().document().is_all_routed();
                 Ok(v1::FailoverResponse {
                     from: moved.from,

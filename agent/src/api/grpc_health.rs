@@ -1,6 +1,7 @@
-//! Whether this agent serves, as gRPC's own health service (`grpc.health.v1`) tells it.
+//! The standard gRPC health service (`grpc.health.v1`) of this agent.
 //!
-//! *In*: the name of a service, or none for the agent as a whole. *Out*: `SERVING` or not; on a stream again whenever that changes.
+//! *In*: a service name, or an empty name for the whole agent. *Out*: the serving status, which a stream sends again on
+//! each change.
 
 use std::pin::Pin;
 
@@ -21,10 +22,9 @@ use crate::fleet::removal_detection::NonMember;
 use crate::raft::RaftStatus;
 use crate::status::watch::withdrawn;
 
-/// The only service that is asked for by name.
-const CONTROL: &str = <ControlServer<ControlService> as NamedService>::NAME;
+/// The only service that can be checked by name.
+const CONTROL_SERVICE_NAME: &str = <ControlServer<ControlService> as NamedService>::NAME;
 
-/// The service.
 #[derive(Clone, Debug)]
 pub(super) struct HealthService {
     fleet: FleetHandle,
@@ -32,19 +32,18 @@ pub(super) struct HealthService {
 }
 
 impl HealthService {
-    /// Answers for this node.
     pub(super) fn new(fleet: FleetHandle, shutdown: CancellationToken) -> Self {
         Self { fleet, shutdown }
     }
 }
 
-/// `None`: there is no such service.
-fn serves(service: &str, status: &RaftStatus, non_member: Option<&NonMember>) -> Option<bool> {
-    // Otherwise its answers are of a fleet that goes on without it.
-    let takes_part = non_member.is_none() && status.fault.is_none();
+/// Whether the named gRPC service is serving, or `None` if it is unknown.
+fn is_serving(service: &str, status: &RaftStatus, non_member: Option<&NonMember>) -> Option<bool> {
+    // A removed or faulty node would respond with the state of a fleet that has moved on without it.
+    let is_participating = non_member.is_none() && status.fault.is_none();
     match service {
-        "" => Some(takes_part),
-        CONTROL => Some(takes_part && status.has_working_leader()),
+        "" => Some(is_participating),
+        CONTROL_SERVICE_NAME => Some(is_participating && status.has_working_leader()),
         _ => None,
     }
 }
@@ -57,15 +56,15 @@ impl Health for HealthService {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
         let non_member = self.fleet.membership.non_member();
-        let serves = serves(&service, &self.fleet.raft.status.borrow(), non_member.as_ref());
-        let Some(serves) = serves else {
+        let serving = is_serving(&service, &self.fleet.raft.status.borrow(), non_member.as_ref());
+        let Some(serving) = serving else {
             return Err(CallError::NotThere {
                 what: format!("unknown gRPC service `{service}`"),
-                hint: format!("use {CONTROL}, or an empty name for the whole agent"),
+                hint: format!("use {CONTROL_SERVICE_NAME}, or an empty name for the whole agent"),
             }
             .into());
         };
-        Ok(Response::new(answer(Some(serves))))
+        Ok(Response::new(health_response(Some(serving))))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
@@ -74,40 +73,40 @@ impl Health for HealthService {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let withdrawn = withdrawn(&self.fleet, &request);
+        let revoked = withdrawn(&self.fleet, &request);
         let watcher = Watcher {
             service: request.into_inner().service,
             status: self.fleet.raft.status.clone(),
             non_member: self.fleet.membership.watch(),
-            told: None,
+            last_sent: None,
         };
-        let answers = stream::unfold(watcher, Watcher::next)
+        let responses = stream::unfold(watcher, Watcher::next)
             .take_until(self.shutdown.clone().cancelled_owned())
-            .take_until(withdrawn);
-        Ok(Response::new(Box::pin(answers)))
+            .take_until(revoked);
+        Ok(Response::new(Box::pin(responses)))
     }
 }
 
-/// A client that is told of changes.
+/// The state of one `Watch` stream.
 struct Watcher {
     service: String,
     status: watch::Receiver<RaftStatus>,
     non_member: watch::Receiver<Option<NonMember>>,
-    told: Option<HealthCheckResponse>,
+    last_sent: Option<HealthCheckResponse>,
 }
 
 impl Watcher {
     async fn next(mut self) -> Option<(Result<HealthCheckResponse, Status>, Self)> {
         loop {
-            let serves = serves(
+            let serving = is_serving(
                 &self.service,
                 &self.status.borrow_and_update(),
                 self.non_member.borrow_and_update().as_ref(),
             );
-            let answer = answer(serves);
-            if self.told.as_ref() != Some(&answer) {
-                self.told = Some(answer);
-                return Some((Ok(answer), self));
+            let response = health_response(serving);
+            if self.last_sent.as_ref() != Some(&response) {
+                self.last_sent = Some(response);
+                return Some((Ok(response), self));
             }
             tokio::select! {
                 changed = self.status.changed() => changed.ok()?,
@@ -117,9 +116,9 @@ impl Watcher {
     }
 }
 
-/// On a stream an unknown service is an answer, for one day it may be there.
-fn answer(serves: Option<bool>) -> HealthCheckResponse {
-    let status = match serves {
+/// Builds a health response. An unknown service is not an error on a stream, because the service may appear later.
+fn health_response(serving: Option<bool>) -> HealthCheckResponse {
+    let status = match serving {
         Some(true) => ServingStatus::Serving,
         Some(false) => ServingStatus::NotServing,
         None => ServingStatus::ServiceUnknown,
@@ -139,42 +138,43 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_without_a_quorum_still_answers_and_one_that_takes_no_part_does_not_serve() {
-        let alone = RaftStatus::default();
+    fn agent_serves_without_quorum_but_not_when_removed_or_faulty() {
+        let leaderless = RaftStatus::default();
         let cut_off = RaftStatus { leading: true, ..follower() };
         let broken = RaftStatus { fault: Some("no space".into()), ..follower() };
         let removed = NonMember::removed(NodeId(3), "blue");
         #[rustfmt::skip]
         let cases = [
-            // status     outcast           the agent  Control
+            // status     non-member        agent      Control
             (&follower(), None,             true,      true),
-            (&alone,      None,             true,      false),
+            (&leaderless,      None,             true,      false),
             (&cut_off,    None,             true,      false),
             (&broken,     None,             false,     false),
             (&follower(), Some(&removed),   false,     false),
         ];
         for (status, non_member, agent, control) in cases {
-            assert_eq!(serves("", status, non_member), Some(agent), "{status:?}");
+            assert_eq!(is_serving("", status, non_member), Some(agent), "{status:?}");
             assert_eq!(
-                serves("lvsmesh.v1.Control", status, non_member),
+                is_serving("lvsmesh.v1.Control", status, non_member),
                 Some(control),
                 "{status:?}"
             );
-            assert_eq!(serves("lvsmesh.internal.v1.Peer", status, non_member), None);
+            assert_eq!(is_serving("lvsmesh.internal.v1.Peer", status, non_member), None);
         }
     }
 
     #[tokio::test]
-    async fn who_watches_is_told_of_changes_alone() {
+    async fn watch_sends_only_status_changes() {
         let (raft, status) = watch::channel(follower());
-        let (_outcast, non_member) = watch::channel(None);
-        let watcher = Watcher { service: CONTROL.into(), status, non_member, told: None };
+        let (_non_member_sender, non_member) = watch::channel(None);
+        let watcher =
+            Watcher { service: CONTROL_SERVICE_NAME.into(), status, non_member, last_sent: None };
         let (first, watcher) = watcher.next().await.unwrap();
-        assert_eq!(first.unwrap(), answer(Some(true)));
+        assert_eq!(first.unwrap(), health_response(Some(true)));
         raft.send_modify(|status| status.commit += 1);
         let mut next = Box::pin(watcher.next());
         assert!(next.as_mut().now_or_never().is_none());
         raft.send_modify(|status| status.leader = None);
-        assert_eq!(next.await.unwrap().0.unwrap(), answer(Some(false)));
+        assert_eq!(next.await.unwrap().0.unwrap(), health_response(Some(false)));
     }
 }

@@ -1,6 +1,6 @@
 //! The subsystems that the gRPC services dispatch to. Each handler takes only the one that it needs.
 
-use super::pending_change::Changes;
+use super::pending_change::ChangeHandles;
 use crate::api::change_trace::Traces;
 use crate::api::push_pool_members::PoolSync;
 use crate::controllers::hash_scheduler_sync::HashOrder;
@@ -20,14 +20,14 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Cheap to clone.
+/// Handles to the agent's subsystems. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Handles {
     pub(crate) fleet: FleetHandle,
     /// The reconciler's latest report.
-    pub(crate) reconciled: watch::Receiver<NodeReport>,
+    pub(crate) reconcile_report: watch::Receiver<NodeReport>,
     pub(crate) pki: Pki,
-    pub(crate) changes: Changes,
+    pub(crate) changes: ChangeHandles,
     pub(crate) kernel: KernelReader,
     pub(crate) handover: Handover,
     pub(crate) hash_order: HashOrder,

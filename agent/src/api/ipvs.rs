@@ -1,6 +1,7 @@
-//! `lvsctl ipvs`: finds the node that is meant, passes the call on to it, and answers for this node's kernel.
+//! `lvsctl ipvs`: operations on this node's IPVS state.
 //!
-//! *In*: a call that names a node, at any agent. *Out*: that node's answer. A call is passed on at most once.
+//! *In*: a request that names a node, sent to any agent. *Out*: that node's response. A request is forwarded at most
+//! once.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -24,17 +25,18 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::failed;
 
-/// Connections in one message.
-const PIECE: usize = 1000;
-/// Pieces that wait for a slow reader.
-const PIECES: usize = 4;
+const CONNECTIONS_PER_CHUNK: usize = 1000;
+/// Maximum number of chunks queued for a slow reader.
+const MAX_QUEUED_CHUNKS: usize = 4;
 
-/// Timeouts and daemons of this node.
-pub(super) async fn config(fleet: &FleetHandle) -> Result<v1::GetIpvsConfigResponse, CallError> {
-    let failed = |error| failed(fleet, "read the IPVS configuration", error);
-    let mut ipvs = Ipvs::open().await.map_err(failed)?;
-    let timeouts = ipvs.timeouts().await.map_err(failed)?;
-    let daemons = ipvs.daemons().await.map_err(failed)?;
+/// Reads this node's IPVS timeouts and sync daemons.
+pub(super) async fn read_config(
+    fleet: &FleetHandle,
+) -> Result<v1::GetIpvsConfigResponse, CallError> {
+    let kernel_error = |error| failed(fleet, "read the IPVS configuration", error);
+    let mut ipvs = Ipvs::open().await.map_err(kernel_error)?;
+    let timeouts = ipvs.timeouts().await.map_err(kernel_error)?;
+    let daemons = ipvs.daemons().await.map_err(kernel_error)?;
     Ok(v1::GetIpvsConfigResponse {
         node: fleet.identity.name.clone(),
         timeouts: Some(v1::IpvsConnectionTimeouts {
@@ -57,8 +59,8 @@ pub(super) async fn config(fleet: &FleetHandle) -> Result<v1::GetIpvsConfigRespo
     })
 }
 
-/// Sets counters of this node to zero.
-pub(super) async fn zero(
+/// Resets this node's IPVS counters.
+pub(super) async fn zero_counters(
     fleet: &FleetHandle,
     context: &CallContext,
     request: &v1::ZeroIpvsRequest,
@@ -69,42 +71,42 @@ pub(super) async fn zero(
         reason: format!("{field}: {reason}"),
     })?;
     let node = fleet.identity.name.clone();
-    let failed = |error: KernelError| match service {
+    let kernel_error = |error: KernelError| match service {
         Some(key) if error.errno() == Some(Errno::ESRCH) => {
             CallError::UnknownService { service: key.to_string(), node: node.clone() }
         }
         Some(_) | None => failed(fleet, "zero the IPVS counters", error),
     };
-    let mut ipvs = Ipvs::open().await.map_err(failed)?;
-    ipvs.zero(service).await.map_err(failed)?;
-    let of = service.map_or_else(|| "all services".to_owned(), |key| key.to_string());
-    tracing::info!(of, author = context.author, "IPVS counters zeroed");
+    let mut ipvs = Ipvs::open().await.map_err(kernel_error)?;
+    ipvs.zero(service).await.map_err(kernel_error)?;
+    let scope = service.map_or_else(|| "all services".to_owned(), |key| key.to_string());
+    tracing::info!(of = scope, author = context.author, "IPVS counters zeroed");
     Ok(v1::ZeroIpvsResponse { node })
 }
 
 /// Adds the services and real servers of a saved table that this node's table lacks.
-pub(super) async fn bring_back(
+pub(super) async fn restore_table(
     kernel: &KernelReader,
     context: &CallContext,
     request: &v1::RestoreIpvsRequest,
 ) -> Result<v1::RestoreIpvsResponse, CallError> {
-    let saved = saved(&request.services)?;
-    let failed = |error| failed(&kernel.fleet, "restore the IPVS table", error);
-    let mut ipvs = Ipvs::open().await.map_err(failed)?;
-    let observed = ipvs.list().await.map_err(failed)?.table;
-    let restoration = restore(&observed, &saved, &ours(kernel));
-    let mut answer = v1::RestoreIpvsResponse {
+    let saved = parse_saved_table(&request.services)?;
+    let kernel_error = |error| failed(&kernel.fleet, "restore the IPVS table", error);
+    let mut ipvs = Ipvs::open().await.map_err(kernel_error)?;
+    let observed = ipvs.list().await.map_err(kernel_error)?.table;
+    let restoration = restore(&observed, &saved, &managed_services(kernel));
+    let mut response = v1::RestoreIpvsResponse {
         node: kernel.fleet.identity.name.clone(),
         kept: restoration.kept,
         standing: u32::try_from(restoration.standing).unwrap_or(u32::MAX),
         ..v1::RestoreIpvsResponse::default()
     };
-    let mut refused = BTreeSet::new();
+    let mut failed_services = BTreeSet::new();
     for action in restoration.actions {
         if let TableAction::AddDestination(key, ..) = &action
-            && refused.contains(key)
+            && failed_services.contains(key)
         {
-            answer
+            response
                 .failed
                 .push(format!("{action}: skipped because its virtual service could not be added"));
             continue;
@@ -113,44 +115,44 @@ pub(super) async fn bring_back(
             && let Err(error) = ipvs.perform(&action.clone().into()).await
         {
             if let TableAction::AddService(key, _) = &action {
-                refused.insert(*key);
+                failed_services.insert(*key);
             }
-            answer.failed.push(format!("{action}: {}", chain(&error)));
+            response.failed.push(format!("{action}: {}", chain(&error)));
             continue;
         }
-        answer.operations.push(action.to_string());
+        response.operations.push(action.to_string());
     }
     if !request.dry_run {
         tracing::info!(
-            operations = answer.operations.len(),
-            failed = answer.failed.len(),
+            operations = response.operations.len(),
+            failed = response.failed.len(),
             author = context.author,
             "IPVS table restored"
         );
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn saved(services: &[v1::IpvsService]) -> Result<Table, CallError> {
+fn parse_saved_table(services: &[v1::IpvsService]) -> Result<Table, CallError> {
     let mut table = Table::new();
     for (number, wire) in services.iter().enumerate() {
-        let wrong = |reason: String| CallError::Field {
+        let invalid_entry = |reason: String| CallError::Field {
             field: "services",
             reason: format!("entry {}: {reason}", number + 1),
         };
-        let read = ServiceKey::try_from(wire)
+        let parsed = ServiceKey::try_from(wire)
             .and_then(|key| Ok((key, VirtualService::try_from(wire)?)))
-            .map_err(|error| wrong(error.to_string()))?;
-        let (key, service) = read;
+            .map_err(|error| invalid_entry(error.to_string()))?;
+        let (key, service) = parsed;
         if table.insert(key, service).is_some() {
-            return Err(wrong(format!("{key} is listed twice")));
+            return Err(invalid_entry(format!("{key} is listed twice")));
         }
     }
     Ok(table)
 }
 
-/// The services that lvsmesh manages: those that it made here, and those that the desired state has on any director.
-fn ours(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
+/// Returns the services that lvsmesh manages: those that it created on this node, and those desired on any director.
+fn managed_services(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
     let recorded = kernel.owned.load().map(|owned| owned.services).unwrap_or_default();
     let state = Arc::clone(&kernel.fleet.raft.state.borrow().state);
     let planned = state
@@ -160,43 +162,42 @@ fn ours(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
     planned.chain(recorded).collect()
 }
 
-/// Connections, in pieces.
-pub(super) type Pieces =
+pub(super) type ConnectionStream =
     Pin<Box<dyn Stream<Item = Result<v1::ListIpvsConnectionsResponse, Status>> + Send>>;
 
-/// This node's connections; the first piece comes even if there are none.
-pub(super) fn connections(fleet: &FleetHandle) -> Result<Pieces, CallError> {
+/// Streams this node's IPVS connections. Sends one chunk even if there are none.
+pub(super) fn stream_connections(fleet: &FleetHandle) -> Result<ConnectionStream, CallError> {
     let doing = "read the IPVS connections";
     let connections = Connections::open().map_err(|error| failed(fleet, doing, error))?;
-    let (sender, receiver) = mpsc::channel(PIECES);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let fleet = fleet.clone();
-    // The file is read on a thread of its own, which waits while the reader is slow and ends when it is gone.
+    // Read the file on a blocking thread, which waits for a slow reader and exits when the reader is gone.
     drop(tokio::task::spawn_blocking(move || {
         let node = fleet.identity.name.clone();
-        let piece =
+        let chunk =
             |connections| v1::ListIpvsConnectionsResponse { node: node.clone(), connections };
         let mut pending = Vec::new();
         for connection in connections {
             match connection {
-                Ok(connection) => pending.push(wire(connection)),
+                Ok(connection) => pending.push(connection_to_proto(connection)),
                 Err(error) => {
                     let error = Status::from(failed(&fleet, doing, error));
                     drop(sender.blocking_send(Err(error)));
                     return;
                 }
             }
-            if pending.len() == PIECE
-                && sender.blocking_send(Ok(piece(std::mem::take(&mut pending)))).is_err()
+            if pending.len() == CONNECTIONS_PER_CHUNK
+                && sender.blocking_send(Ok(chunk(std::mem::take(&mut pending)))).is_err()
             {
                 return;
             }
         }
-        drop(sender.blocking_send(Ok(piece(pending))));
+        drop(sender.blocking_send(Ok(chunk(pending))));
     }));
     Ok(ReceiverStream::new(receiver).boxed())
 }
 
-fn wire(connection: Connection) -> v1::IpvsConnection {
+fn connection_to_proto(connection: Connection) -> v1::IpvsConnection {
     let (engine, engine_data) = connection.engine.unwrap_or_default();
     v1::IpvsConnection {
         protocol: connection.protocol,

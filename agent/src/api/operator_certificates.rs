@@ -1,4 +1,4 @@
-//! `lvsctl operator`: certificates with which people run the fleet from elsewhere. `lvsctl auth`: who somebody is.
+//! `lvsctl operator` manages certificates for remote operators, and `lvsctl auth` reports the caller's identity.
 
 use std::time::Duration;
 
@@ -25,38 +25,37 @@ use crate::pki::issuer::{self, Subject};
 use crate::pki::key_store::KeyStore;
 use crate::tls::peer_identity::{Caller, PeerKind};
 
-/// Longest life of a certificate.
-const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+const MAX_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// A validated request for an operator's certificate.
 struct CertificateRequest {
     name: String,
     role: OperatorRole,
     lifetime: Duration,
-    request: issuer::Request,
+    signing_request: issuer::Request,
 }
 
 impl CertificateRequest {
-    fn of(message: &v1::CreateOperatorRequest) -> Result<Self, CallError> {
-        let wrong = |field, reason: String| CallError::Field { field, reason };
+    fn parse(message: &v1::CreateOperatorRequest) -> Result<Self, CallError> {
+        let invalid = |field, reason: String| CallError::Field { field, reason };
         let v1::CreateOperatorRequest { name, role, lifetime_ms, request } = message;
         if !text::is_name(name) {
             let reason =
                 format!("invalid name `{name}`: expected 1 to 63 characters of a-z, 0-9 and `-`");
-            return Err(wrong("name", reason));
+            return Err(invalid("name", reason));
         }
         let role = OperatorRole::named(role).ok_or_else(|| {
             let roles = OperatorRole::ALL.map(OperatorRole::name).join(", ");
-            wrong("role", format!("invalid role `{role}`: expected one of {roles}"))
+            invalid("role", format!("invalid role `{role}`: expected one of {roles}"))
         })?;
         let lifetime = Duration::from_millis(*lifetime_ms);
-        if lifetime.is_zero() || lifetime > LONGEST {
+        if lifetime.is_zero() || lifetime > MAX_CERTIFICATE_LIFETIME {
             let reason = "a certificate lives for up to 366 days".to_owned();
-            return Err(wrong("lifetime_ms", reason));
+            return Err(invalid("lifetime_ms", reason));
         }
-        let request =
-            issuer::Request::read(request).map_err(|error| wrong("request", chain(&error)))?;
-        Ok(Self { name: name.clone(), role, lifetime, request })
+        let signing_request =
+            issuer::Request::read(request).map_err(|error| invalid("request", chain(&error)))?;
+        Ok(Self { name: name.clone(), role, lifetime, signing_request })
     }
 }
 
@@ -67,12 +66,15 @@ pub(super) async fn create(
     let keys = pki.keys.as_ref().ok_or(CallError::NoOperators)?;
     let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
-    let wish = CertificateRequest::of(&message)?;
+    let certificate_request = CertificateRequest::parse(&message)?;
     pki.fleet
         .leader
         .call(
             &context,
-            || async { issue(&pki.fleet, &*pki.issuer(keys).await?, None, &wish, &context).await },
+            || async {
+                issue(&pki.fleet, &*pki.issuer(keys).await?, None, &certificate_request, &context)
+                    .await
+            },
             async |channels, address| {
                 channels
                     .control_client(address)
@@ -84,7 +86,8 @@ pub(super) async fn create(
         .await
 }
 
-/// A certificate from the CA `to` for the operator who asks, with the same name, role and end. `None` for root on a node, who has no login.
+/// Reissues the calling operator's certificate from the CA `to`, with the same name, role and expiry. Returns `None`
+/// for root on a node, who has no certificate.
 pub(super) async fn renew(
     pki: &Pki,
     context: &CallContext,
@@ -96,61 +99,70 @@ pub(super) async fn renew(
         .author
         .strip_prefix("operator/")
         .filter(|_| !request.is_empty() && state.allows(Feature::RenewalAtRotation));
-    let own = state
+    let current = state
         .operators()
         .all()
         .filter(|it| Some(it.name.as_str()) == name && it.role == OperatorRole::Admin);
     let issuer =
         pki.keys.iter().flat_map(KeyStore::issuers).find(|issuer| issuer.pin() == to.into());
-    let Some((own, issuer)) = own.max_by_key(|it| it.end_ms).zip(issuer) else { return Ok(None) };
-    let wish = CertificateRequest::of(&v1::CreateOperatorRequest {
-        name: own.name.clone(),
-        role: own.role.to_string(),
-        lifetime_ms: own.end_ms.saturating_sub(unix_ms()),
+    let Some((current, issuer)) = current.max_by_key(|it| it.end_ms).zip(issuer) else {
+        return Ok(None);
+    };
+    let certificate_request = CertificateRequest::parse(&v1::CreateOperatorRequest {
+        name: current.name.clone(),
+        role: current.role.to_string(),
+        lifetime_ms: current.end_ms.saturating_sub(unix_ms()),
         request: request.to_vec(),
     })?;
-    issue(&pki.fleet, &issuer, Some(to), &wish, context).await.map(Some)
+    issue(&pki.fleet, &issuer, Some(to), &certificate_request, context).await.map(Some)
 }
 
-/// What the leader does.
+/// Signs an operator certificate and records it in the log. Runs on the leader.
 async fn issue(
     fleet: &FleetHandle,
     issuer: &Issuer,
     ahead_by: Option<ca_rotation::Pin>,
-    wish: &CertificateRequest,
+    certificate_request: &CertificateRequest,
     context: &CallContext,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let fleet_name = fleet.identity.fleet.clone();
-    let subject = Subject { fleet: &fleet_name, name: &wish.name };
+    let subject = Subject { fleet: &fleet_name, name: &certificate_request.name };
     let certificate = issuer
-        .sign_operator(&wish.request, subject, wish.role, wish.lifetime)
+        .sign_operator(
+            &certificate_request.signing_request,
+            subject,
+            certificate_request.role,
+            certificate_request.lifetime,
+        )
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
     let unix_ms = unix_ms();
-    let lifetime = u64::try_from(wish.lifetime.as_millis()).unwrap_or(u64::MAX);
+    let lifetime = u64::try_from(certificate_request.lifetime.as_millis()).unwrap_or(u64::MAX);
     let operator = Operator {
-        name: wish.name.clone(),
-        role: wish.role,
-        key: wish.request.fingerprint(),
+        name: certificate_request.name.clone(),
+        role: certificate_request.role,
+        key: certificate_request.signing_request.fingerprint(),
         end_ms: unix_ms.saturating_add(lifetime),
         author: context.author.clone(),
         outgoing: false,
         ahead_by,
     };
-    let what = format!("operator create {} --role {}", wish.name, wish.role);
+    let description =
+        format!("operator create {} --role {}", certificate_request.name, certificate_request.role);
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
-    fleet.propose_for(context, what, command).await?;
-    tracing::info!(name = wish.name, role = %wish.role, author = context.author, "operator certificate issued");
+    fleet.propose_for(context, description, command).await?;
+    tracing::info!(name = certificate_request.name, role = %certificate_request.role, author = context.author, "operator certificate issued");
     Ok(v1::CreateOperatorResponse {
         operator: Some((&operator).into()),
         fleet: fleet_name,
-        endpoints: endpoints(&fleet.applied()),
+        endpoints: director_endpoints(&fleet.applied()),
         certificate,
         authority: issuer.trusted(fleet.applied().authorities()),
     })
 }
 
-/// The directors: what real servers pass on, they do not believe.
-fn endpoints(state: &State) -> Vec<String> {
+/// Returns the gRPC endpoints for operators. These are only the directors, because requests that real servers forward
+/// are not trusted.
+fn director_endpoints(state: &State) -> Vec<String> {
     let directors = state.members().filter(|member| member.is_director());
     directors.map(|member| member.grpc.to_string()).collect()
 }
@@ -162,7 +174,7 @@ pub(super) async fn list(
     if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
-    let (answer, stale) = read_desired_state::read(
+    let (response, stale) = read_desired_state::read(
         &pki.fleet,
         CallContext::from_call(&request, "", true),
         |state| {
@@ -177,7 +189,7 @@ pub(super) async fn list(
         },
     )
     .await?;
-    Ok(v1::ListOperatorsResponse { stale, ..answer })
+    Ok(v1::ListOperatorsResponse { stale, ..response })
 }
 
 pub(super) async fn revoke(
@@ -197,8 +209,10 @@ pub(super) async fn revoke(
                 let which = message.which.clone();
                 let state = pki.fleet.applied();
                 let operators = state.operators().called(&which).map(Into::into).collect();
-                let what = format!("operator revoke {which}");
-                pki.fleet.propose_for(&context, what, Command::RevokeOperator { which }).await?;
+                let description = format!("operator revoke {which}");
+                pki.fleet
+                    .propose_for(&context, description, Command::RevokeOperator { which })
+                    .await?;
                 tracing::info!(which = message.which, author = context.author, "operator revoked");
                 Ok(v1::RevokeOperatorResponse { operators })
             },
@@ -213,35 +227,38 @@ pub(super) async fn revoke(
         .await
 }
 
-/// Who the caller is to this agent.
+/// Returns the caller's identity and permissions as this agent sees them.
 pub(super) fn who_am_i(
     fleet: &FleetHandle,
     request: &Request<v1::WhoAmIRequest>,
 ) -> v1::WhoAmIResponse {
     let context = CallContext::from_call(request, &request.get_ref().unverified_author, true);
-    // A machine may do to itself what its role does not allow.
-    let own = match request.extensions().get::<Caller>() {
+    // A machine may perform some operations on itself that its role does not allow.
+    let own_node = match request.extensions().get::<Caller>() {
         Some(Caller::Local(node)) => Some(node.as_str()),
         Some(Caller::Certified(peer)) if peer.kind == PeerKind::Node => Some(peer.name.as_str()),
         Some(Caller::Certified(_) | Caller::Stranger | Caller::Unverified) | None => None,
     };
     let certificates = request.peer_certs();
-    let end = certificates.as_ref().and_then(|chain| {
+    let expiry_secs = certificates.as_ref().and_then(|chain| {
         let (_, certificate) = X509Certificate::from_der(chain.first()?).ok()?;
         u64::try_from(certificate.validity().not_after.timestamp()).ok()
     });
-    // With the fleet's own CA, the leader takes no change from an operator through a real server.
+    // With the built-in CA, the leader rejects an operator's change that a real server forwards.
     let state = fleet.applied();
-    let passes_on = state.join_tokens().are_unused()
-        || state.member(fleet.identity.id).is_none_or(|own| own.is_director());
+    let can_forward = state.join_tokens().are_unused()
+        || state.member(fleet.identity.id).is_none_or(|own_node| own_node.is_director());
     v1::WhoAmIResponse {
         name: context.author,
         role: context.role.to_string(),
         fleet: fleet.identity.fleet.clone(),
         from: context.from.map_or_else(String::new, |address| address.to_string()),
-        end_unix_ms: end.map_or(0, |seconds| seconds.saturating_mul(1000)),
+        end_unix_ms: expiry_secs.map_or(0, |seconds| seconds.saturating_mul(1000)),
         node: fleet.identity.name.clone(),
-        permissions: permissions(if passes_on { context.role } else { OperatorRole::Viewer }, own),
+        permissions: permissions(
+            if can_forward { context.role } else { OperatorRole::Viewer },
+            own_node,
+        ),
     }
 }
 
@@ -252,25 +269,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wish_that_no_certificate_can_fulfil_names_its_field() {
-        let good = || v1::CreateOperatorRequest {
+    fn invalid_certificate_request_error_names_the_field() {
+        let valid = || v1::CreateOperatorRequest {
             name: "ada".into(),
             role: "editor".into(),
             lifetime_ms: 1000,
             request: issuer::Request::write(&KeyPair::generate().unwrap()).unwrap(),
         };
-        assert!(CertificateRequest::of(&good()).is_ok());
+        assert!(CertificateRequest::parse(&valid()).is_ok());
         #[rustfmt::skip]
         let cases = [
-            ("name",        v1::CreateOperatorRequest { name: "Ada Lovelace".into(), ..good() }),
-            ("name",        v1::CreateOperatorRequest { name: String::new(), ..good() }),
-            ("role",        v1::CreateOperatorRequest { role: "boss".into(), ..good() }),
-            ("lifetime_ms", v1::CreateOperatorRequest { lifetime_ms: 0, ..good() }),
-            ("lifetime_ms", v1::CreateOperatorRequest { lifetime_ms: u64::MAX, ..good() }),
-            ("request",     v1::CreateOperatorRequest { request: vec![1], ..good() }),
+            ("name",        v1::CreateOperatorRequest { name: "Ada Lovelace".into(), ..valid() }),
+            ("name",        v1::CreateOperatorRequest { name: String::new(), ..valid() }),
+            ("role",        v1::CreateOperatorRequest { role: "boss".into(), ..valid() }),
+            ("lifetime_ms", v1::CreateOperatorRequest { lifetime_ms: 0, ..valid() }),
+            ("lifetime_ms", v1::CreateOperatorRequest { lifetime_ms: u64::MAX, ..valid() }),
+            ("request",     v1::CreateOperatorRequest { request: vec![1], ..valid() }),
         ];
         for (expected, message) in cases {
-            let Err(CallError::Field { field, .. }) = CertificateRequest::of(&message) else {
+            let Err(CallError::Field { field, .. }) = CertificateRequest::parse(&message) else {
                 panic!("{message:?} was taken")
             };
             assert_eq!(field, expected);

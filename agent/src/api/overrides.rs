@@ -1,4 +1,4 @@
-//! `lvsctl override`: an operator knows better than the document and the checks.
+//! `lvsctl override`: forces a real server's weight or health, regardless of the document and health checks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::check_message;
-use super::drain::{places, there};
+use super::apply::validate_message;
+use super::drain::{matching_real_servers, resolve_places};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
-/// What is to stand for longer belongs into the document.
-const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
+/// Longer-lasting settings belong in the document.
+const MAX_OVERRIDE_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 
 pub(super) async fn set(
     fleet: &FleetHandle,
@@ -28,11 +28,11 @@ pub(super) async fn set(
     let unverified = request.get_ref().unverified_author.clone();
     let context = CallContext::from_call(&request, &unverified, true);
     let message = request.into_inner();
-    let verdict = verdict(&message)?;
+    let verdict = parse_verdict(&message)?;
     fleet
         .call_steering(
             &context,
-            || set_here(fleet, &message, verdict, &context),
+            || execute_override(fleet, &message, verdict, &context),
             async |channels, address| {
                 channels
                     .control_client(address)
@@ -44,7 +44,7 @@ pub(super) async fn set(
         .await
 }
 
-async fn set_here(
+async fn execute_override(
     fleet: &FleetHandle,
     request: &v1::SetOverrideRequest,
     verdict: Option<Verdict>,
@@ -52,62 +52,68 @@ async fn set_here(
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let state = fleet.serving.state();
     let what = &request.what;
-    let places = places(&state, what)?;
-    let known = |real: &_| verdict.is_some() || state.overridden(real).is_some();
-    let meant = there(&state, &places, known);
-    if meant.is_empty() && verdict.is_some() {
+    let places = resolve_places(&state, what)?;
+    let is_affected =
+        |real_server: &_| verdict.is_some() || state.overridden(real_server).is_some();
+    let selected = matching_real_servers(&state, &places, is_affected);
+    if selected.is_empty() && verdict.is_some() {
         return Err(CallError::UnknownRealServer { what: what.clone() });
     }
-    let at = |place: &Place| places.iter().any(|it| it.address == place.address);
-    if verdict.is_none() && !state.overrides().any(|(place, _)| at(place)) {
-        let local = fleet
-            .steer_unchanged(context, act(request, None), Command::Override { places, said: None })
+    let has_target_address = |place: &Place| places.iter().any(|it| it.address == place.address);
+    if verdict.is_none() && !state.overrides().any(|(place, _)| has_target_address(place)) {
+        let local_warning = fleet
+            .steer_unchanged(
+                context,
+                audit_description(request, None),
+                Command::Override { places, said: None },
+            )
             .await?;
         return Ok(v1::SetOverrideResponse {
-            warnings: local.into_iter().collect(),
+            warnings: local_warning.into_iter().collect(),
             ..Default::default()
         });
     }
-    let raised =
+    let version_warning =
         fleet.require(context, &cluster_version::command("override", Feature::Overrides)).await?;
     let now = unix_ms();
     let end_ms = (request.lifetime_ms > 0).then(|| now.saturating_add(request.lifetime_ms));
-    let said = verdict.map(|verdict| Override {
+    let new_override = verdict.map(|verdict| Override {
         verdict,
         author: context.author.clone(),
         unix_ms: now,
         message: request.message.clone(),
         end_ms,
     });
-    let act = act(request, verdict);
-    let local = fleet.steer(context, act, Command::Override { places, said }).await?;
+    let description = audit_description(request, verdict);
+    let local_warning =
+        fleet.steer(context, description, Command::Override { places, said: new_override }).await?;
     tracing::info!(what, ?verdict, author = context.author, "override");
     Ok(v1::SetOverrideResponse {
-        real_servers: meant.iter().map(SocketAddr::to_string).collect(),
+        real_servers: selected.iter().map(SocketAddr::to_string).collect(),
         end_unix_ms: end_ms.unwrap_or_default(),
-        warnings: raised.into_iter().chain(local).collect(),
+        warnings: version_warning.into_iter().chain(local_warning).collect(),
     })
 }
 
-/// What is to count; `None`: what document and checks say.
-fn verdict(request: &v1::SetOverrideRequest) -> Result<Option<Verdict>, CallError> {
-    check_message(&request.message)?;
-    let wrong = |field, reason| Err(CallError::Field { field, reason });
-    let longest = LONGEST.as_millis();
-    if u128::from(request.lifetime_ms) > longest {
-        let (given, longest) =
-            (Duration::from_millis(request.lifetime_ms), text::duration(LONGEST));
-        return wrong(
+/// Validates the request and returns its verdict, or `None` to clear the override.
+fn parse_verdict(request: &v1::SetOverrideRequest) -> Result<Option<Verdict>, CallError> {
+    validate_message(&request.message)?;
+    let invalid = |field, reason| Err(CallError::Field { field, reason });
+    let max_lifetime = MAX_OVERRIDE_LIFETIME.as_millis();
+    if u128::from(request.lifetime_ms) > max_lifetime {
+        let (given, max_lifetime) =
+            (Duration::from_millis(request.lifetime_ms), text::duration(MAX_OVERRIDE_LIFETIME));
+        return invalid(
             "lifetime_ms",
-            format!("{} exceeds the limit of {longest}", text::duration(given)),
+            format!("{} exceeds the limit of {max_lifetime}", text::duration(given)),
         );
     }
     match (request.weight, request.up) {
         (Some(_), Some(_)) => {
-            wrong("weight", "specify either a weight or up/down, not both".to_owned())
+            invalid("weight", "specify either a weight or up/down, not both".to_owned())
         }
         (Some(weight), None) if !WEIGHT.contains(&weight.into()) => {
-            wrong("weight", format!("{weight} exceeds the limit of {}", WEIGHT.end()))
+            invalid("weight", format!("{weight} exceeds the limit of {}", WEIGHT.end()))
         }
         (Some(weight), None) => Ok(Some(Verdict::Weight(weight))),
         (None, Some(true)) => Ok(Some(Verdict::Up)),
@@ -116,23 +122,23 @@ fn verdict(request: &v1::SetOverrideRequest) -> Result<Option<Verdict>, CallErro
     }
 }
 
-/// The command that does it, for the history.
-fn act(request: &v1::SetOverrideRequest, verdict: Option<Verdict>) -> String {
-    let mut act = format!("override {}", request.what);
-    act += &match verdict {
+/// Formats the request as an `lvsctl` command for the audit log.
+fn audit_description(request: &v1::SetOverrideRequest, verdict: Option<Verdict>) -> String {
+    let mut description = format!("override {}", request.what);
+    description += &match verdict {
         Some(Verdict::Weight(weight)) => format!(" --weight {weight}"),
         Some(Verdict::Up) => " --up".to_owned(),
         Some(Verdict::Down) => " --down".to_owned(),
         None => " --clear".to_owned(),
     };
     if verdict.is_some() && request.lifetime_ms > 0 {
-        let span = Duration::from_millis(request.lifetime_ms);
-        act += &format!(" --for {}", text::duration(span));
+        let lifetime = Duration::from_millis(request.lifetime_ms);
+        description += &format!(" --for {}", text::duration(lifetime));
     }
     if !request.message.is_empty() {
-        act += &format!(": {}", request.message);
+        description += &format!(": {}", request.message);
     }
-    act
+    description
 }
 
 #[cfg(test)]
@@ -140,28 +146,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_override_is_refused_by_its_field_and_a_right_one_is_in_the_history() {
-        let ask = |weight, up, lifetime_ms| {
+    fn override_request_is_validated_and_formatted_for_audit_log() {
+        let describe = |weight, up, lifetime_ms| {
             let (what, message) = ("rs-1".to_owned(), "trial".to_owned());
             let request =
                 v1::SetOverrideRequest { what, weight, up, lifetime_ms, message, ..<_>::default() };
-            verdict(&request)
-                .map(|verdict| act(&request, verdict))
+            parse_verdict(&request)
+                .map(|verdict| audit_description(&request, verdict))
                 .map_err(|error| error.to_string())
         };
         let year = 366 * 24 * 3_600_000;
         #[rustfmt::skip]
         let cases = [
-            (ask(Some(5), None, 7_200_000),     Ok("override rs-1 --weight 5 --for 2h: trial")),
-            (ask(None, Some(true), 0),          Ok("override rs-1 --up: trial")),
-            (ask(None, Some(false), year),      Ok("override rs-1 --down --for 8784h: trial")),
-            (ask(None, None, 0),                Ok("override rs-1 --clear: trial")),
-            (ask(None, Some(true), year + 1),   Err("lifetime_ms: 31622400001ms exceeds the limit of 8784h")),
-            (ask(Some(1 << 31), None, 0),       Err("weight: 2147483648 exceeds the limit of 2147483647")),
-            (ask(Some(1), Some(true), 0),       Err("weight: specify either a weight or up/down, not both")),
+            (describe(Some(5), None, 7_200_000),     Ok("override rs-1 --weight 5 --for 2h: trial")),
+            (describe(None, Some(true), 0),          Ok("override rs-1 --up: trial")),
+            (describe(None, Some(false), year),      Ok("override rs-1 --down --for 8784h: trial")),
+            (describe(None, None, 0),                Ok("override rs-1 --clear: trial")),
+            (describe(None, Some(true), year + 1),   Err("lifetime_ms: 31622400001ms exceeds the limit of 8784h")),
+            (describe(Some(1 << 31), None, 0),       Err("weight: 2147483648 exceeds the limit of 2147483647")),
+            (describe(Some(1), Some(true), 0),       Err("weight: specify either a weight or up/down, not both")),
         ];
-        for (said, expected) in cases {
-            assert_eq!(said, expected.map(str::to_owned).map_err(str::to_owned));
+        for (actual, expected) in cases {
+            assert_eq!(actual, expected.map(str::to_owned).map_err(str::to_owned));
         }
     }
 }

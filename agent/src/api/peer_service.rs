@@ -1,4 +1,4 @@
-//! The service `Peer`: what agents call at each other.
+//! The `Peer` gRPC service, which agents call on each other.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdi
 use tonic::{Request, Response, Status, Streaming};
 
 use super::handler_state::Handles;
-use super::real_server_readiness::Reports;
+use super::real_server_readiness::ReadinessBatcher;
 use super::{ca, change_trace, dry_run, enrolment};
 use crate::controllers::{
     failback, hash_scheduler_sync, local_journal_commit, routing_rollback, sole_voter_consent,
@@ -32,23 +32,23 @@ use crate::status::ipvs_table::failed;
 use crate::status::watch::withdrawn;
 use crate::tls::peer_identity::Caller;
 
-/// The service.
+/// Implements the `Peer` gRPC service.
 #[derive(Clone, Debug)]
 pub struct PeerService {
     handles: Handles,
-    reports: Reports,
+    readiness_batcher: ReadinessBatcher,
 }
 
 impl PeerService {
-    /// Answers for this node.
     #[must_use]
     pub fn new(handles: Handles) -> Self {
-        Self { handles, reports: Reports::default() }
+        Self { handles, readiness_batcher: ReadinessBatcher::default() }
     }
 
     async fn admit(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
         let caller = request.extensions().get::<Caller>().cloned();
-        // Not repeatable: a second admission gives a second id, and the first id would be a voter that never starts.
+        // Not safe to retry: a second admission would assign another ID, leaving the first as a voter that never
+        // starts.
         let context = CallContext::from_call(&request, "", false);
         let message = request.into_inner();
         let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
@@ -77,7 +77,7 @@ impl PeerService {
             .leader
             .call(
                 &context,
-                || self.admit_here(candidate.clone(), message.level),
+                || self.admit_on_leader(candidate.clone(), message.level),
                 async |channels, address| {
                     channels
                         .peer_client(address)
@@ -89,8 +89,12 @@ impl PeerService {
             .await
     }
 
-    /// Takes one batch of Raft's messages, if it is meant for this node and its sender is a member.
-    async fn take(&self, claim: &Claim, batch: &wire::RaftBatch) -> Result<(), CallError> {
+    /// Delivers a batch of Raft messages if it is addressed to this node and its sender is a member.
+    async fn receive_raft_batch(
+        &self,
+        claim: &Claim,
+        batch: &wire::RaftBatch,
+    ) -> Result<(), CallError> {
         let identity = &self.handles.fleet.identity;
         if batch.fleet != identity.fleet {
             return Err(CallError::Field {
@@ -133,7 +137,7 @@ impl PeerService {
             .map_err(|error| CallError::Field { field: "messages", reason: chain(&error) })
     }
 
-    async fn admit_here(
+    async fn admit_on_leader(
         &self,
         candidate: Candidate,
         level: u32,
@@ -147,8 +151,8 @@ impl PeerService {
     }
 }
 
-/// No agent sends more digests than a sample has.
-fn compared(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
+/// Returns the request's connection digests. Rejects more than a sample's worth, which no agent sends.
+fn parse_digests(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
     let count = request.digests.len();
     if count > SAMPLE {
         let reason = format!("{count} connection digests exceed the limit of {SAMPLE}");
@@ -168,7 +172,7 @@ impl Peer for PeerService {
             std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
         while let Some(batch) = batches.next().await {
             let batch = batch?;
-            self.take(&claim, &batch).await?;
+            self.receive_raft_batch(&claim, &batch).await?;
         }
         Ok(Response::new(wire::RaftClosed {}))
     }
@@ -194,7 +198,7 @@ impl Peer for PeerService {
             .leader
             .call(
                 &context,
-                || self.reports.take(&self.handles.fleet, readiness.clone()),
+                || self.readiness_batcher.submit(&self.handles.fleet, readiness.clone()),
                 async |channels, address| {
                     channels
                         .peer_client(address)
@@ -229,9 +233,9 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::GreetResponse>, Status> {
         let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
         let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
-        let own = &self.handles.fleet.identity.fleet;
-        if fleet != *own {
-            let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own}`");
+        let own_fleet = &self.handles.fleet.identity.fleet;
+        if fleet != *own_fleet {
+            let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own_fleet}`");
             return Err(CallError::Field { field: "fleet", reason }.into());
         }
         let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
@@ -309,8 +313,8 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::SelfRequest>,
     ) -> Result<Response<Self::WatchSelfStream>, Status> {
-        let Handles { fleet, reconciled, shutdown, .. } = &self.handles;
-        let reports = status_reports::stream(fleet.clone(), reconciled.clone())
+        let Handles { fleet, reconcile_report, shutdown, .. } = &self.handles;
+        let reports = status_reports::stream(fleet.clone(), reconcile_report.clone())
             .take_until(shutdown.clone().cancelled_owned())
             .take_until(withdrawn(fleet, &request));
         Ok(Response::new(reports.map(Ok).boxed()))
@@ -376,7 +380,7 @@ impl Peer for PeerService {
         request: Request<wire::ForeseeRequest>,
     ) -> Result<Response<wire::ForeseeResponse>, Status> {
         let wire::ForeseeRequest { entry, revision } = request.into_inner();
-        let node = dry_run::asked(&self.handles.kernel, &entry, revision).await?;
+        let node = dry_run::preview_entry(&self.handles.kernel, &entry, revision).await?;
         Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
     }
 
@@ -384,7 +388,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::RecallRequest>,
     ) -> Result<Response<wire::RecallResponse>, Status> {
-        Ok(Response::new(change_trace::recall(&self.handles.traces, request.get_ref())))
+        Ok(Response::new(change_trace::local_spans(&self.handles.traces, request.get_ref())))
     }
 
     async fn enrol(
@@ -405,24 +409,24 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::FetchLeaseKeyRequest>,
     ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
-        Ok(Response::new(ca::lease_key(&self.handles.pki, request.get_ref())?))
+        Ok(Response::new(ca::fetch_lease_key(&self.handles.pki, request.get_ref())?))
     }
 
     async fn entrust(
         &self,
         request: Request<wire::EntrustRequest>,
     ) -> Result<Response<wire::EntrustResponse>, Status> {
-        Ok(Response::new(enrolment::entrust(&self.handles.pki, &request)?))
+        Ok(Response::new(enrolment::share_ca_key(&self.handles.pki, &request)?))
     }
 
     async fn compare(
         &self,
         request: Request<wire::CompareRequest>,
     ) -> Result<Response<wire::CompareResponse>, Status> {
-        let digests = compared(request.get_ref())?;
+        let digests = parse_digests(request.get_ref())?;
         let doing = "compare the IPVS connections";
-        let answer = failback::compare(digests).await;
-        Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
+        let result = failback::compare(digests).await;
+        Ok(Response::new(result.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }
 
     async fn send_syns(
@@ -440,8 +444,8 @@ impl Peer for PeerService {
         request: Request<wire::OrderRequest>,
     ) -> Result<Response<wire::OrderResponse>, Status> {
         let doing = "read the order of real servers";
-        let answer =
+        let result =
             hash_scheduler_sync::told(&self.handles.hash_order, &request.into_inner()).await;
-        Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
+        Ok(Response::new(result.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }
 }

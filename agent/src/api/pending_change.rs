@@ -1,4 +1,4 @@
-//! A change on trial: how it is proposed, and how it stands.
+//! Proposes changes that await confirmation.
 
 use lvsmesh_core::auto_rollback::healthy_targets;
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, TentativeChange};
@@ -9,36 +9,36 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::local_service_health::Observer;
 
-/// Other changes may come first so often.
-const ATTEMPTS: u32 = 5;
+/// Maximum number of proposals when other changes keep being committed first.
+const MAX_ATTEMPTS: u32 = 5;
 
-/// What commits a document, and judges it while it awaits confirmation.
+/// Handles for committing a document and assessing service health for its automatic rollback.
 #[derive(Clone, Debug)]
-pub(crate) struct Changes {
+pub(crate) struct ChangeHandles {
     pub(crate) fleet: FleetHandle,
     pub(crate) observer: Observer,
 }
 
-/// Proposes a change as what it makes of the document in force.
+/// Proposes a change that awaits confirmation, as a delta against the current document.
 pub(super) async fn propose(
-    changes: &Changes,
+    changes: &ChangeHandles,
     context: &CallContext,
-    request: &str,
+    request_id: &str,
     apply: Apply,
     within_ms: u64,
 ) -> Result<Outcome, CallError> {
     let mut attempt = 1;
     loop {
-        // What was committed before the call counts.
+        // Confirm leadership, so that the state includes everything committed before this request.
         changes.fleet.leader.confirm().await?;
         let state = changes.fleet.applied();
-        if let Some(outcome) = state.idempotency_cache().get(&context.author, request) {
+        if let Some(outcome) = state.idempotency_cache().get(&context.author, request_id) {
             return Ok(outcome);
         }
         let (base, document) = (state.revision(), state.document());
         let expected = apply.expected_revision.filter(|expected| *expected != base);
         if let Some(expected) = expected.filter(|_| apply.document != **document) {
-            let since = state.history().summaries().filter(|made| made.revision > expected);
+            let since = state.history().summaries().filter(|summary| summary.revision > expected);
             let since = since.cloned().collect();
             return Err(Rejection::Stale { expected, actual: base, since }.into());
         }
@@ -49,15 +49,18 @@ pub(super) async fn propose(
             message: apply.message.clone(),
             unix_ms: apply.unix_ms,
         };
-        let tried = TentativeChange {
+        let change = TentativeChange {
             amend,
             within_ms,
             well: healthy_targets(&state, &changes.observer.facts(&state)),
         };
-        match changes.fleet.propose_once(context, request, String::new(), Command::Try(tried)).await
+        match changes
+            .fleet
+            .propose_once(context, request_id, String::new(), Command::Try(change))
+            .await
         {
             Err(CallError::Rejected(Rejection::Stale { .. }))
-                if apply.expected_revision.is_none() && attempt < ATTEMPTS =>
+                if apply.expected_revision.is_none() && attempt < MAX_ATTEMPTS =>
             {
                 attempt += 1;
             }

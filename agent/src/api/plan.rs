@@ -1,4 +1,4 @@
-//! `lvsctl plan` and `lvsctl diff --kernel`: asks every node what it would do.
+//! `lvsctl plan` and `lvsctl diff --kernel`: collects each node's planned kernel operations.
 
 use std::time::Duration;
 
@@ -14,7 +14,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::apply::{complete, need, rehearse, remarks};
+use super::apply::{
+    document_warnings, preview_apply, required_feature, restore_hidden_keys_and_validate,
+};
 use super::dry_run;
 use super::vip_interface_check;
 use crate::fleet::call_error::CallError;
@@ -23,8 +25,9 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::status::ipvs_table::KernelReader;
 use crate::transport::channels::one_line;
 
-/// A node that says nothing for so long is named in place of its answer. Reading a table of ten thousand real servers takes a tenth of this.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Time to wait for a node's plan before reporting a timeout for it. Reading a table of 10,000 real servers takes a
+/// tenth of this.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn plan(
     kernel: &KernelReader,
@@ -39,95 +42,111 @@ pub(super) async fn plan(
         return Err(CallError::UnknownNode { name: node });
     }
     let revision = state.revision();
-    let mut answer = v1::PlanResponse { revision, ..v1::PlanResponse::default() };
+    let mut response = v1::PlanResponse { revision, ..v1::PlanResponse::default() };
     let mut command = None;
     if let Some(document) = document {
         let mut document = Document::try_from(document)
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
-        let mut warnings = complete(&mut document, &state, context)?;
-        let need = need(&document, false);
+        let mut warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
+        let need = required_feature(&document, false);
         kernel.fleet.check_members(&need).await?;
-        warnings.extend(remarks(&kernel.fleet, &document).await);
+        warnings.extend(document_warnings(&kernel.fleet, &document).await);
         warnings.extend(cluster_version::would_raise(&need, &state));
-        let unclaimable = vip_interface_check::unclaimable(&kernel.fleet, &document).await;
+        let unclaimable = vip_interface_check::unclaimable_groups(&kernel.fleet, &document).await;
         let (author, message) = (context.author.clone(), String::new());
-        let amendment = DocumentDelta::between(state.document(), &document);
+        let delta = DocumentDelta::between(state.document(), &document);
         let apply =
             Apply { document, expected_revision, author: author.clone(), message, unix_ms: 0 };
-        let rehearsed = rehearse(&state, apply)?;
-        (answer.unchanged, answer.changes) = (rehearsed.unchanged, rehearsed.changes);
-        if answer.unchanged {
-            return Ok(answer);
+        let preview = preview_apply(&state, apply)?;
+        (response.unchanged, response.changes) = (preview.unchanged, preview.changes);
+        if response.unchanged {
+            return Ok(response);
         }
-        answer.warnings = warnings;
+        response.warnings = warnings;
         let message = String::new();
-        command =
-            Some(Command::Amend(Amend { base: revision, amendment, author, message, unix_ms: 0 }));
+        command = Some(Command::Amend(Amend {
+            base: revision,
+            amendment: delta,
+            author,
+            message,
+            unix_ms: 0,
+        }));
         if let Ok(ahead) = Ahead::of(&state, command.clone()) {
             let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
-            let well = healthy_targets(&state, &Facts::held(true));
-            answer.outages =
-                regressions(&ahead.settled, &Facts { holding, ..Facts::default() }, &well);
+            let healthy_before = healthy_targets(&state, &Facts::held(true));
+            response.outages = regressions(
+                &ahead.settled,
+                &Facts { holding, ..Facts::default() },
+                &healthy_before,
+            );
         }
     }
-    answer.nodes = ask(kernel, context, members, command, revision).await;
+    response.nodes = collect_node_plans(kernel, context, members, command, revision).await;
     if state.document().routed().next().is_some() {
-        answer.connections_cut =
-            Some(connections_cut(&answer.nodes, state.document().fleet.ipvs.sync.is_some()));
+        response.connections_cut = Some(total_connections_cut(
+            &response.nodes,
+            state.document().fleet.ipvs.sync.is_some(),
+        ));
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// Held groups have their connections on the holder. Routed ones have them on all directors; with `sync`, each has a copy of all.
-fn connections_cut(nodes: &[v1::PlannedNode], sync: bool) -> u64 {
+/// Returns the total number of connections that the change would drop. Held groups have their connections on the
+/// holder. Routed groups spread theirs over all directors, and with a sync daemon each director has a copy of all.
+fn total_connections_cut(nodes: &[v1::PlannedNode], has_sync_daemon: bool) -> u64 {
     let held = nodes
         .iter()
         .filter(|it| it.holding)
         .map(|it| it.connections_cut.saturating_sub(it.routed_connections_cut));
     let routed = nodes.iter().map(|it| it.routed_connections_cut);
-    held.sum::<u64>() + if sync { routed.max().unwrap_or(0) } else { routed.sum() }
+    held.sum::<u64>() + if has_sync_daemon { routed.max().unwrap_or(0) } else { routed.sum() }
 }
 
-/// Asks all at once; the answers come in the nodes' order.
-async fn ask(
+/// Queries all nodes concurrently and returns their plans in the order of `members`.
+async fn collect_node_plans(
     kernel: &KernelReader,
     context: &CallContext,
     members: Vec<Member>,
     command: Option<Command>,
     revision: u64,
 ) -> Vec<v1::PlannedNode> {
-    let until = context.deadline.min(Instant::now() + PATIENCE);
+    let deadline = context.deadline.min(Instant::now() + NODE_TIMEOUT);
     let entry = command.as_ref().map(|command| encode_entry(command, "", 0, 0)).unwrap_or_default();
     let mut tasks = JoinSet::new();
-    for (place, member) in members.into_iter().enumerate() {
+    for (index, member) in members.into_iter().enumerate() {
         let (kernel, command) = (kernel.clone(), command.clone());
         let request = ForeseeRequest { entry: entry.clone(), revision };
         tasks.spawn(async move {
-            let asked = async {
+            let query = async {
                 if member.id == kernel.fleet.identity.id {
-                    let own = dry_run::own(&kernel, command, revision).await;
-                    return own.map_err(|error| error.to_string());
+                    let local = dry_run::preview_command(&kernel, command, revision).await;
+                    return local.map_err(|error| error.to_string());
                 }
-                let answer = kernel.fleet.channels.peer_client(&member).foresee(request).await;
-                let answer = answer.map(|answer| answer.into_inner().node.unwrap_or_default());
-                answer.map_err(|status| fault(&status))
+                let response = kernel.fleet.channels.peer_client(&member).foresee(request).await;
+                let response =
+                    response.map(|response| response.into_inner().node.unwrap_or_default());
+                response.map_err(|status| describe_error(&status))
             };
-            let answer = timeout_at(until, asked).await;
-            let answer = answer.unwrap_or_else(|_| Err("request timed out".to_owned()));
-            let answer = answer.unwrap_or_else(|fault| v1::PlannedNode {
+            let response = timeout_at(deadline, query).await;
+            let response = response.unwrap_or_else(|_| Err("request timed out".to_owned()));
+            let response = response.unwrap_or_else(|fault| v1::PlannedNode {
                 node: member.name.clone(),
                 fault,
                 ..v1::PlannedNode::default()
             });
-            (place, answer)
+            (index, response)
         });
     }
-    let mut answers = tasks.join_all().await;
-    answers.sort_by_key(|(place, _)| *place);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    let mut responses = tasks.join_all().await;
+    responses.sort_by_key(|(index, _)| *index);
+    responses.into_iter().map(|(_, response)| response).collect()
 }
 
-fn fault(status: &Status) -> String {
-    let old = status.code() == Code::Unimplemented;
-    if old { "its version does not support `lvsctl plan`".to_owned() } else { one_line(status) }
+fn describe_error(status: &Status) -> String {
+    let is_unsupported = status.code() == Code::Unimplemented;
+    if is_unsupported {
+        "its version does not support `lvsctl plan`".to_owned()
+    } else {
+        one_line(status)
+    }
 }

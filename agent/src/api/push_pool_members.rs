@@ -1,6 +1,7 @@
-//! `SyncPool`: a client fills a pool for as long as it likes.
+//! `SyncPool`: a client pushes a pool's real servers over a long-lived stream.
 //!
-//! *In*: a stream of snapshots, at any agent. *Out*: what the leader has made of them. The pool's source takes them as it would take a file's.
+//! *In*: a stream of complete real server lists, sent to any agent. *Out*: the pool's resulting status on the leader.
+//! The lists are processed like those of a file source.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -20,27 +21,27 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::raft::RaftStatus;
 
-/// What is answered.
-pub(super) type Answers = Pin<Box<dyn Stream<Item = Result<SyncPoolResponse, Status>> + Send>>;
+pub(super) type ResponseStream =
+    Pin<Box<dyn Stream<Item = Result<SyncPoolResponse, Status>> + Send>>;
 
-/// Answers that wait for a slow reader, who then misses none but gets them late.
-const WAITING: usize = 4;
+/// Maximum number of responses queued for a slow reader. Further responses are delayed, not dropped.
+const MAX_QUEUED_RESPONSES: usize = 4;
 
-/// Most real servers of one message, as of a file.
-const MOST: usize = 500_000;
+/// Maximum number of real servers in one message, the same as for a file source.
+const MAX_REAL_SERVERS: usize = 500_000;
 
-/// What `SyncPool` needs.
+/// Handles used by `SyncPool`.
 #[derive(Clone, Debug)]
 pub(crate) struct PoolSync {
     pub(crate) fleet: FleetHandle,
-    pub(crate) pushed: PushQueues,
+    pub(crate) push_queues: PushQueues,
 }
 
-/// Takes the stream here if this node leads, and passes it on to the leader if it does not.
+/// Handles the stream if this node is the leader, and otherwise forwards it to the leader.
 pub(super) async fn sync(
     pools: &PoolSync,
     request: Request<Streaming<SyncPoolRequest>>,
-) -> Result<Answers, Status> {
+) -> Result<ResponseStream, Status> {
     let context = CallContext::from_call(&request, "", false);
     let mut messages = request.into_inner();
     let leader = pools.fleet.leader.call(
@@ -52,130 +53,132 @@ pub(super) async fn sync(
         async |_, address| Ok(Some(address)),
     );
     if let Some(leader) = leader.await? {
-        let onward = messages.filter_map(|message| std::future::ready(message.ok()));
-        let mut request = context.request(onward);
-        // The errand's end is that of a single answer.
+        let forwarded = messages.filter_map(|message| std::future::ready(message.ok()));
+        let mut request = context.request(forwarded);
+        // The context's deadline is meant for a unary call and must not end the stream.
         request.metadata_mut().remove("grpc-timeout");
-        let answer = pools.fleet.channels.control_client(leader).sync_pool(request).await?;
-        return Ok(answer.into_inner().boxed());
+        let response = pools.fleet.channels.control_client(leader).sync_pool(request).await?;
+        return Ok(response.into_inner().boxed());
     }
     let Some(first) = messages.message().await? else {
         return Ok(futures_util::stream::empty().boxed());
     };
-    let pool = fills(&pools.fleet, &first.pool)?;
-    let found = read(&pool, &first)?;
+    let pool = require_push_pool(&pools.fleet, &first.pool)?;
+    let real_servers = parse_real_servers(&pool, &first)?;
     tracing::info!(%pool, author = context.author, "a SyncPool client connected");
-    let client = Client::of(pools.pushed.of(&pool));
-    client.say(Some(found));
-    let (answers, receiver) = mpsc::channel(WAITING);
+    let client = Client::of(pools.push_queues.of(&pool));
+    client.say(Some(real_servers));
+    let (responses, receiver) = mpsc::channel(MAX_QUEUED_RESPONSES);
     let pools = pools.clone();
     drop(tokio::spawn(async move {
-        let ended = tokio::select! {
-            ended = follow(&pools.fleet, &pool, &client, messages, &answers) => ended,
-            // Whoever asked is gone.
-            () = answers.closed() => return,
+        let result = tokio::select! {
+            result = serve_stream(&pools.fleet, &pool, &client, messages, &responses) => result,
+            // The client has disconnected.
+            () = responses.closed() => return,
         };
         tracing::info!(%pool, "the SyncPool client disconnected; the pool keeps its real servers");
-        if let Err(status) = ended {
-            // Nobody may be there to hear it.
-            let _heard = answers.send(Err(status)).await;
+        if let Err(status) = result {
+            // The client may already be gone.
+            let _sent = responses.send(Err(status)).await;
         }
     }));
     Ok(ReceiverStream::new(receiver).boxed())
 }
 
-async fn follow(
+async fn serve_stream(
     fleet: &FleetHandle,
     pool: &str,
     client: &Client,
     mut messages: Streaming<SyncPoolRequest>,
-    answers: &mpsc::Sender<Result<SyncPoolResponse, Status>>,
+    responses: &mpsc::Sender<Result<SyncPoolResponse, Status>>,
 ) -> Result<(), Status> {
     let mut status = fleet.raft.status.clone();
-    let mut taken = client.before;
+    let mut processed = client.before;
     loop {
         tokio::select! {
             message = messages.message() => {
                 let Some(message) = message? else { return Ok(()) };
                 if !message.pool.is_empty() && message.pool != pool {
-                    return Err(wrong("pool", format!("this SyncPool stream is for pool `{pool}`, not for `{}`", message.pool)).into());
+                    return Err(invalid_field("pool", format!("this SyncPool stream is for pool `{pool}`, not for `{}`", message.pool)).into());
                 }
-                fills(fleet, pool)?;
-                client.say(Some(read(pool, &message)?));
+                require_push_pool(fleet, pool)?;
+                client.say(Some(parse_real_servers(pool, &message)?));
             }
-            more = client.taken(taken) => {
-                let Some(more) = more else {
+            next = client.taken(processed) => {
+                let Some(next) = next else {
                     return Err(Status::aborted(format!("another SyncPool client took over pool `{pool}`")));
                 };
-                taken = more;
-                let _heard = answers.send(Ok(answer(fleet, pool))).await;
+                processed = next;
+                let _sent = responses.send(Ok(pool_status(fleet, pool))).await;
             }
-            () = deposed(&mut status) => {
+            () = wait_for_leadership_loss(&mut status) => {
                 return Err(Status::unavailable("this node is no longer the leader; reconnect"));
             }
         }
     }
 }
 
-/// Returns when this node no longer leads, or Raft has ended.
-async fn deposed(status: &mut watch::Receiver<RaftStatus>) {
+/// Returns when this node is no longer the leader, or Raft has stopped.
+async fn wait_for_leadership_loss(status: &mut watch::Receiver<RaftStatus>) {
     let _seen_or_ended = status.wait_for(|status| !status.settled).await.is_ok();
 }
 
-/// The pool, if clients may fill it.
-fn fills(fleet: &FleetHandle, name: &str) -> Result<String, CallError> {
+/// Returns the pool's name if the pool exists and uses `push` discovery.
+fn require_push_pool(fleet: &FleetHandle, name: &str) -> Result<String, CallError> {
     let state = fleet.applied();
     match state.document().pool(name).map(|pool| &pool.source) {
         Some(PoolSource::Discovery(Discovery::Push)) => Ok(name.to_owned()),
-        Some(_) => Err(wrong(
+        Some(_) => Err(invalid_field(
             "pool",
             format!(
                 "pool `{name}` does not use `push` discovery; set `discovery: {{ push: {{}} }}` in the document"
             ),
         )),
-        None => Err(wrong("pool", format!("pool `{name}` not found"))),
+        None => Err(invalid_field("pool", format!("pool `{name}` not found"))),
     }
 }
 
-fn read(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealServer>, CallError> {
-    if message.real_servers.len() > MOST {
+fn parse_real_servers(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealServer>, CallError> {
+    if message.real_servers.len() > MAX_REAL_SERVERS {
         let count = message.real_servers.len();
-        return Err(wrong(
+        return Err(invalid_field(
             "real_servers",
-            format!("{count} real servers for pool `{pool}` exceed the limit of {MOST}"),
+            format!(
+                "{count} real servers for pool `{pool}` exceed the limit of {MAX_REAL_SERVERS}"
+            ),
         ));
     }
-    let one = |(index, server): (usize, &FoundServer)| {
+    let parse_entry = |(index, server): (usize, &FoundServer)| {
         let FoundServer { address, port, weight } = server;
         let port = u16::try_from(*port).ok().filter(|port| *port > 0);
         let weight = weight.unwrap_or(1);
         match address.parse::<IpAddr>().ok().zip(port) {
             Some((address, port)) if weight <= u32::from(u16::MAX) => {
-                let at = SocketAddr::new(address, port);
-                Ok(RealServer::new(at.ip(), at.port(), weight))
+                let socket_addr = SocketAddr::new(address, port);
+                Ok(RealServer::new(socket_addr.ip(), socket_addr.port(), weight))
             }
-            Some(_) => Err(wrong(
+            Some(_) => Err(invalid_field(
                 "real_servers",
                 format!("entry {}: invalid weight {weight}: expected 0 to 65535", index + 1),
             )),
-            None => Err(wrong(
+            None => Err(invalid_field(
                 "real_servers",
                 format!("entry {}: invalid address {address:?} or port {}", index + 1, server.port),
             )),
         }
     };
-    message.real_servers.iter().enumerate().map(one).collect()
+    message.real_servers.iter().enumerate().map(parse_entry).collect()
 }
 
-fn wrong(field: &'static str, reason: String) -> CallError {
+fn invalid_field(field: &'static str, reason: String) -> CallError {
     CallError::Field { field, reason }
 }
 
-/// What the pool has by now.
-fn answer(fleet: &FleetHandle, pool: &str) -> SyncPoolResponse {
+/// Returns the pool's current discovery status and number of real servers.
+fn pool_status(fleet: &FleetHandle, pool: &str) -> SyncPoolResponse {
     let state = fleet.applied();
-    let Some(found) = state.discovered(pool) else { return SyncPoolResponse::default() };
-    let (state, reason) = match &found.status {
+    let Some(discovered) = state.discovered(pool) else { return SyncPoolResponse::default() };
+    let (state, reason) = match &discovered.status {
         SourceStatus::Synced => ("synced", ""),
         SourceStatus::Stale(reason) => ("stale", reason.as_str()),
         SourceStatus::Lost(reason) => ("lost", reason.as_str()),
@@ -183,6 +186,6 @@ fn answer(fleet: &FleetHandle, pool: &str) -> SyncPoolResponse {
     SyncPoolResponse {
         state: state.to_owned(),
         reason: reason.to_owned(),
-        real_servers: u32::try_from(found.real_servers.len()).unwrap_or(u32::MAX),
+        real_servers: u32::try_from(discovered.real_servers.len()).unwrap_or(u32::MAX),
     }
 }

@@ -1,4 +1,5 @@
-//! Reads of the desired state: from the leader if there is one, whether or not it holds the VIPs; else from what this node has applied.
+//! Reads of the desired state. They go to the leader, even if it does not hold the VIPs, and fall back to this node's
+//! applied state.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,83 +16,89 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::transport::channels::Channels;
 
-/// A read that has found no leader after this is answered from what this node has applied.
-const READ_PATIENCE: Duration = Duration::from_secs(2);
+/// Time to wait for the leader before falling back to this node's applied state.
+const LEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reads the newest state from the leader. Without one, reads what this node has applied; then the flag is true.
+/// Reads the latest state from the leader, or this node's applied state if there is none. Returns the result and
+/// whether it may be stale.
 pub(super) async fn read<T, R>(
     fleet: &FleetHandle,
     mut context: CallContext,
-    here: impl Fn(&State) -> Result<T, CallError>,
-    there: impl Fn(Channels, SocketAddr, CallContext) -> R,
+    read_local: impl Fn(&State) -> Result<T, CallError>,
+    read_remote: impl Fn(Channels, SocketAddr, CallContext) -> R,
 ) -> Result<(T, bool), CallError>
 where
     R: Future<Output = Result<T, Status>>,
 {
-    context.deadline = context.deadline.min(Instant::now() + READ_PATIENCE);
-    let answer = fleet
+    context.deadline = context.deadline.min(Instant::now() + LEADER_READ_TIMEOUT);
+    let response = fleet
         .leader
         .call(
             &context,
             || async {
-                let vouch = fleet.vouch();
-                let answer = here(&fleet.applied())?;
-                // Checked after reading: a leader that has lost its lease meanwhile may have read an old state.
-                if vouch() {
-                    return Ok(answer);
+                let has_valid_lease = fleet.vouch();
+                let response = read_local(&fleet.applied())?;
+                // Check after reading, because a leader that has since lost its lease may have read a stale state.
+                if has_valid_lease() {
+                    return Ok(response);
                 }
-                // Where no node holds the VIPs, nobody has a lease. Then a majority confirms the leader.
+                // There is no lease if no node holds the VIPs, so have a majority confirm the leadership instead.
                 fleet.leader.confirm().await?;
-                here(&fleet.applied())
+                read_local(&fleet.applied())
             },
-            |channels, address| there(channels, address, context.clone()),
+            |channels, address| read_remote(channels, address, context.clone()),
         )
         .await;
-    match answer {
+    match response {
         Err(CallError::NoQuorum { .. } | CallError::Unconfirmed { .. }) => {
-            here(&fleet.applied()).map(|answer| (answer, true))
+            read_local(&fleet.applied()).map(|response| (response, true))
         }
-        other => other.map(|answer| (answer, false)),
+        other => other.map(|response| (response, false)),
     }
 }
 
-/// `client`: the feature level of whoever asks.
-pub(super) fn get(state: &State, revision: u64, client: u32) -> Result<v1::GetResponse, CallError> {
+/// Returns the document of a revision, or the current one for 0, as a client at `client_level` can read it.
+pub(super) fn get(
+    state: &State,
+    revision: u64,
+    client_level: u32,
+) -> Result<v1::GetResponse, CallError> {
     let current = state.revision();
-    let wanted = if revision == 0 { current } else { revision };
-    let document = if wanted == current {
+    let requested = if revision == 0 { current } else { revision };
+    let document = if requested == current {
         Arc::clone(state.document())
     } else {
-        let kept = state.get_revision(wanted).ok_or_else(|| CallError::UnknownRevision {
+        let stored = state.get_revision(requested).ok_or_else(|| CallError::UnknownRevision {
             revision,
             current,
             oldest: state.history().summaries().next().map_or(0, |oldest| oldest.revision),
         })?;
-        kept.document
+        stored.document
     };
-    let mut standing = if wanted == current { standing(state) } else { Vec::new() };
-    let hidden = needs(&document).into_iter().filter(|need| need.level > client);
-    standing.extend(
+    let mut notes =
+        if requested == current { describe_drains_and_overrides(state) } else { Vec::new() };
+    let hidden = needs(&document).into_iter().filter(|need| need.level > client_level);
+    notes.extend(
         hidden.map(|need| format!("{} is omitted: this client is too old to show it", need.path)),
     );
-    let document = Some((&for_client(&document, client)).into());
-    Ok(v1::GetResponse { revision: wanted, document, stale: false, standing })
+    let document = Some((&for_client(&document, client_level)).into());
+    Ok(v1::GetResponse { revision: requested, document, stale: false, standing: notes })
 }
 
-/// What operators have said of real servers in place of the document.
-fn standing(state: &State) -> Vec<String> {
+/// Returns one line for each active drain and override.
+fn describe_drains_and_overrides(state: &State) -> Vec<String> {
     let drains = state.drains().map(|(place, drain)| {
-        let alone = place.service.iter().map(|service| format!(" of service {service}"));
-        let alone: String = alone.collect();
-        format!("{}{alone}: {drain}", place.real_server())
+        let service_suffix = place.service.iter().map(|service| format!(" of service {service}"));
+        let service_suffix: String = service_suffix.collect();
+        format!("{}{service_suffix}: {drain}", place.real_server())
     });
-    let overrides = state.overrides().map(|(place, said)| format!("{place}: {said}"));
+    let overrides = state.overrides().map(|(place, entry)| format!("{place}: {entry}"));
     drains.chain(overrides).collect()
 }
 
 pub(super) fn history(state: &State, limit: u32) -> v1::HistoryResponse {
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     let revisions = state.history().summaries().rev().take(limit).map(Into::into).collect();
-    let acts = state.audit_log().all().rev().take(limit).map(Into::into).collect();
-    v1::HistoryResponse { revisions, stale: false, acts }
+    let audit_records = state.audit_log().all().rev().take(limit).map(Into::into).collect();
+    v1::HistoryResponse { revisions, stale: false, acts: audit_records }
 }

@@ -1,4 +1,5 @@
-//! What realservers say of themselves, put into the log together: after a change of the document all of them report within a moment.
+//! Batches real servers' readiness reports into log entries, because all of them report at once after a document
+//! change.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,33 +12,32 @@ use tokio::time::sleep;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 
-/// So long others are waited for.
-const GATHER: Duration = Duration::from_millis(50);
+/// Minimum time to collect reports for one batch.
+const MIN_BATCH_WINDOW: Duration = Duration::from_millis(50);
 
-/// In a large fleet they are waited for this long for each member, because every entry is sent to all of them.
-const GATHER_PER_MEMBER: Duration = Duration::from_millis(1);
+/// The batch window grows with the number of members, because every entry is replicated to all of them.
+const BATCH_WINDOW_PER_MEMBER: Duration = Duration::from_millis(1);
 
-/// In a fleet of up to so many machines each report is an entry of its own, at once.
-const FEW: usize = 8;
+/// In a fleet of at most this many members, each report is proposed immediately.
+const MAX_UNBATCHED_MEMBERS: usize = 8;
 
-/// As many fit into one entry.
-const MOST: usize = 1000;
+const MAX_REPORTS_PER_ENTRY: usize = 1000;
 
-type Answer = oneshot::Sender<Result<(), String>>;
+type ResultSender = oneshot::Sender<Result<(), String>>;
 
-/// Reports that wait for others.
+/// Queue of reports for the next batch.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reports(Arc<Mutex<Vec<(Readiness, Answer)>>>);
+pub(super) struct ReadinessBatcher(Arc<Mutex<Vec<(Readiness, ResultSender)>>>);
 
-impl Reports {
-    /// Takes a report, and returns when it is committed.
-    pub(super) async fn take(
+impl ReadinessBatcher {
+    /// Submits a report and waits until it is committed.
+    pub(super) async fn submit(
         &self,
         fleet: &FleetHandle,
         readiness: Readiness,
     ) -> Result<(), CallError> {
         let state = fleet.applied();
-        if state.members().len() <= FEW || !state.allows(Feature::Deltas) {
+        if state.members().len() <= MAX_UNBATCHED_MEMBERS || !state.allows(Feature::Deltas) {
             return fleet.leader.propose(Command::Ready(readiness)).await.map(drop);
         }
         let fleet = fleet.clone();
@@ -49,11 +49,16 @@ impl Reports {
             }
         };
         let members = u32::try_from(state.members().len()).unwrap_or(u32::MAX);
-        self.gather(readiness, GATHER.max(GATHER_PER_MEMBER * members), propose).await
+        self.submit_batched(
+            readiness,
+            MIN_BATCH_WINDOW.max(BATCH_WINDOW_PER_MEMBER * members),
+            propose,
+        )
+        .await
     }
 
-    /// Puts a report into one entry with those that come within `window` of the first.
-    async fn gather<P, F>(
+    /// Batches a report with those that arrive within `window` of the batch's first report.
+    async fn submit_batched<P, F>(
         &self,
         readiness: Readiness,
         window: Duration,
@@ -63,35 +68,36 @@ impl Reports {
         P: Fn(Command) -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), String>> + Send,
     {
-        let (answer, answered) = oneshot::channel();
-        let first = {
+        let (result_tx, result_rx) = oneshot::channel();
+        let is_first = {
             let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            waiting.push((readiness, answer));
+            waiting.push((readiness, result_tx));
             waiting.len() == 1
         };
-        if first {
-            let reports = self.clone();
+        if is_first {
+            let batcher = self.clone();
             tokio::spawn(async move {
                 sleep(window).await;
-                reports.send(propose).await;
+                batcher.flush(propose).await;
             });
         }
-        match answered.await {
+        match result_rx.await {
             Ok(Ok(())) => Ok(()),
-            // The node reports again, to whoever leads then.
+            // The node will send the report again to the then current leader.
             Ok(Err(_)) | Err(_) => Err(CallError::NotLeader),
         }
     }
 
-    async fn send<F: Future<Output = Result<(), String>>>(&self, propose: impl Fn(Command) -> F) {
+    async fn flush<F: Future<Output = Result<(), String>>>(&self, propose: impl Fn(Command) -> F) {
         let waiting = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let mut waiting = waiting.into_iter().peekable();
         while waiting.peek().is_some() {
-            let (reports, answers): (Vec<_>, Vec<_>) = waiting.by_ref().take(MOST).unzip();
+            let (reports, senders): (Vec<_>, Vec<_>) =
+                waiting.by_ref().take(MAX_REPORTS_PER_ENTRY).unzip();
             let outcome = propose(Command::Reports(reports)).await;
-            for answer in answers {
-                // Whoever gave up reports again.
-                let _gone = answer.send(outcome.clone());
+            for sender in senders {
+                // A node that stopped waiting will send its report again.
+                let _sent = sender.send(outcome.clone());
             }
         }
     }
@@ -104,9 +110,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn those_that_are_ready_together_share_an_entry_and_the_first_does_not_wait_for_the_last()
-    {
-        let (reports, entries) = (Reports::default(), Arc::new(Mutex::new(Vec::new())));
+    async fn concurrent_reports_share_an_entry_and_late_report_gets_its_own() {
+        let (reports, entries) = (ReadinessBatcher::default(), Arc::new(Mutex::new(Vec::new())));
         let report = async |node| {
             let entries = Arc::clone(&entries);
             let readiness = Readiness { node: NodeId(node), digest: 0, fault: None, items: None };
@@ -115,9 +120,9 @@ mod tests {
                 entries.lock().unwrap().push(reports.len());
                 async { Ok(()) }
             };
-            reports.gather(readiness, GATHER, propose).await.unwrap();
+            reports.submit_batched(readiness, MIN_BATCH_WINDOW, propose).await.unwrap();
         };
-        // The last one is ready only after the others are known to be.
+        // The fourth report is sent only after the first three are committed.
         tokio::join!(report(1), report(2), report(3));
         report(4).await;
         assert_eq!(*entries.lock().unwrap(), [3, 1]);

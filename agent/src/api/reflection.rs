@@ -1,6 +1,6 @@
-//! Which calls there are, for clients without protos: gRPC's server reflection, as `v1` and as `v1alpha`, which older clients ask for.
+//! gRPC server reflection for clients without the protos, as `v1` and, for older clients, `v1alpha`.
 //!
-//! What agents say to each other is left out.
+//! The internal agent-to-agent protocol is omitted.
 
 use std::task::{Context, Poll};
 
@@ -15,8 +15,8 @@ use tonic::server::NamedService;
 use tonic_reflection::server::{Builder, Error, v1, v1alpha};
 use tower::Service;
 
-/// What other programs may know of the protos, with their comments.
-fn shown() -> Result<FileDescriptorSet, Error> {
+/// Returns the descriptors of the public protos, including their comments.
+fn public_descriptors() -> Result<FileDescriptorSet, Error> {
     let mut all = FileDescriptorSet::decode(lvsmesh_proto::DESCRIPTORS)?;
     all.file.retain(|file| !file.package().starts_with("lvsmesh.internal."));
     Ok(all)
@@ -24,23 +24,21 @@ fn shown() -> Result<FileDescriptorSet, Error> {
 
 fn builder() -> Result<Builder<'static>, Error> {
     Ok(Builder::configure()
-        .register_file_descriptor_set(shown()?)
+        .register_file_descriptor_set(public_descriptors()?)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        // What the details of errors are made of.
+        // The types used in error details.
         .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET))
 }
 
-/// The service for clients of today.
-pub(super) fn current(
+pub(super) fn v1_service(
     shutdown: &CancellationToken,
 ) -> Result<UntilShutdown<v1::ServerReflectionServer<impl v1::ServerReflection + use<>>>, Error> {
     Ok(UntilShutdown { inner: builder()?.build_v1()?, shutdown: shutdown.clone() })
 }
 
-/// The one for older clients.
-pub(super) fn older(
+pub(super) fn v1alpha_service(
     shutdown: &CancellationToken,
 ) -> Result<
     UntilShutdown<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection + use<>>>,
@@ -49,8 +47,8 @@ pub(super) fn older(
     Ok(UntilShutdown { inner: builder()?.build_v1alpha()?, shutdown: shutdown.clone() })
 }
 
-/// A service whose clients have asked their last question when the agent stops. They keep their streams open for as long as they run, and the server waits for
-/// every stream.
+/// Wraps a service and ends its request streams at shutdown. Reflection clients keep their streams open indefinitely,
+/// and the server waits for every stream.
 #[derive(Clone, Debug)]
 pub(super) struct UntilShutdown<S> {
     inner: S,
@@ -72,9 +70,9 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for UntilShutdown<S> {
 
     fn call(&mut self, request: Request<Body>) -> S::Future {
         let stopping = self.shutdown.clone().cancelled_owned();
-        let until_then =
+        let end_at_shutdown =
             |body| Body::new(StreamBody::new(BodyStream::new(body).take_until(stopping)));
-        self.inner.call(request.map(until_then))
+        self.inner.call(request.map(end_at_shutdown))
     }
 }
 
@@ -83,12 +81,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_between_agents_is_not_shown() {
-        let shown = shown().unwrap();
-        let packages: Vec<&str> = shown.file.iter().map(|file| file.package()).collect();
+    fn reflection_omits_internal_protos() {
+        let descriptors = public_descriptors().unwrap();
+        let packages: Vec<&str> = descriptors.file.iter().map(|file| file.package()).collect();
         assert_eq!(packages, ["lvsmesh.v1", "lvsmesh.v1"]);
-        let imports = shown.file.iter().flat_map(|file| &file.dependency);
-        assert!(imports.clone().all(|import| import.starts_with("lvsmesh/v1/")), "{shown:?}");
+        let imports = descriptors.file.iter().flat_map(|file| &file.dependency);
+        assert!(imports.clone().all(|import| import.starts_with("lvsmesh/v1/")), "{descriptors:?}");
         assert!(builder().unwrap().build_v1().is_ok());
     }
 }

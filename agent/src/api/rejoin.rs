@@ -1,4 +1,4 @@
-//! Lets a member whose log went backwards join again, under a new id.
+//! Lets a member whose log lost entries rejoin under a new ID.
 
 use lvsmesh_proto::internal::v1::{RejoinRequest, RejoinResponse};
 use tonic::{Request, Status};
@@ -17,19 +17,21 @@ pub(super) async fn permit(
     let member =
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     check_sender(&request, member.id.0)?;
-    // The caller may be a copy of a node that runs.
-    enrolment::vacant(&pki.fleet, member).await?;
-    // It will never vote under its old id again. Only a node that is about to elect itself waits for that.
-    let forwarded = !remove_node::exclude(&pki.fleet, member).await;
+    // The caller may be a clone of a running node.
+    enrolment::ensure_not_running(&pki.fleet, member).await?;
+    // The member will never vote under its old ID again. Wait for a leader only if this node is about to elect itself.
+    let forwarded = !remove_node::exclude_unreachable_voter(&pki.fleet, member).await;
     let context = CallContext { forwarded, repeatable: false, ..CallContext::own(name) };
     let issue = || async {
         let token = match &pki.keys {
-            Some(keys) => tokens::for_member(&pki.fleet, keys, &context, member).await?.to_string(),
+            Some(keys) => {
+                tokens::issue_rejoin_token(&pki.fleet, keys, &context, member).await?.to_string()
+            }
             None => String::new(),
         };
         Ok(RejoinResponse { token })
     };
-    // The leader has to see the caller's key itself.
-    let elsewhere = async |_, _| Err(Status::from(CallError::NotLeader));
-    pki.fleet.leader.call(&context, issue, elsewhere).await
+    // Do not forward, because the leader must verify the caller's key itself.
+    let refuse_forwarding = async |_, _| Err(Status::from(CallError::NotLeader));
+    pki.fleet.leader.call(&context, issue, refuse_forwarding).await
 }

@@ -1,4 +1,4 @@
-//! `lvsctl node remove`: takes a node out of the fleet, unless the others would lose their majority.
+//! `lvsctl node remove`: removes a node from the fleet, unless the remaining voters would lose their majority.
 
 use std::time::Duration;
 
@@ -21,10 +21,10 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::removal_detection::whoever_answers;
 use crate::raft::RaftStatus;
 
-/// Before a removal, the leader waits this long to hear from the voters that would be left.
-const HEARING: Duration = Duration::from_secs(2);
-/// A leader that is to be removed itself tries for this long to hand over.
-const HANDOVER: Duration = Duration::from_secs(4);
+/// Time that the leader waits for responses from the remaining voters before a removal.
+const VOTER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time that a leader has to hand over before its own removal.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) async fn remove(
     handover: &Handover,
@@ -44,18 +44,18 @@ pub(super) async fn remove(
                 if !forced {
                     refuse_indispensable_holder(&handover.fleet, &name).await?;
                 }
-                before_removal(handover, &name, context.deadline).await?;
-                let pools = pools_with(&handover.fleet.applied(), &name);
-                let still_announced = still_announced(&handover.fleet, &name).await;
+                prepare_removal(handover, &name, context.deadline).await?;
+                let pools = pools_listing_node(&handover.fleet.applied(), &name);
+                let still_announced = groups_still_announced(&handover.fleet, &name).await;
                 let vacates = handover.fleet.applied().allows(Feature::Vacating);
                 let command = Command::Remove { name: name.clone(), vacates };
-                let what = format!("node remove {name}");
-                let outcome = handover.fleet.propose_for(&context, what, command).await?;
+                let description = format!("node remove {name}");
+                let outcome = handover.fleet.propose_for(&context, description, command).await?;
                 let Outcome::Removed { id } = outcome else {
                     return Err(CallError::unexpected(&outcome));
                 };
                 tracing::info!(%name, %id, author = context.author, "node removed");
-                forgotten(&handover.fleet, id, context.deadline).await?;
+                wait_for_raft_removal(&handover.fleet, id, context.deadline).await?;
                 Ok(v1::RemoveNodeResponse {
                     id: id.0,
                     pools,
@@ -66,7 +66,7 @@ pub(super) async fn remove(
             async |channels, address| {
                 let (mut leader, request) =
                     (channels.control_client(address), context.request(message.clone()));
-                // An older leader refuses no holder, and may not know the other call.
+                // An older leader never refuses to remove a holder, and may not support `ForceRemoveNode`.
                 let forced = forced && handover.fleet.applied().allows(Feature::FitnessReports);
                 let response = if forced {
                     leader.force_remove_node(request).await
@@ -79,8 +79,8 @@ pub(super) async fn remove(
         .await
 }
 
-/// As [`remove`], also of the dead node of a pair, and of a holder without a successor.
-pub(super) async fn force(
+/// Like [`remove`], but can also remove the dead node of a pair, or a holder without a successor.
+pub(super) async fn force_remove(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
@@ -109,10 +109,10 @@ pub(super) async fn force(
     remove(handover, request, true).await
 }
 
-/// Takes the vote from that member if it is the other of two voters and does not answer. Returns whether it did.
-pub(super) async fn exclude(fleet: &FleetHandle, member: &Member) -> bool {
-    let pair = fleet.raft.status.borrow().voters.len() == 2;
-    let excluded = pair
+/// Removes the member's vote if it is the other of two voters and is unreachable. Returns whether the vote was removed.
+pub(super) async fn exclude_unreachable_voter(fleet: &FleetHandle, member: &Member) -> bool {
+    let is_pair = fleet.raft.status.borrow().voters.len() == 2;
+    let excluded = is_pair
         && whoever_answers(&fleet.channels, member, fleet.timeouts.answer).await.is_none()
         && fleet.raft.exclude(member.id).await;
     if excluded {
@@ -124,7 +124,8 @@ pub(super) async fn exclude(fleet: &FleetHandle, member: &Member) -> bool {
     excluded
 }
 
-/// Refuses a removal that would withdraw the last route of a routed VIP group. An unreachable director can be removed, so that it can be replaced.
+/// Refuses a removal that would withdraw the last route of a routed VIP group. An unreachable director can be removed,
+/// so that it can be replaced.
 async fn refuse_last_director(fleet: &FleetHandle, name: &str) -> Result<(), CallError> {
     let state = fleet.applied();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
@@ -142,10 +143,10 @@ async fn refuse_indispensable_holder(fleet: &FleetHandle, name: &str) -> Result<
     if name != fleet.identity.name {
         return Ok(());
     }
-    let (voters, answers) = fleet.voters_answers().await;
-    let view = of_answers(&fleet.applied(), &voters, &answers);
+    let (voters, reports) = fleet.voters_answers().await;
+    let view = of_answers(&fleet.applied(), &voters, &reports);
     match view.outage(fleet.identity.id, Loss::Stop).filter(|_| view.directors.len() > 1) {
-        // `before_removal` counts the voters that remain.
+        // `prepare_removal` checks the remaining voters.
         None | Some(Outage::NoMajority) => Ok(()),
         Some(outage) => {
             Err(CallError::Indispensable { name: name.to_owned(), reason: outage.to_string() })
@@ -153,8 +154,8 @@ async fn refuse_indispensable_holder(fleet: &FleetHandle, name: &str) -> Result<
     }
 }
 
-/// The routed VIP groups of that node, if its agent cannot withdraw them.
-async fn still_announced(fleet: &FleetHandle, name: &str) -> Vec<String> {
+/// Returns the node's routed VIP groups if its agent is unreachable and thus cannot withdraw them.
+async fn groups_still_announced(fleet: &FleetHandle, name: &str) -> Vec<String> {
     let state = fleet.applied();
     let Some(member) = state.member_by_name(name) else { return Vec::new() };
     let groups: Vec<String> = state
@@ -166,39 +167,46 @@ async fn still_announced(fleet: &FleetHandle, name: &str) -> Vec<String> {
     if groups.is_empty() || fleet.ask(member).await.is_ok() { Vec::new() } else { groups }
 }
 
-/// Names of the pools that have an address of that node, if it may be a real server.
-fn pools_with(state: &State, name: &str) -> Vec<String> {
+/// Returns the names of the pools that list an address of the node, if it is a real server.
+fn pools_listing_node(state: &State, name: &str) -> Vec<String> {
     let Some(member) = state.member_by_name(name).filter(|member| member.is_real_server()) else {
         return Vec::new();
     };
-    let named = |pool: &&Pool| {
-        state.real_servers(pool).iter().any(|real| member.addresses.contains(&real.address))
+    let lists_node = |pool: &&Pool| {
+        state
+            .real_servers(pool)
+            .iter()
+            .any(|real_server| member.addresses.contains(&real_server.address))
     };
-    state.document().pools.iter().filter(named).map(|pool| pool.name.clone()).collect()
+    state.document().pools.iter().filter(lists_node).map(|pool| pool.name.clone()).collect()
 }
 
-/// Refuses to remove a voter if the others would not be a majority without it. If this node leads and is the one to be removed, it hands the
-/// leadership over and answers "not the leader", so that the call goes to its successor.
-async fn before_removal(
+/// Refuses to remove a voter if the others would have no majority. If the node to remove is this leader, hands over the
+/// leadership and returns `NotLeader`, so that the request goes to the successor.
+async fn prepare_removal(
     handover: &Handover,
     name: &str,
     deadline: Instant,
 ) -> Result<(), CallError> {
     let state = handover.fleet.applied();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
-    let mut changes = handover.fleet.raft.status.clone();
-    // A new leader has not heard from everybody yet.
-    let spared = changes.wait_for(|status| !status.leading || can_spare(status, member.id));
-    let spared = timeout_at(deadline.min(Instant::now() + HEARING), spared).await.is_ok();
+    let mut status_rx = handover.fleet.raft.status.clone();
+    // A new leader has not yet received responses from all voters.
+    let dispensable =
+        status_rx.wait_for(|status| !status.leading || keeps_majority_without(status, member.id));
+    let dispensable =
+        timeout_at(deadline.min(Instant::now() + VOTER_RESPONSE_TIMEOUT), dispensable)
+            .await
+            .is_ok();
     let status = handover.fleet.raft.status.borrow().clone();
     if !status.leading {
         return Err(CallError::NotLeader);
     }
-    if !spared {
-        let silent = status.voters.difference(&status.heard);
-        let silent = silent.filter(|id| **id != member.id);
-        let names =
-            silent.map(|id| state.member(*id).map_or_else(|| id.to_string(), |m| m.name.clone()));
+    if !dispensable {
+        let unreachable = status.voters.difference(&status.heard);
+        let unreachable = unreachable.filter(|id| **id != member.id);
+        let names = unreachable
+            .map(|id| state.member(*id).map_or_else(|| id.to_string(), |m| m.name.clone()));
         return Err(CallError::Needed {
             name: name.to_owned(),
             silent: names.collect::<Vec<_>>().join(", "),
@@ -207,25 +215,29 @@ async fn before_removal(
     if status.voters.len() < 2 || member.id != status.id {
         return Ok(());
     }
-    vip_handover::before_stop(handover, deadline.min(Instant::now() + HANDOVER)).await;
+    vip_handover::before_stop(handover, deadline.min(Instant::now() + HANDOVER_TIMEOUT)).await;
     Err(CallError::NotLeader)
 }
 
-/// Waits until Raft's configuration no longer has that node.
-async fn forgotten(fleet: &FleetHandle, id: NodeId, deadline: Instant) -> Result<(), CallError> {
+/// Waits until the node is no longer in the Raft configuration.
+async fn wait_for_raft_removal(
+    fleet: &FleetHandle,
+    id: NodeId,
+    deadline: Instant,
+) -> Result<(), CallError> {
     let mut status = fleet.raft.status.clone();
-    let gone =
+    let removed =
         status.wait_for(|status| !status.voters.contains(&id) && !status.learners.contains(&id));
-    match timeout_at(deadline, gone).await {
+    match timeout_at(deadline, removed).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) => Err(CallError::Stopping),
         Err(_) => Err(CallError::Unconfirmed { quorum: true }),
     }
 }
 
-/// Whether the fleet keeps a majority without that node: it has no vote, or a majority of the other voters is heard from. Removing the last voter is
-/// refused by the state machine.
-fn can_spare(status: &RaftStatus, id: NodeId) -> bool {
-    let has_a_say = status.voters.len() > 1 && status.voters.contains(&id);
-    !has_a_say || status.configuration().can_spare(id)
+/// Whether the fleet keeps a majority without the node, because it has no vote or a majority of the other voters is
+/// reachable. The state machine rejects the removal of the last voter.
+fn keeps_majority_without(status: &RaftStatus, id: NodeId) -> bool {
+    let is_one_of_several_voters = status.voters.len() > 1 && status.voters.contains(&id);
+    !is_one_of_several_voters || status.configuration().can_spare(id)
 }

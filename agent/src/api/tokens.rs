@@ -1,4 +1,4 @@
-//! `lvsctl token`: who may join a fleet that makes its own certificates.
+//! `lvsctl token`: manages the join tokens of a fleet that uses the built-in CA.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,31 +21,30 @@ use crate::pki::join_token::JoinToken;
 use crate::pki::key_store::KeyStore;
 use crate::tls::fingerprint::Pin;
 
-/// Longest life of a token.
-const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
-/// Of a pattern for names, in bytes.
-const LONGEST_PATTERN: usize = 63;
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+/// Maximum length of a node name pattern, in bytes.
+const MAX_NAME_PATTERN_LEN: usize = 63;
 
 pub(super) async fn create(
     pki: &Pki,
     request: Request<v1::CreateTokenRequest>,
 ) -> Result<v1::CreateTokenResponse, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
-    // Not repeatable: nobody would have the text of the first one.
+    // Not safe to retry, because the first token would stay valid although its text was lost.
     let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
-    let wish = wish(&message)?;
+    let template = parse_token_template(&message)?;
     pki.fleet
         .leader
         .call(
             &context,
             || async {
-                let (token, ticket) =
-                    issue(&pki.fleet, keys, &context, &wish, message.lifetime_ms).await?;
+                let (token, join_token) =
+                    issue(&pki.fleet, keys, &context, &template, message.lifetime_ms).await?;
                 Ok(v1::CreateTokenResponse {
                     token: Some((&token).into()),
-                    text: ticket.to_string(),
-                    address: address(&pki.fleet),
+                    text: join_token.to_string(),
+                    address: join_address(&pki.fleet),
                 })
             },
             async |channels, address| {
@@ -59,37 +58,37 @@ pub(super) async fn create(
         .await
 }
 
-/// On the leader: makes a token with the roles, uses and limits of `wish`.
+/// Creates a token with the roles, uses and limits of `template`. Runs on the leader.
 async fn issue(
     fleet: &FleetHandle,
     keys: &KeyStore,
     context: &CallContext,
-    wish: &Token,
+    template: &Token,
     lifetime_ms: u64,
 ) -> Result<(Token, JoinToken), CallError> {
-    let signer = fleet.applied().authorities().signer().map(|one| one.pin.into());
-    let pin = signer.map_or_else(|| pin(keys), Ok)?;
-    let ticket = JoinToken::draw(pin).map_err(|error| CallError::Internal {
+    let signer = fleet.applied().authorities().signer().map(|authority| authority.pin.into());
+    let pin = signer.map_or_else(|| read_ca_pin(keys), Ok)?;
+    let join_token = JoinToken::draw(pin).map_err(|error| CallError::Internal {
         doing: "generate a token",
         reason: error.to_string(),
     })?;
     let unix_ms = unix_ms();
     let token = Token {
-        id: ticket.id.clone(),
-        hash: ticket.secret.hash(),
+        id: join_token.id.clone(),
+        hash: join_token.secret.hash(),
         end_ms: unix_ms.saturating_add(lifetime_ms),
         author: context.author.clone(),
-        ..wish.clone()
+        ..template.clone()
     };
     let command = Command::CreateToken { token: token.clone(), unix_ms };
-    let what = format!("token create {}: {}", token.id, purpose(&token));
-    fleet.propose_for(context, what, command).await?;
+    let description = format!("token create {}: {}", token.id, describe_token(&token));
+    fleet.propose_for(context, description, command).await?;
     tracing::info!(token = token.id, author = token.author, "join token created");
-    Ok((token, ticket))
+    Ok((token, join_token))
 }
 
-/// On the leader: makes a token that admits this member's name and roles once, within a minute.
-pub(super) async fn for_member(
+/// Creates a token that admits this member's name and roles once, within a minute. Runs on the leader.
+pub(super) async fn issue_rejoin_token(
     fleet: &FleetHandle,
     keys: &KeyStore,
     context: &CallContext,
@@ -106,73 +105,76 @@ pub(super) async fn for_member(
         names: member.name.clone(),
         ..v1::CreateTokenRequest::default()
     };
-    Ok(issue(fleet, keys, context, &wish(&request)?, request.lifetime_ms).await?.1)
+    Ok(issue(fleet, keys, context, &parse_token_template(&request)?, request.lifetime_ms).await?.1)
 }
 
-/// Of a director; this one if possible, because another may be the dead one that the token is to replace.
-fn address(fleet: &FleetHandle) -> String {
+/// Returns a director's gRPC address. Prefers this node, because another may be the dead one that the token is meant to
+/// replace.
+fn join_address(fleet: &FleetHandle) -> String {
     let state = fleet.applied();
     let director =
         state.members().filter(|it| it.is_director()).min_by_key(|it| it.id != fleet.identity.id);
     director.map_or_else(String::new, |member| member.grpc.to_string())
 }
 
-fn pin(keys: &KeyStore) -> Result<Pin, CallError> {
+fn read_ca_pin(keys: &KeyStore) -> Result<Pin, CallError> {
     let file = keys.files().ca;
-    let read = std::fs::read_to_string(&file).ok().and_then(|pem| pin_of(&pem));
-    read.ok_or_else(|| CallError::Internal {
+    let ca_pin = std::fs::read_to_string(&file).ok().and_then(|pem| pin_of(&pem));
+    ca_pin.ok_or_else(|| CallError::Internal {
         doing: "read the CA certificate",
         reason: file.display().to_string(),
     })
 }
 
-/// `2 uses for a director`.
-fn purpose(token: &Token) -> String {
-    let whom = match token.roles.contains(&Role::Director) {
+/// Describes a token for the audit log, such as `2 uses for a director`.
+fn describe_token(token: &Token) -> String {
+    let role = match token.roles.contains(&Role::Director) {
         true => "a director",
         false => "a realserver",
     };
     let uses = if token.uses == 1 { "use" } else { "uses" };
-    format!("{} {uses} for {whom}", token.uses)
+    format!("{} {uses} for {role}", token.uses)
 }
 
-/// What is asked for, without what only the leader can say.
-fn wish(message: &v1::CreateTokenRequest) -> Result<Token, CallError> {
-    let wrong = |field, reason: String| Err(CallError::Field { field, reason });
+/// Validates the request and returns a token without the fields that the leader fills in.
+fn parse_token_template(message: &v1::CreateTokenRequest) -> Result<Token, CallError> {
+    let invalid = |field, reason: String| Err(CallError::Field { field, reason });
     let mut roles = BTreeSet::new();
-    for word in &message.roles {
-        roles.insert(match word.as_str() {
+    for role_name in &message.roles {
+        roles.insert(match role_name.as_str() {
             "director" => Role::Director,
             "realserver" => Role::RealServer,
             _ => {
-                let reason = format!("invalid role `{word}`: expected `director` or `realserver`");
-                return wrong("roles", reason);
+                let reason =
+                    format!("invalid role `{role_name}`: expected `director` or `realserver`");
+                return invalid("roles", reason);
             }
         });
     }
     if roles.is_empty() {
-        return wrong("roles", "at least one role is required".to_owned());
+        return invalid("roles", "at least one role is required".to_owned());
     }
     if message.uses == 0 {
-        return wrong("uses", "the token must allow at least 1 use".to_owned());
+        return invalid("uses", "the token must allow at least 1 use".to_owned());
     }
-    if message.lifetime_ms == 0 || u128::from(message.lifetime_ms) > LONGEST.as_millis() {
-        return wrong("lifetime_ms", "a token is valid for at most 366 days".to_owned());
+    if message.lifetime_ms == 0 || u128::from(message.lifetime_ms) > MAX_TOKEN_LIFETIME.as_millis()
+    {
+        return invalid("lifetime_ms", "a token is valid for at most 366 days".to_owned());
     }
-    let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '*';
-    if message.names.len() > LONGEST_PATTERN || !message.names.chars().all(legal) {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '*';
+    if message.names.len() > MAX_NAME_PATTERN_LEN || !message.names.chars().all(is_allowed) {
         let reason = format!(
-            "invalid name pattern `{}`: expected up to {LONGEST_PATTERN} characters of a-z, 0-9, `-` and `*`",
+            "invalid name pattern `{}`: expected up to {MAX_NAME_PATTERN_LEN} characters of a-z, 0-9, `-` and `*`",
             message.names
         );
-        return wrong("names", reason);
+        return invalid("names", reason);
     }
     let from = match message.from.as_str() {
         "" => None,
-        text => match network(text) {
+        text => match parse_network(text) {
             Some(network) => Some(network),
             None => {
-                return wrong(
+                return invalid(
                     "from",
                     format!(
                         "invalid network `{text}`: expected CIDR notation, such as 192.0.2.0/24"
@@ -193,8 +195,8 @@ fn wish(message: &v1::CreateTokenRequest) -> Result<Token, CallError> {
     })
 }
 
-/// A network, or a single address.
-fn network(text: &str) -> Option<IpNet> {
+/// Parses a network in CIDR notation, or a single address.
+fn parse_network(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(IpNet::from))
 }
 
@@ -205,7 +207,7 @@ pub(super) async fn list(
     if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
-    let (answer, stale) = read_desired_state::read(
+    let (response, stale) = read_desired_state::read(
         &pki.fleet,
         CallContext::from_call(&request, "", true),
         |state| {
@@ -218,7 +220,7 @@ pub(super) async fn list(
         },
     )
     .await?;
-    Ok(v1::ListTokensResponse { stale, ..answer })
+    Ok(v1::ListTokensResponse { stale, ..response })
 }
 
 pub(super) async fn revoke(
@@ -236,8 +238,11 @@ pub(super) async fn revoke(
             &context,
             || async {
                 let command = Command::RevokeToken { id: message.id.clone() };
-                let what = format!("token revoke {}", message.id);
-                pki.fleet.propose_for(&context, what, command).await.map_err(unknown)?;
+                let description = format!("token revoke {}", message.id);
+                pki.fleet
+                    .propose_for(&context, description, command)
+                    .await
+                    .map_err(map_unknown_token)?;
                 tracing::info!(token = message.id, author = context.author, "token revoked");
                 Ok(v1::RevokeTokenResponse {})
             },
@@ -252,8 +257,8 @@ pub(super) async fn revoke(
         .await
 }
 
-/// To who joins, a token that is not there is a refusal; to who revokes it, it is one that cannot be found.
-fn unknown(error: CallError) -> CallError {
+/// Converts the rejection for an unknown token, which is worded for a joining node, into a not-found error.
+fn map_unknown_token(error: CallError) -> CallError {
     if let CallError::Rejected(Rejection::Token(TokenRefusal::Unknown { id })) = error {
         return CallError::UnknownToken { id };
     }
@@ -265,27 +270,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wish_that_no_token_can_fulfil_names_its_field() {
-        let good = || v1::CreateTokenRequest {
+    fn invalid_token_request_error_names_the_field() {
+        let valid = || v1::CreateTokenRequest {
             roles: vec!["realserver".into()],
             uses: 1,
             lifetime_ms: 1000,
             names: "web-*".into(),
             from: "192.0.2.7".into(),
         };
-        assert_eq!(wish(&good()).unwrap().from, Some("192.0.2.7/32".parse().unwrap()));
+        assert_eq!(
+            parse_token_template(&valid()).unwrap().from,
+            Some("192.0.2.7/32".parse().unwrap())
+        );
         #[rustfmt::skip]
         let cases = [
-            ("roles",       v1::CreateTokenRequest { roles: vec![], ..good() }),
-            ("roles",       v1::CreateTokenRequest { roles: vec!["boss".into()], ..good() }),
-            ("uses",        v1::CreateTokenRequest { uses: 0, ..good() }),
-            ("lifetime_ms", v1::CreateTokenRequest { lifetime_ms: 0, ..good() }),
-            ("lifetime_ms", v1::CreateTokenRequest { lifetime_ms: u64::MAX, ..good() }),
-            ("names",       v1::CreateTokenRequest { names: "Web".into(), ..good() }),
-            ("from",        v1::CreateTokenRequest { from: "here".into(), ..good() }),
+            ("roles",       v1::CreateTokenRequest { roles: vec![], ..valid() }),
+            ("roles",       v1::CreateTokenRequest { roles: vec!["boss".into()], ..valid() }),
+            ("uses",        v1::CreateTokenRequest { uses: 0, ..valid() }),
+            ("lifetime_ms", v1::CreateTokenRequest { lifetime_ms: 0, ..valid() }),
+            ("lifetime_ms", v1::CreateTokenRequest { lifetime_ms: u64::MAX, ..valid() }),
+            ("names",       v1::CreateTokenRequest { names: "Web".into(), ..valid() }),
+            ("from",        v1::CreateTokenRequest { from: "here".into(), ..valid() }),
         ];
         for (expected, message) in cases {
-            let Err(CallError::Field { field, .. }) = wish(&message) else {
+            let Err(CallError::Field { field, .. }) = parse_token_template(&message) else {
                 panic!("{message:?} was taken")
             };
             assert_eq!(field, expected);

@@ -12,18 +12,18 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::NodeError;
 
 pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
-    let mut answers = fleet.answers().await;
+    let mut reports = fleet.answers().await;
     let state = fleet.applied();
     let node = |member: &Member| {
         let name = member.name.clone();
-        match answers.remove(&member.id).unwrap_or_else(|| {
+        match reports.remove(&member.id).unwrap_or_else(|| {
             Err(NodeError::Failed("it joined during this request and was not queried".to_owned()))
         }) {
-            Ok(answer) => v1::NodeVersion {
+            Ok(report) => v1::NodeVersion {
                 name,
-                version: answer.status.unwrap_or_default().version,
-                commit: answer.source_commit,
-                level: answer.level,
+                version: report.status.unwrap_or_default().version,
+                commit: report.source_commit,
+                level: report.level,
                 error: String::new(),
             },
             Err(error) => v1::NodeVersion { name, error: error.to_string(), ..Default::default() },
@@ -46,16 +46,16 @@ pub(super) async fn finalize(
     let message = request.into_inner();
     let need =
         Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };
-    // Here too, because an older leader does not know the call.
+    // Check here as well as on the leader, because an older leader does not support this RPC.
     fleet.check_members(&need).await?;
-    let here = async || {
+    let on_leader = async || {
         let from = fleet.raise(&context, &need).await?;
         let to = fleet.applied().cluster_version();
         Ok(v1::FinalizeUpgradeResponse { from: from.unwrap_or(to), to })
     };
     fleet
         .leader
-        .call(&context, here, async |channels, address| {
+        .call(&context, on_leader, async |channels, address| {
             let request = context.request(message.clone());
             channels
                 .control_client(address)

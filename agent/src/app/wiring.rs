@@ -12,7 +12,7 @@ use super::optional_listener::bound;
 use super::preflight::open_files;
 use super::tasks::Spawner;
 use crate::api::Api;
-use crate::api::{Changes, Handles, PoolSync, Traces};
+use crate::api::{ChangeHandles, Handles, PoolSync, Traces};
 use crate::controllers::failover_readiness;
 use crate::controllers::{
     auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
@@ -107,7 +107,7 @@ impl Wiring {
                 interfaces: config.interfaces.clone(),
                 memory: Arc::default(),
             },
-            changes: Changes { fleet: fleet.clone(), observer: local.observer.clone() },
+            changes: ChangeHandles { fleet: fleet.clone(), observer: local.observer.clone() },
             handover: vip_handover::Handover {
                 config: local.reloaded.clone(),
                 fleet: fleet.clone(),
@@ -123,8 +123,8 @@ impl Wiring {
                 routes: local.observer.routes.subscribe(),
                 report: local.report.clone(),
             },
-            pools: PoolSync { fleet: fleet.clone(), pushed: PushQueues::default() },
-            traces: Traces { fleet: fleet.clone(), memory: telemetry.memory() },
+            pools: PoolSync { fleet: fleet.clone(), push_queues: PushQueues::default() },
+            traces: Traces { fleet: fleet.clone(), trace_buffer: telemetry.memory() },
             doctor: Doctor {
                 fleet: fleet.clone(),
                 config: Arc::clone(config),
@@ -142,7 +142,7 @@ impl Wiring {
                 rate_limit,
                 shutdown: shutdown.clone(),
             },
-            reconciled: local.report.clone(),
+            reconcile_report: local.report.clone(),
             clones: local.clones.clone(),
             resignations: watch::Sender::default(),
             programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
@@ -321,7 +321,7 @@ impl Wiring {
         let LocalNode { config, serving, observer, remarks, undelivered, unpublished, .. } =
             &*self.local;
         let secrets = || Secrets::below(&config.secrets);
-        let pushed = self.handles.pools.pushed.clone();
+        let pushed = self.handles.pools.push_queues.clone();
         spawn.part(
             "discovery",
             discovery::run(self.fleet(), remarks.clone(), pushed, secrets(), self.stop()),

@@ -3,17 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::plan::ServiceKey;
 use tokio::sync::watch;
 
+use crate::api::Api;
 use crate::crash_guard::{Credentials, Goodbye, Guard, SharedMemory, Vip};
 use crate::lease::{LeaseCommand, LeaseInputs};
 use crate::raft::node::Node;
 use crate::raft::storage::{LogMetadata, LogStore};
 use crate::raft::{Directive, RaftHandle, RaftStatus};
+
+#[doc(hidden)]
+impl Api {
+    pub fn and_locally(self, run_dir: &Path) -> Self {
+        self.with_local_socket(run_dir)
+    }
+}
 
 #[doc(hidden)]
 impl Guard {
