@@ -1,7 +1,8 @@
-//! Builds the parts, joins them, and takes them down in reverse.
+//! Starts and connects the agent's components, and stops them in reverse order.
 //!
-//! *In*: `agent.toml` and the data directory. *Out*: a running agent, until SIGTERM or SIGINT; SIGHUP has it read again what it can. Starting and stopping change nothing in the
-//! kernel, except what a lease that is given up takes with it.
+//! The agent is configured by `agent.toml` and the data directory, and runs until SIGTERM or SIGINT. SIGHUP reloads the
+//! settings that need no restart. Starting and stopping leave the kernel state unchanged, except for what releasing the
+//! lease removes.
 
 mod auto_join;
 mod error;
@@ -31,11 +32,11 @@ use tokio_util::sync::CancellationToken;
 
 pub use auto_join::join_if_configured;
 pub use error::AppError;
-use error::system;
-use preflight::{make_run_dir, warn_without_ipvs};
+use error::system_error;
+use preflight::{create_run_dir, warn_without_ipvs};
 use reload::Reloader;
-use systemd::{Signals, notify, watchdog};
-use tasks::{Spawner, TaskExit, why_ended};
+use systemd::{Signals, feed_watchdog, notify_systemd};
+use tasks::{Spawner, TaskExit, task_exit_error};
 pub use unit_socket::UnitRequest;
 use wiring::Wiring;
 
@@ -76,21 +77,22 @@ use crate::tls::credentials::Credentials;
 use crate::transport::channels::Channels;
 use crate::transport::dial::Connector;
 
-/// A guard of an earlier agent has this long to finish.
-const OLD_GUARD: Duration = Duration::from_secs(5);
-/// A leader that stops has this long to hand over, and one of two voters as long to give up its vote.
-const HANDOVER: Duration = Duration::from_secs(4);
-/// A pair retries both for this long, as slow disks need. With [`STOP`], it fits the unit's `TimeoutStopSec`.
-const HANDOVER_RETRIES: Duration = Duration::from_secs(15);
+/// Maximum wait for the previous agent's guard process to finish.
+const OLD_GUARD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit at shutdown for a leader to hand over, and again for one of two voters to give up its vote.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Total time for which a pair retries the handover and the demotion, which slow disks need. Together with
+/// [`STOP_TIMEOUT`], it fits the unit's `TimeoutStopSec`.
+const HANDOVER_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What was asked to stop has this long, before it is left to the end of the process.
-const STOP: Duration = Duration::from_secs(3);
+/// Maximum wait for a task or thread to stop. After that, it is left to the process exit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs the agent until it is asked to stop. `path` is where the configuration comes from.
+/// Runs the agent until it receives a stop signal. `path` is the configuration file.
 ///
 /// # Errors
 ///
-/// If it cannot start, or a part of it failed without which the rest would do harm.
+/// If the agent cannot start, or an essential component fails.
 pub async fn run(
     config: Config,
     path: &Path,
@@ -103,11 +105,11 @@ pub async fn run(
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet).map_err(BootstrapError::from)?;
     }
-    let (hangups, mut stop) = Signals::register()?.split();
+    let (hangups, mut stop_signals) = Signals::register()?.split();
     Runner::below(&config.run_dir).agent_started().await;
-    let mut parts =
-        Parts::start(&config, Arc::new(identity), credentials.clone(), keys, telemetry).await?;
-    let fleet = &parts.handover.fleet;
+    let mut agent =
+        Agent::start(&config, Arc::new(identity), credentials.clone(), keys, telemetry).await?;
+    let fleet = &agent.handover.fleet;
     tracing::info!(
         node = config.name,
         fleet = fleet.identity.fleet,
@@ -118,63 +120,63 @@ pub async fn run(
     );
     let reloader = Reloader {
         path: path.to_owned(),
-        config: parts.config.clone(),
-        programs: Arc::clone(&parts.programs),
-        observer: parts.handover.observer.clone(),
+        config: agent.config.clone(),
+        allowed_programs: Arc::clone(&agent.allowed_programs),
+        observer: agent.handover.observer.clone(),
         credentials,
-        log: telemetry.log(),
-        said: None,
+        log_filter: telemetry.log(),
+        last_certificate_warning: None,
     };
-    parts.take_requests(&config, reloader, hangups);
-    notify(&[NotifyState::Ready]);
-    parts.run_until(stop.asked()).await
+    agent.spawn_request_handler(&config, reloader, hangups);
+    notify_systemd(&[NotifyState::Ready]);
+    agent.run_until(stop_signals.recv()).await
 }
 
-/// Everything that runs.
-struct Parts {
+/// The agent's running threads and tasks.
+struct Agent {
     config: watch::Sender<Arc<Config>>,
-    programs: Arc<AllowedPrograms>,
+    allowed_programs: Arc<AllowedPrograms>,
     handover: Handover,
-    /// Set before the handover, and `shutdown` after it.
+    /// Set before the handover, whereas `shutdown` is cancelled after it.
     stopping: watch::Sender<bool>,
     shutdown: CancellationToken,
-    /// Tasks that end when `shutdown` is cancelled; none of them ends before.
+    /// Tasks that run until `shutdown` is cancelled. None of them may end earlier.
     tasks: JoinSet<TaskExit>,
-    raft: JoinHandle<Result<(), RaftError>>,
-    lease: JoinHandle<()>,
+    raft_thread: JoinHandle<Result<(), RaftError>>,
+    lease_thread: JoinHandle<()>,
     guard: Option<Guard>,
 }
 
-impl Parts {
+impl Agent {
     async fn start(
         config: &Config,
         identity: Arc<Identity>,
         credentials: Option<Credentials>,
-        keys: Option<KeyStore>,
+        key_store: Option<KeyStore>,
         telemetry: &Telemetry,
     ) -> Result<Self, AppError> {
-        // Ports first: another program may have them, and then nothing has to be undone.
+        // Bind the ports first, so that nothing has to be undone if another program uses them.
         let api = Api::bind(config.listen.grpc).await?;
-        let page = Endpoint::bind(config.listen.metrics).await;
-        let front = match config.listen.page {
+        let metrics_endpoint = Endpoint::bind(config.listen.metrics).await;
+        let ui_listener = match config.listen.page {
             Some(address) => Some(crate::ui::UiListener::bind(address).await),
             None => None,
         };
-        let sessions = web_ui::sessions(config, &identity.fleet, credentials.is_some())?;
+        let sessions = web_ui::open_sessions(config, &identity.fleet, credentials.is_some())?;
         let kernel = Linux::open()?;
         if config.roles.contains(&Role::Director) {
             warn_without_ipvs().await;
         }
-        make_run_dir(&config.run_dir)?;
+        create_run_dir(&config.run_dir)?;
         let api = api.with_local_socket(&config.run_dir);
-        let applied = AppliedIndex::open(&config.run_dir, &identity.fleet, identity.id)
-            .map_err(system("open the applied index file"))?;
+        let applied_index = AppliedIndex::open(&config.run_dir, &identity.fleet, identity.id)
+            .map_err(system_error("open the applied index file"))?;
         let guard = start_guard(config).await?;
 
         let connector = Connector::new(credentials.clone());
         let (inputs, receiver) =
-            lease::queue().map_err(system("create the lease thread's queue"))?;
-        let incarnation = draw_incarnation()?;
+            lease::queue().map_err(system_error("create the lease thread's queue"))?;
+        let incarnation = generate_incarnation()?;
         let origin = Origin {
             own: identity.id,
             fleet: identity.fleet.clone(),
@@ -183,29 +185,33 @@ impl Parts {
             address: config.advertise.grpc,
         };
         let (outbox, transport) = raft::transport::transport(origin, connector.clone());
-        let log = bootstrap::log_path(&config.data_dir);
-        let to_lease = inputs.clone();
-        let tell_lease = Box::new(move |input| to_lease.send(input));
-        let (raft, raft_thread) =
-            raft::spawn(&RaftConfig { log, priority: 0 }, applied, tell_lease, outbox)?;
+        let log_path = bootstrap::log_path(&config.data_dir);
+        let lease_inputs = inputs.clone();
+        let send_to_lease = Box::new(move |input| lease_inputs.send(input));
+        let (raft, raft_thread) = raft::spawn(
+            &RaftConfig { log: log_path, priority: 0 },
+            applied_index,
+            send_to_lease,
+            outbox,
+        )?;
         let channels =
             Channels::new(connector.with_authenticator(raft.authenticator(identity.epoch)));
         let timeouts = Timeouts::from(&config.beat.timing);
         let membership = MembershipState::new(raft.clone());
-        // Before the lease thread starts: from then on this node campaigns.
+        // Check for a clone before the lease thread starts, because this node campaigns from then on.
         let state = raft.state.borrow().state.clone();
         credentials.iter().for_each(|credentials| credentials.know_members(state.join_tokens()));
-        let place = config.advertise.grpc;
-        let copy = removal_detection::precheck(
+        let advertised = config.advertise.grpc;
+        let clone_check = removal_detection::precheck(
             &channels,
             &identity,
             incarnation,
             &state,
-            place,
+            advertised,
             timeouts.answer,
         );
-        if let Some(non_member) = copy.await {
-            membership.cast_out(&non_member);
+        if let Some(non_member) = clone_check.await {
+            membership.mark_non_member(&non_member);
         }
         let member = state.member(identity.id).cloned();
         let lease_keyring = LeaseKeyring::of(Arc::clone(&identity), &config.data_dir);
@@ -225,34 +231,34 @@ impl Parts {
             guard: guard.clone(),
             inputs,
         };
-        let demotion = Demotion::register().map_err(system("register signal handlers"))?;
+        let demotion = Demotion::register().map_err(system_error("register signal handlers"))?;
         let (lease, lease_thread) = lease::spawn(lease_config, receiver, raft.clone())?;
 
         let serving = ServedState::new(raft.clone(), lease.tenure.clone());
-        let (report, report_seen) = watch::channel(NodeReport::default());
-        let reloaded = watch::Sender::new(Arc::new(config.clone()));
+        let (report, report_rx) = watch::channel(NodeReport::default());
+        let current_config = watch::Sender::new(Arc::new(config.clone()));
         let local = Arc::new(LocalNode {
             identity: Arc::clone(&identity),
             incarnation,
             config: Arc::new(config.clone()),
-            reloaded: reloaded.subscribe(),
-            differences: differences(config, member.as_ref()),
+            current_config: current_config.subscribe(),
+            config_differences: config_differences(config, member.as_ref()),
             raft: raft.clone(),
             serving: serving.clone(),
             lease: lease.clone(),
-            observer: Observer::new(&lease, report_seen.clone()),
-            report: report_seen,
-            clones: CloneDetector::default(),
+            observer: Observer::new(&lease, report_rx.clone()),
+            report: report_rx,
+            clone_detector: CloneDetector::default(),
             listeners: Listeners::default(),
             failback: FailbackHandle::default(),
-            survival: watch::Sender::default(),
+            failover_readiness: watch::Sender::default(),
             tracked: watch::Sender::new(Tracked::initial(&config.track)),
-            opinion: Arc::default(),
-            remarks: SourceWarnings::default(),
-            undelivered: DeliveryFailures::default(),
-            unpublished: DeliveryFailures::default(),
+            health_view: Arc::default(),
+            discovery_warnings: SourceWarnings::default(),
+            notification_failures: DeliveryFailures::default(),
+            registry_failures: DeliveryFailures::default(),
             credentials,
-            keys,
+            key_store,
             lease_keyring,
             ui_origin: sessions
                 .as_ref()
@@ -275,38 +281,38 @@ impl Parts {
         };
 
         let wiring = Wiring::new(fleet, local, sessions, telemetry);
-        let mut parts = Self {
-            config: reloaded,
-            programs: Arc::clone(&wiring.handles.programs),
+        let mut agent = Self {
+            config: current_config,
+            allowed_programs: Arc::clone(&wiring.handles.programs),
             handover: wiring.handles.handover.clone(),
             stopping: watch::Sender::new(false),
             shutdown: wiring.handles.shutdown.clone(),
             tasks: JoinSet::new(),
-            raft: raft_thread,
-            lease: lease_thread,
+            raft_thread,
+            lease_thread,
             guard,
         };
-        let spawn = &mut Spawner(&mut parts.tasks);
-        let (fleet, stop) = (&wiring.handles.fleet, || parts.shutdown.clone());
+        let spawn = &mut Spawner(&mut agent.tasks);
+        let (fleet, stop) = (&wiring.handles.fleet, || agent.shutdown.clone());
         let counters = Arc::clone(&fleet.lease.counters);
         let priority = demotion.run(fleet.lease.favoured.clone(), Arc::clone(&counters), stop());
-        spawn.part("lease thread priority", priority);
-        spawn.part("systemd watchdog", watchdog(move || counters.turns.get(), stop()));
-        spawn.part("Raft transport", transport.run(fleet.raft.clone(), stop()));
-        if let Some(guard) = parts.guard.clone() {
-            spawn.part("guard supervisor", tend(guard, stop()));
+        spawn.task("lease thread priority", priority);
+        spawn.task("systemd watchdog", feed_watchdog(move || counters.turns.get(), stop()));
+        spawn.task("Raft transport", transport.run(fleet.raft.clone(), stop()));
+        if let Some(guard) = agent.guard.clone() {
+            spawn.task("guard supervisor", supervise_guard(guard, stop()));
         }
-        let links = wiring.reconciler(spawn, kernel, report, parts.guard.clone());
-        wiring.health_checks(spawn, links);
-        wiring.integrations(spawn, &parts.stopping.subscribe());
-        wiring.pki(spawn);
-        wiring.controllers(spawn, telemetry);
-        wiring.servers(spawn, api, page, front, telemetry);
-        Ok(parts)
+        let links = wiring.spawn_reconciler(spawn, kernel, report, agent.guard.clone());
+        wiring.spawn_health_checks(spawn, links);
+        wiring.spawn_integrations(spawn, &agent.stopping.subscribe());
+        wiring.spawn_pki_tasks(spawn);
+        wiring.spawn_controllers(spawn, telemetry);
+        wiring.spawn_servers(spawn, api, metrics_endpoint, ui_listener, telemetry);
+        Ok(agent)
     }
 
     /// Starts the task that serves SIGHUP and each [`UnitRequest`].
-    fn take_requests(&mut self, config: &Config, reloader: Reloader, hangups: Signal) {
+    fn spawn_request_handler(&mut self, config: &Config, reloader: Reloader, hangups: Signal) {
         let shared = (Arc::new(Mutex::new(reloader)), self.handover.clone(), self.stopping.clone());
         let (reloads, shutdown) =
             (reload::run(Arc::clone(&shared.0), hangups), self.shutdown.clone());
@@ -318,89 +324,92 @@ impl Parts {
                     UnitRequest::HandOver => {
                         stopping.send_replace(true);
                         handover.fleet.raft.stop_campaigning();
-                        vip_handover::before_stop(&handover, Instant::now() + HANDOVER).await;
+                        vip_handover::before_stop(&handover, Instant::now() + HANDOVER_TIMEOUT)
+                            .await;
                     }
                 }
                 Ok(())
             }
         });
-        Spawner(&mut self.tasks).part("configuration reload", async move {
+        Spawner(&mut self.tasks).task("configuration reload", async move {
             shutdown.run_until_cancelled(async { tokio::join!(reloads, requests) }).await;
         });
     }
 
-    /// Waits for `asked`, or for a part to fail, and takes everything down in reverse.
+    /// Waits for `stop_signal` or for a component to fail, then stops everything in reverse order.
     async fn run_until(
         mut self,
-        asked: impl Future<Output = &'static str>,
+        stop_signal: impl Future<Output = &'static str>,
     ) -> Result<(), AppError> {
         let fleet = &self.handover.fleet;
         // Each thread owns the only sender of its channel.
         let outcome = tokio::select! {
             biased;
-            signal = asked => {
+            signal = stop_signal => {
                 tracing::info!(signal, "stopping");
                 Ok(())
             }
-            () = closed(fleet.lease.tenure.clone()) => Err(AppError::Ended { part: "the lease thread" }),
-            () = closed(fleet.raft.state.clone()) => Err(AppError::Ended { part: "the raft thread" }),
-            ended = self.tasks.join_next() => Err(why_ended(ended)),
+            () = wait_for_sender_drop(fleet.lease.tenure.clone()) => Err(AppError::Ended { part: "the lease thread" }),
+            () = wait_for_sender_drop(fleet.raft.state.clone()) => Err(AppError::Ended { part: "the raft thread" }),
+            ended = self.tasks.join_next() => Err(task_exit_error(ended)),
         };
-        notify(&[NotifyState::Stopping]);
-        let thread = self.stop().await;
-        // The raft thread's own error says more than that it ended.
+        notify_systemd(&[NotifyState::Stopping]);
+        let raft_result = self.stop().await;
+        // Prefer the Raft thread's own error, which is more specific than `Ended`.
         match outcome {
-            Err(AppError::Ended { .. }) => thread.and(outcome),
-            outcome => outcome.and(thread),
+            Err(AppError::Ended { .. }) => raft_result.and(outcome),
+            outcome => outcome.and(raft_result),
         }
     }
 
-    /// Hands the lease over while the successor can still be reached, then stops the lease thread, the tasks, the raft thread and the guard.
+    /// Hands over the lease while the successor is still reachable, then stops the lease thread, the tasks, the Raft
+    /// thread and the guard.
     async fn stop(mut self) -> Result<(), AppError> {
         self.stopping.send_replace(true);
         let fleet = &self.handover.fleet;
         fleet.raft.stop_campaigning();
         let hand_over = async {
             loop {
-                vip_handover::before_stop(&self.handover, Instant::now() + HANDOVER).await;
-                if !fleet.resign(Instant::now() + HANDOVER).await {
+                vip_handover::before_stop(&self.handover, Instant::now() + HANDOVER_TIMEOUT).await;
+                if !fleet.give_up_vote(Instant::now() + HANDOVER_TIMEOUT).await {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
-        if timeout(HANDOVER_RETRIES, hand_over).await.is_err() {
+        if timeout(HANDOVER_RETRY_TIMEOUT, hand_over).await.is_err() {
             tracing::error!(
                 "timed out giving up this node's vote; the other voter may have no quorum"
             );
         }
         fleet.lease.inputs.send_command(LeaseCommand::Stop);
-        let let_go = join("the lease thread", self.lease).await.is_some();
+        let lease_thread_joined =
+            join_thread("the lease thread", self.lease_thread).await.is_some();
         self.shutdown.cancel();
         let drained = async { while self.tasks.join_next().await.is_some() {} };
-        if timeout(STOP, drained).await.is_err() {
+        if timeout(STOP_TIMEOUT, drained).await.is_err() {
             tracing::warn!("some tasks did not stop in time");
             self.tasks.shutdown().await;
         }
         fleet.raft.shutdown();
-        let outcome = join("the raft thread", self.raft).await;
-        // Only after a clean end of the lease thread: otherwise the guard has to remove what that thread may have left.
-        if let Some(guard) = self.guard.filter(|_| let_go) {
-            // It waits for the process to exit.
+        let outcome = join_thread("the raft thread", self.raft_thread).await;
+        // Dismiss the guard only if the lease thread exited cleanly. Otherwise the guard must remove what that thread
+        // left behind.
+        if let Some(guard) = self.guard.filter(|_| lease_thread_joined) {
+            // `done` blocks until the guard process exits.
             drop(tokio::task::spawn_blocking(move || guard.shut_down()).await);
         }
         outcome.unwrap_or(Ok(())).map_err(AppError::from)
     }
 }
 
-/// Returns when the channel's sender is dropped.
-async fn closed<T>(mut channel: watch::Receiver<T>) {
+async fn wait_for_sender_drop<T>(mut channel: watch::Receiver<T>) {
     while channel.changed().await.is_ok() {}
 }
 
-/// Waits for a thread, without blocking the runtime that others still need; `None` if it does not end in time or panicked.
-async fn join<T: Send + 'static>(part: &'static str, thread: JoinHandle<T>) -> Option<T> {
-    let joined = timeout(STOP, tokio::task::spawn_blocking(move || thread.join())).await;
+/// Joins a thread without blocking the async runtime. Returns `None` if the thread panicked or did not exit in time.
+async fn join_thread<T: Send + 'static>(part: &'static str, thread: JoinHandle<T>) -> Option<T> {
+    let joined = timeout(STOP_TIMEOUT, tokio::task::spawn_blocking(move || thread.join())).await;
     match joined {
         Ok(Ok(Ok(value))) => Some(value),
         Ok(Ok(Err(_)) | Err(_)) => {
@@ -414,26 +423,28 @@ async fn join<T: Send + 'static>(part: &'static str, thread: JoinHandle<T>) -> O
     }
 }
 
-/// The guard of an earlier agent on this machine may still be cleaning up after it; two at once would undo each other's work.
+/// Starts the guard process on a director. First waits for the previous agent's guard, which may still be cleaning up,
+/// because two guards would undo each other's work.
 async fn start_guard(config: &Config) -> Result<Option<Guard>, AppError> {
     if !config.roles.contains(&Role::Director) {
         return Ok(None);
     }
     let run_dir = config.run_dir.clone();
     let old = run_dir.clone();
-    let waited =
-        tokio::task::spawn_blocking(move || crash_guard::wait_for_previous_guard(&old, OLD_GUARD))
-            .await;
+    let waited = tokio::task::spawn_blocking(move || {
+        crash_guard::wait_for_previous_guard(&old, OLD_GUARD_TIMEOUT)
+    })
+    .await;
     waited
         .unwrap_or_else(|error| Err(io::Error::other(error)))
-        .map_err(system("wait for the previous agent's guard process"))?;
-    let program = std::env::current_exe().map_err(system("locate the agent's executable"))?;
-    let guard = Guard::start(program, run_dir).map_err(system("start the guard process"))?;
+        .map_err(system_error("wait for the previous agent's guard process"))?;
+    let program = std::env::current_exe().map_err(system_error("locate the agent's executable"))?;
+    let guard = Guard::start(program, run_dir).map_err(system_error("start the guard process"))?;
     Ok(Some(guard))
 }
 
-/// Replaces a guard that died.
-async fn tend(guard: Guard, shutdown: CancellationToken) {
+/// Restarts the guard process whenever it has died.
+async fn supervise_guard(guard: Guard, shutdown: CancellationToken) {
     let mut interval = tokio::time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {
@@ -448,16 +459,17 @@ async fn tend(guard: Guard, shutdown: CancellationToken) {
     }
 }
 
-/// A number that tells this run of the agent from every other.
-fn draw_incarnation() -> Result<u64, AppError> {
-    let drawn =
-        getrandom::u64().map_err(|error| system("generate a random number")(error.into()))?;
-    // 0 stands for "does not say".
-    Ok(drawn.max(1))
+/// Generates the random number that identifies this run of the agent.
+fn generate_incarnation() -> Result<u64, AppError> {
+    let random =
+        getrandom::u64().map_err(|error| system_error("generate a random number")(error.into()))?;
+    // 0 is reserved for agents that report no incarnation.
+    Ok(random.max(1))
 }
 
-/// What was changed in `agent.toml` since the node was admitted has no effect until it joins again, and is easy to overlook.
-fn differences(config: &Config, member: Option<&Member>) -> Arc<[String]> {
+/// Logs and returns the settings in `agent.toml` that differ from this node's registration. Such changes are easy to
+/// overlook, because they have no effect until the node rejoins.
+fn config_differences(config: &Config, member: Option<&Member>) -> Arc<[String]> {
     let lines = member.map(|member| bootstrap::differences(config, member)).unwrap_or_default();
     for difference in &lines {
         tracing::warn!(difference, "agent.toml differs from this node's registration in the fleet");

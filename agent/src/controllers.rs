@@ -1,4 +1,4 @@
-//! Background tasks that each watch one thing and act on it. Their decisions are in `core`.
+//! Controllers: background tasks that each watch one condition and act on it. Their decision logic is in `core`.
 //!
 //! | runs on | tasks |
 //! |---|---|
@@ -7,7 +7,8 @@
 //! | directors | [`uplinks`], [`hash_scheduler_sync`] |
 //! | every node | [`election_priority`], [`real_server_readiness`], [`failover_readiness`], [`local_journal_commit`] |
 //!
-//! [`vip_handover`] is a planned failover: for an operator, for [`failback`] and [`director_ranking`], and when the holder's agent stops.
+//! [`vip_handover`] performs a planned failover: for an operator, for [`failback`] and [`director_ranking`], and when
+//! the holder's agent stops.
 
 pub mod auto_rollback;
 pub mod cluster_event_recorder;

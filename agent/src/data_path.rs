@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
-use crate::fleet::node_status::{door, heard};
+use crate::fleet::node_status::{format_listen_address, successful_responses};
 
 /// The real servers' agents are consulted every so many ticks.
 const AGENTS_EVERY: u64 = 3;
@@ -55,7 +55,10 @@ impl Memory {
         let Listen::Port { protocol, port } = listener.service.listen else { return false };
         let unheard = server.node.as_ref().and_then(|node| self.unheard.get(node));
         unheard.is_some_and(|it| {
-            it.contains(&door(&ListenAddress { protocol, at: listener.arrival(server, port) }))
+            it.contains(&format_listen_address(&ListenAddress {
+                protocol,
+                at: listener.arrival(server, port),
+            }))
         })
     }
 
@@ -96,7 +99,7 @@ impl DataPath {
                 }
                 self.round(&mut memory).await;
             }
-            self.observer.paths.send_replace(memory.faults(&self.fleet.identity.name));
+            self.observer.own_path_faults.send_replace(memory.faults(&self.fleet.identity.name));
         }
     }
 
@@ -141,9 +144,12 @@ impl DataPath {
             .iter()
             .flat_map(|it| &it.servers)
             .any(|it| it.node.is_some());
-        if managed && self.fleet.serving.is_in_charge() {
-            let (answers, state) = (self.fleet.statuses().await, self.fleet.applied());
-            for (id, answer) in heard(&answers).filter(|(_, it)| !it.unheard.is_empty()) {
+        if managed && self.fleet.serving.is_leader_or_holder() {
+            let (answers, state) =
+                (self.fleet.collect_statuses().await, self.fleet.applied_state());
+            for (id, answer) in
+                successful_responses(&answers).filter(|(_, it)| !it.unheard.is_empty())
+            {
                 memory.unheard.extend(
                     state
                         .member(id)

@@ -78,8 +78,10 @@ pub async fn run(
     shutdown: CancellationToken,
 ) {
     let means = SourceContext { remarks, secrets, pushed, usage: fleet.clone() };
-    leader_task::run(fleet.raft, shutdown, |proposer, state| lead(proposer, state, means.clone()))
-        .await;
+    leader_task::run_while_leader(fleet.raft, shutdown, |proposer, state| {
+        lead(proposer, state, means.clone())
+    })
+    .await;
 }
 
 /// Keeps one task for each pool that asks for discovery. Returns when the state will never change again.

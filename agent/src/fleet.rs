@@ -1,4 +1,4 @@
-//! This node among the others: who is a member, who leads, how each of them is, and why a call to them fails.
+//! This node's view of its fleet: membership, leader forwarding, node status queries and call errors.
 
 pub mod audit;
 pub mod call_error;
@@ -33,7 +33,7 @@ pub(crate) mod watch_channel;
 #[doc(hidden)]
 pub use leader_forwarding as leader;
 
-// Paths of earlier releases.
+// Module paths of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use {
     crate::discovery::push_queue as pushed, crate::discovery::warnings as remarks,

@@ -63,7 +63,7 @@ pub async fn run(
     progress: watch::Sender<CheckProgress>,
     shutdown: CancellationToken,
 ) {
-    leader_task::serve_while(ServedState::runs_checks, serving, shutdown, |serving, state| {
+    leader_task::run_while(ServedState::runs_health_checks, serving, shutdown, |serving, state| {
         let (means, progress) = (&means, &progress);
         async move {
             loop {
@@ -73,8 +73,8 @@ pub async fn run(
                 checks.decides = true;
                 // What it found while it was detached had no second opinion.
                 let attached = async {
-                    serving.until(ServedState::is_detached, true).await;
-                    serving.until(ServedState::is_detached, false).await;
+                    serving.wait_until(ServedState::is_detached, true).await;
+                    serving.wait_until(ServedState::is_detached, false).await;
                 };
                 tokio::select! {
                     biased;

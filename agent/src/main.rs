@@ -127,7 +127,7 @@ fn in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
     let Ok(config) = Config::outline(config) else { return Ok(()) };
     match Identity::load(&config.data_dir, &config.name) {
         Err(error @ IdentityError::Absent { .. }) if !(or_joining && config.join.is_some()) => {
-            let hint = sandbox_paths::why(&config.data_dir).or_else(|| error.hint());
+            let hint = sandbox_paths::hidden_path_hint(&config.data_dir).or_else(|| error.hint());
             Err(Failure { error: chain(&error), hint })
         }
         Ok(_) | Err(_) => Ok(()),
@@ -202,9 +202,11 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
         telemetry.shut_down().await;
         outcome
     });
-    outcome.map_err(|failure| match files.iter().find_map(|file| sandbox_paths::why(file)) {
-        Some(why) => Failure { hint: Some(why), ..failure },
-        None => failure,
+    outcome.map_err(|failure| {
+        match files.iter().find_map(|file| sandbox_paths::hidden_path_hint(file)) {
+            Some(why) => Failure { hint: Some(why), ..failure },
+            None => failure,
+        }
     })
 }
 

@@ -216,7 +216,7 @@ const MEASURES: &[Measure] = &[
         |s| verdicts(s, services)),
     gauge("service.path_failing",
         "1 while clients' connections or probes of the service fail through this director; absent otherwise",
-        |s| s.observer.paths.borrow().keys().flat_map(|name| labelled(&[("service", name)], 1.0)).collect()),
+        |s| s.observer.own_path_faults.borrow().keys().flat_map(|name| labelled(&[("service", name)], 1.0)).collect()),
     gauge("vip.verdict", "1 for the VIP group's current health, with the same values and exporters as for a service",
         |s| verdicts(s, fleet_state::groups)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked),
@@ -227,8 +227,8 @@ const MEASURES: &[Measure] = &[
     gauge("pool.source_failed", "1 while the pool's discovery source is stale or has never answered", |s| sources(&s.served.borrow().state)),
     gauge("notifications.failing", "Mail and webhook targets that this node cannot deliver to", |s| count(s.undelivered.len())),
     gauge("notify.scripts_failing", "Notify scripts whose last run on this node failed",
-        |s| count(s.observer.notify.borrow().by_script().len())),
-    counter("notify.script_failures", "Failed runs of notify scripts", |s| count(s.observer.notify.borrow().failures)),
+        |s| count(s.observer.notify_results.borrow().failures_by_script().len())),
+    counter("notify.script_failures", "Failed runs of notify scripts", |s| count(s.observer.notify_results.borrow().failure_count)),
     gauge("raft.diverged_nodes", "On the leader: nodes whose replicated state or log contradicts its own",
         |s| count(s.observer.faults.borrow().diverged.len())),
     gauge("publishing.failing", "Registries that this node cannot publish to", |s| count(s.unpublished.len())),
@@ -323,7 +323,7 @@ fn verdicts(sources: &Sources, samples: fn(&State, &Facts) -> Vec<Sample>) -> Ve
         return Vec::new();
     }
     let state = Arc::clone(&sources.served.borrow().state);
-    samples(&state, &sources.observer.facts(&state))
+    samples(&state, &sources.observer.verdict_facts(&state))
 }
 
 fn seconds(span: Duration) -> Vec<Sample> {

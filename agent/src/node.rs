@@ -1,4 +1,5 @@
-//! What this machine keeps on its disk about itself: who it is, and what it has put into the kernel; and what of its disk the agent cannot see.
+//! This machine's local state: its identity file, the record of its kernel objects, its listening sockets, and the
+//! paths that systemd hides from the agent.
 
 pub mod identity;
 pub mod listening_sockets;
@@ -6,7 +7,7 @@ pub mod owned_kernel_objects;
 pub mod private_file;
 pub mod sandbox_paths;
 
-// Paths of earlier releases.
+// Module paths of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use {
     crate::health::track::results as tracked, crate::node::listening_sockets as listeners,

@@ -113,12 +113,12 @@ pub(crate) mod in_api {
 
     pub mod context {
         pub use crate::fleet::{
-            context::Context, node_status::Answers, peer_authentication::Judgement,
+            context::Context, node_status::NodeResponses as Answers, peer_authentication::Judgement,
         };
     }
 
     pub mod overview {
-        pub use crate::status::{cast_out, fleet_status as overview};
+        pub use crate::status::{add_non_member_warning as cast_out, fleet_status as overview};
     }
 
     pub mod status {

@@ -248,7 +248,7 @@ impl Publisher {
         let wanted = if self.leaving {
             BTreeMap::new()
         } else {
-            wanted(&state, &self.means.observer.facts(&state), &self.publication)
+            wanted(&state, &self.means.observer.verdict_facts(&state), &self.publication)
         };
         let place = self.publication.registry.description();
         let mut refused = Vec::new();

@@ -1,7 +1,7 @@
-//! `lvsctl status`: one screen of what the fleet is and does.
+//! Builds the fleet status that `lvsctl status` shows.
 //!
-//! *In*: the replicated state, Raft's view, and what each member said of itself. *Out*: [`v1::StatusResponse`]. Pure: the asking is in
-//! [`crate::fleet::node_status`].
+//! The [`v1::StatusResponse`] is a pure function of the replicated state, the Raft status and each member's status
+//! response. The queries are in [`crate::fleet::node_status`].
 
 pub mod diagnostics;
 mod directors;
@@ -29,87 +29,109 @@ use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
-use crate::fleet::failure_impact::{Risks, indispensable};
-use crate::fleet::fleet_service_health::facts;
+use crate::fleet::failure_impact::{FailureImpact, critical_real_server_nodes};
+use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::fleet_view::sign_of_life;
 use crate::fleet::node_status::NodeError;
-use crate::fleet::node_status::{Answers, heard, holder, node_status};
+use crate::fleet::node_status::{
+    NodeResponses, base_node_status, reported_holder, successful_responses,
+};
 use crate::fleet::removal_detection::NonMember;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 pub(crate) use historical_status::past_status;
-use services::{of_services, pending_checks, service};
+use services::{add_service_warnings, pending_checks, service_status};
 use sole_voter::{demotion_warning, stop_warning};
-use warnings::{Warnings, Weight};
+use warnings::{Severity, Warnings};
 
-/// The status of the whole fleet.
+/// Builds the status of the whole fleet.
 #[must_use]
 pub fn fleet_status(
     state: &State,
     raft: &RaftStatus,
-    answers: &Answers,
+    responses: &NodeResponses,
     answered_by: &str,
 ) -> v1::StatusResponse {
-    let quorum = quorum(raft, answers);
-    let leader = quorum.or_else(|| believed_leader(answers));
-    let name = |id: NodeId| state.member(id).map_or(String::new(), |member| member.name.clone());
+    let leader_with_quorum = quorum_leader(raft, responses);
+    let leader = leader_with_quorum.or_else(|| last_known_leader(responses));
+    let node_name =
+        |id: NodeId| state.member(id).map_or(String::new(), |member| member.name.clone());
     let services = kernel_planner::explain(state);
-    let (facts, risks) =
-        (facts(state, answers, quorum.is_some()), Risks::of(state, &raft.voters, answers));
-    let mut needed = indispensable(state, &services);
-    let service = |view| v1::ServiceStatus {
-        pending_checks: pending_checks(view, state, raft, answers),
-        ..service(view, &facts)
+    let (facts, impact) = (
+        verdict_facts(state, responses, leader_with_quorum.is_some()),
+        FailureImpact::new(state, &raft.voters, responses),
+    );
+    let mut critical_nodes = critical_real_server_nodes(state, &services);
+    let to_service_status = |view| v1::ServiceStatus {
+        pending_checks: pending_checks(view, state, raft, responses),
+        ..service_status(view, &facts)
     };
-    let node = |member: &Member| v1::NodeStatus {
+    let to_node_status = |member: &Member| v1::NodeStatus {
         stop_outage: Some(
-            risks.outage(member.id, Loss::Stop).or(needed.remove(&member.name)).unwrap_or_default(),
+            impact
+                .outage_reason(member.id, Loss::Stop)
+                .or(critical_nodes.remove(&member.name))
+                .unwrap_or_default(),
         ),
         stop_warning: stop_warning(state, raft, member).unwrap_or_default(),
-        sign_of_life: sign_of_life(&risks.fleet, answers, member.id).unwrap_or_default().to_owned(),
-        failure_outage: risks.outage(member.id, Loss::Crash).unwrap_or_default(),
-        ..node(member, raft, answers.get(&member.id))
+        sign_of_life: sign_of_life(&impact.fleet_view, responses, member.id)
+            .unwrap_or_default()
+            .to_owned(),
+        failure_outage: impact.outage_reason(member.id, Loss::Crash).unwrap_or_default(),
+        ..member_status(member, raft, responses.get(&member.id))
     };
-    let mut response = v1::StatusResponse {
+    let mut status = v1::StatusResponse {
         fleet: state.fleet().to_owned(),
-        leader: leader.map_or(String::new(), name),
-        quorum: quorum.is_some(),
+        leader: leader.map_or(String::new(), node_name),
+        quorum: leader_with_quorum.is_some(),
         revision: state.revision(),
-        vips: vips(state, answers).into_iter().map(|vip| with_verdict(vip, &facts)).collect(),
-        services: services.iter().map(service).collect(),
-        nodes: state.members().map(node).collect(),
+        vips: vip_statuses(state, responses)
+            .into_iter()
+            .map(|vip| with_verdict(vip, &facts))
+            .collect(),
+        services: services.iter().map(to_service_status).collect(),
+        nodes: state.members().map(to_node_status).collect(),
         warnings: Vec::new(),
         concerns: Vec::new(),
         answered_by: answered_by.to_owned(),
-        pools: pools(state),
-        overrides: state.overrides().map(overridden).collect(),
+        pools: pool_statuses(state),
+        overrides: state.overrides().map(override_status).collect(),
         trial: None,
-        drains: state.drains().map(drained).collect(),
+        drains: state.drains().map(drain_status).collect(),
         revisions: Vec::new(),
     };
-    if quorum.is_none() {
-        sole_voter::report_restored(&mut response.nodes, answers);
+    if leader_with_quorum.is_none() {
+        sole_voter::report_restored_disk(&mut status.nodes, responses);
     }
-    (response.warnings, response.concerns) =
-        all_warnings(state, raft, answers, &services, (&facts, &risks), &response).finish();
-    response
+    (status.warnings, status.concerns) =
+        collect_warnings(state, raft, responses, &services, (&facts, &impact), &status).finish();
+    status
 }
 
-/// Shows no node as converged if a real server's readiness changed while the nodes were being asked: the services in `status` reflect the
-/// change, and the nodes' answers may not.
-pub(crate) fn discount_outdated(status: &mut v1::StatusResponse, asked_in: &State, now: &State) {
-    if asked_in.all_readiness() != now.all_readiness() {
+/// Marks all nodes as not converged if a real server's readiness changed during the status queries. The services in
+/// `status` then reflect the change, but the nodes' responses may not.
+pub(crate) fn clear_converged_if_outdated(
+    status: &mut v1::StatusResponse,
+    before_queries: &State,
+    after_queries: &State,
+) {
+    if before_queries.all_readiness() != after_queries.all_readiness() {
         status.nodes.iter_mut().for_each(|node| node.converged = false);
     }
 }
 
-/// Puts a warning first if the node that answers is not a member any more: the rest of its status is then not the fleet's view.
-pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, non_member: &NonMember) {
-    let (name, word) = (&identity.name, non_member.word());
+/// Prepends a warning that the responding node is no longer a member, so the rest of the status is not the fleet's
+/// view.
+pub fn add_non_member_warning(
+    status: &mut v1::StatusResponse,
+    identity: &Identity,
+    non_member: &NonMember,
+) {
+    let (name, label) = (&identity.name, non_member.label());
     let line =
-        format!("{name} is not a fleet member ({word}): {non_member}; {}", non_member.hint());
+        format!("{name} is not a fleet member ({label}): {non_member}; {}", non_member.hint());
     let concern = v1::Concern {
-        weight: Weight::Outage.name().to_owned(),
+        weight: Severity::Outage.name().to_owned(),
         what: line.clone(),
         command: format!("lvsctl doctor {name}"),
     };
@@ -118,11 +140,11 @@ pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, non_member
     let id = identity.id.0;
     let listed = status.nodes.iter_mut().find(|node| node.id == id);
     match listed {
-        Some(node) => word.clone_into(&mut node.raft),
+        Some(node) => label.clone_into(&mut node.raft),
         None => status.nodes.push(v1::NodeStatus {
             id,
             name: name.clone(),
-            raft: word.to_owned(),
+            raft: label.to_owned(),
             reachable: true,
             revision: status.revision,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -131,81 +153,84 @@ pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, non_member
     }
 }
 
-/// The leader that a majority of the voters, itself included, names for the same term. A leader that has lost its majority does not count, nor one that
-/// the voters only remember.
-pub(crate) fn quorum(raft: &RaftStatus, answers: &Answers) -> Option<NodeId> {
-    let mut behind = BTreeMap::<(u64, u64), usize>::new();
+/// Returns the leader that a majority of the voters, including the leader itself, reports for the same term. Returns
+/// `None` if the leader has lost its majority, or is only reported by other voters.
+pub(crate) fn quorum_leader(raft: &RaftStatus, responses: &NodeResponses) -> Option<NodeId> {
+    let mut supporters = BTreeMap::<(u64, u64), usize>::new();
     for id in &raft.voters {
-        if let Some(Ok(answer)) = answers.get(id) {
-            *behind.entry((answer.raft_term, answer.raft_leader)).or_default() += 1;
+        if let Some(Ok(response)) = responses.get(id) {
+            *supporters.entry((response.raft_term, response.raft_leader)).or_default() += 1;
         }
     }
-    let ((_, leader), _) = behind
+    let ((_, leader), _) = supporters
         .into_iter()
         .find(|((_, leader), count)| *leader != 0 && *count > raft.voters.len() / 2)?;
     let leader = NodeId(leader);
-    let itself = answers.get(&leader)?.as_ref().ok()?;
-    (itself.raft_leader == leader.0).then_some(leader)
+    let leader_response = responses.get(&leader)?.as_ref().ok()?;
+    (leader_response.raft_leader == leader.0).then_some(leader)
 }
 
-/// The leader of the newest term that anybody names.
-fn believed_leader(answers: &Answers) -> Option<NodeId> {
-    heard(answers)
-        .filter(|(_, answer)| answer.raft_leader != 0)
-        .max_by_key(|(_, answer)| answer.raft_term)
-        .map(|(_, answer)| NodeId(answer.raft_leader))
+/// Returns the leader of the newest term for which any node reports one.
+fn last_known_leader(responses: &NodeResponses) -> Option<NodeId> {
+    successful_responses(responses)
+        .filter(|(_, response)| response.raft_leader != 0)
+        .max_by_key(|(_, response)| response.raft_term)
+        .map(|(_, response)| NodeId(response.raft_leader))
 }
 
-fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
-    let holder = holder(answers);
-    let name = |id: NodeId| state.member(id).map(|member| member.name.clone());
+fn vip_statuses(state: &State, responses: &NodeResponses) -> Vec<v1::VipStatus> {
+    let holder = reported_holder(responses);
+    let node_name = |id: NodeId| state.member(id).map(|member| member.name.clone());
     let status = |vip: &lvsmesh_core::model::Vip| {
         if vip.is_routed() {
-            return routed_vips::status(state, vip, answers);
+            return routed_vips::group_status(state, vip, responses);
         }
         let addresses = vip.addresses.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let has = |answer: &SelfResponse| {
-            answer.vips_attached.iter().any(|on| addresses.contains(on))
-                || (addresses.is_empty() && answer.claimed_groups.contains(&vip.name))
+        let has_group = |response: &SelfResponse| {
+            response.vips_attached.iter().any(|address| addresses.contains(address))
+                || (addresses.is_empty() && response.claimed_groups.contains(&vip.name))
         };
         // keepalived may advertise on another interface than that of its VIP.
-        let external = heard(answers)
+        let has_external_daemon = successful_responses(responses)
             .any(|(_, it)| it.vrrp_daemon.is_some() && it.local_conflicts.contains(&vip.name));
-        let blocked =
-            holder.filter(|_| !external).and_then(|(_, it)| it.blocked_groups.get(&vip.name));
-        let priorities =
-            heard(answers).filter_map(|(_, it)| it.external_priorities.get(&vip.name).copied());
-        let down = |answer| Fitness::from(answer).unclaimable.contains_key(&vip.name);
-        let silent = holder.is_some_and(|(_, answer)| !has(answer) || down(answer));
-        let cut_off = |answer| Fitness::from(answer).connected.get(&vip.name) == Some(&false);
-        let also_on = heard(answers)
+        let blocked = holder
+            .filter(|_| !has_external_daemon)
+            .and_then(|(_, it)| it.blocked_groups.get(&vip.name));
+        let priorities = successful_responses(responses)
+            .filter_map(|(_, it)| it.external_priorities.get(&vip.name).copied());
+        let is_unclaimable = |response| Fitness::from(response).unclaimable.contains_key(&vip.name);
+        let silent =
+            holder.is_some_and(|(_, response)| !has_group(response) || is_unclaimable(response));
+        let is_disconnected =
+            |response| Fitness::from(response).connected.get(&vip.name) == Some(&false);
+        let also_on = successful_responses(responses)
             .filter(|(id, _)| holder.is_none_or(|(holder, _)| holder != *id))
-            .filter(|(_, answer)| has(answer))
-            .filter_map(|(id, _)| name(id))
+            .filter(|(_, response)| has_group(response))
+            .filter_map(|(id, _)| node_name(id))
             .collect();
         v1::VipStatus {
             name: vip.name.clone(),
             addresses,
-            holder: holder.and_then(|(id, _)| name(id)).unwrap_or_default(),
-            epoch: holder.map_or(0, |(_, answer)| answer.epoch),
-            lease_remaining_ms: holder.map_or(0, |(_, answer)| answer.lease_remaining_ms),
+            holder: holder.and_then(|(id, _)| node_name(id)).unwrap_or_default(),
+            epoch: holder.map_or(0, |(_, response)| response.epoch),
+            lease_remaining_ms: holder.map_or(0, |(_, response)| response.lease_remaining_ms),
             promise_ms: holder
-                .filter(|(_, answer)| answer.unleased.is_empty())
-                .map_or(0, |(_, answer)| answer.promise_ms),
+                .filter(|(_, response)| response.unleased.is_empty())
+                .map_or(0, |(_, response)| response.promise_ms),
             also_on,
             unclaimed_reason: blocked.cloned().unwrap_or_default(),
             external_priority: priorities.max().unwrap_or(0),
             silent,
-            disconnected: holder.is_some_and(|(_, answer)| cut_off(answer)),
+            disconnected: holder.is_some_and(|(_, response)| is_disconnected(response)),
             routed: None,
             verdict: String::new(),
             reasons: Vec::new(),
-            authority: holder.map(|(_, answer)| authority(answer)).unwrap_or_default(),
-            failback: holder.and_then(|(_, answer)| answer.failback.clone()),
-            gated: holder.is_some_and(|(_, answer)| answer.gated.contains(&vip.name)),
+            authority: holder.map(|(_, response)| holder_authority(response)).unwrap_or_default(),
+            failback: holder.and_then(|(_, response)| response.failback.clone()),
+            gated: holder.is_some_and(|(_, response)| response.gated.contains(&vip.name)),
             ungated_reason: holder
-                .filter(|(_, answer)| !answer.gated.contains(&vip.name))
-                .map(|(_, answer)| answer.ungated_reason.clone())
+                .filter(|(_, response)| !response.gated.contains(&vip.name))
+                .map(|(_, response)| response.ungated_reason.clone())
                 .unwrap_or_default(),
         }
     };
@@ -218,73 +243,74 @@ fn with_verdict(vip: v1::VipStatus, facts: &Facts) -> v1::VipStatus {
     v1::VipStatus { verdict, reasons: reason.iter().map(Into::into).collect(), ..vip }
 }
 
-/// Whether a holder has a lease, or by which policy it holds without one.
-fn authority(holder: &SelfResponse) -> String {
-    let word = if holder.unleased.is_empty() { "lease" } else { &holder.unleased };
-    word.to_owned()
+/// Returns `lease`, or the name of the `no_quorum` policy under which the holder serves without a lease.
+fn holder_authority(holder: &SelfResponse) -> String {
+    let name = if holder.unleased.is_empty() { "lease" } else { &holder.unleased };
+    name.to_owned()
 }
 
-fn drained((place, drain): (&Place, &Drain)) -> v1::DrainStatus {
+fn drain_status((place, drain): (&Place, &Drain)) -> v1::DrainStatus {
     let Drain { author, unix_ms, message, for_reboot } = drain.clone();
     let service = place.service.clone().unwrap_or_default();
     v1::DrainStatus { what: place.real_server(), service, author, unix_ms, message, for_reboot }
 }
 
-fn overridden((place, said): (&Place, &Override)) -> v1::OverrideStatus {
+fn override_status((place, override_entry): (&Place, &Override)) -> v1::OverrideStatus {
     v1::OverrideStatus {
         what: place.to_string(),
-        verdict: match said.verdict {
+        verdict: match override_entry.verdict {
             Verdict::Weight(weight) => format!("weight {weight}"),
             Verdict::Up => "up".to_owned(),
             Verdict::Down => "down".to_owned(),
         },
-        author: said.author.clone(),
-        unix_ms: said.unix_ms,
-        message: said.message.clone(),
-        end_unix_ms: said.end_ms.unwrap_or_default(),
+        author: override_entry.author.clone(),
+        unix_ms: override_entry.unix_ms,
+        message: override_entry.message.clone(),
+        end_unix_ms: override_entry.end_ms.unwrap_or_default(),
     }
 }
 
-fn node(
+fn member_status(
     member: &Member,
     raft: &RaftStatus,
-    answer: Option<&Result<SelfResponse, NodeError>>,
+    response: Option<&Result<SelfResponse, NodeError>>,
 ) -> v1::NodeStatus {
-    let known = node_status(member.id, &member.name, Some(member), raft);
-    match answer {
-        Some(Ok(SelfResponse { status: Some(said), .. })) => v1::NodeStatus {
-            // Name, roles, addresses and part in Raft are as this node knows them; the rest is the node's own answer.
-            id: known.id,
-            name: known.name,
-            roles: known.roles,
-            raft: known.raft,
-            addresses: known.addresses,
+    let base = base_node_status(member.id, &member.name, Some(member), raft);
+    match response {
+        Some(Ok(SelfResponse { status: Some(reported), .. })) => v1::NodeStatus {
+            // The name, roles, addresses and Raft role come from this node's state. The rest comes from the member's
+            // response.
+            id: base.id,
+            name: base.name,
+            roles: base.roles,
+            raft: base.raft,
+            addresses: base.addresses,
             reachable: true,
-            ..said.clone()
+            ..reported.clone()
         },
-        Some(Ok(_) | Err(_)) | None => known,
+        Some(Ok(_) | Err(_)) | None => base,
     }
 }
 
-fn pools(state: &State) -> Vec<v1::PoolStatus> {
+fn pool_statuses(state: &State) -> Vec<v1::PoolStatus> {
     let status = |pool: &lvsmesh_core::model::Pool| {
         let (source, listed) = match &pool.source {
             PoolSource::Listed(listed) => ("listed", listed.len()),
             PoolSource::Discovery(source) => (source.name(), 0),
         };
-        let found = state.discovered(&pool.name);
-        let (said, reason) = match found.map(|found| &found.status) {
+        let discovered = state.discovered(&pool.name);
+        let (sync_state, reason) = match discovered.map(|discovered| &discovered.status) {
             Some(SourceStatus::Synced) => ("synced", ""),
             Some(SourceStatus::Stale(reason)) => ("stale", reason.as_str()),
             Some(SourceStatus::Lost(reason)) => ("lost", reason.as_str()),
             None if source == "listed" => ("", ""),
             None => ("lost", "no response from the discovery source yet"),
         };
-        let count = found.map_or(listed, |found| found.real_servers.len());
+        let count = discovered.map_or(listed, |discovered| discovered.real_servers.len());
         v1::PoolStatus {
             name: pool.name.clone(),
             source: source.to_owned(),
-            state: said.to_owned(),
+            state: sync_state.to_owned(),
             reason: reason.to_owned(),
             real_servers: u32::try_from(count).unwrap_or(u32::MAX),
         }
@@ -292,83 +318,87 @@ fn pools(state: &State) -> Vec<v1::PoolStatus> {
     state.document().pools.iter().map(status).collect()
 }
 
-/// One line each, most urgent first: clients get no answer, clients may soon get none, something is odd.
-fn all_warnings(
+/// Collects all warnings, most urgent first: outages, then risks of an outage, then anomalies.
+fn collect_warnings(
     state: &State,
     raft: &RaftStatus,
-    answers: &Answers,
+    responses: &NodeResponses,
     services: &[ServiceView],
-    (facts, risks): (&Facts, &Risks<'_>),
+    (facts, impact): (&Facts, &FailureImpact<'_>),
     status: &v1::StatusResponse,
 ) -> Warnings {
-    let mut lines = Warnings::default();
+    let mut warnings = Warnings::default();
     if !status.quorum {
-        let answering =
-            raft.voters.iter().filter(|id| matches!(answers.get(id), Some(Ok(_)))).count();
+        let reachable_voters =
+            raft.voters.iter().filter(|id| matches!(responses.get(id), Some(Ok(_)))).count();
         let voters = raft.voters.len();
-        let what = if answering > voters / 2 { "electing a leader" } else { "no quorum" };
-        lines.follow(Weight::Trouble, "lvsctl vip status");
-        lines.push(format!(
-            "{what}: {answering} of {voters} voters are reachable; the document cannot be changed until a leader is elected"
+        let description =
+            if reachable_voters > voters / 2 { "electing a leader" } else { "no quorum" };
+        warnings.set_context(Severity::Trouble, "lvsctl vip status");
+        warnings.push(format!(
+            "{description}: {reachable_voters} of {voters} voters are reachable; the document cannot be changed until a leader is elected"
         ));
     }
     for vip in status.vips.iter().filter(|vip| vip.routed.is_none()) {
-        let dark = vip.holder.is_empty();
-        let weight = if dark { Weight::Outage } else { Weight::Trouble };
-        lines.follow(weight, "lvsctl vip status");
-        if dark
-            && heard(answers).any(|(_, answer)| answer.hears_member)
+        let has_no_holder = vip.holder.is_empty();
+        let weight = if has_no_holder { Severity::Outage } else { Severity::Trouble };
+        warnings.set_context(weight, "lvsctl vip status");
+        if has_no_holder
+            && successful_responses(responses).any(|(_, response)| response.hears_member)
             && facts.of_group(&vip.name) == Some(Reason::HolderUnknown)
         {
-            lines.push(format!(
+            warnings.push(format!(
                 "VIP group {} has no holder among the reachable nodes, but another one advertises",
                 vip.name
             ));
-        } else if dark {
-            lines.push(format!("VIP group {} has no holder", vip.name));
+        } else if has_no_holder {
+            warnings.push(format!("VIP group {} has no holder", vip.name));
         } else if vip.authority != "lease" {
-            lines.push(format!(
+            warnings.push(format!(
                 "DEGRADED: {} holds VIP group {} without a lease, as allowed by `no_quorum: {}`",
                 vip.holder, vip.name, vip.authority
             ));
         }
         for node in &vip.also_on {
-            lines.push(format!(
+            warnings.push(format!(
                 "VIP group {}: one of its addresses is also configured on {node}, which is not the holder",
                 vip.name
             ));
         }
     }
-    directors::of_groups(&mut lines, state, answers, facts, &status.vips);
-    routed_vips::warn(&mut lines, state, facts, &status.vips);
+    directors::add_vip_group_warnings(&mut warnings, state, responses, facts, &status.vips);
+    routed_vips::add_warnings(&mut warnings, state, facts, &status.vips);
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
-        // A silent one is asked on the spot.
-        lines.follow(Weight::Trouble, format!("lvsctl doctor --local  # on {name}"));
-        match answers.get(&member.id) {
+        // An unreachable node must be diagnosed locally.
+        warnings.set_context(Severity::Trouble, format!("lvsctl doctor --local  # on {name}"));
+        match responses.get(&member.id) {
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
-                lines.push(format!("node {name} ({address}) is unreachable: {reason}"));
-                lines.extend(sign_of_life(&risks.fleet, answers, member.id).map(|sign| {
-                    format!(
-                        "{name} {sign}, but TCP {} is unreachable: check the firewall",
-                        address.port()
-                    )
-                }));
-                lines.extend(demotion_warning(state, raft, member));
+                warnings.push(format!("node {name} ({address}) is unreachable: {reason}"));
+                warnings.extend(sign_of_life(&impact.fleet_view, responses, member.id).map(
+                    |sign| {
+                        format!(
+                            "{name} {sign}, but TCP {} is unreachable: check the firewall",
+                            address.port()
+                        )
+                    },
+                ));
+                warnings.extend(demotion_warning(state, raft, member));
             }
-            None => lines.push(format!("node {name} ({address}) was not queried")),
+            None => warnings.push(format!("node {name} ({address}) was not queried")),
         }
     }
-    of_services(&mut lines, services, facts);
-    lines.follow(Weight::Trouble, "lvsctl doctor --all");
-    lines.extend(risks.broken_links());
-    // A strict pair has its own line, with the remedy.
-    if raft.voters.len() != 2 || on_voters(state.document(), state, raft).is_none() {
-        lines.extend(risks.warnings());
+    add_service_warnings(&mut warnings, services, facts);
+    warnings.set_context(Severity::Trouble, "lvsctl doctor --all");
+    warnings.extend(impact.broken_links());
+    // A strict pair gets its own warning, which includes the remedy.
+    if raft.voters.len() != 2 || no_quorum_policy_warning(state.document(), state, raft).is_none() {
+        warnings.extend(impact.warnings());
     }
-    lines.follow(Weight::Trouble, format!("journalctl -u lvs-agent  # on {}", status.leader));
-    lines.extend(
+    warnings
+        .set_context(Severity::Trouble, format!("journalctl -u lvs-agent  # on {}", status.leader));
+    warnings.extend(
         status.pools.iter().filter(|pool| !matches!(pool.state.as_str(), "" | "synced")).map(
             |pool| {
                 format!(
@@ -378,16 +408,16 @@ fn all_warnings(
             },
         ),
     );
-    directors::of_directors(&mut lines, state, answers, &risks.fleet);
-    lines.follow(Weight::Trouble, "lvsctl ipvs list --all");
-    lines.extend(differing(state, answers));
-    lines.follow(Weight::Note, "lvsctl ca status");
-    lines.extend(replacing(state, answers));
+    directors::add_director_warnings(&mut warnings, state, responses, &impact.fleet_view);
+    warnings.set_context(Severity::Trouble, "lvsctl ipvs list --all");
+    warnings.extend(hash_table_warnings(state, responses));
+    warnings.set_context(Severity::Note, "lvsctl ca status");
+    warnings.extend(blocked_rotation_warnings(state, responses));
     for node in &status.nodes {
-        lines.follow(Weight::Trouble, format!("lvsctl doctor {}", node.name));
-        lines.extend(node.warnings.iter().map(|warning| format!("{}: {warning}", node.name)));
-        lines.follow(Weight::Note, format!("lvsctl ipvs list --node {}", node.name));
-        lines.extend(node.foreign.iter().map(|key| {
+        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", node.name));
+        warnings.extend(node.warnings.iter().map(|warning| format!("{}: {warning}", node.name)));
+        warnings.set_context(Severity::Note, format!("lvsctl ipvs list --node {}", node.name));
+        warnings.extend(node.foreign.iter().map(|key| {
             format!(
                 "{}: IPVS service {key} is not managed by lvsmesh and is left unchanged",
                 node.name
@@ -395,73 +425,91 @@ fn all_warnings(
         }));
         if node.drift_repaired > 0 {
             let (name, count, last) = (&node.name, node.drift_repaired, &node.last_drift);
-            lines.follow(Weight::Note, "lvsctl events");
-            lines.push(format!(
+            warnings.set_context(Severity::Note, "lvsctl events");
+            warnings.push(format!(
                 "{name}: {count} external kernel changes reverted since the agent started, last: {last}"
             ));
         }
     }
-    lines.follow(Weight::Note, "lvsctl get");
+    warnings.set_context(Severity::Note, "lvsctl get");
     for vip in &state.document().vips {
         for name in &vip.preference {
-            let known = state.member_by_name(name);
-            if !known.is_some_and(Member::is_director) {
-                let what = if known.is_some() {
+            let listed_member = state.member_by_name(name);
+            if !listed_member.is_some_and(Member::is_director) {
+                let description = if listed_member.is_some() {
                     "a node that is not a director"
                 } else {
                     "an unknown node"
                 };
-                lines.push(format!("VIP group {}: `preference` lists {what}: {name}", vip.name));
+                warnings.push(format!(
+                    "VIP group {}: `preference` lists {description}: {name}",
+                    vip.name
+                ));
             }
         }
     }
-    lines.extend(on_voters(state.document(), state, raft));
-    lines
+    warnings.extend(no_quorum_policy_warning(state.document(), state, raft));
+    warnings
 }
 
-/// Whether a document's `no_quorum` fits the voters.
-fn on_voters(document: &Document, state: &State, raft: &RaftStatus) -> Option<String> {
-    let votes = |member: &&Member| member.is_director() && raft.voters.contains(&member.id);
-    advice_on_voters(document, raft.voters.len(), state.members().filter(votes).count())
+/// Returns a warning if the document's `no_quorum` policy does not suit the current voters.
+fn no_quorum_policy_warning(
+    document: &Document,
+    state: &State,
+    raft: &RaftStatus,
+) -> Option<String> {
+    let is_voting_director =
+        |member: &&Member| member.is_director() && raft.voters.contains(&member.id);
+    advice_on_voters(
+        document,
+        raft.voters.len(),
+        state.members().filter(is_voting_director).count(),
+    )
 }
 
-/// Keys that are to be replaced, and members that this waits for, because they do not answer or are of a version that cannot do it.
-fn replacing(state: &State, answers: &Answers) -> Vec<String> {
+/// Returns warnings about CA and lease key rotations that are blocked because members are unreachable or too old.
+fn blocked_rotation_warnings(state: &State, responses: &NodeResponses) -> Vec<String> {
     let mut lines = Vec::new();
-    let rotation = crate::pki::ca_replacement::progress(state, answers);
+    let rotation = crate::pki::ca_replacement::progress(state, responses);
     let awaited = rotation.iter().flat_map(|rotation| &rotation.waits_for);
-    let silent = awaited.filter(|awaited| {
+    let unreachable_nodes = awaited.filter(|awaited| {
         let member = state.member_by_name(&awaited.node);
-        member.is_some_and(|member| !matches!(answers.get(&member.id), Some(Ok(_))))
+        member.is_some_and(|member| !matches!(responses.get(&member.id), Some(Ok(_))))
     });
-    let silent: Vec<_> = silent.map(|awaited| awaited.node.as_str()).collect();
-    if !silent.is_empty() {
+    let unreachable_nodes: Vec<_> =
+        unreachable_nodes.map(|awaited| awaited.node.as_str()).collect();
+    if !unreachable_nodes.is_empty() {
         lines.push(format!(
             "CA rotation is blocked until {} is back or removed: see `lvsctl ca status`",
-            silent.join(", ")
+            unreachable_nodes.join(", ")
         ));
     }
-    if let Some(left) = state.departed().last().filter(|_| !state.allows(Feature::LeaseKeyRotation))
+    if let Some(removed) =
+        state.departed().last().filter(|_| !state.allows(Feature::LeaseKeyRotation))
     {
         lines.push(format!(
             "removed node {} still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it",
-            left.name
+            removed.name
         ));
     }
     lines
 }
 
-/// Services with a hash scheduler whose tables differ between directors: a failover would send their connections elsewhere.
-fn differing(state: &State, answers: &Answers) -> Vec<String> {
-    let mut said = BTreeMap::<&str, Vec<(&str, u64)>>::new();
-    for (id, answer) in heard(answers) {
+/// Returns a warning for each service whose hash table differs between directors, because a failover would remap its
+/// connections.
+fn hash_table_warnings(state: &State, responses: &NodeResponses) -> Vec<String> {
+    let mut digests_by_service = BTreeMap::<&str, Vec<(&str, u64)>>::new();
+    for (id, response) in successful_responses(responses) {
         let Some(member) = state.member(id) else { continue };
-        for hashed in &answer.hashed {
-            said.entry(&hashed.service).or_default().push((&member.name, hashed.digest));
+        for hashed in &response.hashed {
+            digests_by_service
+                .entry(&hashed.service)
+                .or_default()
+                .push((&member.name, hashed.digest));
         }
     }
     let differs = |nodes: &Vec<(&str, u64)>| nodes.iter().any(|(_, digest)| *digest != nodes[0].1);
-    said.into_iter()
+    digests_by_service.into_iter()
         .filter(|(_, nodes)| differs(nodes))
         .map(|(service, nodes)| {
             let names: Vec<_> = nodes.into_iter().map(|(name, _)| name).collect();
@@ -469,6 +517,9 @@ fn differing(state: &State, answers: &Answers) -> Vec<String> {
         })
         .collect()
 }
+
+#[doc(hidden)]
+pub use add_non_member_warning as cast_out;
 
 #[cfg(test)]
 mod tests;

@@ -155,7 +155,7 @@ async fn then(
     if site.visitor(&headers).is_none() {
         return StatusCode::UNAUTHORIZED.into_response();
     }
-    let state = site.ui.fleet.applied();
+    let state = site.ui.fleet.applied_state();
     let Some(past) = state.as_of(at) else {
         return (StatusCode::NOT_FOUND, "No history is available for that time.").into_response();
     };

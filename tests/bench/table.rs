@@ -399,7 +399,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
     let (report_to, report) = watch::channel(NodeReport::default());
     let shutdown = CancellationToken::new();
     let shutdown_seen = shutdown.clone();
-    let record = OwnerRecord::below(directory.path());
+    let record = OwnerRecord::in_data_dir(directory.path());
     let wanted = wanted(options, 1);
     let started = Instant::now();
     let agent = namespace.thread(move || {

@@ -33,7 +33,7 @@ pub(super) async fn apply(
     let message = request.into_inner();
     let document = validate_request(&message)?;
     // Check here as well as on the leader, because an older leader would silently drop unknown keys.
-    changes.fleet.check_members(&required_feature(&document, false)).await?;
+    changes.fleet.check_member_levels(&required_feature(&document, false)).await?;
     changes
         .fleet
         .leader
@@ -54,7 +54,7 @@ pub(super) async fn apply(
 /// Whether the request is safe to retry. With an expected revision, a retry is a no-op or rejected as stale. With a
 /// request ID, it is deduplicated. Without either, it could undo an intervening change.
 pub(super) fn is_repeatable(fleet: &FleetHandle, request: &v1::ApplyRequest) -> bool {
-    request.expected_revision.is_some() || !request.request_id.is_empty() && fleet.remembers()
+    request.expected_revision.is_some() || !request.request_id.is_empty() && fleet.has_audit_log()
 }
 
 pub(super) fn validate_request_id(request_id: &str) -> Result<(), CallError> {
@@ -110,7 +110,7 @@ fn stale_announcement_warnings(state: &State, document: &Document) -> Vec<String
 /// Returns the key or command of a change that requires the highest feature level.
 pub(super) fn required_feature(document: &Document, needs_confirmation: bool) -> Need {
     let command = match needs_confirmation {
-        true => cluster_version::command("apply --confirm-within", Feature::Rollback),
+        true => cluster_version::command_requirement("apply --confirm-within", Feature::Rollback),
         false => Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST },
     };
     beyond(document, command.level).unwrap_or(command)
@@ -144,12 +144,12 @@ pub(super) async fn apply_on_leader(
     context: &CallContext,
     within_ms: Option<u64>,
 ) -> Result<v1::ApplyResponse, CallError> {
-    if request.expected_revision > Some(changes.fleet.applied().revision()) {
+    if request.expected_revision > Some(changes.fleet.applied_state().revision()) {
         // This node may have just become the leader and not have applied that revision yet.
         changes.fleet.leader.confirm().await?;
     }
     loop {
-        let (state, mut document) = (changes.fleet.applied(), document.clone());
+        let (state, mut document) = (changes.fleet.applied_state(), document.clone());
         let warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
         refuse_partial_rollback(&document, &state, &request.message, context.level)?;
         // Keys hidden from an older client are copied from this revision, so its change is valid only for this
@@ -204,7 +204,7 @@ async fn commit(
     let author = context.author.as_str();
     let need = required_feature(&apply.document, within_ms.is_some());
     warnings.extend(document_warnings(&changes.fleet, &apply.document).await);
-    let state = changes.fleet.applied();
+    let state = changes.fleet.applied_state();
     let confirms =
         state.pending_change().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
     if confirms > 0 && context.level <= UNDECLARED {
@@ -217,11 +217,13 @@ async fn commit(
         // A change that is rejected or changes nothing must not raise the cluster version.
         let preview = preview_apply(&state, apply.clone())?;
         if request.dry_run || preview.unchanged {
-            warnings
-                .extend(cluster_version::would_raise(&need, &state).filter(|_| !preview.unchanged));
+            warnings.extend(
+                cluster_version::dry_run_raise_warning(&need, &state)
+                    .filter(|_| !preview.unchanged),
+            );
             return Ok(v1::ApplyResponse { warnings, confirms, ..preview });
         }
-        warnings.extend(changes.fleet.require(context, &need).await?);
+        warnings.extend(changes.fleet.require_feature_level(context, &need).await?);
     }
     let outcome = match within_ms {
         None => propose_document(&changes.fleet, context, &request.request_id, apply).await?,
@@ -259,7 +261,7 @@ async fn commit(
         outcome @ (Outcome::Admitted { .. }
         | Outcome::Removed { .. }
         | Outcome::Noted
-        | Outcome::Rejected(_)) => Err(CallError::unexpected(&outcome)),
+        | Outcome::Rejected(_)) => Err(CallError::unexpected_outcome(&outcome)),
     }
 }
 
@@ -272,8 +274,8 @@ async fn propose_document(
     apply: Apply,
 ) -> Result<Outcome, CallError> {
     // The audit description is empty, because the history records the changes.
-    let propose = |command| fleet.propose_once(context, request_id, String::new(), command);
-    let state = fleet.applied();
+    let propose = |command| fleet.propose_idempotent(context, request_id, String::new(), command);
+    let state = fleet.applied_state();
     let base = state.revision();
     let is_current = apply.expected_revision.is_none_or(|expected| expected == base);
     if !is_current || !state.allows(Feature::Deltas) {
@@ -298,16 +300,17 @@ async fn propose_document(
 /// Returns warnings about effects of the document that its author may not expect.
 pub(super) async fn document_warnings(fleet: &FleetHandle, document: &Document) -> Vec<String> {
     let mut warnings = vip_interface_check::missing_interface_warnings(fleet, document).await;
-    warnings.extend(document::advice_on_change(fleet.applied().document(), document));
-    warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(&fleet.applied(), document));
-    warnings.extend(document::attach_changes(document, fleet.applied().document()));
-    warnings.extend(stale_announcement_warnings(&fleet.applied(), document));
-    let before = implied_sysctls(fleet.applied().document());
+    warnings.extend(document::advice_on_change(fleet.applied_state().document(), document));
+    warnings
+        .extend(lvsmesh_core::auto_rollback::lockout_warnings(&fleet.applied_state(), document));
+    warnings.extend(document::attach_changes(document, fleet.applied_state().document()));
+    warnings.extend(stale_announcement_warnings(&fleet.applied_state(), document));
+    let before = implied_sysctls(fleet.applied_state().document());
     for (name, reason) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {reason}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
     // Use the planned voters, because a node that has just joined does not vote yet.
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let voters = lvsmesh_core::membership::voters(state.members());
     let directors = state.members().filter(|it| it.is_director() && voters.contains(&it.id));
     warnings.extend(document::advice_on_voters(document, voters.len(), directors.count()));
@@ -327,7 +330,7 @@ pub(super) fn preview_apply(state: &State, apply: Apply) -> Result<v1::ApplyResp
         }
         Outcome::Rejected(rejection) => Err(CallError::Rejected(rejection)),
         other @ (Outcome::Admitted { .. } | Outcome::Removed { .. } | Outcome::Noted) => {
-            Err(CallError::unexpected(&other))
+            Err(CallError::unexpected_outcome(&other))
         }
     }
 }

@@ -460,7 +460,7 @@ where
             let mut call = Call {
                 path: request.uri().path(),
                 certificate: leaf.map(CertificateDer::as_ref),
-                forwarded_for: ForwardedCaller::of(headers),
+                forwarded_for: ForwardedCaller::from_headers(headers),
                 claim: read_claim(headers),
                 callee: read_callee(headers),
                 sender: None,

@@ -17,8 +17,8 @@ use crate::pki::handle::Pki;
 use crate::tls::fingerprint::Pin;
 
 pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
-    let reports = pki.fleet.answers().await;
-    let state = pki.fleet.applied();
+    let reports = pki.fleet.query_members().await;
+    let state = pki.fleet.applied_state();
     let made_by = match (&pki.keys, &pki.credentials) {
         (Some(_), _) => "fleet",
         (None, Some(_)) => "files",
@@ -80,7 +80,7 @@ async fn rotate_on_leader(
     if !pki.fleet.raft.status.borrow().settled {
         return Err(CallError::NotLeader);
     }
-    let state = pki.fleet.applied();
+    let state = pki.fleet.applied_state();
     let id = |name: &String| match state.member_by_name(name) {
         Some(member) => Ok(member.id),
         None => Err(CallError::UnknownNode { name: name.clone() }),
@@ -103,7 +103,7 @@ async fn rotate_on_leader(
     let renewed = super::operator_certificates::renew(pki, context, &message.renewal, to).await?;
     let to = Pin::from(to).to_string();
     if !in_progress {
-        pki.fleet.remember(context, "ca rotate".to_owned()).await?;
+        pki.fleet.record_audit_entry(context, "ca rotate".to_owned()).await?;
     }
     tracing::info!(to, under_way = in_progress, author = context.author, "CA rotation requested");
     Ok(v1::RotateAuthorityResponse {

@@ -49,7 +49,7 @@ pub(super) async fn trace(
     context: &CallContext,
     request: v1::TraceRequest,
 ) -> Result<v1::TraceResponse, CallError> {
-    let state = traces.fleet.applied();
+    let state = traces.fleet.applied_state();
     let current = state.revision();
     let revision = if request.revision == 0 { current } else { request.revision };
     if revision == 0 || revision > current {

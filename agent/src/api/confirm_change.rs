@@ -15,7 +15,7 @@ use super::pending_change::ChangeHandles;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::status::watch::standing;
+use crate::status::watch::pending_confirmation;
 
 /// Minimum and maximum confirmation timeout.
 const CONFIRM_TIMEOUT_RANGE: [Duration; 2] =
@@ -31,11 +31,12 @@ pub(super) async fn apply(
     let within_ms = validate_confirm_timeout(request.get_ref().confirm_within_ms)?;
     let document = validate_request(&change)?;
     let message = request.into_inner();
-    changes.fleet.check_members(&required_feature(&document, true)).await?;
+    changes.fleet.check_member_levels(&required_feature(&document, true)).await?;
     let on_leader = async || {
         let response =
             apply_on_leader(changes, document.clone(), &change, &context, Some(within_ms)).await?;
-        let pending = standing(&changes.fleet.applied(), unix_ms()).filter(|_| !change.dry_run);
+        let pending = pending_confirmation(&changes.fleet.applied_state(), unix_ms())
+            .filter(|_| !change.dry_run);
         Ok(v1::ApplyOnTrialResponse { change: Some(response), trial: pending })
     };
     changes
@@ -63,14 +64,14 @@ pub(super) async fn confirm(
     fleet: &FleetHandle,
     request: Request<v1::ConfirmRequest>,
 ) -> Result<v1::ConfirmResponse, CallError> {
-    let repeatable = !request.get_ref().request_id.is_empty() && fleet.remembers();
+    let repeatable = !request.get_ref().request_id.is_empty() && fleet.has_audit_log();
     let context =
         CallContext::from_call(&request, &request.get_ref().unverified_author, repeatable);
     let message = request.into_inner();
     validate_request_id(&message.request_id)?;
     let on_leader = async || {
         fleet.leader.confirm().await?;
-        let state = fleet.applied();
+        let state = fleet.applied_state();
         let request = &message.request_id;
         if state.idempotency_cache().get(&context.author, request).is_some() {
             return Ok(v1::ConfirmResponse { revision: state.revision() });
@@ -85,7 +86,7 @@ pub(super) async fn confirm(
         };
         let update = ConfirmationUpdate::Confirmed { author: context.author.clone() };
         let command = Command::Trial { revision, fate: update };
-        fleet.propose_once(&context, request, format!("confirm {revision}"), command).await?;
+        fleet.propose_idempotent(&context, request, format!("confirm {revision}"), command).await?;
         tracing::info!(revision, author = context.author, "change confirmed");
         Ok(v1::ConfirmResponse { revision })
     };

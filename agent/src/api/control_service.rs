@@ -90,7 +90,7 @@ impl Control for ControlService {
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        Ok(Response::new(watch::look(&self.handles.fleet).await))
+        Ok(Response::new(watch::current_status(&self.handles.fleet).await))
     }
 
     async fn history(
@@ -142,7 +142,7 @@ impl Control for ControlService {
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
         let stream = events::watch(&self.handles.fleet, request.get_ref().after)
             .take_until(self.handles.shutdown.clone().cancelled_owned())
-            .take_until(watch::withdrawn(&self.handles.fleet, &request));
+            .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -153,9 +153,10 @@ impl Control for ControlService {
         request: Request<StatusRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let after = request.get_ref().after;
-        let stream = watch::watch(self.handles.fleet.clone(), self.status_cache.clone(), after)
-            .take_until(self.handles.shutdown.clone().cancelled_owned())
-            .take_until(watch::withdrawn(&self.handles.fleet, &request));
+        let stream =
+            watch::watch_status(self.handles.fleet.clone(), self.status_cache.clone(), after)
+                .take_until(self.handles.shutdown.clone().cancelled_owned())
+                .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -166,9 +167,10 @@ impl Control for ControlService {
         &self,
         request: Request<v1::WatchTrafficRequest>,
     ) -> Result<Response<Self::WatchTrafficStream>, Status> {
-        let stream = traffic::watch(self.handles.kernel.clone(), self.traffic_cache.clone())
-            .take_until(self.handles.shutdown.clone().cancelled_owned())
-            .take_until(watch::withdrawn(&self.handles.fleet, &request));
+        let stream =
+            traffic::watch_traffic(self.handles.kernel.clone(), self.traffic_cache.clone())
+                .take_until(self.handles.shutdown.clone().cancelled_owned())
+                .take_until(watch::wait_for_access_loss(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -244,7 +246,7 @@ impl Control for ControlService {
     ) -> Result<Response<v1::ListIpvsResponse>, Status> {
         let context = Self::context(&request, true);
         let name = request.into_inner().node;
-        let response = self.handles.fleet.at_node(
+        let response = self.handles.fleet.call_node(
             &context,
             &name,
             async || ipvs_table::read(&self.handles.kernel).await,
@@ -263,7 +265,7 @@ impl Control for ControlService {
     ) -> Result<Response<Self::ListIpvsConnectionsStream>, Status> {
         let context = Self::context(&request, true);
         let name = request.into_inner().node;
-        let chunks = self.handles.fleet.at_node(
+        let chunks = self.handles.fleet.call_node(
             &context,
             &name,
             async || ipvs::stream_connections(&self.handles.fleet),
@@ -283,7 +285,7 @@ impl Control for ControlService {
     ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
         let context = Self::context(&request, true);
         let name = request.into_inner().node;
-        let response = self.handles.fleet.at_node(
+        let response = self.handles.fleet.call_node(
             &context,
             &name,
             async || ipvs::read_config(&self.handles.fleet).await,
@@ -301,7 +303,7 @@ impl Control for ControlService {
         let context = Self::context(&request, true);
         let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
-        let response = self.handles.fleet.at_node(
+        let response = self.handles.fleet.call_node(
             &context,
             name.as_ref().unwrap_or(own_name),
             async || {
@@ -325,7 +327,7 @@ impl Control for ControlService {
         let context = Self::context(&request, true);
         let own_name = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
-        let response = self.handles.fleet.at_node(
+        let response = self.handles.fleet.call_node(
             &context,
             name.as_ref().unwrap_or(own_name),
             async || Ok(diagnostics::describe(own_name, &self.handles.diagnostics).await),
@@ -342,7 +344,7 @@ impl Control for ControlService {
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
         let context = Self::context(&request, false);
         let message = request.into_inner();
-        let response = self.handles.fleet.at_node(
+        let response = self.handles.fleet.call_node(
             &context,
             &message.node,
             async || ipvs::zero_counters(&self.handles.fleet, &context, &message).await,
@@ -360,7 +362,7 @@ impl Control for ControlService {
     ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
         let context = Self::context(&request, false);
         let message = request.into_inner();
-        let response = self.handles.fleet.at_node(
+        let response = self.handles.fleet.call_node(
             &context,
             &message.node,
             async || ipvs::restore_table(&self.handles.kernel, &context, &message).await,
@@ -378,7 +380,7 @@ impl Control for ControlService {
         &self,
         request: Request<Streaming<v1::SyncPoolRequest>>,
     ) -> Result<Response<Self::SyncPoolStream>, Status> {
-        let revoked = watch::withdrawn(&self.handles.fleet, &request);
+        let revoked = watch::wait_for_access_loss(&self.handles.fleet, &request);
         let responses = push_pool_members::sync(&self.handles.pools, request).await?;
         let responses = responses
             .take_until(self.handles.shutdown.clone().cancelled_owned())
@@ -491,7 +493,7 @@ impl Control for ControlService {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node: self.handles.fleet.identity.name.clone(),
             fleet: self.handles.fleet.identity.fleet.clone(),
-            remembers_requests: self.handles.fleet.remembers(),
+            remembers_requests: self.handles.fleet.has_audit_log(),
             level: lvsmesh_core::version::LEVEL,
             commit: lvsmesh_proto::version::commit().to_owned(),
         }))

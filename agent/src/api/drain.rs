@@ -30,7 +30,7 @@ pub(super) async fn drain(
     let message = request.into_inner();
     validate_message(&message.message)?;
     fleet
-        .call_steering(
+        .call_leader_or_holder(
             &context,
             || execute_drain(fleet, &message, &context),
             async |channels, address| {
@@ -71,7 +71,7 @@ async fn execute_drain(
         if request.undo && !places.is_empty() {
             response.warnings.extend(
                 fleet
-                    .steer_unchanged(
+                    .submit_noop_undo(
                         context,
                         audit_description(request),
                         Command::Rebooted { places },
@@ -86,8 +86,8 @@ async fn execute_drain(
         let undo = request.undo && !for_reboot;
         places = restrict_to_own_places(&state, node, places, undo, author)?;
     }
-    let need = cluster_version::command("drain", Feature::Drains);
-    response.warnings.extend(fleet.require(context, &need).await?);
+    let need = cluster_version::command_requirement("drain", Feature::Drains);
+    response.warnings.extend(fleet.require_feature_level(context, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),
         unix_ms: unix_ms(),
@@ -101,7 +101,9 @@ async fn execute_drain(
     if !request.undo {
         response.warnings.extend(drain_warnings(&state, &request.service, &selected));
     }
-    response.warnings.extend(fleet.steer(context, audit_description(request), command).await?);
+    response.warnings.extend(
+        fleet.submit_drain_or_override(context, audit_description(request), command).await?,
+    );
     tracing::info!(
         what = request.what,
         service = request.service,

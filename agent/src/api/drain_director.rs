@@ -10,7 +10,7 @@ use tonic::{Request, Response};
 
 use super::apply::validate_message;
 use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::of_answers;
+use crate::fleet::fleet_view::from_responses;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
@@ -41,7 +41,7 @@ async fn drain_on_leader(
     context: &CallContext,
 ) -> Result<v1::DrainDirectorResponse, CallError> {
     let v1::DrainDirectorRequest { name, undo, message, .. } = request;
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let member =
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     let groups: Vec<&Vip> =
@@ -55,7 +55,7 @@ async fn drain_on_leader(
     if *undo {
         if state.routes().drains.contains_key(name) {
             let command = Command::DrainDirector { name: name.clone(), drain: None };
-            fleet.propose_for(context, format!("undrain --director {name}"), command).await?;
+            fleet.propose_audited(context, format!("undrain --director {name}"), command).await?;
         }
         return Ok(response);
     }
@@ -78,8 +78,8 @@ async fn drain_on_leader(
         }
     }
     if held_groups().next().is_some() {
-        let (voters, reports) = fleet.voters_answers().await;
-        if !of_answers(&state, &voters, &reports).has_substitute(member.id) {
+        let (voters, reports) = fleet.query_voters().await;
+        if !from_responses(&state, &voters, &reports).has_substitute(member.id) {
             response
                 .warnings
                 .push(format!("no other director is ready; {name} holds the VIPs until one is"));
@@ -98,7 +98,7 @@ async fn drain_on_leader(
     let description =
         format!("drain --director {name}{}{message}", if message.is_empty() { "" } else { ": " });
     fleet
-        .propose_for(
+        .propose_audited(
             context,
             description,
             Command::DrainDirector { name: name.clone(), drain: Some(drain) },

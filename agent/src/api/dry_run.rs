@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::fleet::call_error::CallError;
 use crate::lease::Tenure;
 use crate::status::ipvs_table::KernelReader;
-use crate::status::ipvs_table::failed;
+use crate::status::ipvs_table::map_kernel_error;
 
 /// Maximum number of operations listed per node. Programming an empty kernel can take more.
 const MAX_LISTED_OPERATIONS: usize = 1000;
@@ -57,7 +57,7 @@ pub(super) async fn preview_command(
     // If this node is still behind after the timeout, the change is rejected as stale.
     let reached = applied.wait_for(|applied| applied.state.revision() >= revision);
     drop(timeout(CATCH_UP_TIMEOUT, reached).await);
-    let state = kernel.fleet.applied();
+    let state = kernel.fleet.applied_state();
     let id = kernel.fleet.identity.id;
     let holding = *kernel.fleet.lease.tenure.borrow() != Tenure::None;
     let is_director = state.member(id).is_some_and(Member::is_director);
@@ -73,9 +73,9 @@ pub(super) async fn preview_command(
         tokio::task::spawn_blocking(ahead).await.map_err(|error| internal_error(chain(&error)))?;
     let (current_plan, plans) = plans?;
 
-    let owned = kernel.owned.load().map_err(|error| internal_error(chain(&error)))?;
+    let owned = kernel.owner_record.load().map_err(|error| internal_error(chain(&error)))?;
     let scope = Scope::of(is_director || !owned.services.is_empty(), &plans[0], &owned);
-    let kernel_error = |error| failed(&kernel.fleet, ERROR_CONTEXT, error);
+    let kernel_error = |error| map_kernel_error(&kernel.fleet, ERROR_CONTEXT, error);
     let observed =
         Linux::open().map_err(kernel_error)?.observe(&scope).await.map_err(kernel_error)?;
     let preview = foresee(&observed, &owned, &plans);

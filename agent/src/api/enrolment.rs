@@ -17,7 +17,7 @@ use tonic::{Request, Response};
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::removal_detection::whoever_answers;
+use crate::fleet::removal_detection::query_incarnation;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::join_token::Secret;
@@ -90,10 +90,10 @@ async fn admit_on_leader(
         return Err(CallError::NotLeader);
     }
     let issuer = pki.issuer(keys).await?;
-    let state = pki.fleet.applied();
+    let state = pki.fleet.applied_state();
     let token = verify_token(state.join_tokens().token(&message.token), message)?;
     let candidate = parse_candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
-    let _admission = pki.fleet.may_join(&candidate.name, message.level).await?;
+    let _admission = pki.fleet.check_join_level(&candidate.name, message.level).await?;
     if let Some(member) = state.member_by_name(&candidate.name) {
         ensure_not_running(&pki.fleet, member).await?;
     }
@@ -110,7 +110,9 @@ async fn admit_on_leader(
     };
     let name = enrol.candidate.name.clone();
     let outcome = pki.fleet.leader.propose(Command::Enrol(enrol)).await?;
-    let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
+    let Outcome::Admitted { id } = outcome else {
+        return Err(CallError::unexpected_outcome(&outcome));
+    };
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
     let bundle = sign(pki, &issuer, &request, &name, Some(id))?;
     let joined = pki.welcome(id).await?;
@@ -151,7 +153,7 @@ pub(super) async fn ensure_not_running(
     member: &Member,
 ) -> Result<(), CallError> {
     let is_running = member.id == fleet.identity.id
-        || whoever_answers(&fleet.channels, member, fleet.timeouts.answer).await.is_some();
+        || query_incarnation(&fleet.channels, member, fleet.timeouts.answer).await.is_some();
     match is_running {
         true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
         false => Ok(()),
@@ -174,7 +176,7 @@ fn sign(
     let certificate = issuer
         .sign_node(request, subject, id, pki.certificate_lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
-    let authority = issuer.trusted(pki.fleet.applied().authorities());
+    let authority = issuer.trusted(pki.fleet.applied_state().authorities());
     Ok(Papers { certificate, authority })
 }
 
@@ -191,7 +193,7 @@ pub(super) fn renew(
     let source = source_address(request);
     check_rate_limit(pki, source)?;
     let RenewRequest { id, request } = request.get_ref();
-    let state = pki.fleet.applied();
+    let state = pki.fleet.applied_state();
     let unknown = || CallError::UnknownKey { id: *id };
     let member = state.member(NodeId(*id)).ok_or_else(unknown)?;
     let request = parse_signing_request(request)?;

@@ -16,13 +16,13 @@ use lvsmesh_proto::v1;
 use tonic::Request;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::drains_and_overrides::served;
-use crate::fleet::fleet_service_health::facts;
+use crate::fleet::drains_and_overrides::with_uncommitted_changes;
+use crate::fleet::fleet_service_health::verdict_facts;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::listing;
+use crate::fleet::node_status::format_service_key;
 use crate::status::ipvs_table;
 use crate::status::ipvs_table::KernelReader;
-use crate::status::quorum;
+use crate::status::quorum_leader;
 use crate::status::routed_vips;
 
 /// Maximum number of names listed in a hint when none is similar to the requested one.
@@ -43,9 +43,9 @@ pub(super) async fn explain(
     let context = CallContext::from_call(&request, "", true);
     let v1::ExplainRequest { service, real_server } = request.into_inner();
     // Reject an unknown name before querying any node.
-    select_chains(&kernel.fleet.applied(), &service, &real_server)?;
-    let reports = kernel.fleet.statuses().await;
-    let state = served(kernel.fleet.applied(), &reports);
+    select_chains(&kernel.fleet.applied_state(), &service, &real_server)?;
+    let reports = kernel.fleet.collect_statuses().await;
+    let state = with_uncommitted_changes(kernel.fleet.applied_state(), &reports);
     let pools = select_chains(&state, &service, &real_server)?;
     let is_holder =
         |member: &Member| matches!(reports.get(&member.id), Some(Ok(report)) if report.holding);
@@ -65,13 +65,13 @@ pub(super) async fn explain(
     let not_listening = not_listening.collect();
     let holder = holder.map(|member| member.name.clone()).unwrap_or_default();
     let mut response = build_response(&state, &service, holder, &pools, &directors);
-    let has_quorum = quorum(&kernel.fleet.raft.status.borrow(), &reports).is_some();
+    let has_quorum = quorum_leader(&kernel.fleet.raft.status.borrow(), &reports).is_some();
     if let Some(view) = kernel_planner::explain(&state).iter().find(|view| view.name == service) {
         if let Some(vip) = state.document().routed().find(|vip| vip.name == view.vip) {
-            let status = routed_vips::status(&state, vip, &reports);
+            let status = routed_vips::group_status(&state, vip, &reports);
             (response.holder, response.routed) = (status.holder, status.routed);
         }
-        let verdict = facts(&state, &reports, has_quorum).verdict(view);
+        let verdict = verdict_facts(&state, &reports, has_quorum).verdict(view);
         verdict.level().name().clone_into(&mut response.verdict);
         response.reasons = verdict.0.iter().map(Into::into).collect();
     }
@@ -88,7 +88,7 @@ async fn read_table(
     context: &CallContext,
     member: &Member,
 ) -> Result<BTreeMap<(ServiceKey, SocketAddr), v1::IpvsDestination>, String> {
-    let call = kernel.fleet.at_node(
+    let call = kernel.fleet.call_node(
         context,
         &member.name,
         async || ipvs_table::read(kernel).await,
@@ -210,7 +210,7 @@ fn build_response(
     });
     v1::ExplainResponse {
         service: service.to_owned(),
-        listens: listens.iter().map(listing).collect(),
+        listens: listens.iter().map(format_service_key).collect(),
         scheduler: definition.map_or_else(String::new, |it| it.scheduler.name().to_owned()),
         holder,
         pools: pools
@@ -273,7 +273,7 @@ fn kernel_weights(
         };
         weights.push(v1::KernelWeight {
             director: director.name.clone(),
-            listen: listing(key),
+            listen: format_service_key(key),
             weight,
             active: observed.map_or(0, |observed| observed.active),
             inactive: observed.map_or(0, |observed| observed.inactive),

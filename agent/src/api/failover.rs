@@ -23,8 +23,9 @@ pub(super) async fn failover(
                 tracing::info!(to = message.to, author = context.author, "failover requested");
                 let trigger = Trigger::Operator(&context);
                 let moved =
-                    vip_handover::to(handover, &message.to, context.deadline, trigger).await?;
-                let only_leadership = handover.fleet.applied().document().is_all_routed();
+                    vip_handover::move_vips(handover, &message.to, context.deadline, trigger)
+                        .await?;
+                let only_leadership = handover.fleet.applied_state().document().is_all_routed();
                 Ok(v1::FailoverResponse {
                     from: moved.from,
                     to: moved.to,

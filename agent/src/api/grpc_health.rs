@@ -20,7 +20,7 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::removal_detection::NonMember;
 use crate::raft::RaftStatus;
-use crate::status::watch::withdrawn;
+use crate::status::watch::wait_for_access_loss;
 
 /// The only service that can be checked by name.
 const CONTROL_SERVICE_NAME: &str = <ControlServer<ControlService> as NamedService>::NAME;
@@ -73,11 +73,11 @@ impl Health for HealthService {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let revoked = withdrawn(&self.fleet, &request);
+        let revoked = wait_for_access_loss(&self.fleet, &request);
         let watcher = Watcher {
             service: request.into_inner().service,
             status: self.fleet.raft.status.clone(),
-            non_member: self.fleet.membership.watch(),
+            non_member: self.fleet.membership.subscribe(),
             last_sent: None,
         };
         let responses = stream::unfold(watcher, Watcher::next)

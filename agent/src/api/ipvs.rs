@@ -23,7 +23,7 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::status::ipvs_table::KernelReader;
-use crate::status::ipvs_table::failed;
+use crate::status::ipvs_table::map_kernel_error;
 
 const CONNECTIONS_PER_CHUNK: usize = 1000;
 /// Maximum number of chunks queued for a slow reader.
@@ -33,7 +33,7 @@ const MAX_QUEUED_CHUNKS: usize = 4;
 pub(super) async fn read_config(
     fleet: &FleetHandle,
 ) -> Result<v1::GetIpvsConfigResponse, CallError> {
-    let kernel_error = |error| failed(fleet, "read the IPVS configuration", error);
+    let kernel_error = |error| map_kernel_error(fleet, "read the IPVS configuration", error);
     let mut ipvs = Ipvs::open().await.map_err(kernel_error)?;
     let timeouts = ipvs.timeouts().await.map_err(kernel_error)?;
     let daemons = ipvs.daemons().await.map_err(kernel_error)?;
@@ -75,7 +75,7 @@ pub(super) async fn zero_counters(
         Some(key) if error.errno() == Some(Errno::ESRCH) => {
             CallError::UnknownService { service: key.to_string(), node: node.clone() }
         }
-        Some(_) | None => failed(fleet, "zero the IPVS counters", error),
+        Some(_) | None => map_kernel_error(fleet, "zero the IPVS counters", error),
     };
     let mut ipvs = Ipvs::open().await.map_err(kernel_error)?;
     ipvs.zero(service).await.map_err(kernel_error)?;
@@ -91,7 +91,7 @@ pub(super) async fn restore_table(
     request: &v1::RestoreIpvsRequest,
 ) -> Result<v1::RestoreIpvsResponse, CallError> {
     let saved = parse_saved_table(&request.services)?;
-    let kernel_error = |error| failed(&kernel.fleet, "restore the IPVS table", error);
+    let kernel_error = |error| map_kernel_error(&kernel.fleet, "restore the IPVS table", error);
     let mut ipvs = Ipvs::open().await.map_err(kernel_error)?;
     let observed = ipvs.list().await.map_err(kernel_error)?.table;
     let restoration = restore(&observed, &saved, &managed_services(kernel));
@@ -153,7 +153,7 @@ fn parse_saved_table(services: &[v1::IpvsService]) -> Result<Table, CallError> {
 
 /// Returns the services that lvsmesh manages: those that it created on this node, and those desired on any director.
 fn managed_services(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
-    let recorded = kernel.owned.load().map(|owned| owned.services).unwrap_or_default();
+    let recorded = kernel.owner_record.load().map(|owned| owned.services).unwrap_or_default();
     let state = Arc::clone(&kernel.fleet.raft.state.borrow().state);
     let planned = state
         .members()
@@ -168,7 +168,7 @@ pub(super) type ConnectionStream =
 /// Streams this node's IPVS connections. Sends one chunk even if there are none.
 pub(super) fn stream_connections(fleet: &FleetHandle) -> Result<ConnectionStream, CallError> {
     let doing = "read the IPVS connections";
-    let connections = Connections::open().map_err(|error| failed(fleet, doing, error))?;
+    let connections = Connections::open().map_err(|error| map_kernel_error(fleet, doing, error))?;
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let fleet = fleet.clone();
     // Read the file on a blocking thread, which waits for a slow reader and exits when the reader is gone.
@@ -181,7 +181,7 @@ pub(super) fn stream_connections(fleet: &FleetHandle) -> Result<ConnectionStream
             match connection {
                 Ok(connection) => pending.push(connection_to_proto(connection)),
                 Err(error) => {
-                    let error = Status::from(failed(&fleet, doing, error));
+                    let error = Status::from(map_kernel_error(&fleet, doing, error));
                     drop(sender.blocking_send(Err(error)));
                     return;
                 }

@@ -94,7 +94,7 @@ pub(super) async fn renew(
     request: &[u8],
     to: ca_rotation::Pin,
 ) -> Result<Option<v1::CreateOperatorResponse>, CallError> {
-    let state = pki.fleet.applied();
+    let state = pki.fleet.applied_state();
     let name = context
         .author
         .strip_prefix("operator/")
@@ -149,14 +149,14 @@ async fn issue(
     let description =
         format!("operator create {} --role {}", certificate_request.name, certificate_request.role);
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
-    fleet.propose_for(context, description, command).await?;
+    fleet.propose_audited(context, description, command).await?;
     tracing::info!(name = certificate_request.name, role = %certificate_request.role, author = context.author, "operator certificate issued");
     Ok(v1::CreateOperatorResponse {
         operator: Some((&operator).into()),
         fleet: fleet_name,
-        endpoints: director_endpoints(&fleet.applied()),
+        endpoints: director_endpoints(&fleet.applied_state()),
         certificate,
-        authority: issuer.trusted(fleet.applied().authorities()),
+        authority: issuer.trusted(fleet.applied_state().authorities()),
     })
 }
 
@@ -207,11 +207,11 @@ pub(super) async fn revoke(
             &context,
             || async {
                 let which = message.which.clone();
-                let state = pki.fleet.applied();
+                let state = pki.fleet.applied_state();
                 let operators = state.operators().called(&which).map(Into::into).collect();
                 let description = format!("operator revoke {which}");
                 pki.fleet
-                    .propose_for(&context, description, Command::RevokeOperator { which })
+                    .propose_audited(&context, description, Command::RevokeOperator { which })
                     .await?;
                 tracing::info!(which = message.which, author = context.author, "operator revoked");
                 Ok(v1::RevokeOperatorResponse { operators })
@@ -245,7 +245,7 @@ pub(super) fn who_am_i(
         u64::try_from(certificate.validity().not_after.timestamp()).ok()
     });
     // With the built-in CA, the leader rejects an operator's change that a real server forwards.
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let can_forward = state.join_tokens().are_unused()
         || state.member(fleet.identity.id).is_none_or(|own_node| own_node.is_director());
     v1::WhoAmIResponse {

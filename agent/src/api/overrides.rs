@@ -30,7 +30,7 @@ pub(super) async fn set(
     let message = request.into_inner();
     let verdict = parse_verdict(&message)?;
     fleet
-        .call_steering(
+        .call_leader_or_holder(
             &context,
             || execute_override(fleet, &message, verdict, &context),
             async |channels, address| {
@@ -62,7 +62,7 @@ async fn execute_override(
     let has_target_address = |place: &Place| places.iter().any(|it| it.address == place.address);
     if verdict.is_none() && !state.overrides().any(|(place, _)| has_target_address(place)) {
         let local_warning = fleet
-            .steer_unchanged(
+            .submit_noop_undo(
                 context,
                 audit_description(request, None),
                 Command::Override { places, said: None },
@@ -73,8 +73,12 @@ async fn execute_override(
             ..Default::default()
         });
     }
-    let version_warning =
-        fleet.require(context, &cluster_version::command("override", Feature::Overrides)).await?;
+    let version_warning = fleet
+        .require_feature_level(
+            context,
+            &cluster_version::command_requirement("override", Feature::Overrides),
+        )
+        .await?;
     let now = unix_ms();
     let end_ms = (request.lifetime_ms > 0).then(|| now.saturating_add(request.lifetime_ms));
     let new_override = verdict.map(|verdict| Override {
@@ -85,8 +89,13 @@ async fn execute_override(
         end_ms,
     });
     let description = audit_description(request, verdict);
-    let local_warning =
-        fleet.steer(context, description, Command::Override { places, said: new_override }).await?;
+    let local_warning = fleet
+        .submit_drain_or_override(
+            context,
+            description,
+            Command::Override { places, said: new_override },
+        )
+        .await?;
     tracing::info!(what, ?verdict, author = context.author, "override");
     Ok(v1::SetOverrideResponse {
         real_servers: selected.iter().map(SocketAddr::to_string).collect(),

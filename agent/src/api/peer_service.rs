@@ -28,8 +28,8 @@ use crate::fleet::status_reports;
 use crate::health::probe_server;
 use crate::raft::node::has_leader_message;
 use crate::routed_vips::director_heartbeat;
-use crate::status::ipvs_table::failed;
-use crate::status::watch::withdrawn;
+use crate::status::ipvs_table::map_kernel_error;
+use crate::status::watch::wait_for_access_loss;
 use crate::tls::peer_identity::Caller;
 
 /// Implements the `Peer` gRPC service.
@@ -116,7 +116,7 @@ impl PeerService {
         match self
             .handles
             .fleet
-            .judge(&view, &self.handles.clones, &claim, batch.incarnation)
+            .check_peer_membership(&view, &self.handles.clones, &claim, batch.incarnation)
             .await?
         {
             Judgement::Member => {}
@@ -143,9 +143,11 @@ impl PeerService {
         level: u32,
     ) -> Result<JoinResponse, CallError> {
         let name = candidate.name.clone();
-        let _admission = self.handles.fleet.may_join(&name, level).await?;
+        let _admission = self.handles.fleet.check_join_level(&name, level).await?;
         let outcome = self.handles.fleet.leader.propose(Command::Admit(candidate)).await?;
-        let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
+        let Outcome::Admitted { id } = outcome else {
+            return Err(CallError::unexpected_outcome(&outcome));
+        };
         tracing::info!(%name, %id, "node admitted");
         self.handles.pki.welcome(id).await
     }
@@ -240,8 +242,11 @@ impl Peer for PeerService {
         }
         let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
         let view = self.handles.fleet.authenticator().view();
-        let judgement =
-            self.handles.fleet.judge(&view, &self.handles.clones, &claim, incarnation).await;
+        let judgement = self
+            .handles
+            .fleet
+            .check_peer_membership(&view, &self.handles.clones, &claim, incarnation)
+            .await;
         let (verdict, reason) = match judgement.map_err(CallError::from)? {
             Judgement::Member => (Verdict::Member, String::new()),
             Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
@@ -262,7 +267,7 @@ impl Peer for PeerService {
         request: Request<wire::MergeRequest>,
     ) -> Result<Response<wire::MergeResponse>, Status> {
         check_sender(&request, request.get_ref().from)?;
-        local_journal_commit::accept(&self.handles.fleet, request.get_ref()).await?;
+        local_journal_commit::handle_merge_request(&self.handles.fleet, request.get_ref()).await?;
         Ok(Response::new(wire::MergeResponse {}))
     }
 
@@ -274,7 +279,7 @@ impl Peer for PeerService {
         let deadline = CallContext::from_call(&request, "", true).deadline;
         self.handles
             .fleet
-            .accept_resignation(&self.handles.resignations, request.into_inner(), deadline)
+            .handle_shutdown_notice(&self.handles.resignations, request.into_inner(), deadline)
             .await?;
         Ok(Response::new(wire::ResignResponse {}))
     }
@@ -285,7 +290,8 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::ConsentResponse>, Status> {
         check_sender(&request, request.get_ref().id)?;
         Ok(Response::new(
-            sole_voter_consent::answer(&self.handles.fleet, request.into_inner()).await,
+            sole_voter_consent::handle_consent_request(&self.handles.fleet, request.into_inner())
+                .await,
         ))
     }
 
@@ -294,7 +300,7 @@ impl Peer for PeerService {
         request: Request<wire::ReportRevertRequest>,
     ) -> Result<Response<wire::ReportRevertResponse>, Status> {
         check_sender(&request, request.get_ref().id)?;
-        routing_rollback::accept(&self.handles.fleet, request.into_inner()).await?;
+        routing_rollback::handle_revert_report(&self.handles.fleet, request.into_inner()).await?;
         Ok(Response::new(wire::ReportRevertResponse {}))
     }
 
@@ -314,9 +320,9 @@ impl Peer for PeerService {
         request: Request<wire::SelfRequest>,
     ) -> Result<Response<Self::WatchSelfStream>, Status> {
         let Handles { fleet, reconcile_report, shutdown, .. } = &self.handles;
-        let reports = status_reports::stream(fleet.clone(), reconcile_report.clone())
+        let reports = status_reports::stream_own_status(fleet.clone(), reconcile_report.clone())
             .take_until(shutdown.clone().cancelled_owned())
-            .take_until(withdrawn(fleet, &request));
+            .take_until(wait_for_access_loss(fleet, &request));
         Ok(Response::new(reports.map(Ok).boxed()))
     }
 
@@ -353,7 +359,7 @@ impl Peer for PeerService {
         &self,
         _: Request<wire::AnnounceRequest>,
     ) -> Result<Response<wire::AnnounceResponse>, Status> {
-        self.handles.handover.failback.announce();
+        self.handles.handover.failback.record_manual_failover();
         Ok(Response::new(wire::AnnounceResponse {}))
     }
 
@@ -425,8 +431,10 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::CompareResponse>, Status> {
         let digests = parse_digests(request.get_ref())?;
         let doing = "compare the IPVS connections";
-        let result = failback::compare(digests).await;
-        Ok(Response::new(result.map_err(|error| failed(&self.handles.fleet, doing, error))?))
+        let result = failback::handle_compare_request(digests).await;
+        Ok(Response::new(
+            result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
+        ))
     }
 
     async fn send_syns(
@@ -444,8 +452,13 @@ impl Peer for PeerService {
         request: Request<wire::OrderRequest>,
     ) -> Result<Response<wire::OrderResponse>, Status> {
         let doing = "read the order of real servers";
-        let result =
-            hash_scheduler_sync::told(&self.handles.hash_order, &request.into_inner()).await;
-        Ok(Response::new(result.map_err(|error| failed(&self.handles.fleet, doing, error))?))
+        let result = hash_scheduler_sync::handle_order_request(
+            &self.handles.hash_order,
+            &request.into_inner(),
+        )
+        .await;
+        Ok(Response::new(
+            result.map_err(|error| map_kernel_error(&self.handles.fleet, doing, error))?,
+        ))
     }
 }

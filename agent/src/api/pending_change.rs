@@ -31,7 +31,7 @@ pub(super) async fn propose(
     loop {
         // Confirm leadership, so that the state includes everything committed before this request.
         changes.fleet.leader.confirm().await?;
-        let state = changes.fleet.applied();
+        let state = changes.fleet.applied_state();
         if let Some(outcome) = state.idempotency_cache().get(&context.author, request_id) {
             return Ok(outcome);
         }
@@ -52,11 +52,11 @@ pub(super) async fn propose(
         let change = TentativeChange {
             amend,
             within_ms,
-            well: healthy_targets(&state, &changes.observer.facts(&state)),
+            well: healthy_targets(&state, &changes.observer.verdict_facts(&state)),
         };
         match changes
             .fleet
-            .propose_once(context, request_id, String::new(), Command::Try(change))
+            .propose_idempotent(context, request_id, String::new(), Command::Try(change))
             .await
         {
             Err(CallError::Rejected(Rejection::Stale { .. }))

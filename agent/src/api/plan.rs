@@ -35,7 +35,7 @@ pub(super) async fn plan(
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
     let v1::PlanRequest { document, expected_revision, node } = request;
-    let state = kernel.fleet.applied();
+    let state = kernel.fleet.applied_state();
     let members = state.members().filter(|member| node.is_empty() || member.name == node);
     let members: Vec<Member> = members.cloned().collect();
     if members.is_empty() {
@@ -49,9 +49,9 @@ pub(super) async fn plan(
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
         let mut warnings = restore_hidden_keys_and_validate(&mut document, &state, context)?;
         let need = required_feature(&document, false);
-        kernel.fleet.check_members(&need).await?;
+        kernel.fleet.check_member_levels(&need).await?;
         warnings.extend(document_warnings(&kernel.fleet, &document).await);
-        warnings.extend(cluster_version::would_raise(&need, &state));
+        warnings.extend(cluster_version::dry_run_raise_warning(&need, &state));
         let unclaimable = vip_interface_check::unclaimable_groups(&kernel.fleet, &document).await;
         let (author, message) = (context.author.clone(), String::new());
         let delta = DocumentDelta::between(state.document(), &document);

@@ -14,7 +14,7 @@ pub(super) async fn probe(
     request: Request<v1::ProbeServiceRequest>,
 ) -> Result<v1::ProbeServiceResponse, CallError> {
     let (context, request) = (CallContext::from_call(&request, "", true), request.into_inner());
-    let state = data_path.fleet.applied();
+    let state = data_path.fleet.applied_state();
     select_chains(&state, &request.service, &request.real_server)?;
     let service = state.document().services.iter().find(|it| it.name == request.service);
     let Some(routed_group) = service
@@ -52,7 +52,7 @@ async fn probe_from_node(
     };
     data_path
         .fleet
-        .at_node(context, name, probe_locally, async |mut control, node| {
+        .call_node(context, name, probe_locally, async |mut control, node| {
             control
                 .probe_service(context.request(v1::ProbeServiceRequest { node, ..request.clone() }))
                 .await

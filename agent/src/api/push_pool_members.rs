@@ -125,7 +125,7 @@ async fn wait_for_leadership_loss(status: &mut watch::Receiver<RaftStatus>) {
 
 /// Returns the pool's name if the pool exists and uses `push` discovery.
 fn require_push_pool(fleet: &FleetHandle, name: &str) -> Result<String, CallError> {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     match state.document().pool(name).map(|pool| &pool.source) {
         Some(PoolSource::Discovery(Discovery::Push)) => Ok(name.to_owned()),
         Some(_) => Err(invalid_field(
@@ -176,7 +176,7 @@ fn invalid_field(field: &'static str, reason: String) -> CallError {
 
 /// Returns the pool's current discovery status and number of real servers.
 fn pool_status(fleet: &FleetHandle, pool: &str) -> SyncPoolResponse {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let Some(discovered) = state.discovered(pool) else { return SyncPoolResponse::default() };
     let (state, reason) = match &discovered.status {
         SourceStatus::Synced => ("synced", ""),

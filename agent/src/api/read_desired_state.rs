@@ -36,22 +36,22 @@ where
         .call(
             &context,
             || async {
-                let has_valid_lease = fleet.vouch();
-                let response = read_local(&fleet.applied())?;
+                let has_valid_lease = fleet.begin_lease_read();
+                let response = read_local(&fleet.applied_state())?;
                 // Check after reading, because a leader that has since lost its lease may have read a stale state.
                 if has_valid_lease() {
                     return Ok(response);
                 }
                 // There is no lease if no node holds the VIPs, so have a majority confirm the leadership instead.
                 fleet.leader.confirm().await?;
-                read_local(&fleet.applied())
+                read_local(&fleet.applied_state())
             },
             |channels, address| read_remote(channels, address, context.clone()),
         )
         .await;
     match response {
         Err(CallError::NoQuorum { .. } | CallError::Unconfirmed { .. }) => {
-            read_local(&fleet.applied()).map(|response| (response, true))
+            read_local(&fleet.applied_state()).map(|response| (response, true))
         }
         other => other.map(|response| (response, false)),
     }

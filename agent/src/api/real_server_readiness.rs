@@ -36,7 +36,7 @@ impl ReadinessBatcher {
         fleet: &FleetHandle,
         readiness: Readiness,
     ) -> Result<(), CallError> {
-        let state = fleet.applied();
+        let state = fleet.applied_state();
         if state.members().len() <= MAX_UNBATCHED_MEMBERS || !state.allows(Feature::Deltas) {
             return fleet.leader.propose(Command::Ready(readiness)).await.map(drop);
         }

@@ -13,7 +13,7 @@ pub(super) async fn permit(
     pki: &Pki,
     request: Request<RejoinRequest>,
 ) -> Result<RejoinResponse, CallError> {
-    let (state, name) = (pki.fleet.applied(), &request.get_ref().name);
+    let (state, name) = (pki.fleet.applied_state(), &request.get_ref().name);
     let member =
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     check_sender(&request, member.id.0)?;
@@ -21,7 +21,7 @@ pub(super) async fn permit(
     enrolment::ensure_not_running(&pki.fleet, member).await?;
     // The member will never vote under its old ID again. Wait for a leader only if this node is about to elect itself.
     let forwarded = !remove_node::exclude_unreachable_voter(&pki.fleet, member).await;
-    let context = CallContext { forwarded, repeatable: false, ..CallContext::own(name) };
+    let context = CallContext { forwarded, repeatable: false, ..CallContext::for_node(name) };
     let issue = || async {
         let token = match &pki.keys {
             Some(keys) => {

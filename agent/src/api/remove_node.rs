@@ -15,10 +15,10 @@ use tonic::{Request, Response};
 use crate::controllers::vip_handover;
 use crate::controllers::vip_handover::Handover;
 use crate::fleet::call_error::CallError;
-use crate::fleet::fleet_view::of_answers;
+use crate::fleet::fleet_view::from_responses;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::removal_detection::whoever_answers;
+use crate::fleet::removal_detection::query_incarnation;
 use crate::raft::RaftStatus;
 
 /// Time that the leader waits for responses from the remaining voters before a removal.
@@ -45,14 +45,15 @@ pub(super) async fn remove(
                     refuse_indispensable_holder(&handover.fleet, &name).await?;
                 }
                 prepare_removal(handover, &name, context.deadline).await?;
-                let pools = pools_listing_node(&handover.fleet.applied(), &name);
+                let pools = pools_listing_node(&handover.fleet.applied_state(), &name);
                 let still_announced = groups_still_announced(&handover.fleet, &name).await;
-                let vacates = handover.fleet.applied().allows(Feature::Vacating);
+                let vacates = handover.fleet.applied_state().allows(Feature::Vacating);
                 let command = Command::Remove { name: name.clone(), vacates };
                 let description = format!("node remove {name}");
-                let outcome = handover.fleet.propose_for(&context, description, command).await?;
+                let outcome =
+                    handover.fleet.propose_audited(&context, description, command).await?;
                 let Outcome::Removed { id } = outcome else {
-                    return Err(CallError::unexpected(&outcome));
+                    return Err(CallError::unexpected_outcome(&outcome));
                 };
                 tracing::info!(%name, %id, author = context.author, "node removed");
                 wait_for_raft_removal(&handover.fleet, id, context.deadline).await?;
@@ -67,7 +68,8 @@ pub(super) async fn remove(
                 let (mut leader, request) =
                     (channels.control_client(address), context.request(message.clone()));
                 // An older leader never refuses to remove a holder, and may not support `ForceRemoveNode`.
-                let forced = forced && handover.fleet.applied().allows(Feature::FitnessReports);
+                let forced =
+                    forced && handover.fleet.applied_state().allows(Feature::FitnessReports);
                 let response = if forced {
                     leader.force_remove_node(request).await
                 } else {
@@ -84,12 +86,12 @@ pub(super) async fn force_remove(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
-    let member = handover.fleet.applied().member_by_name(&request.get_ref().name).cloned();
+    let member = handover.fleet.applied_state().member_by_name(&request.get_ref().name).cloned();
     let fleet = &handover.fleet;
     if let Some(member) = member
         && fleet.raft.status.borrow().voters.len() <= 2
     {
-        if whoever_answers(&fleet.channels, &member, fleet.timeouts.answer).await.is_none() {
+        if query_incarnation(&fleet.channels, &member, fleet.timeouts.answer).await.is_none() {
             if fleet.raft.force_sole_voter(member.id).await {
                 tracing::warn!(
                     node = member.name,
@@ -113,7 +115,7 @@ pub(super) async fn force_remove(
 pub(super) async fn exclude_unreachable_voter(fleet: &FleetHandle, member: &Member) -> bool {
     let is_pair = fleet.raft.status.borrow().voters.len() == 2;
     let excluded = is_pair
-        && whoever_answers(&fleet.channels, member, fleet.timeouts.answer).await.is_none()
+        && query_incarnation(&fleet.channels, member, fleet.timeouts.answer).await.is_none()
         && fleet.raft.exclude(member.id).await;
     if excluded {
         tracing::warn!(
@@ -127,11 +129,11 @@ pub(super) async fn exclude_unreachable_voter(fleet: &FleetHandle, member: &Memb
 /// Refuses a removal that would withdraw the last route of a routed VIP group. An unreachable director can be removed,
 /// so that it can be replaced.
 async fn refuse_last_director(fleet: &FleetHandle, name: &str) -> Result<(), CallError> {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
     let group = state.document().routed().find(|vip| is_last(&state, vip, member));
     match group {
-        Some(vip) if fleet.ask(member).await.is_ok() => {
+        Some(vip) if fleet.query_status(member).await.is_ok() => {
             Err(CallError::LastDirector { name: name.to_owned(), group: vip.name.clone() })
         }
         _ => Ok(()),
@@ -143,8 +145,8 @@ async fn refuse_indispensable_holder(fleet: &FleetHandle, name: &str) -> Result<
     if name != fleet.identity.name {
         return Ok(());
     }
-    let (voters, reports) = fleet.voters_answers().await;
-    let view = of_answers(&fleet.applied(), &voters, &reports);
+    let (voters, reports) = fleet.query_voters().await;
+    let view = from_responses(&fleet.applied_state(), &voters, &reports);
     match view.outage(fleet.identity.id, Loss::Stop).filter(|_| view.directors.len() > 1) {
         // `prepare_removal` checks the remaining voters.
         None | Some(Outage::NoMajority) => Ok(()),
@@ -156,7 +158,7 @@ async fn refuse_indispensable_holder(fleet: &FleetHandle, name: &str) -> Result<
 
 /// Returns the node's routed VIP groups if its agent is unreachable and thus cannot withdraw them.
 async fn groups_still_announced(fleet: &FleetHandle, name: &str) -> Vec<String> {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let Some(member) = state.member_by_name(name) else { return Vec::new() };
     let groups: Vec<String> = state
         .document()
@@ -164,7 +166,7 @@ async fn groups_still_announced(fleet: &FleetHandle, name: &str) -> Vec<String> 
         .filter(|vip| vip.routed.includes(member))
         .map(|vip| vip.name.clone())
         .collect();
-    if groups.is_empty() || fleet.ask(member).await.is_ok() { Vec::new() } else { groups }
+    if groups.is_empty() || fleet.query_status(member).await.is_ok() { Vec::new() } else { groups }
 }
 
 /// Returns the names of the pools that list an address of the node, if it is a real server.
@@ -188,7 +190,7 @@ async fn prepare_removal(
     name: &str,
     deadline: Instant,
 ) -> Result<(), CallError> {
-    let state = handover.fleet.applied();
+    let state = handover.fleet.applied_state();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
     let mut status_rx = handover.fleet.raft.status.clone();
     // A new leader has not yet received responses from all voters.

@@ -66,7 +66,7 @@ async fn issue(
     template: &Token,
     lifetime_ms: u64,
 ) -> Result<(Token, JoinToken), CallError> {
-    let signer = fleet.applied().authorities().signer().map(|authority| authority.pin.into());
+    let signer = fleet.applied_state().authorities().signer().map(|authority| authority.pin.into());
     let pin = signer.map_or_else(|| read_ca_pin(keys), Ok)?;
     let join_token = JoinToken::draw(pin).map_err(|error| CallError::Internal {
         doing: "generate a token",
@@ -82,7 +82,7 @@ async fn issue(
     };
     let command = Command::CreateToken { token: token.clone(), unix_ms };
     let description = format!("token create {}: {}", token.id, describe_token(&token));
-    fleet.propose_for(context, description, command).await?;
+    fleet.propose_audited(context, description, command).await?;
     tracing::info!(token = token.id, author = token.author, "join token created");
     Ok((token, join_token))
 }
@@ -111,7 +111,7 @@ pub(super) async fn issue_rejoin_token(
 /// Returns a director's gRPC address. Prefers this node, because another may be the dead one that the token is meant to
 /// replace.
 fn join_address(fleet: &FleetHandle) -> String {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let director =
         state.members().filter(|it| it.is_director()).min_by_key(|it| it.id != fleet.identity.id);
     director.map_or_else(String::new, |member| member.grpc.to_string())
@@ -240,7 +240,7 @@ pub(super) async fn revoke(
                 let command = Command::RevokeToken { id: message.id.clone() };
                 let description = format!("token revoke {}", message.id);
                 pki.fleet
-                    .propose_for(&context, description, command)
+                    .propose_audited(&context, description, command)
                     .await
                     .map_err(map_unknown_token)?;
                 tracing::info!(token = message.id, author = context.author, "token revoked");

@@ -12,8 +12,8 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::NodeError;
 
 pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
-    let mut reports = fleet.answers().await;
-    let state = fleet.applied();
+    let mut reports = fleet.query_members().await;
+    let state = fleet.applied_state();
     let node = |member: &Member| {
         let name = member.name.clone();
         match reports.remove(&member.id).unwrap_or_else(|| {
@@ -47,10 +47,10 @@ pub(super) async fn finalize(
     let need =
         Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };
     // Check here as well as on the leader, because an older leader does not support this RPC.
-    fleet.check_members(&need).await?;
+    fleet.check_member_levels(&need).await?;
     let on_leader = async || {
-        let from = fleet.raise(&context, &need).await?;
-        let to = fleet.applied().cluster_version();
+        let from = fleet.raise_cluster_version(&context, &need).await?;
+        let to = fleet.applied_state().cluster_version();
         Ok(v1::FinalizeUpgradeResponse { from: from.unwrap_or(to), to })
     };
     fleet

@@ -7,19 +7,19 @@ use lvsmesh_core::model::Document;
 use lvsmesh_core::state::State;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::Answers;
+use crate::fleet::node_status::NodeResponses;
 
 /// Returns a warning for each interface that directors lack. Checks only if the document adds an interface.
 pub(super) async fn missing_interface_warnings(
     fleet: &FleetHandle,
     document: &Document,
 ) -> Vec<String> {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let current_interfaces: BTreeSet<&str> = interfaces(state.document()).collect();
     if interfaces(document).all(|interface| current_interfaces.contains(interface)) {
         return Vec::new();
     }
-    format_missing_interfaces(&state, &fleet.directors_answers().await, document)
+    format_missing_interfaces(&state, &fleet.query_directors().await, document)
 }
 
 /// Returns the VIP groups whose interface exists on no reachable director, each with a reason.
@@ -27,7 +27,7 @@ pub(super) async fn unclaimable_groups(
     fleet: &FleetHandle,
     document: &Document,
 ) -> BTreeMap<String, String> {
-    let reports = fleet.directors_answers().await;
+    let reports = fleet.query_directors().await;
     let available: BTreeSet<&String> =
         reports.values().flatten().flat_map(|report| &report.interfaces).collect();
     let lacking =
@@ -41,7 +41,11 @@ fn interfaces(document: &Document) -> impl Iterator<Item = &str> {
     document.held().map(|vip| vip.interface.as_str())
 }
 
-fn format_missing_interfaces(state: &State, reports: &Answers, document: &Document) -> Vec<String> {
+fn format_missing_interfaces(
+    state: &State,
+    reports: &NodeResponses,
+    document: &Document,
+) -> Vec<String> {
     let directors = state.members().filter(|member| member.is_director());
     // Older agents do not report their interfaces.
     let reported: Vec<(&str, &[String])> = directors
@@ -83,7 +87,7 @@ mod tests {
         let warnings_for = |first, second| {
             format_missing_interfaces(
                 &fleet.state,
-                &Answers::from([(LVS_1, first), (LVS_2, second)]),
+                &NodeResponses::from([(LVS_1, first), (LVS_2, second)]),
                 &document(),
             )
         };

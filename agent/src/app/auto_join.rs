@@ -1,4 +1,4 @@
-//! With `[join]`, `lvs-agent run` first waits until this machine is in a fleet. It never creates one.
+//! With `[join]`, `lvs-agent run` first retries joining until this machine is in a fleet. It never creates a fleet.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,40 +15,42 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::systemd::{notify, watchdog};
+use super::systemd::{feed_watchdog, notify_systemd};
 use crate::config::{Config, Join};
 use crate::node::identity::{Identity, IdentityError};
 use crate::setup::bootstrap::{self, BootstrapError};
 use crate::setup::enrol;
 use crate::setup::machine_config::{Machine, MachineOptions, lock};
 
-const RETRY: Duration = Duration::from_secs(1);
-/// A fleet blocks an address after ten failures in a minute.
-const RETRY_REFUSED: Duration = Duration::from_secs(10);
-const CONNECT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Delay after a refused join. A fleet blocks an address after ten failures in a minute.
+const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns once there is nothing to wait for. The files are read again for each attempt.
+/// Joins a fleet if `[join]` is configured and this machine has no identity. Retries until that succeeds or is no
+/// longer needed, and rereads the files for each attempt.
 pub async fn join_if_configured(path: &Path, insecure: bool) {
-    let Some(config) = pending(path) else { return };
+    let Some(config) = config_if_join_pending(path) else { return };
     // A reload must not end the process.
     let _hangups = signal(SignalKind::hangup());
-    notify(&[NotifyState::Ready]);
+    notify_systemd(&[NotifyState::Ready]);
     tokio::select! {
-        () = retry(path, insecure) => {}
-        () = watchdog(|| raw_now().0, CancellationToken::new()) => {}
-        _ = answer_probes(&config) => {}
+        () = retry_join(path, insecure) => {}
+        () = feed_watchdog(|| raw_now().0, CancellationToken::new()) => {}
+        _ = serve_health_endpoints(&config) => {}
     }
-    notify(&[NotifyState::Status("")]);
+    notify_systemd(&[NotifyState::Status("")]);
 }
 
-/// The configuration, if it has `[join]` and the machine has no identity. `run` reports an invalid file.
-fn pending(path: &Path) -> Option<Config> {
+/// Returns the configuration if it has `[join]` and the machine has no identity. An invalid file is left for `run` to
+/// report.
+fn config_if_join_pending(path: &Path) -> Option<Config> {
     let config = Config::outline(path).ok().filter(|it| it.join.is_some())?;
     matches!(Identity::load(&config.data_dir, &config.name), Err(IdentityError::Absent { .. }))
         .then_some(config)
 }
 
-async fn answer_probes(config: &Config) -> Infallible {
+async fn serve_health_endpoints(config: &Config) -> Infallible {
     let router = Router::new()
         .route("/healthz", routing::get("ok\n"))
         .route("/readyz", routing::get((StatusCode::SERVICE_UNAVAILABLE, "not in a fleet yet\n")));
@@ -58,12 +60,12 @@ async fn answer_probes(config: &Config) -> Infallible {
     std::future::pending().await
 }
 
-async fn retry(path: &Path, insecure: bool) {
+async fn retry_join(path: &Path, insecure: bool) {
     let mut logged: BTreeMap<String, String> = BTreeMap::new();
-    for turn in 0_usize.. {
-        let Some(join) = pending(path).and_then(|it| it.join) else { return };
-        let peer = &join.peers[turn % join.peers.len()];
-        let Err(error) = attempt(path, &join, peer, insecure).await else { return };
+    for attempt_index in 0_usize.. {
+        let Some(join) = config_if_join_pending(path).and_then(|it| it.join) else { return };
+        let peer = &join.peers[attempt_index % join.peers.len()];
+        let Err(error) = try_join(path, &join, peer, insecure).await else { return };
         let text = chain(&error);
         if logged.insert(peer.clone(), text.clone()).as_ref() != Some(&text) {
             tracing::warn!(
@@ -72,17 +74,21 @@ async fn retry(path: &Path, insecure: bool) {
                 hint = error.hint(),
                 "cannot join the fleet yet; retrying"
             );
-            notify(&[NotifyState::Status(&format!(
+            notify_systemd(&[NotifyState::Status(&format!(
                 "waiting to join a fleet: {}",
                 text.replace('\n', " ")
             ))]);
         }
-        sleep(if matches!(error, BootstrapError::Refused { .. }) { RETRY_REFUSED } else { RETRY })
-            .await;
+        sleep(if matches!(error, BootstrapError::Refused { .. }) {
+            REFUSED_RETRY_DELAY
+        } else {
+            RETRY_DELAY
+        })
+        .await;
     }
 }
 
-async fn attempt(
+async fn try_join(
     path: &Path,
     join: &Join,
     peer: &str,
@@ -92,10 +98,10 @@ async fn attempt(
     let mut machine = Machine::look(path, &MachineOptions::default(), Some(address))?;
     let token = join.token_file.as_deref().map(enrol::read_token).transpose()?;
     machine.check_ports()?;
-    // A join waits long for a peer that is down.
-    let reached = async { timeout(CONNECT, TcpStream::connect(address)).await? }.await;
+    // Test the connection first, because a join request to a dead peer takes long to time out.
+    let connected = async { timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await? }.await;
     drop(
-        reached
+        connected
             .map_err(|error| BootstrapError::Unreachable { address, reason: error.to_string() })?,
     );
     let _lock = lock(path);

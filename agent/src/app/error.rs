@@ -1,4 +1,4 @@
-//! Why the agent cannot start, or why it ended.
+//! Errors that prevent the agent from starting or make it exit.
 
 use std::error::Error;
 use std::io;
@@ -15,7 +15,7 @@ use crate::raft::RaftError;
 use crate::setup::bootstrap::BootstrapError;
 use crate::ui::certificate::CertificateError;
 
-/// Why the agent cannot start, or why it ended.
+/// Why the agent cannot start, or why it exited.
 #[derive(Debug, thiserror::Error)]
 pub enum AppError {
     #[error(transparent)]
@@ -28,14 +28,18 @@ pub enum AppError {
     Lease(#[from] LeaseStartError),
     #[error(transparent)]
     Server(#[from] ServerError),
+    /// The metrics endpoint cannot be started.
     #[error(transparent)]
     Page(#[from] EndpointError),
+    /// The web UI cannot listen on its address.
     #[error(transparent)]
     Front(#[from] crate::ui::ListenError),
+    /// The web UI's certificate is unusable.
     #[error(transparent)]
     Browsers(#[from] CertificateError),
     #[error(transparent)]
     Kernel(#[from] KernelError),
+    /// The owner record of kernel objects cannot be read or written.
     #[error(transparent)]
     Owned(#[from] OwnedError),
     #[error("cannot {doing}")]
@@ -44,13 +48,13 @@ pub enum AppError {
         #[source]
         source: io::Error,
     },
-    /// A task or thread ended that runs until the agent is asked to stop.
+    /// A task or thread exited before the agent was stopped.
     #[error("{part} stopped unexpectedly")]
     Ended { part: &'static str },
 }
 
 impl AppError {
-    /// What to do about it.
+    /// Returns a suggested remedy for the operator, if there is one.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -60,7 +64,7 @@ impl AppError {
             Self::Kernel(error) => error.hint(),
             Self::Owned(error) => Some(error.hint()),
             Self::Server(_) | Self::Page(_) | Self::Front(_) | Self::Lease(_)
-                if self.lacks_address() =>
+                if self.is_address_unavailable() =>
             {
                 Some(NO_ADDRESS.to_owned())
             }
@@ -72,14 +76,14 @@ impl AppError {
     }
 
     /// Whether binding failed because this machine does not have the address.
-    fn lacks_address(&self) -> bool {
+    fn is_address_unavailable(&self) -> bool {
         let causes = std::iter::successors(self.source(), |&error| error.source());
         let mut causes = causes.filter_map(<dyn Error>::downcast_ref::<io::Error>);
         causes.any(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
     }
 }
 
-pub(super) fn system(doing: impl Into<String>) -> impl FnOnce(io::Error) -> AppError {
-    let doing = doing.into();
-    move |source| AppError::System { doing, source }
+pub(super) fn system_error(operation: impl Into<String>) -> impl FnOnce(io::Error) -> AppError {
+    let operation = operation.into();
+    move |source| AppError::System { doing: operation, source }
 }

@@ -1,4 +1,4 @@
-//! Binds the ports that serving does not need. One that is taken is a warning, and is retried.
+//! Binds the ports that are not needed to serve traffic. A failure is reported as a warning and retried.
 
 use std::time::Duration;
 
@@ -7,10 +7,14 @@ use tokio::sync::watch;
 
 use crate::fleet::node_faults::NodeFaults;
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns the result of the `first` attempt, or of a later one that succeeds.
-pub(super) async fn bound<T, E: std::error::Error + 'static, F: Future<Output = Result<T, E>>>(
+/// Returns the listener from the `first` bind attempt, or calls `retry` until it succeeds.
+pub(super) async fn bind_with_retry<
+    T,
+    E: std::error::Error + 'static,
+    F: Future<Output = Result<T, E>>,
+>(
     key: &'static str,
     first: Result<T, E>,
     retry: impl Fn() -> F,
@@ -20,16 +24,16 @@ pub(super) async fn bound<T, E: std::error::Error + 'static, F: Future<Output = 
     loop {
         match attempt {
             Ok(listener) => {
-                faults.send_modify(|faults| drop(faults.listeners.remove(key)));
+                faults.send_modify(|faults| drop(faults.listener_errors.remove(key)));
                 return listener;
             }
             Err(error) => faults.send_modify(|faults| {
-                if faults.listeners.insert(key, chain(&error)).is_none() {
+                if faults.listener_errors.insert(key, chain(&error)).is_none() {
                     tracing::warn!("{}; retrying in the background", chain(&error));
                 }
             }),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         attempt = retry().await;
     }
 }

@@ -1,4 +1,4 @@
-//! What this machine should have, before the agent's parts start.
+//! Checks and prepares this machine before the agent's components start.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -8,10 +8,11 @@ use lvsmesh_kernel::chain;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::raw::raise_open_files;
 
-use super::error::{AppError, system};
+use super::error::{AppError, system_error};
 use crate::doctor::disk::is_in_memory;
 
-/// A director whose kernel has no IPVS runs all the same: it votes, it may hold VIPs while there is no service, and a module may be loaded later.
+/// Logs a warning if the kernel has no IPVS. The director still runs: it votes, it may hold VIPs while there is no
+/// service, and the module may be loaded later.
 pub(super) async fn warn_without_ipvs() {
     if let Err(error) = Ipvs::open().await {
         let hint = error.hint().unwrap_or_default();
@@ -19,26 +20,26 @@ pub(super) async fn warn_without_ipvs() {
     }
 }
 
-/// Lets the agent open as many files as it may, and says how many: it keeps connections to other agents and to clients, and every probe needs one.
-pub(super) fn open_files() -> u64 {
-    /// The usual soft limit.
-    const USUAL: u64 = 1024;
+/// Raises the open file limit to its maximum and returns it. Connections to other agents and clients, and every probe,
+/// each need a file descriptor.
+pub(super) fn raise_open_file_limit() -> u64 {
+    const DEFAULT_SOFT_LIMIT: u64 = 1024;
     match raise_open_files() {
         Ok(files) => files,
         Err(error) => {
             tracing::warn!(%error, "cannot read the open file limit");
-            USUAL
+            DEFAULT_SOFT_LIMIT
         }
     }
 }
 
-/// Makes `run_dir`, and warns if it is on a disk.
-pub(super) fn make_run_dir(run_dir: &Path) -> Result<(), AppError> {
+/// Creates `run_dir`, and warns if it is on a disk.
+pub(super) fn create_run_dir(run_dir: &Path) -> Result<(), AppError> {
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o755)
         .create(run_dir)
-        .map_err(system(format!("create run_dir {}", run_dir.display())))?;
+        .map_err(system_error(format!("create run_dir {}", run_dir.display())))?;
     if !is_in_memory(run_dir) {
         tracing::warn!("{}", run_dir_on_disk(&run_dir.display().to_string()));
     }

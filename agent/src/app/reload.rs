@@ -18,82 +18,89 @@ use crate::scripts::Runner;
 use crate::telemetry::LogFilter;
 use crate::tls::credentials::{Credentials, TlsError};
 
-/// The files are read this often. Unlike a watch, that follows symbolic links and misses nothing.
-const LOOK: Duration = Duration::from_secs(10);
+/// Interval at which the files are reread. Unlike a file watch, polling follows symbolic links and misses no change.
+const FILE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Reloader {
     pub(super) path: PathBuf,
     /// The configuration in use.
     pub(super) config: watch::Sender<Arc<Config>>,
-    pub(super) programs: Arc<AllowedPrograms>,
+    pub(super) allowed_programs: Arc<AllowedPrograms>,
     pub(super) observer: Observer,
     pub(super) credentials: Option<Credentials>,
-    pub(super) log: LogFilter,
+    pub(super) log_filter: LogFilter,
     /// The last warning about the certificates, so that it is logged once.
-    pub(super) said: Option<String>,
+    pub(super) last_certificate_warning: Option<String>,
 }
 
-/// Reloads at SIGHUP, and checks the files regularly.
+/// Reloads the configuration on SIGHUP, and periodically checks the files for changes.
 pub(super) async fn run(reloader: Arc<Mutex<Reloader>>, mut hangups: Signal) {
-    let mut looks = interval(LOOK);
+    let mut ticks = interval(FILE_POLL_INTERVAL);
     loop {
         tokio::select! {
             Some(()) = hangups.recv() => drop(reloader.lock().await.reload().await),
-            _ = looks.tick() => reloader.lock().await.check_files().await,
+            _ = ticks.tick() => reloader.lock().await.check_files().await,
         }
     }
 }
 
 impl Reloader {
-    /// Fails unless the whole file is in use afterwards.
+    /// Reloads `agent.toml`. Fails unless the whole file is in effect afterwards.
     pub(super) async fn reload(&mut self) -> Result<(), String> {
         tracing::info!(path = %self.path.display(), "reloading the configuration");
         tls::forget_system_roots();
-        let result = self.apply().await;
-        self.said = None;
+        let result = self.apply_config().await;
+        self.last_certificate_warning = None;
         self.check_files().await;
         result.inspect_err(|error| tracing::error!(error, "cannot reload the configuration"))
     }
 
-    async fn load(&self) -> Result<Config, String> {
+    async fn load_config(&self) -> Result<Config, String> {
         let path = self.path.clone();
         let loaded = spawn_blocking(move || Config::load(&path)).await;
         loaded.map_err(|error| error.to_string())?.map_err(|error| chain(&error))
     }
 
-    async fn apply(&self) -> Result<(), String> {
-        let (fresh, running) = (self.load().await?, Arc::clone(&self.config.borrow()));
+    async fn apply_config(&self) -> Result<(), String> {
+        let (fresh, running) = (self.load_config().await?, Arc::clone(&self.config.borrow()));
         let log = &fresh.telemetry.log;
         if *log != running.telemetry.log {
-            self.log.replace(log).map_err(|error| format!("telemetry.log: {error}"))?;
+            self.log_filter.replace(log).map_err(|error| format!("telemetry.log: {error}"))?;
             self.config.send_modify(|config| Arc::make_mut(config).telemetry.log.clone_from(log));
             tracing::info!(log, "telemetry.log reloaded");
         }
         if fresh.scripts().next().is_some() {
             Runner::below(&running.run_dir).reload().await?;
         }
-        let (keys, next) = (waiting(&running, &fresh).join(", "), reloaded(&running, fresh));
+        let (restart_keys, next) = (
+            keys_needing_restart(&running, &fresh).join(", "),
+            merge_reloadable_settings(&running, fresh),
+        );
         let is_configured = |key: &str| match key.strip_prefix("notify.script.") {
             Some(name) => next.notify_scripts.contains_key(name),
             None => !next.notify.is_empty(),
         };
         self.observer
-            .notify
+            .notify_results
             .send_modify(|results| results.failing.retain(|(key, _), _| is_configured(key)));
-        self.programs.reload(&next);
+        self.allowed_programs.reload(&next);
         self.config.send_replace(Arc::new(next));
-        if keys.is_empty() {
+        if restart_keys.is_empty() {
             return Ok(());
         }
-        Err(format!("restart the agent to apply {keys}; any other changes were applied"))
+        Err(format!("restart the agent to apply {restart_keys}; any other changes were applied"))
     }
 
     async fn check_files(&mut self) {
-        let (fresh, running) = (self.load().await, Arc::clone(&self.config.borrow()));
+        let (fresh, running) = (self.load_config().await, Arc::clone(&self.config.borrow()));
         let warning = match fresh {
             Ok(fresh) if fresh == *running => None,
             Ok(fresh) => {
-                let verb = if waiting(&running, &fresh).is_empty() { "reload" } else { "restart" };
+                let verb = if keys_needing_restart(&running, &fresh).is_empty() {
+                    "reload"
+                } else {
+                    "restart"
+                };
                 Some(format!("agent.toml has changed; apply it with `systemctl {verb} lvs-agent`"))
             }
             // The error quotes the file, which may contain passwords.
@@ -102,30 +109,30 @@ impl Reloader {
                     .into(),
             ),
         };
-        self.observer.faults.send_modify(|faults| faults.config = warning);
-        self.look_at_certificates().await;
+        self.observer.faults.send_modify(|faults| faults.config_warning = warning);
+        self.reload_certificates().await;
     }
 
-    async fn look_at_certificates(&mut self) {
+    async fn reload_certificates(&mut self) {
         let Some(credentials) = self.credentials.clone() else { return };
-        let looked = credentials.clone();
-        // A file system that hangs must not stop a thread of the runtime.
-        let renewed = spawn_blocking(move || looked.renew()).await;
-        let news = match renewed {
-            Ok(renewed) => news(renewed, credentials.warning(SystemTime::now())),
+        let task_credentials = credentials.clone();
+        // A hung file system must not block a runtime thread.
+        let renewed = spawn_blocking(move || task_credentials.renew()).await;
+        let warning = match renewed {
+            Ok(renewed) => certificate_warning(renewed, credentials.warning(SystemTime::now())),
             Err(error) => Some(format!("cannot check the certificate files: {error}")),
         };
-        if news != self.said {
-            if let Some(news) = &news {
-                tracing::warn!("{news}");
+        if warning != self.last_certificate_warning {
+            if let Some(warning) = &warning {
+                tracing::warn!("{warning}");
             }
-            self.said = news;
+            self.last_certificate_warning = warning;
         }
     }
 }
 
-/// `running` with the keys of `fresh` that need no restart.
-fn reloaded(running: &Config, fresh: Config) -> Config {
+/// Returns `running` updated with the settings of `fresh` that need no restart.
+fn merge_reloadable_settings(running: &Config, fresh: Config) -> Config {
     let mut next = Config {
         notify: fresh.notify,
         notify_pools: fresh.notify_pools,
@@ -142,26 +149,31 @@ fn reloaded(running: &Config, fresh: Config) -> Config {
     next
 }
 
-/// What is to be said after a look at the certificates.
-fn news(renewed: Result<bool, TlsError>, ending: Option<String>) -> Option<String> {
+/// Returns the warning to log after a certificate reload: its error, an upcoming expiry, or both.
+fn certificate_warning(
+    renewed: Result<bool, TlsError>,
+    expiry_warning: Option<String>,
+) -> Option<String> {
     match renewed {
         Ok(true) => {
             tracing::info!("certificates reloaded; open connections are not affected");
-            ending
+            expiry_warning
         }
-        Ok(false) => ending,
+        Ok(false) => expiry_warning,
         Err(error) => {
-            let ending = ending.map(|ending| format!("; {ending}")).unwrap_or_default();
+            let expiry_warning = expiry_warning
+                .map(|expiry_warning| format!("; {expiry_warning}"))
+                .unwrap_or_default();
             Some(format!(
-                "cannot reload the certificates; keeping the previous ones: {}{ending}",
+                "cannot reload the certificates; keeping the previous ones: {}{expiry_warning}",
                 chain(&error)
             ))
         }
     }
 }
 
-/// Keys whose new values only a restart brings.
-fn waiting(running: &Config, fresh: &Config) -> Vec<&'static str> {
+/// Returns the changed keys that take effect only after a restart.
+fn keys_needing_restart(running: &Config, fresh: &Config) -> Vec<&'static str> {
     let (before, after) = (&running.telemetry, &fresh.telemetry);
     #[rustfmt::skip]
     let keys = [
@@ -190,35 +202,41 @@ fn waiting(running: &Config, fresh: &Config) -> Vec<&'static str> {
 mod tests {
     use super::*;
 
-    fn config(more: &str) -> Config {
+    fn config_with(extra_toml: &str) -> Config {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("agent.toml");
         let text = format!(
-            "name = \"lvs-1\"\nroles = [\"director\"]\naddresses = [\"192.0.2.1\"]\n{more}"
+            "name = \"lvs-1\"\nroles = [\"director\"]\naddresses = [\"192.0.2.1\"]\n{extra_toml}"
         );
         std::fs::write(&path, text).unwrap();
         Config::load(&path).unwrap()
     }
 
     #[test]
-    fn what_only_a_restart_brings_is_named() {
-        let running = config("");
-        assert_eq!(waiting(&running, &config("[telemetry]\nlog = \"debug\"")), [""; 0]);
+    fn changed_keys_that_need_restart_are_listed() {
+        let running = config_with("");
+        assert_eq!(
+            keys_needing_restart(&running, &config_with("[telemetry]\nlog = \"debug\"")),
+            [""; 0]
+        );
         let changed =
-            config("[listen]\ngrpc = \"0.0.0.0:8400\"\n[telemetry]\nlog_format = \"json\"");
-        assert_eq!(waiting(&running, &changed), ["listen", "advertise", "telemetry.log_format"]);
+            config_with("[listen]\ngrpc = \"0.0.0.0:8400\"\n[telemetry]\nlog_format = \"json\"");
+        assert_eq!(
+            keys_needing_restart(&running, &changed),
+            ["listen", "advertise", "telemetry.log_format"]
+        );
     }
 
     #[test]
-    fn a_file_that_cannot_be_used_is_said_with_the_end_that_it_was_to_prevent() {
+    fn failed_certificate_reload_warning_includes_upcoming_expiry() {
         let error = || TlsError::Unusable { reason: "the key is another one's".into() };
-        let ending = || Some("tls.cert expires in 3 days".to_owned());
-        assert_eq!(news(Ok(false), None), None);
-        assert_eq!(news(Ok(true), ending()), ending());
-        let said = news(Err(error()), ending()).unwrap();
+        let expiry_warning = || Some("tls.cert expires in 3 days".to_owned());
+        assert_eq!(certificate_warning(Ok(false), None), None);
+        assert_eq!(certificate_warning(Ok(true), expiry_warning()), expiry_warning());
+        let warning = certificate_warning(Err(error()), expiry_warning()).unwrap();
         assert!(
-            said.contains("another one's") && said.ends_with("; tls.cert expires in 3 days"),
-            "{said}"
+            warning.contains("another one's") && warning.ends_with("; tls.cert expires in 3 days"),
+            "{warning}"
         );
     }
 }

@@ -1,12 +1,11 @@
-//! What systemd asks of the agent, and what it is told.
+//! systemd integration: signal handling, state notifications and the watchdog.
 
 use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use super::error::{AppError, system};
+use super::error::{AppError, system_error};
 
-/// What people and systemd ask by.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -15,7 +14,7 @@ pub(super) struct Signals {
 
 impl Signals {
     pub(super) fn register() -> Result<Self, AppError> {
-        let register = |kind| signal(kind).map_err(system("register signal handlers"));
+        let register = |kind| signal(kind).map_err(system_error("register signal handlers"));
         Ok(Self {
             terminate: register(SignalKind::terminate())?,
             interrupt: register(SignalKind::interrupt())?,
@@ -23,21 +22,20 @@ impl Signals {
         })
     }
 
-    /// The way to be asked to read the configuration again, and the rest.
-    pub(super) fn split(self) -> (Signal, Stop) {
-        (self.hangup, Stop { terminate: self.terminate, interrupt: self.interrupt })
+    /// Splits the signals into the reload signal (SIGHUP) and the stop signals.
+    pub(super) fn split(self) -> (Signal, StopSignals) {
+        (self.hangup, StopSignals { terminate: self.terminate, interrupt: self.interrupt })
     }
 }
 
-/// What asks the agent to stop.
-pub(super) struct Stop {
+pub(super) struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Stop {
-    /// Waits for one, and returns its name.
-    pub(super) async fn asked(&mut self) -> &'static str {
+impl StopSignals {
+    /// Waits for a stop signal, and returns its name.
+    pub(super) async fn recv(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
@@ -45,20 +43,21 @@ impl Stop {
     }
 }
 
-/// Feeds systemd's watchdog, if there is one, for as long as the lease thread goes through its loop. `turns` counts its rounds, at least one a second.
-pub(super) async fn watchdog(turns: impl Fn() -> u64, shutdown: CancellationToken) {
-    let Some(patience) = sd_notify::watchdog_enabled() else {
+/// Feeds systemd's watchdog, if it is enabled, while the lease thread makes progress. `loop_count` returns that
+/// thread's number of iterations, which increases at least once a second.
+pub(super) async fn feed_watchdog(loop_count: impl Fn() -> u64, shutdown: CancellationToken) {
+    let Some(watchdog_timeout) = sd_notify::watchdog_enabled() else {
         shutdown.cancelled().await;
         return;
     };
-    let mut interval = tokio::time::interval(patience / 2);
-    let mut progress = Progress::default();
+    let mut interval = tokio::time::interval(watchdog_timeout / 2);
+    let mut progress = ProgressDetector::default();
     loop {
         tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
-            _ = interval.tick() => if progress.since_last(turns()) {
-                notify(&[NotifyState::Watchdog]);
+            _ = interval.tick() => if progress.has_advanced(loop_count()) {
+                notify_systemd(&[NotifyState::Watchdog]);
             } else {
                 tracing::error!("the thread that renews the VIP lease is stalled; skipping the watchdog notification so that systemd restarts the agent");
             },
@@ -66,17 +65,17 @@ pub(super) async fn watchdog(turns: impl Fn() -> u64, shutdown: CancellationToke
     }
 }
 
-/// Whether a counter has moved since it was last read.
+/// Detects whether a counter has changed since it was last read.
 #[derive(Debug, Default)]
-struct Progress(Option<u64>);
+struct ProgressDetector(Option<u64>);
 
-impl Progress {
-    fn since_last(&mut self, count: u64) -> bool {
+impl ProgressDetector {
+    fn has_advanced(&mut self, count: u64) -> bool {
         self.0.replace(count) != Some(count)
     }
 }
 
-pub(super) fn notify(state: &[NotifyState<'_>]) {
+pub(super) fn notify_systemd(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "cannot notify systemd");
     }
@@ -87,11 +86,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_count_that_goes_on_is_progress() {
-        let mut progress = Progress::default();
-        assert!(progress.since_last(0), "nothing to compare with yet");
-        assert!(!progress.since_last(0));
-        assert!(progress.since_last(1));
-        assert!(!progress.since_last(1));
+    fn unchanged_counter_is_not_progress() {
+        let mut progress = ProgressDetector::default();
+        assert!(progress.has_advanced(0), "nothing to compare with yet");
+        assert!(!progress.has_advanced(0));
+        assert!(progress.has_advanced(1));
+        assert!(!progress.has_advanced(1));
     }
 }

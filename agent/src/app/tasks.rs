@@ -1,4 +1,4 @@
-//! Starts the parts of the agent, and says which of them has ended.
+//! Spawns the agent's tasks, and reports which one has exited.
 
 use std::io;
 use std::thread;
@@ -7,55 +7,56 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet};
 
-use super::error::{AppError, system};
+use super::error::{AppError, system_error};
 
 /// The name and result of a task that has finished.
 pub(super) type TaskExit = (&'static str, Result<(), AppError>);
 
-/// Starts tasks, each with the name that an error gives it.
+/// Spawns tasks, each with a name for error messages.
 pub(super) struct Spawner<'a>(pub(super) &'a mut JoinSet<TaskExit>);
 
 impl Spawner<'_> {
-    pub(super) fn part(
+    pub(super) fn task(
         &mut self,
         name: &'static str,
-        part: impl Future<Output = ()> + Send + 'static,
+        future: impl Future<Output = ()> + Send + 'static,
     ) {
         self.0.spawn(async move {
-            part.await;
+            future.await;
             (name, Ok(()))
         });
     }
 
-    pub(super) fn fallible<E: Into<AppError>>(
+    pub(super) fn fallible_task<E: Into<AppError>>(
         &mut self,
         name: &'static str,
-        part: impl Future<Output = Result<(), E>> + Send + 'static,
+        future: impl Future<Output = Result<(), E>> + Send + 'static,
     ) {
-        self.0.spawn(async move { (name, part.await.map_err(Into::into)) });
+        self.0.spawn(async move { (name, future.await.map_err(Into::into)) });
     }
 
-    /// As [`Self::part`], on a thread of its own. For what does little, but often: beside others each of its tasks would wake a second thread to share the work.
-    pub(super) fn apart(
+    /// Like [`Self::task`], but on a dedicated thread. Intended for light but frequent work, where each subtask would
+    /// wake a second worker thread of the shared runtime.
+    pub(super) fn task_on_own_thread(
         &mut self,
         name: &'static str,
-        part: impl Future<Output = ()> + Send + 'static,
+        future: impl Future<Output = ()> + Send + 'static,
     ) {
-        let (end, ended) = oneshot::channel();
+        let (result_tx, result_rx) = oneshot::channel();
         let run = move || {
             let runtime = Builder::new_current_thread().enable_all().build();
-            let ran = runtime.map(|runtime| {
-                runtime.block_on(part);
+            let result = runtime.map(|runtime| {
+                runtime.block_on(future);
                 runtime.shutdown_background();
             });
-            // Nobody waits any more if the agent had to end without it.
-            let _waited = end.send(ran);
+            // The receiver is gone if the agent stopped without waiting for this thread.
+            let _waited = result_tx.send(result);
         };
         let thread = thread::Builder::new().name("apart".to_owned()).spawn(run);
-        self.fallible(name, async move {
-            let started = system(format!("start a thread for {name}"));
-            match (thread, ended.await) {
-                (Err(error), _) | (Ok(_), Ok(Err(error))) => Err(started(error)),
+        self.fallible_task(name, async move {
+            let spawn_error = system_error(format!("start a thread for {name}"));
+            match (thread, result_rx.await) {
+                (Err(error), _) | (Ok(_), Ok(Err(error))) => Err(spawn_error(error)),
                 (Ok(_), Ok(Ok(()))) => Ok(()),
                 (Ok(_), Err(_)) => Err(AppError::Ended { part: name }),
             }
@@ -63,8 +64,8 @@ impl Spawner<'_> {
     }
 }
 
-pub(super) fn why_ended(ended: Option<Result<TaskExit, JoinError>>) -> AppError {
-    match ended {
+pub(super) fn task_exit_error(exit: Option<Result<TaskExit, JoinError>>) -> AppError {
+    match exit {
         Some(Ok((_, Err(error)))) => error,
         Some(Ok((part, Ok(())))) => AppError::Ended { part },
         Some(Err(error)) => AppError::System {

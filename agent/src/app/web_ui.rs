@@ -1,44 +1,46 @@
-//! What the page needs before it is served: where it is, what browsers see, and who let them in.
+//! Prepares the web UI: its origin, its TLS certificate and its login sessions.
 
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 
-use super::error::{AppError, system};
+use super::error::{AppError, system_error};
 use crate::config::Config;
 use crate::pki::key_store::PAGE;
 use crate::ui::certificate::{Pair, UiCertificate};
 use crate::ui::sessions::Sessions;
 
-/// The way to the page of this node; `None`: it serves none. `certified`: the fleet has certificates, so the page has TLS.
-pub(super) fn sessions(
+/// Opens the web UI's session store, or returns `None` if this node has no web UI. The web UI uses TLS if the fleet
+/// does (`uses_tls`).
+pub(super) fn open_sessions(
     config: &Config,
     fleet: &str,
-    certified: bool,
+    uses_tls: bool,
 ) -> Result<Option<Sessions>, AppError> {
     let Some(listen) = config.listen.page else { return Ok(None) };
     let dir = config.data_dir.join(PAGE);
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-    made.map_err(system(format!("create {}", dir.display())))?;
-    let shown = match &config.page.files {
-        _ if !certified => None,
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+    created.map_err(system_error(format!("create {}", dir.display())))?;
+    let certificate = match &config.page.files {
+        _ if !uses_tls => None,
         Some((cert, key)) => {
             Some(UiCertificate::given(Pair { cert: cert.clone(), key: key.clone() })?)
         }
-        None => Some(UiCertificate::own(&dir, names(config, listen))?),
+        None => Some(UiCertificate::own(&dir, certificate_names(config, listen))?),
     };
-    let scheme = if certified { "https" } else { "http" };
-    let origin = format!("{scheme}://{}", host(config, listen));
-    let failed =
-        |error: io::Error| system(format!("store the session key in {}", dir.display()))(error);
-    Sessions::open(fleet, &dir.join("secret"), origin, shown.map(Arc::new))
+    let scheme = if uses_tls { "https" } else { "http" };
+    let origin = format!("{scheme}://{}", ui_host(config, listen));
+    let to_app_error = |error: io::Error| {
+        system_error(format!("store the session key in {}", dir.display()))(error)
+    };
+    Sessions::open(fleet, &dir.join("secret"), origin, certificate.map(Arc::new))
         .map(Some)
-        .map_err(failed)
+        .map_err(to_app_error)
 }
 
-/// Where browsers find it.
-fn host(config: &Config, listen: SocketAddr) -> String {
+/// Returns the host and port at which browsers reach the web UI.
+fn ui_host(config: &Config, listen: SocketAddr) -> String {
     match &config.page.name {
         Some(name) => format!("{name}:{}", listen.port()),
         None if listen.ip().is_unspecified() => {
@@ -48,8 +50,8 @@ fn host(config: &Config, listen: SocketAddr) -> String {
     }
 }
 
-/// All that somebody may type; the first names the certificate.
-fn names(config: &Config, listen: SocketAddr) -> Vec<String> {
+/// Returns all names and addresses under which the web UI may be opened. The first one is the certificate's subject.
+fn certificate_names(config: &Config, listen: SocketAddr) -> Vec<String> {
     let addresses =
         config.addresses.iter().copied().chain([config.advertise.grpc.ip(), listen.ip()]);
     let addresses = addresses.filter(|it| !it.is_unspecified()).map(|it| it.to_string());
@@ -67,10 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn browsers_are_sent_where_they_get_an_answer() {
-        let config = |more: &str| {
-            let least = "name = \"lvs-1\"\nroles = [\"director\"]\naddresses = [\"192.0.2.1\", \"2001:db8::1\"]\n";
-            Config::read(&format!("{least}{more}")).unwrap()
+    fn ui_host_and_certificate_names_use_reachable_addresses() {
+        let config = |extra_toml: &str| {
+            let minimal_toml = "name = \"lvs-1\"\nroles = [\"director\"]\naddresses = [\"192.0.2.1\", \"2001:db8::1\"]\n";
+            Config::read(&format!("{minimal_toml}{extra_toml}")).unwrap()
         };
         let cases = [
             ("[listen]\npage = \"0.0.0.0:7403\"", "192.0.2.1:7403"),
@@ -82,11 +84,11 @@ mod tests {
         ];
         for (text, expected) in cases {
             let config = config(text);
-            assert_eq!(host(&config, config.listen.page.unwrap()), expected);
+            assert_eq!(ui_host(&config, config.listen.page.unwrap()), expected);
         }
         let named = config(cases[2].0);
         assert_eq!(
-            names(&named, named.listen.page.unwrap()),
+            certificate_names(&named, named.listen.page.unwrap()),
             ["lvs.example.org", "lvs-1", "192.0.2.1", "2001:db8::1"]
         );
     }

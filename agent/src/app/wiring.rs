@@ -8,8 +8,8 @@ use lvsmesh_kernel::Linux;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::optional_listener::bound;
-use super::preflight::open_files;
+use super::optional_listener::bind_with_retry;
+use super::preflight::raise_open_file_limit;
 use super::tasks::Spawner;
 use crate::api::Api;
 use crate::api::{ChangeHandles, Handles, PoolSync, Traces};
@@ -49,9 +49,9 @@ pub(super) struct Wiring {
     pub(super) handles: Handles,
     local: Arc<LocalNode>,
     metrics: Sources,
-    rounds: watch::Sender<Option<RoutedRound>>,
+    routed_rounds: watch::Sender<Option<RoutedRound>>,
     /// The claimed VIP groups whose routes are installed.
-    routed: watch::Sender<BTreeSet<String>>,
+    groups_with_routes: watch::Sender<BTreeSet<String>>,
 }
 
 impl Wiring {
@@ -67,7 +67,7 @@ impl Wiring {
         let metrics = Sources {
             served: fleet.serving.subscribe(),
             observer: local.observer.clone(),
-            survival: local.survival.clone(),
+            survival: local.failover_readiness.clone(),
             raft: fleet.raft.clone(),
             lease: fleet.lease.clone(),
             report: local.report.clone(),
@@ -75,8 +75,8 @@ impl Wiring {
             credentials: local.credentials.clone(),
             traffic: Traffic::new(config.telemetry.real_servers),
             exemplars: telemetry.exemplars(),
-            undelivered: local.undelivered.clone(),
-            unpublished: local.unpublished.clone(),
+            undelivered: local.notification_failures.clone(),
+            unpublished: local.registry_failures.clone(),
             node: config.name.clone(),
         };
         let sources = metrics.clone();
@@ -85,18 +85,19 @@ impl Wiring {
             async move { metrics::endpoint::text(&sources).await }
         });
         let (shutdown, rate_limit) = (CancellationToken::new(), RateLimiter::default());
-        let owned = OwnerRecord::below(&config.data_dir).or_below(&config.run_dir);
+        let owner_record =
+            OwnerRecord::in_data_dir(&config.data_dir).with_fallback_dir(&config.run_dir);
         let kernel = KernelReader {
             fleet: fleet.clone(),
-            owned,
+            owner_record,
             probe_templates: local.observer.probe_templates.subscribe(),
         };
-        let rounds = watch::Sender::default();
+        let routed_rounds = watch::Sender::default();
         let handles = Handles {
             pki: Pki {
                 fleet: fleet.clone(),
                 credentials: local.credentials.clone(),
-                keys: local.keys.clone(),
+                keys: local.key_store.clone(),
                 lease_keyring: local.lease_keyring.clone(),
                 certificate_lifetime: config.certificate_lifetime,
                 rate_limit: rate_limit.clone(),
@@ -109,17 +110,17 @@ impl Wiring {
             },
             changes: ChangeHandles { fleet: fleet.clone(), observer: local.observer.clone() },
             handover: vip_handover::Handover {
-                config: local.reloaded.clone(),
+                config: local.current_config.clone(),
                 fleet: fleet.clone(),
                 report: local.report.clone(),
                 tracked: local.tracked.clone(),
                 failback: local.failback.clone(),
                 observer: local.observer.clone(),
-                survival: local.survival.clone(),
+                readiness: local.failover_readiness.clone(),
             },
             hash_order: hash_scheduler_sync::HashOrder {
                 fleet: fleet.clone(),
-                rounds: rounds.subscribe(),
+                rounds: routed_rounds.subscribe(),
                 routes: local.observer.routes.subscribe(),
                 report: local.report.clone(),
             },
@@ -128,11 +129,11 @@ impl Wiring {
             doctor: Doctor {
                 fleet: fleet.clone(),
                 config: Arc::clone(config),
-                differences: Arc::clone(&local.differences),
+                differences: Arc::clone(&local.config_differences),
                 credentials: local.credentials.clone(),
                 report: local.report.clone(),
                 observer: local.observer.clone(),
-                survival: local.survival.clone(),
+                survival: local.failover_readiness.clone(),
             },
             ui: WebUi {
                 fleet: fleet.clone(),
@@ -143,7 +144,7 @@ impl Wiring {
                 shutdown: shutdown.clone(),
             },
             reconcile_report: local.report.clone(),
-            clones: local.clones.clone(),
+            clones: local.clone_detector.clone(),
             resignations: watch::Sender::default(),
             programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             fleet,
@@ -151,24 +152,34 @@ impl Wiring {
             diagnostics,
             shutdown,
         };
-        Self { handles, local, metrics, rounds, routed: watch::Sender::default() }
+        Self {
+            handles,
+            local,
+            metrics,
+            routed_rounds,
+            groups_with_routes: watch::Sender::default(),
+        }
     }
 
     fn fleet(&self) -> FleetHandle {
         self.handles.fleet.clone()
     }
 
-    fn stop(&self) -> CancellationToken {
+    fn shutdown_token(&self) -> CancellationToken {
         self.handles.shutdown.clone()
     }
 
-    /// Delays a task that only directors and voters need until this node is one, so that it never wakes up an ordinary real server.
-    fn once_needed<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
-        let (director, stop) = (self.is_director(), self.stop());
+    /// Delays a task that only directors and voters need until this node is one, so that it never wakes up an ordinary
+    /// real server.
+    fn when_director_or_voter<F: Future<Output = ()>>(
+        &self,
+        task: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let (is_director, stop) = (self.is_director(), self.shutdown_token());
         let mut status = self.handles.fleet.raft.status.clone();
         async move {
             let needed =
-                async { status.wait_for(|status| director || status.is_voter()).await.is_ok() };
+                async { status.wait_for(|status| is_director || status.is_voter()).await.is_ok() };
             match stop.run_until_cancelled(needed).await {
                 Some(true) => task.await,
                 Some(false) | None => stop.cancelled().await,
@@ -176,9 +187,9 @@ impl Wiring {
         }
     }
 
-    /// Cancels a task at shutdown.
-    fn until_stopped<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
-        let stop = self.stop();
+    /// Wraps a task so that it is cancelled at shutdown.
+    fn until_shutdown<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let stop = self.shutdown_token();
         async move {
             stop.run_until_cancelled(task).await;
         }
@@ -188,8 +199,8 @@ impl Wiring {
         self.local.config.roles.contains(&Role::Director)
     }
 
-    /// Starts what programs the kernel. Returns the state of the links.
-    pub(super) fn reconciler(
+    /// Spawns the tasks that program the kernel. Returns the state of the network links.
+    pub(super) fn spawn_reconciler(
         &self,
         spawn: &mut Spawner<'_>,
         kernel: Linux,
@@ -198,13 +209,13 @@ impl Wiring {
     ) -> watch::Receiver<reconcile::Links> {
         let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
         let (links_sender, links) = watch::channel(reconcile::Links::default());
-        let (news_sender, news) = mpsc::channel(reconcile::NEWS);
-        let (unordered, out_of_order) = mpsc::channel(1);
+        let (kernel_events_tx, kernel_events) = mpsc::channel(reconcile::NEWS);
+        let (reinsert_tx, reinsert_rx) = mpsc::channel(1);
         let served = fleet.serving.subscribe();
-        let probed = self.local.observer.routed_results.subscribe();
+        let routed_results = self.local.observer.routed_results.subscribe();
         let initial = reconcile::local_health_overlay::overlay(
             served.borrow().clone(),
-            &probed.borrow().failures,
+            &routed_results.borrow().failures,
         );
         let (applied_sender, applied) = watch::channel(initial);
         let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
@@ -215,11 +226,11 @@ impl Wiring {
                 self.local.tracked.subscribe(),
                 published,
             );
-            spawn.part("mandatory tracking", self.until_stopped(mandatory));
+            spawn.task("mandatory tracking", self.until_shutdown(mandatory));
             let (sender, routing_state) = watch::channel(applied.borrow().clone());
             let rollback =
                 routing_rollback::run(self.fleet(), sender, self.local.observer.faults.clone());
-            spawn.part("rollback of routes", self.until_stopped(rollback));
+            spawn.task("rollback of routes", self.until_shutdown(rollback));
             let routing = reconcile::routing::Routing {
                 interfaces: interfaces.clone(),
                 applied: routing_state,
@@ -228,42 +239,54 @@ impl Wiring {
                 guard: guard.clone(),
                 faults,
             };
-            spawn.part("VIP routes", routing.run_reporting(self.routed.clone(), self.stop()));
+            spawn.task(
+                "VIP routes",
+                routing.run_reporting(self.groups_with_routes.clone(), self.shutdown_token()),
+            );
             let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),
-                rounds: self.rounds.subscribe(),
+                rounds: self.routed_rounds.subscribe(),
                 tracked: self.local.tracked.clone(),
                 probed: self.local.observer.routed_results.subscribe(),
                 daemon: self.local.config.routing.clone(),
                 hash_order: self.handles.hash_order.clone(),
-                put_back: unordered.clone(),
+                put_back: reinsert_tx.clone(),
                 routes: self.local.observer.routes.clone(),
             };
-            spawn.part("routed VIPs", routed_vips::run(routed, self.stop()));
+            spawn.task("routed VIPs", routed_vips::run(routed, self.shutdown_token()));
         }
         let reconciler = Reconciler {
             routing: routing_faults,
             own: fleet.identity.id,
             interfaces: interfaces.clone(),
             kernel,
-            record: self.handles.kernel.owned.clone(),
+            record: self.handles.kernel.owner_record.clone(),
             applied,
             links: links.clone(),
-            news,
-            out_of_order,
+            news: kernel_events,
+            out_of_order: reinsert_rx,
             lease: fleet.lease.clone(),
             guard,
             report,
-            routed: self.rounds.clone(),
+            routed: self.routed_rounds.clone(),
         };
-        spawn.part(
+        spawn.task(
             "local failures",
-            reconcile::local_health_overlay::run(served, probed, applied_sender, self.stop()),
+            reconcile::local_health_overlay::run(
+                served,
+                routed_results,
+                applied_sender,
+                self.shutdown_token(),
+            ),
         );
-        spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
-        let (mut applied, stop) = (reconciler.applied.clone(), self.stop());
-        spawn.fallible("reconciler", async move {
-            // A joining node knows only the members, while its kernel may be serving.
+        spawn.task(
+            "kernel monitor",
+            reconcile::monitor(links_sender, kernel_events_tx, self.shutdown_token()),
+        );
+        let (mut applied, stop) = (reconciler.applied.clone(), self.shutdown_token());
+        spawn.fallible_task("reconciler", async move {
+            // Wait for the first applied entry: a joining node has only the member list, while its kernel may already
+            // be serving.
             let joined =
                 async { applied.wait_for(|applied| applied.state.applied() > 0).await.is_ok() };
             match stop.run_until_cancelled(joined).await {
@@ -271,87 +294,114 @@ impl Wiring {
                 Some(false) | None => Ok(()),
             }
         });
-        spawn.part(
+        spawn.task(
             "hash order",
-            self.once_needed(hash_scheduler_sync::run(
+            self.when_director_or_voter(hash_scheduler_sync::run(
                 self.handles.hash_order.clone(),
-                unordered,
-                self.stop(),
+                reinsert_tx,
+                self.shutdown_token(),
             )),
         );
         links
     }
 
-    pub(super) fn health_checks(
+    pub(super) fn spawn_health_checks(
         &self,
         spawn: &mut Spawner<'_>,
         links: watch::Receiver<reconcile::Links>,
     ) {
-        let LocalNode { config, serving, observer, opinion, tracked, .. } = &*self.local;
-        let means = health::CheckResources {
+        let LocalNode { config, serving, observer, health_view, tracked, .. } = &*self.local;
+        let resources = health::CheckResources {
             own: self.local.identity.id,
-            files: open_files(),
+            files: raise_open_file_limit(),
             programs: Arc::clone(&self.handles.programs),
             channels: self.handles.fleet.channels.clone(),
         };
         let standby = health::standby_probing::run(
             serving.clone(),
-            means.clone(),
-            Arc::clone(opinion),
+            resources.clone(),
+            Arc::clone(health_view),
             observer.routed_results.clone(),
-            self.stop(),
+            self.shutdown_token(),
         );
-        let probes = health::run(serving.clone(), means, observer.checks.clone(), self.stop());
-        spawn.apart("health checks", async { ((), ()) = tokio::join!(probes, standby) });
+        let probes = health::run(
+            serving.clone(),
+            resources,
+            observer.check_progress.clone(),
+            self.shutdown_token(),
+        );
+        spawn.task_on_own_thread("health checks", async {
+            ((), ()) = tokio::join!(probes, standby)
+        });
         let (run_dir, results) = (config.run_dir.clone(), observer.routed_results.subscribe());
-        spawn.part("saved failures", health::saved_failures::run(run_dir, results, self.stop()));
-        spawn.part("slow start", slow_start::run(serving.clone(), self.stop()));
-        spawn.part(
+        spawn.task(
+            "saved failures",
+            health::saved_failures::run(run_dir, results, self.shutdown_token()),
+        );
+        spawn.task("slow start", slow_start::run(serving.clone(), self.shutdown_token()));
+        spawn.task(
             "tracking",
-            self.until_stopped(health::track::follow(
-                self.local.reloaded.clone(),
+            self.until_shutdown(health::track::follow(
+                self.local.current_config.clone(),
                 tracked.clone(),
                 links,
             )),
         );
     }
 
-    /// Starts discovery, publishing and notifications. `stopping` turns true before the handover of a clean stop.
-    pub(super) fn integrations(&self, spawn: &mut Spawner<'_>, stopping: &watch::Receiver<bool>) {
-        let LocalNode { config, serving, observer, remarks, undelivered, unpublished, .. } =
-            &*self.local;
+    /// Spawns discovery, publishing and notifications. `stopping` becomes true before the handover of a clean shutdown.
+    pub(super) fn spawn_integrations(
+        &self,
+        spawn: &mut Spawner<'_>,
+        stopping: &watch::Receiver<bool>,
+    ) {
+        let LocalNode {
+            config,
+            serving,
+            observer,
+            discovery_warnings,
+            notification_failures,
+            registry_failures,
+            ..
+        } = &*self.local;
         let secrets = || Secrets::below(&config.secrets);
-        let pushed = self.handles.pools.push_queues.clone();
-        spawn.part(
+        let push_queues = self.handles.pools.push_queues.clone();
+        spawn.task(
             "discovery",
-            discovery::run(self.fleet(), remarks.clone(), pushed, secrets(), self.stop()),
+            discovery::run(
+                self.fleet(),
+                discovery_warnings.clone(),
+                push_queues,
+                secrets(),
+                self.shutdown_token(),
+            ),
         );
-        spawn.part(
+        spawn.task(
             "publishing",
             service_registration::run(
                 self.fleet(),
                 observer.clone(),
-                unpublished.clone(),
+                registry_failures.clone(),
                 secrets(),
-                self.stop(),
+                self.shutdown_token(),
             ),
         );
-        spawn.part(
+        spawn.task(
             "notifications",
             delivery::run(
                 serving.clone(),
                 observer.clone(),
-                undelivered.clone(),
+                notification_failures.clone(),
                 secrets(),
-                self.stop(),
+                self.shutdown_token(),
             ),
         );
 
         let hooks = hooks::Hooks {
-            routed: self.routed.clone(),
+            routed: self.groups_with_routes.clone(),
             fleet: self.fleet(),
-            config: self.local.reloaded.clone(),
-            results: observer.notify.clone(),
+            config: self.local.current_config.clone(),
+            results: observer.notify_results.clone(),
             report: self.local.report.clone(),
             tracked: self.local.tracked.clone(),
         };
@@ -367,26 +417,27 @@ impl Wiring {
         };
         let scripts = hooks::Subscriber::of_scripts(&config.notify_scripts, stopping);
         for subscriber in [command, fifo].into_iter().chain(scripts) {
-            spawn.part("notify hooks", hooks::run(subscriber, hooks.clone(), self.stop()));
+            spawn
+                .task("notify hooks", hooks::run(subscriber, hooks.clone(), self.shutdown_token()));
         }
     }
 
-    pub(super) fn pki(&self, spawn: &mut Spawner<'_>) {
+    pub(super) fn spawn_pki_tasks(&self, spawn: &mut Spawner<'_>) {
         let pki = || self.handles.pki.clone();
-        spawn.part("certificate renewal", renewal::run(pki(), self.stop()));
-        spawn.part("lease keys", lease_key_sync::run(pki(), self.stop()));
-        spawn.part("key rotation", rotation::run(pki(), self.stop()));
+        spawn.task("certificate renewal", renewal::run(pki(), self.shutdown_token()));
+        spawn.task("lease keys", lease_key_sync::run(pki(), self.shutdown_token()));
+        spawn.task("key rotation", rotation::run(pki(), self.shutdown_token()));
     }
 
-    pub(super) fn controllers(&self, spawn: &mut Spawner<'_>, telemetry: &Telemetry) {
+    pub(super) fn spawn_controllers(&self, spawn: &mut Spawner<'_>, telemetry: &Telemetry) {
         let LocalNode { identity, config, raft, serving, lease, report, observer, .. } =
             &*self.local;
-        let (handles, stop) = (&self.handles, || self.stop());
-        let (own, name, interfaces) = (identity.id, &identity.name, &config.interfaces);
-        spawn.part(
+        let (handles, stop) = (&self.handles, || self.shutdown_token());
+        let (own_id, name, interfaces) = (identity.id, &identity.name, &config.interfaces);
+        spawn.task(
             "election priority",
             election_priority::run(
-                own,
+                own_id,
                 interfaces.clone(),
                 raft.clone(),
                 report.clone(),
@@ -398,8 +449,8 @@ impl Wiring {
             fleet: self.fleet(),
             resignations: handles.resignations.clone(),
         };
-        spawn.part("membership", membership::run(membership, stop()));
-        let inquiry = MembershipCheck {
+        spawn.task("membership", membership::run(membership, stop()));
+        let membership_check = MembershipCheck {
             identity: Arc::clone(identity),
             incarnation: handles.fleet.incarnation,
             raft: raft.clone(),
@@ -407,18 +458,19 @@ impl Wiring {
             patience: handles.fleet.timeouts.answer,
             membership: handles.fleet.membership.clone(),
         };
-        spawn.part("status reports", status_reports::collect(self.fleet(), stop()));
+        spawn.task("status reports", status_reports::run_collector(self.fleet(), stop()));
         let consent = sole_voter_consent::run(self.fleet(), observer.faults.clone());
-        spawn.part("sole voter consent", self.once_needed(self.until_stopped(consent)));
+        spawn.task("sole voter consent", self.when_director_or_voter(self.until_shutdown(consent)));
         let comparison = divergence::run(self.fleet(), observer.faults.clone());
-        spawn.part("divergence check", self.once_needed(self.until_stopped(comparison)));
-        spawn.part("idle channels", handles.fleet.channels.clone().close_idle(stop()));
-        spawn.part("membership check", removal_detection::run(inquiry, stop()));
-        spawn.part("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
-        spawn.part("override expiry", override_expiry::run(serving.clone(), name.clone(), stop()));
-        spawn.part(
+        spawn
+            .task("divergence check", self.when_director_or_voter(self.until_shutdown(comparison)));
+        spawn.task("idle channels", handles.fleet.channels.clone().close_idle(stop()));
+        spawn.task("membership check", removal_detection::run(membership_check, stop()));
+        spawn.task("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
+        spawn.task("override expiry", override_expiry::run(serving.clone(), name.clone(), stop()));
+        spawn.task(
             "automatic rollback",
-            self.once_needed(auto_rollback::run(
+            self.when_director_or_voter(auto_rollback::run(
                 raft.clone(),
                 observer.clone(),
                 name.clone(),
@@ -429,46 +481,56 @@ impl Wiring {
             fleet: self.fleet(),
             report: report.clone(),
         };
-        spawn.part("readiness report", real_server_readiness::run(reporter, stop()));
+        spawn.task("readiness report", real_server_readiness::run(reporter, stop()));
         let monitor = cluster_event_recorder::EventMonitor {
             fleet: self.fleet(),
-            undelivered: self.local.undelivered.clone(),
-            unpublished: self.local.unpublished.clone(),
+            notification_failures: self.local.notification_failures.clone(),
+            registry_failures: self.local.registry_failures.clone(),
             observer: observer.clone(),
         };
-        spawn.part("event monitor", self.once_needed(cluster_event_recorder::run(monitor, stop())));
-        spawn.part("failback", self.once_needed(failback::run(handles.handover.clone(), stop())));
-        spawn.part(
+        spawn.task(
+            "event monitor",
+            self.when_director_or_voter(cluster_event_recorder::run(monitor, stop())),
+        );
+        spawn.task(
+            "failback",
+            self.when_director_or_voter(failback::run(handles.handover.clone(), stop())),
+        );
+        spawn.task(
             "ranking",
-            self.once_needed(director_ranking::run(
+            self.when_director_or_voter(director_ranking::run(
                 handles.handover.clone(),
                 config.track.interval,
                 stop(),
             )),
         );
-        spawn.part(
+        spawn.task(
             "failover traces",
-            self.once_needed(failover_trace::run(self.fleet(), telemetry.tracer(), stop())),
+            self.when_director_or_voter(failover_trace::run(
+                self.fleet(),
+                telemetry.tracer(),
+                stop(),
+            )),
         );
         let prober = failover_readiness::Prober {
             fleet: self.fleet(),
-            config: self.local.reloaded.clone(),
-            survival: self.local.survival.clone(),
+            config: self.local.current_config.clone(),
+            readiness: self.local.failover_readiness.clone(),
             doctor: handles.doctor.clone(),
         };
-        spawn.part("failover readiness", failover_readiness::run(prober, stop()));
+        spawn.task("failover readiness", failover_readiness::run(prober, stop()));
         if self.is_director() {
-            spawn.part("data path", handles.data_path.clone().run(stop()));
-            // Listing routes and addresses blocks.
-            spawn.apart(
+            spawn.task("data path", handles.data_path.clone().run(stop()));
+            // On its own thread, because listing routes and addresses blocks.
+            spawn.task_on_own_thread(
                 "uplink probes",
                 uplinks::run(raft.clone(), interfaces.clone(), observer.clone(), stop()),
             );
         }
     }
 
-    /// Starts the gRPC server, the metrics endpoint and exporter, and the web UI.
-    pub(super) fn servers(
+    /// Spawns the gRPC server, the metrics endpoint and exporter, and the web UI.
+    pub(super) fn spawn_servers(
         &self,
         spawn: &mut Spawner<'_>,
         api: Api,
@@ -479,27 +541,29 @@ impl Wiring {
         let sources = || self.metrics.clone();
         if let Some(meter) = telemetry.meter() {
             metrics::export(&meter, &self.metrics);
-            spawn.part("IPVS counters", sources().keep_counting(self.stop()));
+            spawn.task("IPVS counters", sources().keep_counting(self.shutdown_token()));
         }
         let (listen, faults) = (&self.local.config.listen, &self.local.observer.faults);
         if let Some((first, address)) = ui.zip(listen.page) {
-            let listener = bound("page", first, move || UiListener::bind(address), faults.clone());
-            let (ui, stop) = (self.handles.ui.clone(), self.stop());
-            spawn.part("web UI", async move {
+            let listener =
+                bind_with_retry("page", first, move || UiListener::bind(address), faults.clone());
+            let (ui, stop) = (self.handles.ui.clone(), self.shutdown_token());
+            spawn.task("web UI", async move {
                 if let Some(listener) = stop.run_until_cancelled(listener).await {
                     listener.serve(ui).await;
                 }
             });
         }
-        let (address, metrics, stop) = (listen.metrics, sources(), self.stop());
-        let endpoint = bound("metrics", endpoint, move || Endpoint::bind(address), faults.clone());
-        spawn.part("metrics endpoint", async move {
+        let (address, metrics, stop) = (listen.metrics, sources(), self.shutdown_token());
+        let endpoint =
+            bind_with_retry("metrics", endpoint, move || Endpoint::bind(address), faults.clone());
+        spawn.task("metrics endpoint", async move {
             if let Some(endpoint) = stop.run_until_cancelled(endpoint).await {
                 endpoint.serve(metrics, stop).await;
             }
         });
         let targets = metrics::scrape_targets::router(self.handles.fleet.raft.clone());
         let routes = metrics::endpoint::router(sources()).merge(targets);
-        spawn.fallible("gRPC server", api.serve(self.handles.clone(), routes));
+        spawn.fallible_task("gRPC server", api.serve(self.handles.clone(), routes));
     }
 }

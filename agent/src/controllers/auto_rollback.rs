@@ -1,6 +1,8 @@
-//! Takes a change back that nobody has confirmed in time, or with which a VIP group is down or a service has too little.
+//! Rolls back a change that is not confirmed in time, or that takes a VIP group down or leaves a service with too few
+//! real servers.
 //!
-//! *In*: the change on trial, and this node's monotonic clock. *Out*: from the leader, [`Command::Trial`]. [`lvsmesh_core::auto_rollback`] says what is due.
+//! The countdown uses this node's monotonic clock. Only the leader proposes [`Command::Trial`]. The decision logic is
+//! in [`lvsmesh_core::auto_rollback`].
 
 use std::time::Duration;
 
@@ -17,49 +19,66 @@ use crate::fleet::leader_task::Proposer;
 use crate::fleet::local_service_health::Observer;
 use crate::raft::{Applied, RaftHandle};
 
-/// Between two looks at a change on trial.
-const LOOK: Duration = Duration::from_millis(500);
+/// Interval between checks of a change that is awaiting confirmation.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Works on every node, so that each knows how much time is left when it comes to lead; until `shutdown` is cancelled. The node has that name.
-pub async fn run(raft: RaftHandle, observer: Observer, node: String, shutdown: CancellationToken) {
+/// Runs until `shutdown` is cancelled. Followers count down too, so that a new leader has the remaining time.
+/// `node_name` is this node's name.
+pub async fn run(
+    raft: RaftHandle,
+    observer: Observer,
+    node_name: String,
+    shutdown: CancellationToken,
+) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
-    let leads = move || {
+    let is_leader = move || {
         let status = status.borrow();
         status.settled && status.backed
     };
-    let lack = |state: &State| first_regression(state, &observer.facts(state));
-    shutdown.run_until_cancelled(keep(raft, state, leads, lack, &node, raw_now)).await;
+    let find_regression = |state: &State| first_regression(state, &observer.verdict_facts(state));
+    shutdown
+        .run_until_cancelled(run_countdown(
+            raft,
+            state,
+            is_leader,
+            find_regression,
+            &node_name,
+            raw_now,
+        ))
+        .await;
 }
 
-/// Returns when the state will never change again.
-async fn keep<P: Proposer>(
+/// Counts down the change that is awaiting confirmation, and proposes its rollback when due. Returns when the state
+/// channel closes.
+async fn run_countdown<P: Proposer>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
-    leads: impl Fn() -> bool,
-    lack: impl Fn(&State) -> Option<String>,
-    node: &str,
+    is_leader: impl Fn() -> bool,
+    regression: impl Fn(&State) -> Option<String>,
+    node_name: &str,
     clock: impl Fn() -> Mono,
 ) {
     let mut countdown = Countdown::default();
     loop {
         let applied = state.borrow_and_update().state.clone();
-        let leads = leads();
-        let lack = if leads { lack(&applied) } else { None };
-        let due = countdown.poll(clock(), applied.pending_change(), lack.as_deref());
-        if let Some(due) = due.filter(|_| leads) {
-            let fate = due.into_update(format!("node/{node}"), unix_ms());
+        let is_leader = is_leader();
+        let regression = if is_leader { regression(&applied) } else { None };
+        let due = countdown.poll(clock(), applied.pending_change(), regression.as_deref());
+        if let Some(due) = due.filter(|_| is_leader) {
+            let decision = due.into_update(format!("node/{node_name}"), unix_ms());
             let revision = applied.revision();
-            tracing::info!(revision, ?fate, "a change is awaiting confirmation");
-            if let Err(error) = proposer.propose(Command::Trial { revision, fate }).await {
+            tracing::info!(revision, fate = ?decision, "a change is awaiting confirmation");
+            if let Err(error) = proposer.propose(Command::Trial { revision, fate: decision }).await
+            {
                 tracing::debug!(%error, "cannot record the status of an unconfirmed change in the Raft log, retrying");
             }
         }
         if let Some(trial) = applied.pending_change() {
-            // The countdown restarts with each entry about it, so that must be seen at once.
+            // Each log entry about the change restarts the countdown, so wake up for it immediately.
             let next = state.wait_for(|now| {
                 now.state.pending_change().is_none_or(|it| it.index != trial.index)
             });
-            if timeout(LOOK, next).await.is_ok_and(|changed| changed.is_err()) {
+            if timeout(CHECK_INTERVAL, next).await.is_ok_and(|changed| changed.is_err()) {
                 return;
             }
         } else if state.changed().await.is_err() {
@@ -85,17 +104,17 @@ mod tests {
     use super::*;
     use crate::fixtures::{LVS_2, TestFleet, WEB_1, document};
 
-    const WITHIN_MS: u64 = 3_600_000;
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const CONFIRM_WITHIN_MS: u64 = 3_600_000;
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// Applies what is proposed, as the log would.
+    /// Applies each proposal immediately, in place of the Raft log.
     #[derive(Clone)]
-    struct Log {
+    struct FakeLog {
         fleet: Arc<Mutex<TestFleet>>,
         state: watch::Sender<Applied>,
     }
 
-    impl Proposer for Log {
+    impl Proposer for FakeLog {
         async fn propose(&self, command: Command) -> Result<(), String> {
             let mut fleet = self.fleet.lock().unwrap();
             fleet.run(command);
@@ -104,23 +123,27 @@ mod tests {
         }
     }
 
-    /// The duty on a node whose clock and place a test sets.
-    struct Node {
+    /// A node that runs the controller, with a clock and a leadership flag that the test controls.
+    struct TestNode {
         clock: Arc<AtomicU64>,
-        looks: Arc<AtomicU64>,
-        leads: Arc<AtomicBool>,
-        seen: watch::Receiver<Applied>,
-        duty: JoinHandle<()>,
+        clock_reads: Arc<AtomicU64>,
+        leader_flag: Arc<AtomicBool>,
+        applied: watch::Receiver<Applied>,
+        task: JoinHandle<()>,
     }
 
-    impl Node {
-        /// With a change on trial that takes the service nothing.
-        fn new(fleet: TestFleet, leads: bool) -> Self {
-            Self::with(fleet, leads, |_| {})
+    impl TestNode {
+        /// Starts a node with a harmless change that is awaiting confirmation.
+        fn new(fleet: TestFleet, is_leader: bool) -> Self {
+            Self::with_setup(fleet, is_leader, |_| {})
         }
 
-        /// The same, after which something else happens.
-        fn with(mut fleet: TestFleet, leads: bool, then: impl Fn(&mut TestFleet)) -> Self {
+        /// Like [`Self::new`], but calls `after_change` on the fleet once the change is applied.
+        fn with_setup(
+            mut fleet: TestFleet,
+            leads: bool,
+            after_change: impl Fn(&mut TestFleet),
+        ) -> Self {
             let mut next = document();
             next.services[0].scheduler = Scheduler::Rr;
             let amend = Amend {
@@ -130,24 +153,28 @@ mod tests {
                 message: String::new(),
                 unix_ms: 0,
             };
-            let well =
+            let working_services =
                 lvsmesh_core::auto_rollback::healthy_targets(&fleet.state, &Facts::held(true));
-            assert_eq!(well, ["web", "vips/web"]);
-            fleet.run(Command::Try(TentativeChange { amend, within_ms: WITHIN_MS, well }));
-            then(&mut fleet);
-            let (state, seen) = watch::channel(fleet.applied());
-            let log = Log { fleet: Arc::new(Mutex::new(fleet)), state: state.clone() };
-            let (clock, looks) = (Arc::new(AtomicU64::new(7)), Arc::new(AtomicU64::new(0)));
-            let leads = Arc::new(AtomicBool::new(leads));
+            assert_eq!(working_services, ["web", "vips/web"]);
+            fleet.run(Command::Try(TentativeChange {
+                amend,
+                within_ms: CONFIRM_WITHIN_MS,
+                well: working_services,
+            }));
+            after_change(&mut fleet);
+            let (state, applied) = watch::channel(fleet.applied());
+            let log = FakeLog { fleet: Arc::new(Mutex::new(fleet)), state: state.clone() };
+            let (clock, clock_reads) = (Arc::new(AtomicU64::new(7)), Arc::new(AtomicU64::new(0)));
+            let leader_flag = Arc::new(AtomicBool::new(leads));
             let (now, count, is_leader) =
-                (Arc::clone(&clock), Arc::clone(&looks), Arc::clone(&leads));
-            let duty = tokio::spawn(async move {
+                (Arc::clone(&clock), Arc::clone(&clock_reads), Arc::clone(&leader_flag));
+            let task = tokio::spawn(async move {
                 let leads = || is_leader.load(Ordering::SeqCst);
                 let clock = || {
                     count.fetch_add(1, Ordering::SeqCst);
                     Mono(now.load(Ordering::SeqCst))
                 };
-                keep(
+                run_countdown(
                     log,
                     state.subscribe(),
                     leads,
@@ -157,61 +184,63 @@ mod tests {
                 )
                 .await;
             });
-            Self { clock, looks, leads, seen, duty }
+            Self { clock, clock_reads, leader_flag, applied, task }
         }
 
-        /// Lets so much time go by, and returns when the node has seen that.
-        async fn pass(&self, span: Duration) {
-            self.clock.fetch_add(nanos(span), Ordering::SeqCst);
-            let enough = self.looks.load(Ordering::SeqCst) + 2;
-            let looked = async {
-                while self.looks.load(Ordering::SeqCst) < enough {
-                    sleep(LOOK / 10).await;
+        /// Advances the clock by `duration`, and waits until the controller has read it.
+        async fn advance_clock(&self, duration: Duration) {
+            self.clock.fetch_add(nanos(duration), Ordering::SeqCst);
+            let expected_reads = self.clock_reads.load(Ordering::SeqCst) + 2;
+            let wait_for_reads = async {
+                while self.clock_reads.load(Ordering::SeqCst) < expected_reads {
+                    sleep(CHECK_INTERVAL / 10).await;
                 }
             };
-            timeout(PATIENCE, looked).await.expect("it looks at its clock");
+            timeout(TEST_TIMEOUT, wait_for_reads).await.expect("it looks at its clock");
         }
 
-        /// The revision that ends the trial.
-        async fn back(&mut self) -> RevisionSummary {
-            let back = self.seen.wait_for(|applied| applied.state.pending_change().is_none());
-            let back = timeout(PATIENCE, back).await.expect("it is taken back").unwrap();
-            assert_eq!(**back.state.document(), document());
-            self.duty.abort();
-            back.state.history().summaries().next_back().unwrap().clone()
+        /// Waits for the rollback, and returns the revision that it created.
+        async fn wait_for_rollback(&mut self) -> RevisionSummary {
+            let rolled_back =
+                self.applied.wait_for(|applied| applied.state.pending_change().is_none());
+            let rolled_back =
+                timeout(TEST_TIMEOUT, rolled_back).await.expect("it is taken back").unwrap();
+            assert_eq!(**rolled_back.state.document(), document());
+            self.task.abort();
+            rolled_back.state.history().summaries().next_back().unwrap().clone()
         }
     }
 
     #[tokio::test]
-    async fn a_node_that_comes_to_lead_takes_back_what_is_over_and_others_say_nothing() {
-        let mut node = Node::new(TestFleet::new(), false);
-        node.pass(Duration::ZERO).await;
-        node.pass(Duration::from_millis(WITHIN_MS)).await;
-        assert!(node.seen.borrow().state.pending_change().is_some(), "it does not lead");
-        node.leads.store(true, Ordering::SeqCst);
-        assert_eq!(node.back().await.author, "node/lvs-1");
+    async fn expired_change_is_rolled_back_only_after_node_becomes_leader() {
+        let mut node = TestNode::new(TestFleet::new(), false);
+        node.advance_clock(Duration::ZERO).await;
+        node.advance_clock(Duration::from_millis(CONFIRM_WITHIN_MS)).await;
+        assert!(node.applied.borrow().state.pending_change().is_some(), "it does not lead");
+        node.leader_flag.store(true, Ordering::SeqCst);
+        assert_eq!(node.wait_for_rollback().await.author, "node/lvs-1");
     }
 
     #[tokio::test]
-    async fn a_service_that_loses_its_real_servers_is_reason_enough() {
-        let well = Node::new(TestFleet::new(), true);
-        well.pass(GRACE).await;
-        well.pass(GRACE).await;
-        assert!(well.seen.borrow().state.pending_change().is_some(), "nothing is wrong");
-        well.duty.abort();
+    async fn change_is_rolled_back_when_service_loses_its_real_servers() {
+        let healthy = TestNode::new(TestFleet::new(), true);
+        healthy.advance_clock(GRACE).await;
+        healthy.advance_clock(GRACE).await;
+        assert!(healthy.applied.borrow().state.pending_change().is_some(), "nothing is wrong");
+        healthy.task.abort();
 
-        let unready = |fleet: &mut TestFleet| {
+        let make_unready = |fleet: &mut TestFleet| {
             for node in [LVS_2, WEB_1] {
                 let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
                 fleet.run(Command::Ready(Readiness { node, digest: 0, fault, items: None }));
             }
         };
-        let mut node = Node::with(TestFleet::new(), true, unready);
-        node.pass(Duration::ZERO).await;
-        assert!(node.seen.borrow().state.pending_change().is_some(), "not at once");
+        let mut node = TestNode::with_setup(TestFleet::new(), true, make_unready);
+        node.advance_clock(Duration::ZERO).await;
+        assert!(node.applied.borrow().state.pending_change().is_some(), "not at once");
         node.clock.fetch_add(nanos(GRACE), Ordering::SeqCst);
         assert_eq!(
-            node.back().await.message,
+            node.wait_for_rollback().await.message,
             "revision 2 was rolled back: service web has no real server that gets traffic"
         );
     }

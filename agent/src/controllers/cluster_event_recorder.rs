@@ -1,7 +1,8 @@
-//! Puts into the log what only the leader sees, so that everybody is told: who holds the VIPs, who does not answer, whose kernel others have changed.
+//! Records the leader's observations as events in the Raft log: which node holds the VIPs, which nodes are unreachable,
+//! and where kernel state has drifted.
 //!
-//! *In*: Raft's status, the tenure, and what each node says of itself. *Out*: [`Command::Seen`] with what is news to the replicated state.
-//! [`lvsmesh_core::events::NodeMonitor`] says which silence is one.
+//! Reads the Raft status, the tenure and each node's status, and proposes [`Command::Seen`] with the facts that the
+//! replicated state lacks. [`lvsmesh_core::events::NodeMonitor`] decides when a node counts as unreachable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,122 +20,140 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::external_clients::delivery_failures::DeliveryFailures;
-use crate::fleet::fleet_service_health::paths;
+use crate::fleet::fleet_service_health::path_faults_by_service;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
 
-/// Between two looks at what this node knows anyway.
-const LOOK: Duration = Duration::from_secs(1);
-/// Between two questions to every node.
-const ASK: Duration = Duration::from_secs(10);
-/// What the event monitor watches.
+/// Interval between evaluations of locally available state.
+const LOCAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between status queries to all nodes.
+const QUERY_INTERVAL: Duration = Duration::from_secs(10);
+/// Dependencies of the event recorder.
 #[derive(Clone, Debug)]
 pub struct EventMonitor {
     pub(crate) fleet: FleetHandle,
-    pub(crate) undelivered: DeliveryFailures,
-    pub(crate) unpublished: DeliveryFailures,
+    pub(crate) notification_failures: DeliveryFailures,
+    pub(crate) registry_failures: DeliveryFailures,
     pub(crate) observer: Observer,
 }
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(keep(&monitor)).await;
+    shutdown.run_until_cancelled(record_events(&monitor)).await;
 }
 
-async fn keep(monitor: &EventMonitor) {
-    let mut lookout = NodeMonitor::new(monitor.fleet.identity.id, monitor.fleet.timeouts.leader);
+async fn record_events(monitor: &EventMonitor) {
+    let mut node_monitor =
+        NodeMonitor::new(monitor.fleet.identity.id, monitor.fleet.timeouts.leader);
     let mut tenure = monitor.fleet.lease.tenure.clone();
-    let mut looks = interval(LOOK);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut asked = Instant::now();
+    let mut ticks = interval(LOCAL_CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut queried_at = Instant::now();
     let mut partners = Partners::default();
-    // By node: the failure of a notify script in its last answer.
-    let mut scripts: BTreeMap<NodeId, Option<String>> = BTreeMap::new();
+    // By node: the notify script failure in its last status response.
+    let mut script_failures: BTreeMap<NodeId, Option<String>> = BTreeMap::new();
     loop {
         tokio::select! {
             changed = tenure.changed() => if changed.is_err() { return },
-            _ = looks.tick() => {}
+            _ = ticks.tick() => {}
         }
         let status = monitor.fleet.raft.status.borrow().clone();
-        let holds = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
-        // The status of a node that cannot write does not change, though another may lead by now.
+        let is_holder = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
+        // The Raft status of a node with a failed log is stale: another node may be the leader by now.
         let leads =
-            if monitor.fleet.raft.fault().is_some() { Leads::Other } else { leads(&status) };
-        let facts = lookout.look(&Look {
+            if monitor.fleet.raft.fault().is_some() { Leads::Other } else { leadership(&status) };
+        let facts = node_monitor.look(&Look {
             now: raw_now(),
             unix_ms: unix_ms(),
             leads,
-            holds,
+            holds: is_holder,
             nodes: &status.voters.union(&status.learners).copied().collect(),
             heard: &status.heard,
         });
-        tell(&monitor.fleet, facts).await;
+        record_facts(&monitor.fleet, facts).await;
         let state = monitor.fleet.serving.state();
-        if monitor.fleet.serving.is_in_charge() && state.allows(Feature::FailureEvents) {
+        if monitor.fleet.serving.is_leader_or_holder() && state.allows(Feature::FailureEvents) {
             let recorded = &state.events().reported_state().failing;
-            scripts.insert(monitor.fleet.identity.id, monitor.observer.notify.borrow().reported());
-            let mut failing = failing(monitor, &state);
-            failing.extend(scripts.iter().filter_map(|(id, why)| {
+            script_failures.insert(
+                monitor.fleet.identity.id,
+                monitor.observer.notify_results.borrow().current_or_recent_failure(),
+            );
+            let mut failing = failing_components(monitor, &state);
+            failing.extend(script_failures.iter().filter_map(|(id, reason)| {
                 Some((
                     Partner::Target(format!("the scripts of {}", state.member(*id)?.name)),
-                    why.clone()?,
+                    reason.clone()?,
                 ))
             }));
-            tell(&monitor.fleet, partners.look(raw_now(), &failing, recorded)).await;
+            record_facts(&monitor.fleet, partners.look(raw_now(), &failing, recorded)).await;
         } else {
-            (partners, scripts) = Default::default();
+            (partners, script_failures) = Default::default();
         }
         if leads != Leads::Own {
-            monitor.observer.other_paths.send_modify(BTreeMap::clear);
+            monitor.observer.other_path_faults.send_modify(BTreeMap::clear);
         }
-        if holds && leads != Leads::Own {
-            let ask = asked.elapsed() >= ASK;
-            if ask {
-                asked = Instant::now();
+        if is_holder && leads != Leads::Own {
+            let is_query_due = queried_at.elapsed() >= QUERY_INTERVAL;
+            if is_query_due {
+                queried_at = Instant::now();
             }
-            without_quorum(&monitor.fleet, ask).await;
+            record_without_quorum(&monitor.fleet, is_query_due).await;
         }
-        if leads == Leads::Own && asked.elapsed() >= ASK {
-            asked = Instant::now();
-            let answers = monitor.fleet.statuses().await;
-            let others = answers.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
-            monitor.observer.other_paths.send_replace(paths(others.flat_map(|(_, answer)| answer)));
-            let answers = answers.into_iter().filter_map(|(id, answer)| Some((id, answer.ok()?)));
-            let answers = answers
-                .inspect(|(id, answer)| drop(scripts.insert(*id, answer.notify_failure.clone())));
-            tell(&monitor.fleet, answers.flat_map(|(id, answer)| said(id, answer)).collect()).await;
+        if leads == Leads::Own && queried_at.elapsed() >= QUERY_INTERVAL {
+            queried_at = Instant::now();
+            let responses = monitor.fleet.collect_statuses().await;
+            let others = responses.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
+            monitor
+                .observer
+                .other_path_faults
+                .send_replace(path_faults_by_service(others.flat_map(|(_, response)| response)));
+            let responses =
+                responses.into_iter().filter_map(|(id, response)| Some((id, response.ok()?)));
+            let responses = responses.inspect(|(id, response)| {
+                drop(script_failures.insert(*id, response.notify_failure.clone()))
+            });
+            record_facts(
+                &monitor.fleet,
+                responses.flat_map(|(id, response)| facts_from_status(id, response)).collect(),
+            )
+            .await;
         }
     }
 }
 
-/// What a holder without a quorum reports: that it holds, and with `ask`, which nodes answer.
-async fn without_quorum(fleet: &FleetHandle, ask: bool) {
-    tell(fleet, vec![Fact::Holds { node: fleet.identity.id, why: String::new() }]).await;
-    if ask {
-        let answers = fleet.answers().await.into_iter();
-        let facts = answers
-            .map(|(id, answer)| if answer.is_ok() { Fact::Answers(id) } else { Fact::Silent(id) });
-        tell(fleet, facts.collect()).await;
+/// Records the events of a holder without a quorum: that it holds the VIPs and, if `query_members` is set, which nodes
+/// are reachable.
+async fn record_without_quorum(fleet: &FleetHandle, query_members: bool) {
+    record_facts(fleet, vec![Fact::Holds { node: fleet.identity.id, why: String::new() }]).await;
+    if query_members {
+        let responses = fleet.query_members().await.into_iter();
+        let facts =
+            responses.map(
+                |(id, response)| {
+                    if response.is_ok() { Fact::Answers(id) } else { Fact::Silent(id) }
+                },
+            );
+        record_facts(fleet, facts.collect()).await;
     }
 }
 
-/// Puts what is news into the log. What is not committed is news the next time as well.
-async fn tell(fleet: &FleetHandle, mut facts: Vec<Fact>) {
+/// Submits the facts that the state does not have yet. Facts that fail to commit are still new on the next call.
+async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     let state = fleet.serving.state();
     // The leader has the lease even if no VIP needs it.
-    let about_holder = |fact: &Fact| matches!(fact, Fact::Holds { .. } | Fact::Unheld { .. });
+    let is_about_holder = |fact: &Fact| matches!(fact, Fact::Holds { .. } | Fact::Unheld { .. });
     facts.retain(|fact| {
-        state.is_news(fact) && !(about_holder(fact) && state.document().is_all_routed())
+        state.is_news(fact) && !(is_about_holder(fact) && state.document().is_all_routed())
     });
     if facts.is_empty() || !state.allows(Feature::Events) {
         return;
     }
     for fact in &mut facts {
         match fact {
-            Fact::Holds { why, .. } => *why = why_moved(fleet, &state).await,
-            Fact::Unheld { why } => *why = why_unheld(fleet, &state).await,
+            Fact::Holds { why: reason, .. } => *reason = failover_reason(fleet, &state).await,
+            Fact::Unheld { why: reason } => *reason = no_holder_reason(fleet, &state).await,
             Fact::Yields { .. }
             | Fact::Silent(_)
             | Fact::Answers(_)
@@ -154,29 +173,35 @@ async fn tell(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     }
 }
 
-/// The discovery sources, registries, notification targets and replicas that fail, each with the reason.
-fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
+/// Returns the failing discovery sources, registries, notification targets and replicas, each with the reason.
+fn failing_components(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
     let sources = state.document().pools.iter().filter_map(|pool| {
         match &state.discovered(&pool.name)?.status {
-            SourceStatus::Stale(why) | SourceStatus::Lost(why) => {
-                Some((Partner::Source(pool.name.clone()), why.clone()))
+            SourceStatus::Stale(reason) | SourceStatus::Lost(reason) => {
+                Some((Partner::Source(pool.name.clone()), reason.clone()))
             }
             SourceStatus::Synced => None,
         }
     });
-    let registries =
-        monitor.unpublished.all().into_iter().map(|(place, why)| (Partner::Registry(place), why));
-    let targets = monitor
-        .undelivered
+    let registries = monitor
+        .registry_failures
         .all()
         .into_iter()
-        .map(|(name, why)| (Partner::Target(redacted(&name)), why));
+        .map(|(registry, reason)| (Partner::Registry(registry), reason));
+    let targets = monitor
+        .notification_failures
+        .all()
+        .into_iter()
+        .map(|(name, reason)| (Partner::Target(redacted(&name)), reason));
     let diverged = monitor.observer.faults.borrow().diverged.clone().into_iter();
     let replicas = diverged
         .filter(|_| state.allows(Feature::DivergenceEvents))
-        .map(|(node, how)| (Partner::Replica(node), how));
-    let paths =
-        monitor.observer.all_paths().into_iter().filter(|_| state.allows(Feature::PathReports));
+        .map(|(node, difference)| (Partner::Replica(node), difference));
+    let paths = monitor
+        .observer
+        .all_path_faults()
+        .into_iter()
+        .filter(|_| state.allows(Feature::PathReports));
     sources
         .chain(paths.map(|(service, fault)| (Partner::Path(service), fault.message)))
         .chain(registries)
@@ -186,17 +211,17 @@ fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
         .collect()
 }
 
-/// The directors on which a tracked item fails. One that sends no reports keeps its recorded state.
+/// Returns the directors on which a tracked item fails. A director that sends no reports keeps its recorded state.
 fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(Partner, String)> {
     let view = &monitor.observer.failover.borrow().view;
     let failure = |id: &NodeId| {
         let partner = Partner::Tracked(state.member(*id)?.name.clone());
-        let why = match view.nodes.get(id).map(|node| &node.fitness) {
-            Some(Fitness { programs: Programs::Fail(why), .. }) => why.clone(),
+        let reason = match view.nodes.get(id).map(|node| &node.fitness) {
+            Some(Fitness { programs: Programs::Fail(reason), .. }) => reason.clone(),
             Some(fitness) => fitness.score.lowered.clone()?,
             None => state.events().reported_state().failing.contains(&partner).then(String::new)?,
         };
-        Some((partner, why))
+        Some((partner, reason))
     };
     view.directors
         .iter()
@@ -205,11 +230,11 @@ fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(Partner, Str
         .collect()
 }
 
-fn opinion(answer: &SelfResponse) -> HealthView {
-    answer.opinion.clone().map(HealthView::from).unwrap_or_default()
+fn health_view(response: &SelfResponse) -> HealthView {
+    response.opinion.clone().map(HealthView::from).unwrap_or_default()
 }
 
-fn leads(status: &RaftStatus) -> Leads {
+fn leadership(status: &RaftStatus) -> Leads {
     match status.leader {
         _ if status.settled && status.backed => Leads::Own,
         Some(leader) if leader != status.id => Leads::Other,
@@ -217,43 +242,49 @@ fn leads(status: &RaftStatus) -> Leads {
     }
 }
 
-/// What a node says of its kernel, its certificates and the real servers.
-fn said(node: NodeId, answer: SelfResponse) -> Vec<Fact> {
-    let view = match opinion(&answer).told() {
-        Some(what) => Fact::Differs { node, what },
+/// Extracts the facts about kernel drift, certificate expiry and real server health from a node's status.
+fn facts_from_status(node: NodeId, response: SelfResponse) -> Vec<Fact> {
+    let health_fact = match health_view(&response).told() {
+        Some(difference) => Fact::Differs { node, what: difference },
         None => Fact::Agrees(node),
     };
-    let repaired = answer.status.filter(|status| status.drift_repaired > 0).map(|status| {
-        let (run, count, last) = (answer.incarnation, status.drift_repaired, status.last_drift);
+    let repaired = response.status.filter(|status| status.drift_repaired > 0).map(|status| {
+        let (run, count, last) = (response.incarnation, status.drift_repaired, status.last_drift);
         Fact::Repaired { node, run, count, last }
     });
-    let ending = answer.ending;
-    let ending = ending.map(|ends| Fact::Ends { node, end_ms: ends.end_unix_ms, what: ends.what });
-    repaired.into_iter().chain(ending).chain([view]).collect()
+    let expiry = response.ending;
+    let expiry = expiry.map(|certificate| Fact::Ends {
+        node,
+        end_ms: certificate.end_unix_ms,
+        what: certificate.what,
+    });
+    repaired.into_iter().chain(expiry).chain([health_fact]).collect()
 }
 
-/// Why the last holder holds no longer, as far as it shows; else nothing.
-async fn why_moved(fleet: &FleetHandle, state: &State) -> String {
-    let last = state.member_by_name(&state.events().reported_state().holder);
-    match last.filter(|last| last.id != fleet.identity.id) {
-        Some(last) => trouble(fleet, last).await.unwrap_or_default(),
+/// Returns why the previous holder lost the VIPs, or an empty string if no reason is evident.
+async fn failover_reason(fleet: &FleetHandle, state: &State) -> String {
+    let previous_holder = state.member_by_name(&state.events().reported_state().holder);
+    match previous_holder.filter(|previous_holder| previous_holder.id != fleet.identity.id) {
+        Some(previous_holder) => {
+            query_ineligibility(fleet, previous_holder).await.unwrap_or_default()
+        }
         None => String::new(),
     }
 }
 
-/// Why each director cannot hold.
-async fn why_unheld(fleet: &FleetHandle, state: &State) -> String {
+/// Returns why each director cannot hold the VIPs.
+async fn no_holder_reason(fleet: &FleetHandle, state: &State) -> String {
     let mut reasons = Vec::new();
     for director in state.members().filter(|member| member.is_director()) {
-        reasons.extend(trouble(fleet, director).await);
+        reasons.extend(query_ineligibility(fleet, director).await);
     }
     reasons.join("; ")
 }
 
-/// Why that director cannot hold the VIPs; `None`: it says that it can.
-async fn trouble(fleet: &FleetHandle, director: &Member) -> Option<String> {
+/// Returns why `director` cannot hold the VIPs, or `None` if it reports that it is eligible.
+async fn query_ineligibility(fleet: &FleetHandle, director: &Member) -> Option<String> {
     let name = &director.name;
-    match fleet.ask(director).await {
+    match fleet.query_status(director).await {
         Err(reason) => Some(format!("{name} is unreachable: {reason}")),
         Ok(SelfResponse { eligible: false, ineligible_reason, .. }) => {
             Some(format!("{name} is not eligible: {ineligible_reason}"))

@@ -1,7 +1,7 @@
 //! Drives the failover [`Controller`] on every director and voter.
 //!
-//! *In*: this node's fitness, and the other voters' reports. *Out*: its own reports, the lease thread's posture, and
-//! planned moves.
+//! Reads this node's fitness and the other voters' reports. Sends this node's reports, sets the lease thread's takeover
+//! policy, and starts planned handovers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,24 +21,24 @@ use tokio_util::sync::CancellationToken;
 
 use super::vip_handover::{self, Handover};
 use crate::fleet::fitness_report::{decode, encode};
-use crate::fleet::fleet_view::{hold, ids, node_view};
+use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
 use crate::fleet::local_service_health::FailoverState;
 use crate::lease::{LeaseCommand, Tenure};
 
-/// Between two status requests of a flawless holder, below cluster version 5.
-const POLL: Duration = Duration::from_secs(1);
+/// Below cluster version 5: interval at which a holder without faults polls the other voters' status.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until `shutdown` is cancelled. `interval`: between two runs of a tracked item.
-pub async fn run(handover: Handover, interval: Duration, shutdown: CancellationToken) {
+/// Runs until `shutdown` is cancelled. `track_interval` is the time between two runs of a tracked item.
+pub async fn run(handover: Handover, track_interval: Duration, shutdown: CancellationToken) {
     let driver = Driver {
-        controller: Controller::new(handover.fleet.identity.id, interval, raw_now()),
+        controller: Controller::new(handover.fleet.identity.id, track_interval, raw_now()),
         handover,
         reports: Reports::default(),
         posture: Posture::default(),
-        moves: JoinSet::new(),
-        polls: JoinSet::new(),
-        polled: Mono(0),
-        takeovers: BTreeMap::new(),
+        handover_tasks: JoinSet::new(),
+        poll_tasks: JoinSet::new(),
+        polled_at: Mono(0),
+        takeover_counts: BTreeMap::new(),
     };
     shutdown.run_until_cancelled(driver.run()).await;
 }
@@ -48,11 +48,11 @@ struct Driver {
     controller: Controller,
     reports: Reports<FitnessReport>,
     posture: Posture,
-    moves: JoinSet<()>,
-    polls: JoinSet<Option<FitnessReport>>,
-    polled: Mono,
-    /// The last count of each other voter.
-    takeovers: BTreeMap<NodeId, u64>,
+    handover_tasks: JoinSet<()>,
+    poll_tasks: JoinSet<Option<FitnessReport>>,
+    polled_at: Mono,
+    /// The last takeover count that each other voter reported.
+    takeover_counts: BTreeMap<NodeId, u64>,
 }
 
 impl Driver {
@@ -63,73 +63,75 @@ impl Driver {
             tokio::select! {
                 _ = ticks.tick() => {}
                 changed = tenure.changed() => if changed.is_err() { return },
-                Some(_) = self.moves.join_next() => self.controller.move_ended(),
+                Some(_) = self.handover_tasks.join_next() => self.controller.move_ended(),
             }
             self.step(raw_now());
         }
     }
 
     fn step(&mut self, now: Mono) {
-        self.receive(now);
-        let (view, mut node) = self.view();
-        self.detect_split();
+        self.receive_reports(now);
+        let (view, mut node) = self.build_views();
+        self.detect_split_brain();
         self.controller.set_track_interval(self.handover.config.borrow().track.interval);
         let Handover { fleet, observer, tracked, .. } = &self.handover;
-        let (own, leader) = (fleet.identity.id, fleet.raft.status.borrow().leader);
+        let (own_id, leader) = (fleet.identity.id, fleet.raft.status.borrow().leader);
         let rival = fleet.lease.outlook.borrow().rival;
         let decision = self.controller.step(
             now,
             &view,
-            Local { leader, rival, deaf: *observer.deaf.borrow() },
+            Local { leader, rival, deaf: *observer.receives_nothing.borrow() },
         );
         if decision.posture != self.posture {
             self.posture = decision.posture;
             fleet.lease.inputs.send_command(LeaseCommand::Posture(self.posture.clone()));
         }
-        let (receiving, since) = observer.received.borrow().clone();
+        let (receiving, since) = observer.receiving_groups.borrow().clone();
         if !receiving.is_empty() {
             fleet.lease.inputs.send_command(LeaseCommand::Received(receiving, since));
         }
         if let Some(planned) = decision.start {
-            self.moves.spawn(hand_over(self.handover.clone(), planned));
+            self.handover_tasks.spawn(hand_over(self.handover.clone(), planned));
         }
         let tracked = tracked.borrow().failures();
         node.lowered = self.posture.is_lowered();
-        if view.preemptive && view.voters.contains(&own) {
+        if view.preemptive && view.voters.contains(&own_id) {
             let takeovers = fleet.lease.counters.takeovers.get();
-            self.send(
-                &FitnessReport { takeovers, ..encode(own, now.0, &node, &view.groups) },
+            self.send_reports(
+                &FitnessReport { takeovers, ..encode(own_id, now.0, &node, &view.groups) },
                 &view,
             );
         } else if node.hold == Hold::Leased
-            && (!node.fitness.is_flawless() || now.since(self.polled) >= POLL)
+            && (!node.fitness.is_flawless() || now.since(self.polled_at) >= POLL_INTERVAL)
         {
-            self.poll(now, &view);
+            self.poll_voters(now, &view);
         }
         self.handover.observer.failover.send_replace(FailoverState {
-            own,
+            own_id,
             view,
-            lagging: decision.lagging,
+            is_lagging: decision.lagging,
             tracked,
         });
     }
 
-    /// The loser of a split may release the VIPs before any of its adverts has arrived here.
-    fn detect_split(&mut self) {
-        let holds = self.handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
-        for (id, report) in self.reports.iter().filter(|(_, it)| !holds || !it.holding) {
-            let known = self.takeovers.insert(id, report.takeovers).unwrap_or(0);
-            if holds && ![0, known].contains(&report.takeovers) {
+    /// Detects a split brain from the reported takeover counts, because the losing director may release the VIPs before
+    /// any of its adverts arrives here.
+    fn detect_split_brain(&mut self) {
+        let is_holder =
+            self.handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
+        for (id, report) in self.reports.iter().filter(|(_, it)| !is_holder || !it.holding) {
+            let previous_count = self.takeover_counts.insert(id, report.takeovers).unwrap_or(0);
+            if is_holder && ![0, previous_count].contains(&report.takeovers) {
                 self.handover.fleet.lease.inputs.send_command(LeaseCommand::OtherMaster);
             }
         }
     }
 
-    fn receive(&mut self, now: Mono) {
+    fn receive_reports(&mut self, now: Mono) {
         let fleet = &self.handover.fleet;
         let datagrams = fleet.lease.counters.reports.take().into_iter();
         let datagrams = datagrams.filter_map(|bytes| FitnessReport::decode(bytes.as_slice()).ok());
-        let polled = std::iter::from_fn(|| self.polls.try_join_next()).flatten().flatten();
+        let polled = std::iter::from_fn(|| self.poll_tasks.try_join_next()).flatten().flatten();
         self.reports.expire(now);
         for report in datagrams.chain(polled) {
             let from = NodeId(report.node);
@@ -139,9 +141,9 @@ impl Driver {
         }
     }
 
-    /// The fleet, and this node in it.
-    fn view(&self) -> (FleetView, NodeView) {
-        let Handover { fleet, report, survival, .. } = &self.handover;
+    /// Returns the current views of the fleet and of this node.
+    fn build_views(&self) -> (FleetView, NodeView) {
+        let Handover { fleet, report, readiness, .. } = &self.handover;
         let (voters, commit) = {
             let status = fleet.raft.status.borrow();
             (status.voters.clone(), status.commit)
@@ -152,19 +154,26 @@ impl Driver {
             .ineligible
             .clone()
             .or_else(|| fleet.raft.is_stopping().then(String::new));
-        own.unreachable =
-            survival.borrow().links.as_ref().map(|links| ids(&links.uncalled)).unwrap_or_default();
+        own.unreachable = readiness
+            .borrow()
+            .links
+            .as_ref()
+            .map(|links| node_ids(&links.uncalled))
+            .unwrap_or_default();
         own.unheard = self.reports.unheard(fleet.identity.id, &voters);
         let holding = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
         {
-            let outlook = fleet.lease.outlook.borrow();
+            let lease_status = fleet.lease.outlook.borrow();
             (own.hold, own.yielding) =
-                (hold(holding, outlook.unleased.is_none()), outlook.yielding);
-            own.unadvertised.clone_from(&outlook.unadvertised);
+                (hold_state(holding, lease_status.unleased.is_none()), lease_status.yielding);
+            own.unadvertised.clone_from(&lease_status.unadvertised);
         }
-        let mut view =
-            FleetView::new(&fleet.applied(), &voters, [(fleet.identity.id, own.clone())].into());
-        let uncommitted = fleet.serving.net();
+        let mut view = FleetView::new(
+            &fleet.applied_state(),
+            &voters,
+            [(fleet.identity.id, own.clone())].into(),
+        );
+        let uncommitted = fleet.serving.net_changes();
         for (id, report) in self.reports.iter() {
             let mut node = decode(report, &view.groups, &own.fitness);
             // Standbys compare their health checks with the log, which may be behind this node.
@@ -174,13 +183,13 @@ impl Driver {
         (view, own)
     }
 
-    fn send(&self, own: &FitnessReport, view: &FleetView) {
-        for &to in view.voters.iter().filter(|id| id.0 != own.node) {
+    fn send_reports(&self, own_report: &FitnessReport, view: &FleetView) {
+        for &to in view.voters.iter().filter(|id| id.0 != own_report.node) {
             let relayed = self
                 .reports
                 .missed_by(to, view)
                 .map(|it| FitnessReport { relayed: true, ..it.clone() });
-            for report in relayed.chain([own.clone()]) {
+            for report in relayed.chain([own_report.clone()]) {
                 self.handover
                     .fleet
                     .lease
@@ -190,10 +199,10 @@ impl Driver {
         }
     }
 
-    /// Agents before 0.3.0 report their fitness only by gRPC.
-    fn poll(&mut self, now: Mono, view: &FleetView) {
-        self.polled = now;
-        let (fleet, state) = (&self.handover.fleet, self.handover.fleet.applied());
+    /// Polls the other voters by gRPC, because agents before 0.3.0 report their fitness in no other way.
+    fn poll_voters(&mut self, now: Mono, view: &FleetView) {
+        self.polled_at = now;
+        let (fleet, state) = (&self.handover.fleet, self.handover.fleet.applied_state());
         for member in view
             .voters
             .iter()
@@ -201,22 +210,22 @@ impl Driver {
             .filter_map(|id| state.member(*id))
         {
             let (fleet, member, groups) = (fleet.clone(), member.clone(), view.groups.clone());
-            self.polls.spawn(async move {
-                let answer = fleet.ask(&member).await.ok()?;
-                Some(encode(member.id, now.0, &node_view(&answer), &groups))
+            self.poll_tasks.spawn(async move {
+                let response = fleet.query_status(&member).await.ok()?;
+                Some(encode(member.id, now.0, &node_view(&response), &groups))
             });
         }
     }
 }
 
 async fn hand_over(handover: Handover, planned: Move) {
-    let Some(to) = handover.fleet.applied().member(planned.to).cloned() else { return };
+    let Some(to) = handover.fleet.applied_state().member(planned.to).cloned() else { return };
     tracing::warn!(
         to = to.name,
         reason = planned.deficit.reason,
         "handing the VIPs over to a higher-ranked director"
     );
-    if let Err(error) = vip_handover::to_better(&handover, &to, &planned).await {
+    if let Err(error) = vip_handover::execute_planned_move(&handover, &to, &planned).await {
         tracing::warn!(to = to.name, error = chain(&error), "cannot hand over the VIPs");
     }
 }

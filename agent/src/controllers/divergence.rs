@@ -1,4 +1,4 @@
-//! On the leader: finds nodes whose replicated state or log contradicts its own.
+//! On the leader: finds nodes whose replicated state or log has diverged from the leader's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,38 +12,37 @@ use crate::doctor::state_consistency::compare_with;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::node_faults::NodeFaults;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Voters are compared in every round, and this many other nodes in rotation.
+/// Number of non-voters compared per round, in rotation. Voters are compared in every round.
 const LEARNERS_PER_ROUND: usize = 4;
 
-/// What is known of one node's state.
+/// Result of the last comparison with one node.
 #[derive(Default)]
 struct Replica {
-    asked: Option<Instant>,
+    queried_at: Option<Instant>,
     /// The log index of the last comparison. An idle fleet needs no further one.
-    compared: u64,
+    compared_index: u64,
     difference: Option<String>,
 }
 
-/// Never returns.
 pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
     let mut replicas = BTreeMap::<NodeId, Replica>::new();
     loop {
-        sleep(INTERVAL).await;
-        let (state, status) = (fleet.applied(), fleet.raft.status.borrow().clone());
+        sleep(COMPARE_INTERVAL).await;
+        let (state, status) = (fleet.applied_state(), fleet.raft.status.borrow().clone());
         replicas.retain(|id, _| status.leading && state.member(*id).is_some());
         let mut due: Vec<&Member> = Vec::new();
         for member in state.members().filter(|member| status.leading && member.id != status.id) {
             let replica = replicas.entry(member.id).or_default();
             if !status.heard.contains(&member.id) {
-                replica.compared = 0;
-            } else if replica.compared != state.applied() {
+                replica.compared_index = 0;
+            } else if replica.compared_index != state.applied() {
                 due.push(member);
             }
         }
         due.sort_by_key(|it| {
-            (!status.voters.contains(&it.id), replicas.get(&it.id).and_then(|it| it.asked))
+            (!status.voters.contains(&it.id), replicas.get(&it.id).and_then(|it| it.queried_at))
         });
         due.truncate(
             due.iter().filter(|it| status.voters.contains(&it.id)).count() + LEARNERS_PER_ROUND,
@@ -51,10 +50,10 @@ pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
         let comparisons = join_all(due.iter().map(|member| compare_with(&fleet, member))).await;
         for (member, comparison) in due.into_iter().zip(comparisons) {
             let replica = replicas.entry(member.id).or_default();
-            replica.asked = Some(Instant::now());
+            replica.queried_at = Some(Instant::now());
             if let Some(comparison) = comparison {
                 let parts = comparison.differing.join(", ");
-                replica.compared = comparison.index;
+                replica.compared_index = comparison.index;
                 replica.difference =
                     (!parts.is_empty()).then(|| format!("its replicated state differs ({parts})"));
             }
@@ -64,19 +63,20 @@ pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
                 .ahead
                 .contains(id)
                 .then_some("it has committed entries that the leader lacks");
-            let (how, name) = (ahead.or(replica.difference.as_deref())?, &state.member(*id)?.name);
+            let (description, name) =
+                (ahead.or(replica.difference.as_deref())?, &state.member(*id)?.name);
             let line = format!(
-                "{how}; save both states with `lvsctl snapshot save --stale`, then rejoin the wrong node with \
+                "{description}; save both states with `lvsctl snapshot save --stale`, then rejoin the wrong node with \
                  `lvs-agent join ADDRESS --replace`: see docs/recovery.md"
             );
             Some((name.clone(), line))
         };
         let diverged: BTreeMap<String, String> = replicas.iter().filter_map(fault).collect();
         faults.send_modify(|faults| {
-            for (node, how) in
+            for (node, description) in
                 diverged.iter().filter(|(node, _)| !faults.diverged.contains_key(*node))
             {
-                tracing::error!(node, "a node has diverged from the leader: {how}");
+                tracing::error!(node, "a node has diverged from the leader: {description}");
             }
             faults.diverged = diverged;
         });

@@ -1,6 +1,7 @@
-//! Tells the lease thread and Raft whether this node may hold the VIPs, and how soon it should campaign.
+//! Publishes whether this node may hold the VIPs, and how soon it should campaign.
 //!
-//! *In*: the applied state, the reconciler's last report, and the lease thread's own outlook. *Out*: orders to the lease thread, and Raft's priority.
+//! Reads the applied state, the reconciler's last report and the lease status. Sends commands to the lease thread, and
+//! sets the Raft election priority.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,37 +19,38 @@ use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, LeaseStatus, WithoutQ
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
 
-/// Raft's priority of the most preferred director; each further node has one less. Among equally new logs a voter refuses candidates of a lower priority
-/// than its own, so that the most preferred director is elected.
-const MOST_PREFERRED: i64 = 100;
+/// Raft priority of the most preferred director; each further rank has one less. If the logs are equally up to date, a
+/// voter rejects candidates with a lower priority than its own, so the most preferred director wins.
+const PREFERRED_DIRECTOR_PRIORITY: i64 = 100;
 
-/// Above every other: a node that holds without a quorum keeps the VIPs when the quorum is back.
-const HOLDS: i64 = 1000;
+/// The highest Raft priority, so that a holder without a quorum keeps the VIPs when the quorum returns.
+const UNLEASED_HOLDER_PRIORITY: i64 = 1000;
 
 /// Added to the rank of a drained director, which puts it behind the other voters that can hold.
-const DRAINED: u8 = 5;
-/// A witness: below every director.
-const WITNESS: i64 = -10;
+const DRAINED_RANK_PENALTY: u8 = 5;
+/// Raft priority of a witness: below every eligible director.
+const WITNESS_PRIORITY: i64 = -10;
 
-/// A director that could not hold: below the witnesses, who hand over as soon as a director can.
-const INELIGIBLE: i64 = -1000;
+/// Raft priority of an ineligible director: below the witnesses, which hand over as soon as a director is eligible.
+const INELIGIBLE_PRIORITY: i64 = -1000;
 
-/// What the lease thread and Raft are told from here, except for [`addresses`].
+/// The settings that this controller sends to the lease thread and Raft, except for [`address_commands`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct View {
+struct ElectionSettings {
     standing: Standing,
     priority: i64,
     vips: Vec<Vip>,
-    down: BTreeSet<String>,
-    directors: Vec<BTreeSet<IpAddr>>,
-    without: WithoutQuorum,
+    unclaimable_groups: BTreeSet<String>,
+    other_director_addresses: Vec<BTreeSet<IpAddr>>,
+    without_quorum: WithoutQuorum,
 }
 
-/// Keeps the lease thread's and Raft's idea of this node up to date until `shutdown` is cancelled.
+/// Keeps the lease thread's and Raft's settings for this node up to date until `shutdown` is cancelled.
 ///
-/// The lease thread gets the standing, the VIP groups and the members' addresses; Raft gets the priority.
+/// The lease thread gets this node's eligibility and rank, the VIP groups and the members' addresses. Raft gets the
+/// priority.
 pub async fn run(
-    own: NodeId,
+    own_id: NodeId,
     interfaces: Interfaces,
     raft: RaftHandle,
     report: watch::Receiver<NodeReport>,
@@ -56,89 +58,109 @@ pub async fn run(
     shutdown: CancellationToken,
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
-    let LeaseHandle { inputs, outlook, .. } = lease;
-    let follow = follow((own, &interfaces), state, status, report, outlook, inputs, |priority| {
-        raft.set_priority(priority);
-    });
-    shutdown.run_until_cancelled(follow).await;
+    let LeaseHandle { inputs, outlook: lease_status, .. } = lease;
+    let sync = sync_settings(
+        (own_id, &interfaces),
+        state,
+        status,
+        report,
+        lease_status,
+        inputs,
+        |priority| {
+            raft.set_priority(priority);
+        },
+    );
+    shutdown.run_until_cancelled(sync).await;
 }
 
-async fn follow(
-    (own, interfaces): (NodeId, &Interfaces),
+async fn sync_settings(
+    (own_id, interfaces): (NodeId, &Interfaces),
     mut state: watch::Receiver<crate::raft::Applied>,
     mut status: watch::Receiver<RaftStatus>,
     mut report: watch::Receiver<NodeReport>,
-    mut outlook: watch::Receiver<LeaseStatus>,
+    mut lease_status: watch::Receiver<LeaseStatus>,
     lease: LeaseInputs,
     set_priority: impl Fn(i64),
 ) {
-    let mut told: Option<View> = None;
-    let mut introduced: Option<Arc<State>> = None;
+    let mut last_sent: Option<ElectionSettings> = None;
+    let mut last_members: Option<Arc<State>> = None;
     loop {
-        let (voters, holds) =
-            (status.borrow().voters.clone(), outlook.borrow_and_update().unleased.is_some());
+        let (voters, holds_without_lease) =
+            (status.borrow().voters.clone(), lease_status.borrow_and_update().unleased.is_some());
         let applied = Arc::clone(&state.borrow_and_update().state);
-        let mut next = view(&applied, own, &report.borrow_and_update(), &voters);
+        let mut next = election_settings(&applied, own_id, &report.borrow_and_update(), &voters);
         next.vips = interfaces.vips(&next.vips);
-        if holds {
-            next.priority = HOLDS;
+        if holds_without_lease {
+            next.priority = UNLEASED_HOLDER_PRIORITY;
         }
-        let before = told.as_ref();
-        // Peers and VIPs first, and last the permission to hold them.
-        if !introduced.as_ref().is_some_and(|known| known.has_same_members(&applied)) {
-            addresses(&applied, own).into_iter().for_each(|order| lease.send_command(order));
+        let previous = last_sent.as_ref();
+        // Send the peers and VIPs before the permission to hold the VIPs.
+        if !last_members.as_ref().is_some_and(|known| known.has_same_members(&applied)) {
+            address_commands(&applied, own_id)
+                .into_iter()
+                .for_each(|order| lease.send_command(order));
         }
-        introduced = Some(applied);
-        if before.is_none_or(|before| before.directors != next.directors) {
-            lease.send_command(LeaseCommand::Directors(next.directors.clone()));
+        last_members = Some(applied);
+        if previous.is_none_or(|previous| {
+            previous.other_director_addresses != next.other_director_addresses
+        }) {
+            lease.send_command(LeaseCommand::Directors(next.other_director_addresses.clone()));
         }
-        if before.is_none_or(|before| before.without != next.without) {
-            lease.send_command(LeaseCommand::WithoutQuorum(next.without.clone()));
+        if previous.is_none_or(|previous| previous.without_quorum != next.without_quorum) {
+            lease.send_command(LeaseCommand::WithoutQuorum(next.without_quorum.clone()));
         }
-        if before.is_none_or(|before| before.vips != next.vips) {
+        if previous.is_none_or(|previous| previous.vips != next.vips) {
             lease.send_command(LeaseCommand::Vips(next.vips.clone()));
         }
-        if before.map_or(!next.down.is_empty(), |before| before.down != next.down) {
-            lease.send_command(LeaseCommand::Down(next.down.clone()));
+        if previous.map_or(!next.unclaimable_groups.is_empty(), |previous| {
+            previous.unclaimable_groups != next.unclaimable_groups
+        }) {
+            lease.send_command(LeaseCommand::Down(next.unclaimable_groups.clone()));
         }
-        if before.is_none_or(|before| before.priority != next.priority) {
+        if previous.is_none_or(|previous| previous.priority != next.priority) {
             set_priority(next.priority);
         }
-        if before.is_none_or(|before| before.standing != next.standing) {
+        if previous.is_none_or(|previous| previous.standing != next.standing) {
             tracing::info!("this node {}", next.standing);
             lease.send(Input::Standing(next.standing));
         }
-        told = Some(next);
+        last_sent = Some(next);
         tokio::select! {
             changed = state.changed() => if changed.is_err() { return },
             changed = report.changed() => if changed.is_err() { return },
-            changed = outlook.changed() => if changed.is_err() { return },
+            changed = lease_status.changed() => if changed.is_err() { return },
             changed = status.wait_for(|status| status.voters != voters) => if changed.is_err() { return },
         }
     }
 }
 
-/// Raft's priority of a node with this standing.
+/// Returns the Raft election priority for a node's eligibility and rank.
 #[must_use]
 pub fn priority(standing: Standing) -> i64 {
     let Standing { eligible, rank, witness } = standing;
     if witness {
-        WITNESS
+        WITNESS_PRIORITY
     } else if eligible {
-        MOST_PREFERRED - i64::from(rank)
+        PREFERRED_DIRECTOR_PRIORITY - i64::from(rank)
     } else {
-        INELIGIBLE
+        INELIGIBLE_PRIORITY
     }
 }
 
-fn view(state: &State, own: NodeId, report: &NodeReport, voters: &BTreeSet<NodeId>) -> View {
-    let (rank, witness) = standing(state, own);
-    // The last report counts even if it is about an older revision. Otherwise each `apply` would make every director ineligible for a moment.
-    let director = state.member(own).is_some_and(Member::is_director);
-    let eligible = director && report.ineligible.is_none();
+fn election_settings(
+    state: &State,
+    own_id: NodeId,
+    report: &NodeReport,
+    voters: &BTreeSet<NodeId>,
+) -> ElectionSettings {
+    let (rank, witness) = standing(state, own_id);
+    // Use the last report even if it covers an older revision. Otherwise each `apply` would briefly make every director
+    // ineligible.
+    let is_director = state.member(own_id).is_some_and(Member::is_director);
+    let eligible = is_director && report.ineligible.is_none();
     let standing = Standing {
         eligible,
-        rank: rank.saturating_add(if is_drained(state, own) { DRAINED } else { 0 }),
+        rank: rank.saturating_add(if is_drained(state, own_id) { DRAINED_RANK_PENALTY } else { 0 }),
         witness,
     };
     let mut directors: BTreeSet<NodeId> = state
@@ -147,25 +169,26 @@ fn view(state: &State, own: NodeId, report: &NodeReport, voters: &BTreeSet<NodeI
         .map(|member| member.id)
         .collect();
     let policy = policy(state, voters);
-    directors.remove(&own);
-    View {
-        without: WithoutQuorum { policy, rank, directors },
+    directors.remove(&own_id);
+    ElectionSettings {
+        without_quorum: WithoutQuorum { policy, rank, directors },
         standing,
         priority: priority(standing),
-        vips: if director { state.document().held().cloned().collect() } else { vec![] },
-        down: report.unclaimable.keys().cloned().collect(),
-        directors: state
+        vips: if is_director { state.document().held().cloned().collect() } else { vec![] },
+        unclaimable_groups: report.unclaimable.keys().cloned().collect(),
+        other_director_addresses: state
             .members()
-            .filter(|member| member.id != own && member.is_director())
+            .filter(|member| member.id != own_id && member.is_director())
             .map(|member| member.addresses.iter().copied().collect())
             .collect(),
     }
 }
 
-/// Where the other nodes are. Not a part of [`View`], which is rebuilt for every log entry, because it grows with the fleet.
-fn addresses(state: &State, own: NodeId) -> [LeaseCommand; 2] {
-    // A removed node counts until Raft's configuration no longer has it.
-    let peers = state.departed().chain(state.members()).filter(|member| member.id != own);
+/// Returns the lease thread commands that set the other nodes' addresses. These grow with the fleet, so they are not
+/// part of [`ElectionSettings`], which is rebuilt for every log entry.
+fn address_commands(state: &State, own_id: NodeId) -> [LeaseCommand; 2] {
+    // A removed node remains a peer until it leaves the Raft configuration.
+    let peers = state.departed().chain(state.members()).filter(|member| member.id != own_id);
     [
         LeaseCommand::Peers(peers.map(|member| (member.id, member.lease)).collect()),
         LeaseCommand::Members(
@@ -183,79 +206,92 @@ mod tests {
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip, vip};
     use crate::lease::{Unleased, queue};
 
-    fn voters() -> BTreeSet<NodeId> {
+    fn all_voters() -> BTreeSet<NodeId> {
         BTreeSet::from([LVS_1, LVS_2, WEB_1])
     }
 
-    fn report(ineligible: Option<&str>) -> NodeReport {
+    fn sample_report(ineligible: Option<&str>) -> NodeReport {
         NodeReport { ineligible: ineligible.map(ToOwned::to_owned), ..NodeReport::default() }
     }
 
     #[test]
-    fn standing_and_priority_follow_roles_preference_and_the_report() {
+    fn rank_and_priority_depend_on_role_preference_and_eligibility() {
         let mut preferred = document();
         preferred.vips[0].preference = vec!["lvs-2".into()];
         let (by_id, by_preference) = (TestFleet::new(), TestFleet::with(preferred));
-        let stand = |eligible, rank, witness| Standing { eligible, rank, witness };
+        let make_standing = |eligible, rank, witness| Standing { eligible, rank, witness };
         #[rustfmt::skip]
         let cases = [
-            ("most preferred",              &by_id,         LVS_1,      None,               stand(true, 0, false),  100),
-            ("the other one",               &by_id,         LVS_2,      None,               stand(true, 1, false),  99),
-            ("preference before id",        &by_preference, LVS_2,      None,               stand(true, 0, false),  100),
-            ("no carrier",                  &by_id,         LVS_1,      Some("no carrier"), stand(false, 0, false), -1000),
-            ("a witness never holds",       &by_id,         WEB_1,      None,               stand(false, 2, true),  -10),
-            ("a stranger",                  &by_id,         NodeId(9),  None,               stand(false, 255, true), -10),
+            ("most preferred",              &by_id,         LVS_1,      None,               make_standing(true, 0, false),  100),
+            ("the other one",               &by_id,         LVS_2,      None,               make_standing(true, 1, false),  99),
+            ("preference before id",        &by_preference, LVS_2,      None,               make_standing(true, 0, false),  100),
+            ("no carrier",                  &by_id,         LVS_1,      Some("no carrier"), make_standing(false, 0, false), -1000),
+            ("a witness never holds",       &by_id,         WEB_1,      None,               make_standing(false, 2, true),  -10),
+            ("a stranger",                  &by_id,         NodeId(9),  None,               make_standing(false, 255, true), -10),
         ];
-        for (why, fleet, own, ineligible, standing, priority) in cases {
-            let view = view(&fleet.state, own, &report(ineligible), &voters());
-            assert_eq!((view.standing, view.priority), (standing, priority), "{why}");
+        for (case, fleet, own_id, ineligible, standing, priority) in cases {
+            let settings =
+                election_settings(&fleet.state, own_id, &sample_report(ineligible), &all_voters());
+            assert_eq!((settings.standing, settings.priority), (standing, priority), "{case}");
         }
         assert!(
-            !view(&by_id.state, LVS_1, &NodeReport::default(), &voters()).standing.eligible,
+            !election_settings(&by_id.state, LVS_1, &NodeReport::default(), &all_voters())
+                .standing
+                .eligible,
             "before the first round"
         );
     }
 
     #[test]
-    fn only_directors_are_given_vips_and_nobody_is_their_own_peer() {
+    fn only_directors_get_vips_and_peers_exclude_own_node() {
         let fleet = TestFleet::new();
-        let director = view(&fleet.state, LVS_1, &report(None), &voters());
+        let director = election_settings(&fleet.state, LVS_1, &sample_report(None), &all_voters());
         assert_eq!(director.vips, [vip()]);
         let [LeaseCommand::Peers(peers), LeaseCommand::Members(members)] =
-            addresses(&fleet.state, LVS_1)
+            address_commands(&fleet.state, LVS_1)
         else {
             panic!("other orders")
         };
         assert_eq!(peers.keys().copied().collect::<Vec<_>>(), [LVS_2, WEB_1]);
         assert_eq!(members, BTreeSet::from([ip(3), ip(101), ip(102)]));
-        assert_eq!(director.directors, [BTreeSet::from([ip(102)])]);
-        assert_eq!(view(&fleet.state, WEB_1, &report(None), &voters()).vips, []);
+        assert_eq!(director.other_director_addresses, [BTreeSet::from([ip(102)])]);
+        assert_eq!(
+            election_settings(&fleet.state, WEB_1, &sample_report(None), &all_voters()).vips,
+            []
+        );
     }
 
     #[tokio::test]
-    async fn the_lease_thread_hears_of_changes_only_and_of_its_vips_first() {
+    async fn lease_thread_gets_only_changes_and_vips_before_eligibility() {
         let mut fleet = TestFleet::new();
-        let (state, seen) = watch::channel(fleet.applied());
-        let raft = RaftStatus { voters: voters(), ..RaftStatus::default() };
-        let (statuses, status) = watch::channel(raft);
-        let (reports, reports_seen) = watch::channel(report(None));
+        let (state, state_rx) = watch::channel(fleet.applied());
+        let raft = RaftStatus { voters: all_voters(), ..RaftStatus::default() };
+        let (status_tx, status) = watch::channel(raft);
+        let (report_tx, report_rx) = watch::channel(sample_report(None));
         let (inputs, orders) = queue().unwrap();
         let priorities = RefCell::new(vec![]);
-        let (outlooks, outlook) = watch::channel(LeaseStatus::default());
+        let (lease_status_tx, lease_status) = watch::channel(LeaseStatus::default());
         let interfaces = Interfaces::default();
-        let follow =
-            follow((LVS_1, &interfaces), seen, status, reports_seen, outlook, inputs, |priority| {
+        let sync = sync_settings(
+            (LVS_1, &interfaces),
+            state_rx,
+            status,
+            report_rx,
+            lease_status,
+            inputs,
+            |priority| {
                 priorities.borrow_mut().push(priority);
-            });
+            },
+        );
         let steps = async {
-            let heard = || -> Vec<LeaseCommand> { orders.queue.try_iter().collect() };
+            let drain_commands = || -> Vec<LeaseCommand> { orders.queue.try_iter().collect() };
             tokio::task::yield_now().await;
-            let first = heard();
+            let first = drain_commands();
             let [
                 LeaseCommand::Peers(_),
                 LeaseCommand::Members(_),
                 LeaseCommand::Directors(_),
-                LeaseCommand::WithoutQuorum(without),
+                LeaseCommand::WithoutQuorum(without_quorum),
                 LeaseCommand::Vips(_),
                 LeaseCommand::Input(Input::Standing(standing)),
             ] = first.as_slice()
@@ -268,11 +304,11 @@ mod tests {
                 rank: 0,
                 directors: BTreeSet::from([LVS_2]),
             };
-            assert_eq!(*without, strict);
+            assert_eq!(*without_quorum, strict);
 
-            reports.send_modify(|report| report.operations += 1);
+            report_tx.send_modify(|report| report.operations += 1);
             tokio::task::yield_now().await;
-            assert!(heard().is_empty(), "nothing that matters here");
+            assert!(drain_commands().is_empty(), "nothing that matters here");
 
             let mut changed = document();
             changed.vips.clear();
@@ -280,34 +316,35 @@ mod tests {
             fleet.apply(changed);
             state.send_replace(fleet.applied());
             tokio::task::yield_now().await;
-            let second = heard();
+            let second = drain_commands();
             assert!(
                 matches!(second.as_slice(), [LeaseCommand::Vips(vips)] if vips.is_empty()),
                 "{second:?}"
             );
 
-            reports.send_replace(report(Some("no carrier")));
+            report_tx.send_replace(sample_report(Some("no carrier")));
             tokio::task::yield_now().await;
-            let third = heard();
+            let third = drain_commands();
             let [LeaseCommand::Input(Input::Standing(standing))] = third.as_slice() else {
                 panic!("{third:?}");
             };
             assert!(!standing.eligible);
 
-            reports.send_replace(report(None));
+            report_tx.send_replace(sample_report(None));
             tokio::task::yield_now().await;
-            assert_eq!(heard().len(), 1, "eligible again");
-            statuses.send_modify(|status| status.commit += 1);
+            assert_eq!(drain_commands().len(), 1, "eligible again");
+            status_tx.send_modify(|status| status.commit += 1);
             tokio::task::yield_now().await;
-            assert!(heard().is_empty(), "nothing that matters here");
-            outlooks.send_modify(|outlook| outlook.unleased = Some(Unleased::Sticky));
+            assert!(drain_commands().is_empty(), "nothing that matters here");
+            lease_status_tx
+                .send_modify(|lease_status| lease_status.unleased = Some(Unleased::Sticky));
             tokio::task::yield_now().await;
-            outlooks.send_modify(|outlook| outlook.unleased = None);
+            lease_status_tx.send_modify(|lease_status| lease_status.unleased = None);
             tokio::task::yield_now().await;
         };
         tokio::select! {
             biased;
-            () = follow => panic!("it ended"),
+            () = sync => panic!("it ended"),
             () = steps => {}
         }
         assert_eq!(*priorities.borrow(), [100, -1000, 100, 1000, 100]);

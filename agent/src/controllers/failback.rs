@@ -1,7 +1,7 @@
-//! Moves the VIPs back to a preferred director, as `fleet.failback` says. Runs on the holder.
+//! Moves the VIPs back to a preferred director according to `fleet.failback`. Runs on the holder.
 //!
-//! *In*: the tenure, the applied state, and the status of the preferred directors. *Out*: planned moves, and what the next one waits for.
-//! [`lvsmesh_core::failback`] decides; this file asks the directors, compares connections and starts the move.
+//! [`lvsmesh_core::failback`] makes the decisions. This module queries the preferred directors, compares connection
+//! tables, starts the handover, and publishes what the next failback is waiting for.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,66 +28,63 @@ use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
 use crate::transport::channels::one_line;
 
-/// A move that takes longer has failed.
-const MOVE: Duration = Duration::from_secs(10);
-/// Between two comparisons: each reads every connection of two nodes.
-const COMPARE: Duration = Duration::from_secs(5);
-/// A node with millions of connections needs a second or two to read them.
-const COMPARISON: Duration = Duration::from_secs(20);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Minimum time between two comparisons, because each reads every connection on two nodes.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
+/// Timeout of a comparison request. A node with millions of connections needs a second or two to read them.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(handover: Handover, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(watch_over(&handover)).await;
-    handover.failback.show(None);
+    shutdown.run_until_cancelled(run_controller(&handover)).await;
+    handover.failback.set_status(None);
 }
 
-async fn watch_over(handover: &Handover) {
-    let mut wishes = handover.failback.wishes();
+async fn run_controller(handover: &Handover) {
+    let mut manual_failovers = handover.failback.subscribe_manual_failovers();
     let mut tenure = handover.fleet.lease.tenure.clone();
-    let mut looks = interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut guide = FailbackController::default();
-    let mut heard = 0;
+    let mut ticks = interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut controller = FailbackController::default();
+    let mut handled_count = 0;
     loop {
         tokio::select! {
             biased;
-            changed = wishes.changed() => if changed.is_err() { return },
+            changed = manual_failovers.changed() => if changed.is_err() { return },
             changed = tenure.changed() => if changed.is_err() { return },
-            _ = looks.tick() => {}
+            _ = ticks.tick() => {}
         }
-        // First, because the wish may be about the tenure that is looked at next.
-        let wished = *wishes.borrow_and_update();
-        if wished > heard {
-            heard = wished;
-            guide.machine.announce_manual_move(raw_now());
+        // Handle manual failovers first, because one may have started the tenure that the next step evaluates.
+        let count = *manual_failovers.borrow_and_update();
+        if count > handled_count {
+            handled_count = count;
+            controller.machine.announce_manual_move(raw_now());
         }
-        guide.turn(handover).await;
+        controller.step(handover).await;
     }
 }
 
-/// State that is kept between two evaluations.
 #[derive(Debug, Default)]
 struct FailbackController {
     machine: Machine,
-    /// When connections were last compared, with whom, and the outcome.
-    compared: Option<(Instant, Member, Result<(), String>)>,
+    /// Time, peer and result of the last comparison of connections.
+    last_comparison: Option<(Instant, Member, Result<(), String>)>,
 }
 
 impl FailbackController {
-    async fn turn(&mut self, handover: &Handover) {
-        // Without a quorum nothing can be moved, and what is seen meanwhile must not count towards a move.
-        let unleased = handover.fleet.lease.outlook.borrow().unleased.is_some();
-        let tenure = Some(*handover.fleet.lease.tenure.borrow()).filter(|_| !unleased);
+    async fn step(&mut self, handover: &Handover) {
+        // Without a quorum the VIPs cannot be moved, and observations from that time must not count towards a failback.
+        let is_unleased = handover.fleet.lease.outlook.borrow().unleased.is_some();
+        let tenure = Some(*handover.fleet.lease.tenure.borrow()).filter(|_| !is_unleased);
         let Some(Tenure::Holding { epoch }) = tenure else {
             self.machine.released();
-            self.compared = None;
-            handover.failback.show(None);
+            self.last_comparison = None;
+            handover.failback.set_status(None);
             return;
         };
         let state = handover.fleet.raft.state.borrow().state.clone();
         let policy = state.document().fleet.failback;
         let preferred: Vec<Member> = match policy {
-            // Nobody needs to be asked.
             Failback::Never => vec![],
             Failback::Delayed(_) | Failback::Immediate => {
                 kernel_planner::preferred(&state, handover.fleet.identity.id)
@@ -97,23 +94,28 @@ impl FailbackController {
             }
         };
         let commit = handover.fleet.raft.status.borrow().commit;
-        let answers =
-            join_all(preferred.iter().map(|member| vip_handover::fit(&handover.fleet, member)))
-                .await;
-        let seen: Vec<Seen> = preferred
+        let responses = join_all(
+            preferred
+                .iter()
+                .map(|member| vip_handover::query_eligible_status(&handover.fleet, member)),
+        )
+        .await;
+        let queried: Vec<Candidate> = preferred
             .into_iter()
-            .zip(answers)
-            .map(|(member, answer)| Seen { member, answer })
+            .zip(responses)
+            .map(|(member, response)| Candidate { member, response })
             .collect();
-        let sights: Vec<Observation> =
-            seen.iter().map(|seen| seen.sight(&handover.fleet)).collect();
-        let synchronised = state.document().fleet.ipvs.sync.is_some();
+        let observations: Vec<Observation> =
+            queried.iter().map(|queried| queried.observation(&handover.fleet)).collect();
+        let has_connection_sync = state.document().fleet.ipvs.sync.is_some();
         let now = raw_now();
-        let verdict = self.machine.decide(now, policy, epoch, &sights, synchronised);
-        let of = |id| seen.iter().find(|seen| seen.member.id == id);
+        let verdict = self.machine.decide(now, policy, epoch, &observations, has_connection_sync);
+        let find_candidate = |id| queried.iter().find(|queried| queried.member.id == id);
         let verdict = match verdict {
             Verdict::Move(to) | Verdict::Compare(to) => {
-                match of(to).map(|seen| seen.behind(&handover.fleet, &state, commit)) {
+                match find_candidate(to)
+                    .map(|queried| queried.lag_reason(&handover.fleet, &state, commit))
+                {
                     Some(Some(reason)) => Verdict::Wait(Waiting { to, until: Until::Fit(reason) }),
                     Some(None) | None => verdict,
                 }
@@ -121,9 +123,9 @@ impl FailbackController {
             Verdict::Stay | Verdict::Wait(_) => verdict,
         };
         let verdict = match verdict {
-            Verdict::Compare(to) => match of(to) {
-                Some(seen) => {
-                    let outcome = self.compare(&handover.fleet, &seen.member).await;
+            Verdict::Compare(to) => match find_candidate(to) {
+                Some(queried) => {
+                    let outcome = self.compare_connections(&handover.fleet, &queried.member).await;
                     self.machine.on_sync_checked(to, outcome)
                 }
                 None => Verdict::Stay,
@@ -132,25 +134,33 @@ impl FailbackController {
         };
         match verdict {
             Verdict::Move(to) => {
-                if let Some(seen) = of(to) {
-                    self.give(handover, &seen.member).await;
+                if let Some(queried) = find_candidate(to) {
+                    self.fail_back_to(handover, &queried.member).await;
                 }
             }
             Verdict::Wait(waiting) => {
-                let status = of(waiting.to).map(|seen| status(&seen.member.name, &waiting.until));
-                handover.failback.show(status);
+                let status = find_candidate(waiting.to)
+                    .map(|queried| waiting_status(&queried.member.name, &waiting.until));
+                handover.failback.set_status(status);
             }
-            Verdict::Stay | Verdict::Compare(_) => handover.failback.show(None),
+            Verdict::Stay | Verdict::Compare(_) => handover.failback.set_status(None),
         }
     }
 
-    async fn give(&mut self, handover: &Handover, to: &Member) {
+    async fn fail_back_to(&mut self, handover: &Handover, to: &Member) {
         let name = &to.name;
         tracing::info!(to = name, "starting failback to the preferred director");
         let moving =
             FailbackStatus { to: name.clone(), waits_for: "move".into(), ..Default::default() };
-        handover.failback.show(Some(moving));
-        match vip_handover::to(handover, name, Instant::now() + MOVE, Trigger::Failback).await {
+        handover.failback.set_status(Some(moving));
+        match vip_handover::move_vips(
+            handover,
+            name,
+            Instant::now() + HANDOVER_TIMEOUT,
+            Trigger::Failback,
+        )
+        .await
+        {
             Ok(moved) => {
                 tracing::info!(to = name, epoch = moved.epoch, "failback complete");
                 self.machine.record_move(to.id, raw_now());
@@ -160,65 +170,71 @@ impl FailbackController {
                 self.machine.record_failure(to.id, raw_now());
             }
         }
-        handover.failback.show(None);
+        handover.failback.set_status(None);
     }
 
-    /// Compares connections, or returns the outcome of a moment ago.
-    async fn compare(&mut self, fleet: &FleetHandle, with: &Member) -> Result<(), String> {
-        if let Some((at, member, outcome)) = &self.compared
-            && member.id == with.id
-            && at.elapsed() < COMPARE
+    /// Checks that `peer` has this node's connections. Reuses a result that is newer than [`COMPARE_INTERVAL`].
+    async fn compare_connections(
+        &mut self,
+        fleet: &FleetHandle,
+        peer: &Member,
+    ) -> Result<(), String> {
+        if let Some((compared_at, member, outcome)) = &self.last_comparison
+            && member.id == peer.id
+            && compared_at.elapsed() < COMPARE_INTERVAL
         {
             return outcome.clone();
         }
-        let outcome = knows(fleet, with).await;
-        self.compared = Some((Instant::now(), with.clone(), outcome.clone()));
+        let outcome = check_connections_synced(fleet, peer).await;
+        self.last_comparison = Some((Instant::now(), peer.clone(), outcome.clone()));
         outcome
     }
 }
 
 /// A preferred director, and its status or the reason why it cannot hold.
-struct Seen {
+struct Candidate {
     member: Member,
-    answer: Result<SelfResponse, String>,
+    response: Result<SelfResponse, String>,
 }
 
-impl Seen {
-    fn sight(&self, fleet: &FleetHandle) -> Observation {
+impl Candidate {
+    fn observation(&self, fleet: &FleetHandle) -> Observation {
         Observation {
             node: self.member.id,
-            run: self.answer.as_ref().map_or(0, |answer| answer.incarnation),
+            run: self.response.as_ref().map_or(0, |response| response.incarnation),
             fit: self
-                .answer
+                .response
                 .as_ref()
                 .map_err(Clone::clone)
-                .and_then(|answer| vip_handover::sound(fleet, answer)),
+                .and_then(|response| vip_handover::check_failback_target(fleet, response)),
         }
     }
 
-    /// What it lacks for a move at this moment. That does not restart its waiting time: each change of the desired state makes it lag for a moment.
-    fn behind(&self, fleet: &FleetHandle, state: &State, commit: u64) -> Option<String> {
+    /// Returns why the director lags too much for a handover right now. Lag does not restart its failback delay,
+    /// because every change of the desired state causes a brief lag.
+    fn lag_reason(&self, fleet: &FleetHandle, state: &State, commit: u64) -> Option<String> {
         let matched = fleet.raft.status.borrow().matched.get(&self.member.id).copied();
         if matched.is_none_or(|matched| matched < commit) {
             return Some(format!("its Raft log has not caught up to entry {commit}"));
         }
         let revision = state.revision();
-        let said = self.answer.as_ref().ok().and_then(|answer| answer.status.as_ref());
-        let converged = said.is_some_and(|said| said.converged && said.revision >= revision);
+        let node_status = self.response.as_ref().ok().and_then(|response| response.status.as_ref());
+        let converged = node_status
+            .is_some_and(|node_status| node_status.converged && node_status.revision >= revision);
         (!converged).then(|| format!("it has not applied revision {revision} to its kernel"))
     }
 }
 
-/// Whether that director has this node's connections, so that a move breaks none.
-async fn knows(fleet: &FleetHandle, with: &Member) -> Result<(), String> {
-    let digests = tokio::task::spawn_blocking(established)
+/// Checks that `director` has this node's IPVS connections, so that a handover breaks none.
+async fn check_connections_synced(fleet: &FleetHandle, director: &Member) -> Result<(), String> {
+    let digests = tokio::task::spawn_blocking(sample_established_connections)
         .await
         .map_err(|error| error.to_string())?
         .map_err(|error| format!("cannot read the holder's connections: {}", chain(&error)))?;
-    let asked = digests.len();
-    let mut peer = fleet.channels.peer_client(with);
-    let answer = match timeout(COMPARISON, peer.compare(CompareRequest { digests })).await {
-        Ok(Ok(answer)) => answer.into_inner(),
+    let sample_len = digests.len();
+    let mut peer = fleet.channels.peer_client(director);
+    let response = match timeout(COMPARE_TIMEOUT, peer.compare(CompareRequest { digests })).await {
+        Ok(Ok(response)) => response.into_inner(),
         Ok(Err(status)) => {
             return Err(format!(
                 "cannot check whether IPVS connections are synced to it: {}",
@@ -227,14 +243,14 @@ async fn knows(fleet: &FleetHandle, with: &Member) -> Result<(), String> {
         }
         Err(_) => return Err("cannot compare its connections: request timed out".to_owned()),
     };
-    if !answer.receiving {
+    if !response.receiving {
         return Err("its IPVS sync daemon is not running".to_owned());
     }
-    core::check_sync_ratio(usize::try_from(answer.known).unwrap_or(usize::MAX), asked)
+    core::check_sync_ratio(usize::try_from(response.known).unwrap_or(usize::MAX), sample_len)
 }
 
-/// A sample of the connections that a failover would break. Blocks.
-fn established() -> Result<Vec<u64>, KernelError> {
+/// Returns the digests of a sample of the established connections, which a failover would break. Blocking.
+fn sample_established_connections() -> Result<Vec<u64>, KernelError> {
     let mut sample = Sample::default();
     for connection in Connections::open()? {
         let connection = connection?;
@@ -246,15 +262,17 @@ fn established() -> Result<Vec<u64>, KernelError> {
     Ok(sample.digests())
 }
 
-/// How many of these connections this node's IPVS knows.
+/// Handles a `Compare` request: counts how many of the given connections this node's IPVS has.
 ///
 /// # Errors
 ///
-/// If the kernel has no IPVS, or does not say.
-pub(crate) async fn compare(digests: BTreeSet<u64>) -> Result<CompareResponse, KernelError> {
+/// If the kernel has no IPVS, or the query fails.
+pub(crate) async fn handle_compare_request(
+    digests: BTreeSet<u64>,
+) -> Result<CompareResponse, KernelError> {
     let daemons = Ipvs::open().await?.daemons().await?;
     let receiving = daemons.iter().any(|daemon| daemon.role == SyncRole::Backup);
-    let known = tokio::task::spawn_blocking(move || known(digests)).await;
+    let known = tokio::task::spawn_blocking(move || count_known_connections(digests)).await;
     let known = known.unwrap_or_else(|error| {
         tracing::error!(%error, "comparing connections panicked");
         Ok(0)
@@ -262,29 +280,29 @@ pub(crate) async fn compare(digests: BTreeSet<u64>) -> Result<CompareResponse, K
     Ok(CompareResponse { known: u32::try_from(known).unwrap_or(u32::MAX), receiving })
 }
 
-fn known(mut digests: BTreeSet<u64>) -> Result<usize, KernelError> {
-    let asked = digests.len();
+fn count_known_connections(mut digests: BTreeSet<u64>) -> Result<usize, KernelError> {
+    let requested_count = digests.len();
     for connection in Connections::open()? {
         let connection = connection?;
         let (client, address) = (connection.client, connection.virtual_address);
         digests.remove(&core::digest(&connection.protocol, client, address));
     }
-    Ok(asked - digests.len())
+    Ok(requested_count - digests.len())
 }
 
-/// What is waited for, as `lvsctl status` shows it.
-fn status(to: &str, until: &Until) -> FailbackStatus {
-    let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-    let (word, remaining_ms, reason) = match until {
+/// Builds the failback status that `lvsctl status` shows for a wait condition.
+fn waiting_status(to: &str, until: &Until) -> FailbackStatus {
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let (waits_for, remaining_ms, reason) = match until {
         Until::Fit(reason) => ("fit", 0, reason.as_str()),
-        Until::Proven(left) => ("time", millis(*left), ""),
+        Until::Proven(remaining) => ("time", millis(*remaining), ""),
         Until::Synchronised(reason) => ("connections", 0, reason.as_str()),
         Until::Operator => ("operator", 0, ""),
-        Until::Pause(left) => ("pause", millis(*left), ""),
+        Until::Pause(remaining) => ("pause", millis(*remaining), ""),
     };
     FailbackStatus {
         to: to.to_owned(),
-        waits_for: word.to_owned(),
+        waits_for: waits_for.to_owned(),
         remaining_ms,
         reason: reason.to_owned(),
     }
@@ -295,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_waited_for_has_a_word_and_what_belongs_to_it() {
+    fn status_reports_keyword_remaining_time_and_reason_of_each_wait() {
         let secs = Duration::from_secs;
         #[rustfmt::skip]
         let cases = [
@@ -305,15 +323,15 @@ mod tests {
             (Until::Operator,                           ("operator", 0, "")),
             (Until::Pause(secs(10)),                    ("pause", 10_000, "")),
         ];
-        for (until, (word, remaining_ms, reason)) in cases {
-            let said = status("lvs-1", &until);
+        for (until, (keyword, remaining_ms, reason)) in cases {
+            let actual = waiting_status("lvs-1", &until);
             let expected = FailbackStatus {
                 to: "lvs-1".into(),
-                waits_for: word.into(),
+                waits_for: keyword.into(),
                 remaining_ms,
                 reason: reason.into(),
             };
-            assert_eq!(said, expected, "{until:?}");
+            assert_eq!(actual, expected, "{until:?}");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! Finds out before a failure whether this node would do its part: it tests its links to the other voters, and that it has what a holder needs.
+//! Checks, before any failure, that this node is ready for a failover: it reaches the other voters, and has everything
+//! that a holder needs.
 //!
-//! *In*: the voters, the document, this machine. *Out*: [`crate::fleet::failover_readiness::FailoverReadiness`].
+//! The results are published as [`crate::fleet::failover_readiness::FailoverReadiness`].
 
 mod prerequisites;
 mod voter_connectivity;
@@ -18,54 +19,55 @@ use tokio_util::sync::CancellationToken;
 use crate::config::Config;
 use crate::doctor::Doctor;
 use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::failure_impact::Risks;
+use crate::fleet::failure_impact::FailureImpact;
 use crate::fleet::handle::FleetHandle;
 use crate::scripts::Runner;
-use voter_connectivity::Tester;
+use voter_connectivity::LinkTester;
 
-/// Between two tests of the links.
-const ROUND: Duration = Duration::from_secs(1);
+const LINK_TEST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between two looks at files, and at the other voters.
-const LOOK: Duration = Duration::from_secs(5);
+/// Interval between checks of files, scripts and single points of failure.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What the readiness checks need.
+/// Dependencies of the failover readiness checks.
 #[derive(Clone, Debug)]
 pub struct Prober {
     pub(crate) fleet: FleetHandle,
     pub(crate) config: watch::Receiver<Arc<Config>>,
-    pub(crate) survival: watch::Sender<FailoverReadiness>,
+    pub(crate) readiness: watch::Sender<FailoverReadiness>,
     pub(crate) doctor: Doctor,
 }
 
 /// Runs until `shutdown` is cancelled.
-pub async fn run(task: Prober, shutdown: CancellationToken) {
+pub async fn run(prober: Prober, shutdown: CancellationToken) {
     tokio::select! {
         biased;
         () = shutdown.cancelled() => {}
-        () = test_links(&task) => {}
-        () = test_disk(&task.fleet) => {}
-        () = look_at_machine(&task) => {}
-        () = verify_scripts(&task) => {}
-        () = find_vrrp_daemon(&task), if task.config.borrow().roles.contains(&Role::Director) => {}
-        () = count_single_points(&task) => {}
+        () = test_links(&prober) => {}
+        () = test_disk(&prober.fleet) => {}
+        () = check_prerequisites(&prober) => {}
+        () = verify_scripts(&prober) => {}
+        () = find_vrrp_daemon(&prober), if prober.config.borrow().roles.contains(&Role::Director) => {}
+        () = count_single_points(&prober) => {}
     }
 }
 
-async fn test_links(task: &Prober) {
-    let mut status = task.fleet.raft.status.clone();
+async fn test_links(prober: &Prober) {
+    let mut status = prober.fleet.raft.status.clone();
     while status.wait_for(|status| status.is_voter()).await.is_ok() {
-        let mut tester = Tester::default();
+        let mut tester = LinkTester::default();
         while status.borrow().is_voter() {
-            let (links, ()) = tokio::join!(tester.round(&task.fleet), sleep(ROUND));
-            task.survival.send_modify(|found| found.links = links);
+            let (links, ()) =
+                tokio::join!(tester.run_round(&prober.fleet), sleep(LINK_TEST_INTERVAL));
+            prober.readiness.send_modify(|readiness| readiness.links = links);
         }
-        task.survival.send_modify(|found| found.links = None);
+        prober.readiness.send_modify(|readiness| readiness.links = None);
     }
     std::future::pending::<()>().await;
 }
 
-/// An idle fleet writes nothing, so a failed disk would show only in the next election.
+/// Periodically tests a write to the Raft log. An idle fleet writes nothing, so a failed disk would otherwise show only
+/// in the next election.
 async fn test_disk(fleet: &FleetHandle) {
     let mut status = fleet.raft.status.clone();
     while status.wait_for(|status| status.is_voter() && status.voters.len() > 1).await.is_ok() {
@@ -76,83 +78,97 @@ async fn test_disk(fleet: &FleetHandle) {
     std::future::pending::<()>().await;
 }
 
-async fn look_at_machine(task: &Prober) {
-    let mut applied = task.fleet.raft.state.clone();
-    let mut modules_of = None;
+async fn check_prerequisites(prober: &Prober) {
+    let mut applied = prober.fleet.raft.state.clone();
+    let mut checked_revision = None;
     loop {
-        let state = task.fleet.applied();
+        let state = prober.fleet.applied_state();
         let revision = state.revision();
-        if let Some(own) = state.member(task.fleet.identity.id).filter(|own| own.is_director()) {
-            // The kernel of a director that is no real server has the table already.
-            let known = modules_of.replace(revision) == Some(revision)
-                && task.survival.borrow().missing_modules.is_empty();
-            let needed =
-                (own.is_real_server() && !known).then(|| task.doctor.needed_modules(&state));
-            let (config, document) = (Arc::clone(&task.config.borrow()), state.document().clone());
+        if let Some(own) = state.member(prober.fleet.identity.id).filter(|own| own.is_director()) {
+            // Modules are checked only on a node with both roles: a pure director has already programmed its IPVS
+            // table.
+            let modules_verified = checked_revision.replace(revision) == Some(revision)
+                && prober.readiness.borrow().missing_modules.is_empty();
+            let needed = (own.is_real_server() && !modules_verified)
+                .then(|| prober.doctor.needed_modules(&state));
+            let (config, document) =
+                (Arc::clone(&prober.config.borrow()), state.document().clone());
             let found = spawn_blocking(move || {
-                (prerequisites::lacks(&config, &document), needed.map(prerequisites::missing))
+                (
+                    prerequisites::missing_files(&config, &document),
+                    needed.map(prerequisites::missing_modules),
+                )
             });
             if let Ok((lacks, modules)) = found.await {
-                task.survival.send_modify(|found| {
+                prober.readiness.send_modify(|found| {
                     (found.lacks, found.missing_modules) = (lacks, modules.unwrap_or_default());
                 });
             }
         }
-        let changed = timeout(LOOK, applied.wait_for(|now| now.state.revision() != revision)).await;
+        let changed =
+            timeout(CHECK_INTERVAL, applied.wait_for(|now| now.state.revision() != revision)).await;
         if changed.is_ok_and(|changed| changed.is_err()) {
             std::future::pending::<()>().await;
         }
     }
 }
 
-async fn verify_scripts(task: &Prober) {
-    let mut configs = task.config.clone();
+async fn verify_scripts(prober: &Prober) {
+    let mut configs = prober.config.clone();
     loop {
         let config = Arc::clone(&configs.borrow_and_update());
-        let mut scripts = Vec::from_iter(prerequisites::notify_command(&config));
+        let mut scripts = Vec::from_iter(prerequisites::notify_command_error(&config));
         let needs_runner = config.scripts().next().is_some();
         if needs_runner {
-            let stuck = |_| Some("the script runner is unreachable".to_owned());
+            let on_timeout = |_| Some("the script runner is unreachable".to_owned());
             scripts.extend(
-                timeout(LOOK, Runner::below(&config.run_dir).fault()).await.unwrap_or_else(stuck),
+                timeout(CHECK_INTERVAL, Runner::below(&config.run_dir).fault())
+                    .await
+                    .unwrap_or_else(on_timeout),
             );
         }
-        task.survival.send_modify(|found| found.scripts = scripts);
+        prober.readiness.send_modify(|readiness| readiness.scripts = scripts);
         tokio::select! {
-            () = sleep(LOOK), if needs_runner || !config.notify.is_empty() => {}
+            () = sleep(CHECK_INTERVAL), if needs_runner || !config.notify.is_empty() => {}
             Ok(()) = configs.changed() => {}
             else => std::future::pending().await,
         }
     }
 }
 
-/// Searches the processes only when the VRRP sockets have changed.
-async fn find_vrrp_daemon(task: &Prober) {
-    let (mut known, mut daemon) = (None, None);
+/// Watches for another VRRP daemon on this machine. Searches the processes only when the VRRP sockets have changed.
+async fn find_vrrp_daemon(prober: &Prober) {
+    let (mut known_sockets, mut daemon) = (None, None);
     loop {
         let (sockets, previous) = (Some(socket_listing::vrrp_sockets()), daemon.clone());
-        if sockets != known {
+        if sockets != known_sockets {
             let programs = spawn_blocking(socket_listing::vrrp_speakers).await.unwrap_or_default();
-            (known, daemon) =
+            (known_sockets, daemon) =
                 (sockets, programs.into_iter().flatten().next().map(|(name, _)| name));
         }
-        // One more round, for its STOP scripts.
-        task.survival.send_modify(|found| found.vrrp_daemon = daemon.clone().or(previous));
-        sleep(ROUND).await;
+        // Report an exited daemon for one more round, so that its STOP scripts can run.
+        prober
+            .readiness
+            .send_modify(|readiness| readiness.vrrp_daemon = daemon.clone().or(previous));
+        sleep(LINK_TEST_INTERVAL).await;
     }
 }
 
-async fn count_single_points(task: &Prober) {
+async fn count_single_points(prober: &Prober) {
     loop {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
         let mut count = None;
-        if task.fleet.serving.is_in_charge() {
-            let (state, (voters, answers)) =
-                (task.fleet.applied(), task.fleet.voters_answers().await);
+        if prober.fleet.serving.is_leader_or_holder() {
+            let (state, (voters, responses)) =
+                (prober.fleet.applied_state(), prober.fleet.query_voters().await);
             count = Some(
-                Risks::of(&state, &voters, &answers).single_points().values().map(Vec::len).sum(),
+                FailureImpact::new(&state, &voters, &responses)
+                    .single_points_of_failure()
+                    .values()
+                    .map(Vec::len)
+                    .sum(),
             );
         }
-        task.survival.send_modify(|found| found.single_points = count);
+        prober.readiness.send_modify(|readiness| readiness.single_points = count);
     }
 }

@@ -1,4 +1,4 @@
-//! Makes one trace of each failover to this node, from the moments that the lease thread has noted.
+//! Emits one trace for each failover to this node, from the timestamps that the lease thread recorded.
 
 use std::time::SystemTime;
 
@@ -23,34 +23,38 @@ pub async fn run(fleet: FleetHandle, tracer: SdkTracer, shutdown: CancellationTo
         }
         let takeover = *takeovers.borrow_and_update();
         if let Some(takeover) = takeover {
-            trace(&fleet, &tracer, takeover);
+            emit_trace(&fleet, &tracer, takeover);
         }
     }
 }
 
-fn trace(fleet: &FleetHandle, tracer: &SdkTracer, takeover: Takeover) {
+fn emit_trace(fleet: &FleetHandle, tracer: &SdkTracer, takeover: Takeover) {
     let Takeover { from, released, beat, free, won, claimed, announced } = takeover;
-    let (now, wall) = (raw_now(), SystemTime::now());
-    let time = |moment: Mono| wall - now.since(moment);
-    let from = fleet.applied().member(from).map_or_else(|| from.to_string(), |it| it.name.clone());
-    let about = [
+    let (now, wall_now) = (raw_now(), SystemTime::now());
+    let to_wall_time = |instant: Mono| wall_now - now.since(instant);
+    let from =
+        fleet.applied_state().member(from).map_or_else(|| from.to_string(), |it| it.name.clone());
+    let attributes = [
         KeyValue::new("from", from.clone()),
         KeyValue::new("to", fleet.identity.name.clone()),
         KeyValue::new("cause", if released { "released" } else { "silent" }),
     ];
-    let root = tracer.span_builder("failover").with_start_time(time(beat)).with_attributes(about);
-    let none = opentelemetry::Context::new();
-    let root = none.with_span(root.start_with_context(tracer, &none));
-    for (name, begun, ended) in [
+    let root = tracer
+        .span_builder("failover")
+        .with_start_time(to_wall_time(beat))
+        .with_attributes(attributes);
+    let empty_context = opentelemetry::Context::new();
+    let root = empty_context.with_span(root.start_with_context(tracer, &empty_context));
+    for (name, started_at, ended_at) in [
         ("failover.detect", beat, free),
         ("failover.elect", free, won),
         ("failover.prepare", won, claimed),
         ("failover.announce", claimed, announced),
     ] {
-        let step = tracer.span_builder(name).with_start_time(time(begun));
-        step.start_with_context(tracer, &root).end_with_timestamp(time(ended));
+        let step = tracer.span_builder(name).with_start_time(to_wall_time(started_at));
+        step.start_with_context(tracer, &root).end_with_timestamp(to_wall_time(ended_at));
     }
-    root.span().end_with_timestamp(time(announced));
+    root.span().end_with_timestamp(to_wall_time(announced));
     tracing::info!(
         from,
         detect = ?free.since(beat),

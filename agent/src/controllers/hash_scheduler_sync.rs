@@ -1,7 +1,9 @@
-//! Keeps the real servers of services whose schedulers hash in the holder's order, so that a failover sends each connection where it was.
+//! Keeps the real servers of services with hash schedulers in the holder's order, so that a failover maps each
+//! connection to the same real server.
 //!
-//! *In*: this kernel's order and the holder's. *Out*: what the reconciler is to put back. Runs on directors that do not hold: nobody sends packets to them.
-//! [`lvsmesh_core::plan::hash_schedulers`] says why the order matters, and works out what to put back.
+//! Runs on standbys, which receive no client traffic. Compares this kernel's order with the holder's, and sends the
+//! reconciler the real servers to reinsert. [`lvsmesh_core::plan::hash_schedulers`] explains why the order matters, and
+//! computes what to reinsert.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,13 +27,14 @@ use crate::lease::Tenure;
 use crate::reconcile::{NodeReport, PutBack, RoutedRound};
 use crate::transport::channels::one_line;
 
-/// Between two looks. The order changes when real servers come and go; reading it costs the holder a request for each such service.
-const PAUSE: Duration = Duration::from_secs(10);
+/// Interval between comparisons. The order changes when real servers are added or removed, and reading it costs the
+/// holder one request per hashed service.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The real servers of services, in the kernel's order.
-type Orders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
+/// The real servers of each service, in the kernel's order.
+type RealServerOrders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
 
-/// What the comparison with the holder needs.
+/// Dependencies of the task that synchronizes the order of real servers.
 #[derive(Clone, Debug)]
 pub struct HashOrder {
     pub(crate) fleet: FleetHandle,
@@ -45,26 +48,26 @@ pub struct HashOrder {
 pub(crate) struct Comparison {
     /// The other director's rank. The holder ranks as ready.
     pub(crate) rank: OrderRank,
-    /// What to reinsert to get its order, by service.
-    pub(crate) differing: Vec<(ServiceKey, Vec<SocketAddr>)>,
+    /// By service: the real servers to reinsert to get the other director's order.
+    pub(crate) reinsertions: Vec<(ServiceKey, Vec<SocketAddr>)>,
 }
 
 impl Comparison {
-    /// Has the reconciler copy the other director's order.
-    pub(crate) async fn adopt(self, out: &mpsc::Sender<PutBack>) {
-        for (service, real_servers) in self.differing {
+    /// Instructs the reconciler to copy the other director's order.
+    pub(crate) async fn adopt_order(self, reconciler: &mpsc::Sender<PutBack>) {
+        for (service, real_servers) in self.reinsertions {
             // The reconciler ends only with the agent.
-            drop(out.send(PutBack { service, real_servers }).await);
+            drop(reconciler.send(PutBack { service, real_servers }).await);
         }
     }
 }
 
-/// Has the reconciler put back what is out of order, until `shutdown` is cancelled.
-pub async fn run(task: HashOrder, out: mpsc::Sender<PutBack>, shutdown: CancellationToken) {
+/// Periodically makes the reconciler reinsert real servers that are out of order, until `shutdown` is cancelled.
+pub async fn run(task: HashOrder, reconciler: mpsc::Sender<PutBack>, shutdown: CancellationToken) {
     let follow = async {
         loop {
-            sleep(PAUSE).await;
-            if let Err(fault) = follow_holder(&task, &out).await {
+            sleep(COMPARE_INTERVAL).await;
+            if let Err(fault) = sync_with_holder(&task, &reconciler).await {
                 tracing::warn!(%fault, "cannot compare the order of real servers with the holder's; a failover may remap some connections");
             }
         }
@@ -72,124 +75,148 @@ pub async fn run(task: HashOrder, out: mpsc::Sender<PutBack>, shutdown: Cancella
     shutdown.run_until_cancelled(follow).await;
 }
 
-/// Compares this kernel's order with the holder's once.
-async fn follow_holder(task: &HashOrder, out: &mpsc::Sender<PutBack>) -> Result<(), String> {
+/// Compares this kernel's order with the holder's once, and adopts the holder's order.
+async fn sync_with_holder(
+    task: &HashOrder,
+    reconciler: &mpsc::Sender<PutBack>,
+) -> Result<(), String> {
     if *task.fleet.lease.tenure.borrow() != Tenure::None {
         return Ok(());
     }
-    let Some(leader) = leader(&task.fleet) else { return Ok(()) };
-    if let Some(found) = compare(task, &leader, None).await?
-        && found.rank == OrderRank::Ready
+    let Some(leader) = remote_leader(&task.fleet) else { return Ok(()) };
+    if let Some(comparison) = compare_order(task, &leader, None).await?
+        && comparison.rank == OrderRank::Ready
     {
-        found.adopt(out).await;
+        comparison.adopt_order(reconciler).await;
     }
     Ok(())
 }
 
-/// Compares the services of a `routed` group, or else of all held groups, with `other`'s order. `None`: no answer.
-pub(crate) async fn compare(
+/// Compares this kernel's order with `other`'s, for the services of `routed_group`, or else of all non-routed groups.
+/// Returns `None` if `other` times out or is too old.
+pub(crate) async fn compare_order(
     task: &HashOrder,
     other: &Member,
-    routed: Option<&str>,
+    routed_group: Option<&str>,
 ) -> Result<Option<Comparison>, String> {
     let round = task.rounds.borrow().clone();
     let tables = round.iter().flat_map(|round| &round.tables);
     let groups: BTreeMap<&ServiceKey, &str> = tables
         .flat_map(|(group, table)| table.services.iter().map(|key| (key, group.as_str())))
         .collect();
-    let own = orders(task, |key| groups.get(key).copied() == routed)
+    let own_orders = read_kernel_orders(task, |key| groups.get(key).copied() == routed_group)
         .await
         .map_err(|error| chain(&error))?;
-    if own.is_empty() {
-        return Ok(Some(Comparison { rank: OrderRank::Ready, differing: Vec::new() }));
+    if own_orders.is_empty() {
+        return Ok(Some(Comparison { rank: OrderRank::Ready, reinsertions: Vec::new() }));
     }
-    let services = own.iter().map(|(key, order)| described(key, order, false)).collect();
-    let request = OrderRequest { services, routed_group: routed.unwrap_or_default().to_owned() };
+    let services = own_orders.iter().map(|(key, order)| encode_order(key, order, false)).collect();
+    let request =
+        OrderRequest { services, routed_group: routed_group.unwrap_or_default().to_owned() };
     let mut peer = task.fleet.channels.peer_client(other);
-    let answer = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
-        Ok(Ok(answer)) => answer.into_inner(),
-        // Its version is older; that ends with the upgrade.
+    let response = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
+        Ok(Ok(response)) => response.into_inner(),
+        // The peer runs an older version, until it is upgraded.
         Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(None),
         Ok(Err(status)) => return Err(format!("{}: {}", other.name, one_line(&status))),
-        // It may be about to be replaced, and is asked again soon.
+        // The peer may be about to be replaced. The comparison is retried soon.
         Err(_) => return Ok(None),
     };
-    let rank = if routed.map_or(answer.holding, |_| answer.ready) {
+    let rank = if routed_group.map_or(response.holding, |_| response.ready) {
         OrderRank::Ready
-    } else if answer.was_ready {
+    } else if response.was_ready {
         OrderRank::WasReady
     } else {
         OrderRank::NeverReady
     };
-    Ok(Some(Comparison { rank, differing: differing(&own, &answer.services) }))
+    Ok(Some(Comparison { rank, reinsertions: plan_reinsertions(&own_orders, &response.services) }))
 }
 
-/// The node that should hold, unless it is this one.
-fn leader(fleet: &FleetHandle) -> Option<Member> {
+/// Returns the Raft leader, which should be the holder, unless that is this node.
+fn remote_leader(fleet: &FleetHandle) -> Option<Member> {
     let leader = fleet.raft.status.borrow().leader?;
-    fleet.applied().member(leader).filter(|member| member.id != fleet.identity.id).cloned()
+    fleet.applied_state().member(leader).filter(|member| member.id != fleet.identity.id).cloned()
 }
 
-/// What to put back, by service.
-fn differing(own: &Orders, holders: &[OrderedService]) -> Vec<(ServiceKey, Vec<SocketAddr>)> {
-    let holders: BTreeMap<&str, &OrderedService> =
-        holders.iter().map(|service| (service.service.as_str(), service)).collect();
-    own.iter()
+/// Returns, by service, the real servers to reinsert to get the holder's order.
+fn plan_reinsertions(
+    own_orders: &RealServerOrders,
+    holder_services: &[OrderedService],
+) -> Vec<(ServiceKey, Vec<SocketAddr>)> {
+    let holder_services: BTreeMap<&str, &OrderedService> =
+        holder_services.iter().map(|service| (service.service.as_str(), service)).collect();
+    own_orders
+        .iter()
         .filter_map(|(key, order)| {
-            let wanted = &holders.get(key.to_string().as_str())?.real_servers;
-            let wanted: Vec<SocketAddr> = wanted.iter().filter_map(|at| at.parse().ok()).collect();
-            let again = put_back(order, &wanted);
-            (!again.is_empty()).then_some((*key, again))
+            let wanted = &holder_services.get(key.to_string().as_str())?.real_servers;
+            let wanted: Vec<SocketAddr> =
+                wanted.iter().filter_map(|address| address.parse().ok()).collect();
+            let reinsert = put_back(order, &wanted);
+            (!reinsert.is_empty()).then_some((*key, reinsert))
         })
         .collect()
 }
 
-/// What this node, as the holder or for routed services, answers to a director that asks.
+/// Handles another director's `LeaseCommand` request, as the holder or for a routed VIP group.
 ///
 /// # Errors
 ///
-/// If the kernel does not say.
-pub async fn told(task: &HashOrder, request: &OrderRequest) -> Result<OrderResponse, KernelError> {
+/// If the order cannot be read from the kernel.
+pub async fn handle_order_request(
+    task: &HashOrder,
+    request: &OrderRequest,
+) -> Result<OrderResponse, KernelError> {
     let holding = matches!(*task.fleet.lease.tenure.borrow(), Tenure::Holding { .. });
     if !holding && request.routed_group.is_empty() {
         return Ok(OrderResponse::default());
     }
-    let rank = task.routes.borrow().rank(&request.routed_group);
-    let asked: BTreeSet<&String> = request.services.iter().map(|it| &it.service).collect();
-    let own = orders(task, |key| asked.contains(&key.to_string())).await?;
+    let rank = task.routes.borrow().order_rank(&request.routed_group);
+    let requested: BTreeSet<&String> = request.services.iter().map(|it| &it.service).collect();
+    let own_orders = read_kernel_orders(task, |key| requested.contains(&key.to_string())).await?;
     Ok(OrderResponse {
         holding,
-        services: others(&own, request),
+        services: services_with_different_order(&own_orders, request),
         ready: rank == OrderRank::Ready,
         was_ready: rank >= OrderRank::WasReady,
     })
 }
 
-/// The services that the caller has in another order.
-fn others(own: &Orders, request: &OrderRequest) -> Vec<OrderedService> {
-    let asked: BTreeMap<&str, u64> =
+/// Returns the services whose order differs from the digest in `request`.
+fn services_with_different_order(
+    own_orders: &RealServerOrders,
+    request: &OrderRequest,
+) -> Vec<OrderedService> {
+    let requested_digests: BTreeMap<&str, u64> =
         request.services.iter().map(|service| (service.service.as_str(), service.digest)).collect();
-    own.iter()
+    own_orders
+        .iter()
         .filter(|(key, order)| {
-            asked.get(key.to_string().as_str()).is_some_and(|said| *said != order_digest(order))
+            requested_digests
+                .get(key.to_string().as_str())
+                .is_some_and(|digest| *digest != order_digest(order))
         })
-        .map(|(key, order)| described(key, order, true))
+        .map(|(key, order)| encode_order(key, order, true))
         .collect()
 }
 
-fn described(key: &ServiceKey, order: &[SocketAddr], whole: bool) -> OrderedService {
-    let real_servers = order.iter().filter(|_| whole).map(ToString::to_string).collect();
+fn encode_order(
+    key: &ServiceKey,
+    order: &[SocketAddr],
+    include_real_servers: bool,
+) -> OrderedService {
+    let real_servers =
+        order.iter().filter(|_| include_real_servers).map(ToString::to_string).collect();
     OrderedService { service: key.to_string(), digest: order_digest(order), real_servers }
 }
 
-/// The order in this kernel, of services that this agent made and whose schedulers hash.
-async fn orders(
+/// Reads the kernel's order of real servers for the services that this agent created and that use a hash scheduler.
+async fn read_kernel_orders(
     task: &HashOrder,
-    wanted: impl Fn(&ServiceKey) -> bool,
-) -> Result<Orders, KernelError> {
+    is_wanted: impl Fn(&ServiceKey) -> bool,
+) -> Result<RealServerOrders, KernelError> {
     let keys: Vec<ServiceKey> =
-        task.report.borrow().hashed.keys().copied().filter(wanted).collect();
-    let mut orders = Orders::new();
+        task.report.borrow().hashed.keys().copied().filter(is_wanted).collect();
+    let mut orders = RealServerOrders::new();
     if keys.is_empty() {
         return Ok(orders);
     }
@@ -200,32 +227,44 @@ async fn orders(
     Ok(orders)
 }
 
+#[doc(hidden)]
+pub use handle_order_request as told;
+
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::model::Protocol;
 
     use super::*;
 
-    fn key(port: u16) -> ServiceKey {
+    fn service_key(port: u16) -> ServiceKey {
         ServiceKey::Address { protocol: Protocol::Tcp, address: [192, 0, 2, 1].into(), port }
     }
 
-    fn order<const N: usize>(lasts: [u8; N]) -> Vec<SocketAddr> {
-        lasts.map(|last| ([10, 0, 0, last], 80).into()).to_vec()
+    fn real_server_order<const N: usize>(last_octets: [u8; N]) -> Vec<SocketAddr> {
+        last_octets.map(|octet| ([10, 0, 0, octet], 80).into()).to_vec()
     }
 
     #[test]
-    fn only_what_differs_is_told_and_put_back() {
-        let holder = Orders::from([(key(80), order([1, 2, 3])), (key(81), order([1, 2]))]);
-        let standby = Orders::from([
-            (key(80), order([3, 1, 2])),
-            (key(81), order([1, 2])),
-            (key(82), order([2, 1])),
+    fn only_differing_services_are_returned_and_reordered() {
+        let holder = RealServerOrders::from([
+            (service_key(80), real_server_order([1, 2, 3])),
+            (service_key(81), real_server_order([1, 2])),
         ]);
-        let services = standby.iter().map(|(key, order)| described(key, order, false)).collect();
-        let told = others(&holder, &OrderRequest { services, routed_group: String::new() });
-        assert_eq!(told, [described(&key(80), &order([1, 2, 3]), true)]);
-        assert_eq!(differing(&standby, &told), [(key(80), order([2, 1]))]);
-        assert!(differing(&holder, &told).is_empty());
+        let standby = RealServerOrders::from([
+            (service_key(80), real_server_order([3, 1, 2])),
+            (service_key(81), real_server_order([1, 2])),
+            (service_key(82), real_server_order([2, 1])),
+        ]);
+        let services = standby.iter().map(|(key, order)| encode_order(key, order, false)).collect();
+        let returned = services_with_different_order(
+            &holder,
+            &OrderRequest { services, routed_group: String::new() },
+        );
+        assert_eq!(returned, [encode_order(&service_key(80), &real_server_order([1, 2, 3]), true)]);
+        assert_eq!(
+            plan_reinsertions(&standby, &returned),
+            [(service_key(80), real_server_order([2, 1]))]
+        );
+        assert!(plan_reinsertions(&holder, &returned).is_empty());
     }
 }

@@ -1,8 +1,8 @@
-//! Keeps the served state in step with the log, and commits what the holder has decided without it.
+//! Keeps the served state up to date with the Raft log, and commits the changes that the holder applied only locally.
 //!
-//! *In*: the applied state, and the journal of [`Serving`](crate::fleet::served_state::ServedState). *Out*: its
-//! commands in one entry, with their original times; one by one below cluster version 5. If another node leads by then,
-//! only drains and overrides are sent there.
+//! The commands in the journal of [`ServedState`](crate::fleet::served_state::ServedState) are committed in one entry
+//! with their original timestamps, or one by one below cluster version 5. If another node is the leader by then, only
+//! drains and overrides are sent to it.
 
 use std::time::Duration;
 
@@ -19,8 +19,7 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::transport::channels::one_line;
 
-/// Between two attempts.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(fleet: FleetHandle, shutdown: CancellationToken) {
@@ -34,103 +33,107 @@ pub async fn run(fleet: FleetHandle, shutdown: CancellationToken) {
     tokio::select! {
         biased;
         () = shutdown.cancelled() => {}
-        _ = async { tokio::join!(follow, commit(&fleet)) } => {}
+        _ = async { tokio::join!(follow, commit_journal(&fleet)) } => {}
     }
 }
 
-async fn commit(fleet: &FleetHandle) {
+async fn commit_journal(fleet: &FleetHandle) {
     let serving = &fleet.serving;
     let mut view = serving.subscribe();
     loop {
         view.mark_unchanged();
-        if serving.first().is_none() {
+        if serving.oldest_pending().is_none() {
             if view.changed().await.is_err() {
                 return;
             }
             continue;
         }
-        match offer(fleet).await {
+        match commit_next_entry(fleet).await {
             Ok(()) => {}
             Err(reason) => {
                 tracing::trace!(
                     reason,
                     "a change applied only on this node is not yet committed to the Raft log, retrying"
                 );
-                sleep(RETRY).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// The next entry with its time, and the journal's commands that it contains.
+/// Returns the timestamp and command of the next log entry, and the journal changes that it contains.
 fn next_entry(fleet: &FleetHandle) -> Option<(u64, Command, Vec<LocalChange>)> {
-    let merge = fleet.serving.merge();
+    let merge = fleet.serving.pending_merge();
     let first = merge.changes.first()?.clone();
-    Some(match fleet.applied().allows(Feature::JournalMerge) {
+    Some(match fleet.applied_state().allows(Feature::JournalMerge) {
         true => (unix_ms(), Command::Merge(merge.clone()), merge.changes),
         false => (first.unix_ms, first.command.clone(), vec![first]),
     })
 }
 
-async fn offer(fleet: &FleetHandle) -> Result<(), String> {
-    let remove = |changes: &[LocalChange]| {
-        fleet
-            .serving
-            .amend(|journal| changes.iter().for_each(|change| journal.committed(change.number)));
+async fn commit_next_entry(fleet: &FleetHandle) -> Result<(), String> {
+    let mark_committed = |changes: &[LocalChange]| {
+        fleet.serving.modify_journal(|journal| {
+            changes.iter().for_each(|change| journal.committed(change.number))
+        });
     };
-    if fleet.serving.commits() {
+    if fleet.serving.can_commit() {
         let Some((unix_ms, command, changes)) = next_entry(fleet) else { return Ok(()) };
-        // A new leader is detached for a moment longer, and then drops some of its results.
+        // A new leader stays detached for a moment, and then discards some of its health check results.
         if fleet.serving.is_detached()
             && changes.iter().any(|it| matches!(it.command, Command::Health(_)))
         {
             return Err("this director's Raft log has only just recovered".to_owned());
         }
         fleet.raft.propose_at(unix_ms, command).await.map_err(|error| error.to_string())?;
-        remove(&changes);
+        mark_committed(&changes);
         return Ok(());
     }
-    let known = fleet.raft.status.borrow().leader;
+    let known_leader = fleet.raft.status.borrow().leader;
     let leader = match fleet.raft.fault() {
-        _ if fleet.serving.serves_alone() => None,
-        // Raft's status stands still with the log.
-        Some(_) => fleet.holder().await,
-        None => known,
+        _ if fleet.serving.may_apply_locally() => None,
+        // The Raft status is stale while the log has failed.
+        Some(_) => fleet.find_holder().await,
+        None => known_leader,
     };
     let leader = leader.filter(|leader| *leader != fleet.identity.id);
     let address =
-        leader.and_then(|id| Some(fleet.applied().member(id)?.grpc)).ok_or("no leader")?;
+        leader.and_then(|id| Some(fleet.applied_state().member(id)?.grpc)).ok_or("no leader")?;
     let Some((unix_ms, command, changes)) = next_entry(fleet) else { return Ok(()) };
     if !changes.iter().all(|change| is_drain_or_override(&change.command)) {
-        fleet.serving.amend(Journal::forget_observations);
+        fleet.serving.modify_journal(Journal::forget_observations);
         return Ok(());
     }
     let request = MergeRequest {
         from: fleet.identity.id.0,
         entry: encode_entry_at(unix_ms, &command, "", 0, 0),
     };
-    let answer =
+    let response =
         timeout(fleet.timeouts.leader, fleet.channels.peer_client(address).merge(request)).await;
-    answer.map_err(|_| "no response")?.map_err(|status| one_line(&status))?;
+    response.map_err(|_| "no response")?.map_err(|status| one_line(&status))?;
     if let (Command::Merge(_), Some(last)) = (&command, changes.last()) {
-        // Until this node has applied the entry, its kernel would go back to the state without these changes.
-        let _applied = timeout(fleet.timeouts.leader, fleet.serving.merged(last.number)).await;
+        // Wait until this node has applied the entry. Otherwise its kernel would briefly revert these changes.
+        let _applied =
+            timeout(fleet.timeouts.leader, fleet.serving.wait_for_merge(last.number)).await;
     }
-    remove(&changes);
+    mark_committed(&changes);
     Ok(())
 }
 
-/// Commits the drains and overrides that a former holder has taken.
-pub(crate) async fn accept(fleet: &FleetHandle, request: &MergeRequest) -> Result<(), CallError> {
-    let valid = |command: &Command| {
+/// On the leader: commits the drains and overrides that a former holder applied locally.
+pub(crate) async fn handle_merge_request(
+    fleet: &FleetHandle,
+    request: &MergeRequest,
+) -> Result<(), CallError> {
+    let is_valid = |command: &Command| {
         if let Command::Merge(Merge { changes, .. }) = command {
             changes.iter().all(|change| is_drain_or_override(&change.command))
         } else {
             // A sender that has not applied the new cluster version retries when it has.
-            is_drain_or_override(command) && !fleet.applied().allows(Feature::JournalMerge)
+            is_drain_or_override(command) && !fleet.applied_state().allows(Feature::JournalMerge)
         }
     };
-    let entry = decode_entry(&request.entry).ok().filter(|entry| valid(&entry.command));
+    let entry = decode_entry(&request.entry).ok().filter(|entry| is_valid(&entry.command));
     let reason = "expected drains and overrides".to_owned();
     fleet
         .leader

@@ -5,7 +5,8 @@ use tokio::sync::watch;
 use crate::health::track::results::Tracked;
 use crate::reconcile::NodeReport;
 
-/// Passes the reconciler's reports on to `report`. A task of its own, so that a slow round delays no release.
+/// Forwards the reconciler's reports to `report`, marked ineligible while a mandatory tracked item does not pass. Runs
+/// as a separate task, so that a slow reconciliation does not delay the release of the VIPs.
 pub(crate) async fn run(
     mut reconciled: watch::Receiver<NodeReport>,
     mut tracked: watch::Receiver<Tracked>,

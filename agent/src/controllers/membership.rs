@@ -1,4 +1,4 @@
-//! Keeps Raft's voters and learners in step with the fleet's members, one change at a time, on the leader.
+//! On the leader: reconciles Raft's voters and learners with the fleet's members, one change at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::fleet::voter_shutdown_notices::Resignations;
 use crate::node::identity::random_bits;
 use crate::raft::RaftStatus;
 
-/// After a refused change, and while a learner catches up without the status changing.
-const RETRY: Duration = Duration::from_millis(500);
+/// Delay after a rejected change, and poll interval while a learner catches up without a status change.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A voter that the leader has not heard from for so long may lose its vote to another member. Longer than a restart of its agent.
-const SILENCE: Duration = Duration::from_secs(10);
+/// Time without a response after which a voter may lose its vote to another member. Longer than an agent restart.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the membership controller needs.
+/// Dependencies of the membership controller.
 #[derive(Clone, Debug)]
 pub struct Membership {
     pub(crate) fleet: FleetHandle,
@@ -33,17 +33,17 @@ pub struct Membership {
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(task: Membership, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(keep(&task)).await;
+    shutdown.run_until_cancelled(reconcile_membership(&task)).await;
 }
 
-async fn keep(task: &Membership) {
+async fn reconcile_membership(task: &Membership) {
     let (mut statuses, mut applied) =
         (task.fleet.raft.status.clone(), task.fleet.raft.state.clone());
     let mut resignations = task.resignations.subscribe();
-    let mut silent_since = BTreeMap::new();
+    let mut unreachable_since = BTreeMap::new();
     loop {
-        forget_returned(task).await;
-        // What changes from here on wakes the wait below.
+        prune_resignations(task).await;
+        // Any change after this point wakes the wait below.
         let status = statuses.borrow_and_update().clone();
         let state = applied.borrow_and_update().state.clone();
         if status.settled
@@ -55,26 +55,29 @@ async fn keep(task: &Membership) {
             continue;
         }
         let stopping = resignations.borrow_and_update().keys().copied().collect();
-        let away = UnavailableMembers { silent: silent(&status, &mut silent_since), stopping };
-        // Before a new leader has committed an entry, it may know an old configuration.
-        let due = status
+        let away = UnavailableMembers {
+            silent: unreachable_members(&status, &mut unreachable_since),
+            stopping,
+        };
+        // A new leader may have an outdated configuration until it has committed an entry.
+        let pending_change = status
             .settled
             .then(|| membership::next_change(state.members(), status.configuration(), &away));
-        if let Some(change) = due.flatten() {
-            if !perform(&task.fleet, change).await {
-                sleep(RETRY).await;
+        if let Some(change) = pending_change.flatten() {
+            if !apply_change(&task.fleet, change).await {
+                sleep(RETRY_DELAY).await;
             }
             continue;
         }
-        task.resignations.send_if_modified(|all| {
-            let gone = all
+        task.resignations.send_if_modified(|notices| {
+            let demoted = notices
                 .iter_mut()
                 .filter(|(id, it)| !it.done && status.settled && !status.voters.contains(id));
-            gone.map(|(_, it)| it.done = true).count() > 0
+            demoted.map(|(_, it)| it.done = true).count() > 0
         });
-        let waits = !silent_since.is_empty() || !away.stopping.is_empty();
+        let needs_polling = !unreachable_since.is_empty() || !away.stopping.is_empty();
         tokio::select! {
-            () = sleep(RETRY), if waits => {}
+            () = sleep(RETRY_DELAY), if needs_polling => {}
             changed = statuses.changed() => if changed.is_err() { return },
             changed = applied.changed() => if changed.is_err() { return },
             _ = resignations.changed() => {}
@@ -82,7 +85,7 @@ async fn keep(task: &Membership) {
     }
 }
 
-/// Gives a fleet that was created before 0.3.0 its ID.
+/// Assigns an ID to a fleet that was created before 0.3.0.
 async fn assign_fleet_id(fleet: &FleetHandle) {
     let command = random_bits().map(|bits| Command::SetFleetId(FleetId::for_upgraded_fleet(bits)));
     let proposed = match command {
@@ -91,45 +94,53 @@ async fn assign_fleet_id(fleet: &FleetHandle) {
     };
     if let Err(error) = proposed {
         tracing::warn!(error, "cannot assign the fleet ID, retrying");
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-/// Members that this leader has not heard from for [`SILENCE`].
-fn silent(status: &RaftStatus, since: &mut BTreeMap<NodeId, Instant>) -> BTreeSet<NodeId> {
-    let unheard = status
+/// Returns the members that have not responded to this leader for [`UNREACHABLE_TIMEOUT`], and updates `since`.
+fn unreachable_members(
+    status: &RaftStatus,
+    since: &mut BTreeMap<NodeId, Instant>,
+) -> BTreeSet<NodeId> {
+    let unresponsive = status
         .voters
         .union(&status.learners)
         .filter(|id| status.settled && !status.heard.contains(id));
-    *since = unheard.map(|id| (*id, since.get(id).copied().unwrap_or_else(Instant::now))).collect();
-    since.iter().filter(|(_, since)| since.elapsed() >= SILENCE).map(|(id, _)| *id).collect()
+    *since =
+        unresponsive.map(|id| (*id, since.get(id).copied().unwrap_or_else(Instant::now))).collect();
+    since
+        .iter()
+        .filter(|(_, since)| since.elapsed() >= UNREACHABLE_TIMEOUT)
+        .map(|(id, _)| *id)
+        .collect()
 }
 
-/// Forgets the resignations of nodes whose agents have been restarted, or that have left.
-async fn forget_returned(task: &Membership) {
+/// Removes the demotion requests of nodes that have restarted their agents or left the fleet.
+async fn prune_resignations(task: &Membership) {
     let resigned = task.resignations.borrow().clone();
     for (id, resignation) in resigned.into_iter().filter(|(_, it)| it.done) {
-        let heard = task.fleet.raft.status.borrow().heard.contains(&id);
-        let over = match task.fleet.applied().member(id) {
-            Some(member) if heard => task
+        let is_reachable = task.fleet.raft.status.borrow().heard.contains(&id);
+        let is_obsolete = match task.fleet.applied_state().member(id) {
+            Some(member) if is_reachable => task
                 .fleet
-                .ask(member)
+                .query_status(member)
                 .await
                 .is_ok_and(|it| it.incarnation != resignation.incarnation),
             Some(_) => false,
             None => true,
         };
-        task.resignations.send_if_modified(|all| {
-            over && all.get(&id) == Some(&resignation) && all.remove(&id).is_some()
+        task.resignations.send_if_modified(|notices| {
+            is_obsolete && notices.get(&id) == Some(&resignation) && notices.remove(&id).is_some()
         });
     }
 }
 
-async fn perform(fleet: &FleetHandle, change: Change) -> bool {
+async fn apply_change(fleet: &FleetHandle, change: Change) -> bool {
     tracing::info!(%change, "changing the Raft membership");
     if let Change::HandOver(successor) = change {
         // A leader that is to be removed gives up the lease first.
-        vip_handover::stand_down(fleet, successor).await;
+        vip_handover::step_down(fleet, successor).await;
         return false;
     }
     match fleet.raft.change(change).await {

@@ -1,6 +1,7 @@
-//! Ends overrides whose time is over, on the leader. No other node looks at a clock for that: it ends when the log says so.
+//! Removes expired overrides. Only the leader compares their expiry times with its wall clock; other nodes remove an
+//! override when they apply the log entry.
 //!
-//! *In*: the overrides that stand, and the leader's wall clock. *Out*: [`Command::EndOverrides`], which the history has as this node's.
+//! The entry is [`Command::EndOverrides`], with this node as its author in the history.
 
 use std::time::Duration;
 
@@ -15,49 +16,49 @@ use crate::fleet::leader_task::{self, Proposer};
 use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 
-/// The wall clock may be set meanwhile, so it is looked at again after this at the latest.
-const LOOK: Duration = Duration::from_secs(5);
+/// Maximum time between two readings of the wall clock, which may be set at any time.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After a proposal that was not accepted.
-const AGAIN: Duration = Duration::from_millis(500);
+/// Delay after a failed proposal.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Works while this node, which has that name, leads; until `shutdown` is cancelled.
-pub async fn run(serving: ServedState, node: String, shutdown: CancellationToken) {
-    leader_task::serve(serving, shutdown, |proposer, state| {
-        lead(proposer, state, node.clone(), unix_ms)
+/// Runs while this node is the leader or holder, until `shutdown` is cancelled. `node_name` is this node's name.
+pub async fn run(serving: ServedState, node_name: String, shutdown: CancellationToken) {
+    leader_task::run_while_leader_or_holder(serving, shutdown, |proposer, state| {
+        expire_overrides(proposer, state, node_name.clone(), unix_ms)
     })
     .await;
 }
 
-/// Returns when the state will never change again.
-async fn lead<P: Proposer>(
+/// Proposes the removal of overrides as they expire. Returns when the state channel closes.
+async fn expire_overrides<P: Proposer>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
-    node: String,
+    node_name: String,
     clock: impl Fn() -> u64,
 ) {
     loop {
         let applied = state.borrow_and_update().state.clone();
-        let next = applied.overrides().filter_map(|(_, it)| it.end_ms).min();
+        let next_expiry_ms = applied.overrides().filter_map(|(_, it)| it.end_ms).min();
         let now = clock();
-        let left = next.map(|end| Duration::from_millis(end.saturating_sub(now)));
-        let wait = match left {
+        let remaining = next_expiry_ms.map(|end| Duration::from_millis(end.saturating_sub(now)));
+        let wait = match remaining {
             Some(Duration::ZERO) => {
-                let act = act(&applied, &node, now);
+                let act = expiry_audit_entry(&applied, &node_name, now);
                 let command = Some(Box::new(Command::EndOverrides { unix_ms: now }));
                 match proposer.propose(Command::Asked { act, command }).await {
                     Ok(()) => continue,
                     Err(error) => {
                         tracing::debug!(%error, "cannot commit the expiry of an override, retrying");
-                        Some(AGAIN)
+                        Some(RETRY_DELAY)
                     }
                 }
             }
-            left => left.map(|left| left.min(LOOK)),
+            remaining => remaining.map(|remaining| remaining.min(CLOCK_CHECK_INTERVAL)),
         };
         tokio::select! {
             biased;
-            changed = state.changed(), if left != Some(Duration::ZERO) => {
+            changed = state.changed(), if remaining != Some(Duration::ZERO) => {
                 if changed.is_err() {
                     return;
                 }
@@ -67,15 +68,15 @@ async fn lead<P: Proposer>(
     }
 }
 
-/// What the history will say.
-fn act(state: &State, node: &str, now: u64) -> AuditRecord {
-    let over = state.overrides().filter(|(_, it)| it.end_ms.is_some_and(|end| end <= now));
-    let over: Vec<String> = over.map(|(place, it)| format!("{place}, {it}")).collect();
+/// Builds the audit entry for the overrides that have expired at `now`.
+fn expiry_audit_entry(state: &State, node_name: &str, now: u64) -> AuditRecord {
+    let expired = state.overrides().filter(|(_, it)| it.end_ms.is_some_and(|end| end <= now));
+    let expired: Vec<String> = expired.map(|(place, it)| format!("{place}, {it}")).collect();
     AuditRecord {
-        author: format!("node/{node}"),
+        author: format!("node/{node_name}"),
         from: String::new(),
         unix_ms: now,
-        what: format!("end of an override: {}", over.join("; ")),
+        what: format!("end of an override: {}", expired.join("; ")),
         request: String::new(),
     }
 }
@@ -91,17 +92,17 @@ mod tests {
     use super::*;
     use crate::fixtures::{TestFleet, ip};
 
-    /// Applies what is proposed, as the log would, but refuses the first.
+    /// Replaces the Raft log: rejects the first proposal, and applies later ones immediately.
     #[derive(Clone)]
-    struct Log {
+    struct FakeLog {
         fleet: Arc<Mutex<TestFleet>>,
         state: watch::Sender<Applied>,
-        refused: Arc<AtomicU64>,
+        attempts: Arc<AtomicU64>,
     }
 
-    impl Proposer for Log {
+    impl Proposer for FakeLog {
         async fn propose(&self, command: Command) -> Result<(), String> {
-            if self.refused.fetch_add(1, Ordering::SeqCst) == 0 {
+            if self.attempts.fetch_add(1, Ordering::SeqCst) == 0 {
                 return Err("no".into());
             }
             let mut fleet = self.fleet.lock().unwrap();
@@ -112,28 +113,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_leader_ends_an_override_when_its_clock_says_so_and_not_before() {
-        const START: u64 = 1_709_210_096_000;
-        const SPAN: u64 = 10;
+    async fn override_expires_only_when_leader_clock_reaches_its_end() {
+        const START_MS: u64 = 1_709_210_096_000;
+        const LIFETIME_MS: u64 = 10;
         let mut fleet = TestFleet::new();
-        for (last, end_ms) in [(3, Some(START + SPAN)), (102, None)] {
-            let places = vec![Place::all_ports(ip(last))];
+        for (last_octet, end_ms) in [(3, Some(START_MS + LIFETIME_MS)), (102, None)] {
+            let places = vec![Place::all_ports(ip(last_octet))];
             let (author, message) = ("operator/ann".into(), String::new());
-            let said = Override { verdict: Verdict::Up, author, unix_ms: START, message, end_ms };
-            fleet.run(Command::Override { places, said: Some(said) });
+            let force_up =
+                Override { verdict: Verdict::Up, author, unix_ms: START_MS, message, end_ms };
+            fleet.run(Command::Override { places, said: Some(force_up) });
         }
-        let (state, mut seen) = watch::channel(fleet.applied());
+        let (state, mut state_rx) = watch::channel(fleet.applied());
         let fleet = Arc::new(Mutex::new(fleet));
-        let log = Log { fleet, state: state.clone(), refused: Arc::default() };
-        let clock = Arc::new(AtomicU64::new(START));
+        let log = FakeLog { fleet, state: state.clone(), attempts: Arc::default() };
+        let clock = Arc::new(AtomicU64::new(START_MS));
         let now = Arc::clone(&clock);
-        let duty = lead(log, state.subscribe(), "lvs-1".into(), move || now.load(Ordering::SeqCst));
-        let duty = tokio::spawn(duty);
+        let task = expire_overrides(log, state.subscribe(), "lvs-1".into(), move || {
+            now.load(Ordering::SeqCst)
+        });
+        let task = tokio::spawn(task);
 
-        sleep(Duration::from_millis(20 * SPAN)).await;
-        assert_eq!(seen.borrow().state.overrides().count(), 2, "its clock stands still");
-        clock.store(START + SPAN, Ordering::SeqCst);
-        let ended = seen.wait_for(|applied| applied.state.overrides().count() == 1);
+        sleep(Duration::from_millis(20 * LIFETIME_MS)).await;
+        assert_eq!(state_rx.borrow().state.overrides().count(), 2, "its clock stands still");
+        clock.store(START_MS + LIFETIME_MS, Ordering::SeqCst);
+        let ended = state_rx.wait_for(|applied| applied.state.overrides().count() == 1);
         let ended = timeout(Duration::from_secs(20), ended).await.expect("it ends");
         let act = ended.unwrap().state.audit_log().all().next_back().cloned().unwrap().1;
         assert_eq!(act.author, "node/lvs-1");
@@ -141,6 +145,6 @@ mod tests {
             act.what,
             "end of an override: 192.168.3.3, forced up by operator/ann until 2024-02-29T12:34:56Z"
         );
-        duty.abort();
+        task.abort();
     }
 }

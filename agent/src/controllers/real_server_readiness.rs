@@ -1,6 +1,7 @@
-//! Tells the fleet whether this node is ready as a real server.
+//! Reports whether this node is ready as a real server.
 //!
-//! *In*: the reconciler's reports, and this node's readiness in the replicated state. *Out*: a `Ready` entry, sent to the leader, whenever the two differ.
+//! Sends a `Ready` entry to the leader whenever the reconciler's report differs from this node's readiness in the
+//! replicated state.
 
 use std::time::Duration;
 
@@ -19,13 +20,13 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::reconcile::NodeReport;
 use crate::telemetry::propagate;
 
-/// Between attempts, while no leader takes the report.
-const RETRY: Duration = Duration::from_millis(500);
+/// Delay between attempts while no leader accepts the report.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// How long a committed report may take to reach this node's own state before it is sent again.
-const REPLICATION: Duration = Duration::from_secs(2);
+/// Maximum time for a committed report to reach this node's own state before it is sent again.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the readiness report is made of.
+/// Dependencies of the task that reports real server readiness.
 #[derive(Clone, Debug)]
 pub struct ReadinessReporter {
     pub(crate) fleet: FleetHandle,
@@ -37,23 +38,24 @@ pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
     let mut reports = task.report.clone();
     let mut applied = task.fleet.raft.state.clone();
     loop {
-        // What changes from here on wakes the wait below.
+        // Any change after this point wakes the wait below.
         reports.mark_unchanged();
         applied.mark_unchanged();
-        let due = due(&task);
-        let sent = match &due {
+        let pending = pending_readiness(&task);
+        let sent = match &pending {
             None => true,
             Some(readiness) => {
                 tokio::select! {
                     biased;
                     () = shutdown.cancelled() => return,
-                    sent = send(&task.fleet, readiness) => sent,
+                    sent = send_report(&task.fleet, readiness) => sent,
                 }
             }
         };
-        if let Some(readiness) = due.filter(|_| sent) {
-            // Otherwise every earlier entry that arrives would repeat it, and a large fleet would report several times over.
-            let arrived = async {
+        if let Some(readiness) = pending.filter(|_| sent) {
+            // Wait for the report to be applied locally. Otherwise each earlier entry that arrives would trigger a
+            // resend, and a large fleet would report several times over.
+            let replicated = async {
                 applied
                     .wait_for(|it| it.state.readiness(readiness.node) == Some(&readiness))
                     .await
@@ -62,24 +64,24 @@ pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => return,
-                open = arrived => if !open { return },
-                () = sleep(REPLICATION) => {}
+                is_open = replicated => if !is_open { return },
+                () = sleep(REPLICATION_TIMEOUT) => {}
             }
             continue;
         }
         tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
-            () = sleep(RETRY), if !sent => {}
+            () = sleep(RETRY_DELAY), if !sent => {}
             changed = reports.changed() => if changed.is_err() { return },
             changed = applied.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// The readiness to report; `None` if the replicated state has it already, or this node is no real server.
-fn due(task: &ReadinessReporter) -> Option<Readiness> {
-    // Others refuse the report of a machine that is not a member.
+/// Returns the readiness to report, or `None` if the replicated state already has it or this node is not a real server.
+fn pending_readiness(task: &ReadinessReporter) -> Option<Readiness> {
+    // Other nodes reject reports from a machine that is not a member.
     if task.fleet.membership.non_member().is_some() {
         return None;
     }
@@ -89,11 +91,11 @@ fn due(task: &ReadinessReporter) -> Option<Readiness> {
         return None;
     }
     let report = task.report.borrow();
-    // Before its first round the reconciler knows nothing: its report is the default one.
+    // Before the first reconciliation, the report has only default values.
     if report.digest == 0 {
         return None;
     }
-    // A node that has just joined knows the members and no document. An empty report would take its traffic away.
+    // A node that has just joined has the member list but no document. An empty report would remove its traffic.
     if state.applied() == 0 || (report.revision == 0 && state.revision() > 0) {
         return None;
     }
@@ -103,11 +105,11 @@ fn due(task: &ReadinessReporter) -> Option<Readiness> {
     (state.readiness(node) != Some(&readiness)).then_some(readiness)
 }
 
-async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
+async fn send_report(fleet: &FleetHandle, readiness: &Readiness) -> bool {
     let span = tracing::info_span!("report.ready", otel.kind = "client");
     propagate::set_parent(&span, &fleet.raft.state.borrow().traceparent);
-    let context = CallContext::own(&fleet.identity.name);
-    let answer = async {
+    let context = CallContext::for_node(&fleet.identity.name);
+    let result = async {
         let request = ReportRequest {
             readiness: Some(readiness.into()),
             traceparent: propagate::current_traceparent(),
@@ -131,7 +133,7 @@ async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
     }
     .instrument(span)
     .await;
-    match answer {
+    match result {
         Ok(()) => {
             match &readiness.fault {
                 None => {
@@ -143,7 +145,7 @@ async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
             }
             true
         }
-        // Without a quorum this would only repeat what Raft's status says.
+        // Not logged, because the Raft status already reports the missing quorum.
         Err(CallError::NoQuorum { .. }) => false,
         Err(error) => {
             tracing::warn!(

@@ -1,5 +1,5 @@
-//! Reverts the routes and rules of an unconfirmed change on this director when its deadline has passed and the log has
-//! not rolled it back: they may be what cuts this director off from the log.
+//! Reverts the routes and rules of an unconfirmed change on this director if its deadline has passed without a rollback
+//! in the Raft log. Those routes and rules may be what disconnects this director from the other voters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,70 +18,74 @@ use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_faults::NodeFaults;
 use crate::raft::Applied;
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Sends to `routing` the state from which routes and rules are installed, until the raft thread ends.
+/// Sends to `routing` the state from which routes and rules are installed, until the Raft thread exits.
 pub(crate) async fn run(
     fleet: FleetHandle,
     routing: watch::Sender<Applied>,
     faults: watch::Sender<NodeFaults>,
 ) {
     tokio::select! {
-        () = follow(&fleet, &routing, &faults) => {}
-        () = report(&fleet, faults.subscribe()) => {}
+        () = publish_routing_state(&fleet, &routing, &faults) => {}
+        () = report_reverts(&fleet, faults.subscribe()) => {}
     }
 }
 
-async fn follow(
+async fn publish_routing_state(
     fleet: &FleetHandle,
     routing: &watch::Sender<Applied>,
     faults: &watch::Sender<NodeFaults>,
 ) {
     let (mut applied, mut countdown) = (fleet.raft.state.clone(), Countdown::default());
-    // The revision whose deadline this node has passed as the holder, and what it routes by instead.
+    // The revision whose deadline passed while this node was the holder, and the state to route by instead.
     let mut overdue: Option<(u64, Option<Arc<_>>)> = None;
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
-        let (revision, pending) = (state.revision(), state.pending_change().is_some());
-        overdue = overdue.filter(|(overdue, _)| pending && *overdue == revision);
+        let (revision, awaits_confirmation) = (state.revision(), state.pending_change().is_some());
+        overdue = overdue.filter(|(overdue, _)| awaits_confirmation && *overdue == revision);
         let expired = matches!(
             countdown.poll(raw_now(), state.pending_change(), None),
             Some(CountdownAction::Back(_))
         );
-        if expired && overdue.is_none() && fleet.serving.holds() {
+        if expired && overdue.is_none() && fleet.serving.is_holder() {
             overdue = Some((revision, with_reverted_routing(&state).map(Arc::new)));
         }
-        let view = overdue.as_ref().and_then(|(_, view)| view.clone());
-        let reverted = view.is_some().then_some(revision);
-        if faults.send_if_modified(|it| std::mem::replace(&mut it.reverted, reverted) != reverted)
-            && view.is_some()
+        let reverted_state =
+            overdue.as_ref().and_then(|(_, reverted_state)| reverted_state.clone());
+        let reverted = reverted_state.is_some().then_some(revision);
+        if faults.send_if_modified(|it| {
+            std::mem::replace(&mut it.reverted_revision, reverted) != reverted
+        }) && reverted_state.is_some()
         {
             tracing::warn!(
                 revision,
                 "the change was not confirmed; reverting its routes and rules on this director"
             );
         }
-        routing.send_replace(Applied { state: view.unwrap_or(state), ..Applied::default() });
+        routing
+            .send_replace(Applied { state: reverted_state.unwrap_or(state), ..Applied::default() });
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return },
-            () = sleep(INTERVAL), if pending => {}
+            () = sleep(CHECK_INTERVAL), if awaits_confirmation => {}
         }
     }
 }
 
-/// A restarted leader counts down again, and would still accept a confirmation.
-async fn report(fleet: &FleetHandle, mut faults: watch::Receiver<NodeFaults>) {
-    while faults.wait_for(|faults| faults.reverted.is_some()).await.is_ok() {
+/// Reports a local revert to the leader, because a restarted leader restarts its countdown and would still accept a
+/// confirmation.
+async fn report_reverts(fleet: &FleetHandle, mut faults: watch::Receiver<NodeFaults>) {
+    while faults.wait_for(|faults| faults.reverted_revision.is_some()).await.is_ok() {
         // A leader that can commit usually rolls back by itself meanwhile.
-        sleep(INTERVAL * 2).await;
-        let Some(revision) = faults.borrow().reverted else { continue };
+        sleep(CHECK_INTERVAL * 2).await;
+        let Some(revision) = faults.borrow().reverted_revision else { continue };
         let (context, request) = (
-            CallContext::own(&fleet.identity.name),
+            CallContext::for_node(&fleet.identity.name),
             ReportRevertRequest { id: fleet.identity.id.0, revision },
         );
         let call = fleet.leader.call(
             &context,
-            || accept(fleet, request),
+            || handle_revert_report(fleet, request),
             async |channels, address| {
                 channels.peer_client(address).report_revert(request).await.map(drop)
             },
@@ -93,16 +97,20 @@ async fn report(fleet: &FleetHandle, mut faults: watch::Receiver<NodeFaults>) {
 }
 
 /// On the leader: rolls the revision back, unless it is no longer awaiting confirmation.
-pub(crate) async fn accept(
+pub(crate) async fn handle_revert_report(
     fleet: &FleetHandle,
     request: ReportRevertRequest,
 ) -> Result<(), CallError> {
     let name = fleet
-        .applied()
+        .applied_state()
         .member(NodeId(request.id))
         .map(|member| member.name.clone())
         .unwrap_or_default();
-    let why = format!("it was not confirmed in time, and {name} reverted its routes and rules");
-    let fate = CountdownAction::Back(why).into_update(format!("node/{name}"), unix_ms());
-    fleet.leader.propose(Command::Trial { revision: request.revision, fate }).await.map(drop)
+    let reason = format!("it was not confirmed in time, and {name} reverted its routes and rules");
+    let decision = CountdownAction::Back(reason).into_update(format!("node/{name}"), unix_ms());
+    fleet
+        .leader
+        .propose(Command::Trial { revision: request.revision, fate: decision })
+        .await
+        .map(drop)
 }

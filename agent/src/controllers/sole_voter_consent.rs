@@ -1,4 +1,4 @@
-//! Asks the other directors for the consent that a sole voter needs: see [`lvsmesh_core::sole_voter`].
+//! Requests the other directors' consent, which a sole voter needs to lead. See [`lvsmesh_core::sole_voter`].
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_faults::{NodeFaults, restored};
+use crate::fleet::node_faults::{NodeFaults, restored_disk_message};
 use crate::transport::channels::one_line;
 
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Runs until the raft thread ends.
+/// Runs until the Raft thread exits.
 pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
     let mut status = fleet.raft.status.clone();
     loop {
@@ -29,9 +29,11 @@ pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
             continue;
         }
         if let Some(position) = fleet.raft.last_log_position().await {
-            let state = fleet.applied();
+            let state = fleet.applied_state();
             let directors = awaited.iter().filter_map(|id| state.member(*id));
-            let results = join_all(directors.map(|director| ask(&fleet, director, position))).await;
+            let results =
+                join_all(directors.map(|director| request_consent(&fleet, director, position)))
+                    .await;
             if results.len() == awaited.len() && results.iter().all(Result::is_ok) {
                 tracing::info!("the other directors consent; campaigning as the only voter");
                 fleet.raft.allow_leading_alone(position);
@@ -46,59 +48,72 @@ pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
                 faults.awaiting_consent = reasons;
             });
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-/// The error says why this node waits, and the repair.
-async fn ask(fleet: &FleetHandle, director: &Member, last: LogPosition) -> Result<(), String> {
-    let (own, other) = (&fleet.identity.name, &director.name);
+/// Requests `director`'s consent. The error explains why this node waits, and the remedy.
+async fn request_consent(
+    fleet: &FleetHandle,
+    director: &Member,
+    last_position: LogPosition,
+) -> Result<(), String> {
+    let (own_name, other_name) = (&fleet.identity.name, &director.name);
     let waiting = format!(
-        "{own} is the only voter, and needs the consent of {other} to lead after a reboot or upgrade"
+        "{own_name} is the only voter, and needs the consent of {other_name} to lead after a reboot or upgrade"
     );
-    let response = timeout(fleet.timeouts.answer, call(fleet, director, last)).await;
+    let response =
+        timeout(fleet.timeouts.answer, call_consent_rpc(fleet, director, last_position)).await;
     match response.unwrap_or_else(|_| Err("no response".to_owned())) {
-        Ok(ConsentResponse { ahead: true, .. }) => Err(restored(own, other)),
+        Ok(ConsentResponse { ahead: true, .. }) => Err(restored_disk_message(own_name, other_name)),
         Ok(ConsentResponse { objection, .. }) if objection.is_empty() => Ok(()),
         Ok(ConsentResponse { objection, .. }) => Err(format!("{waiting}: {objection}")),
         Err(error) => Err(format!(
-            "{waiting} ({error}); start {other}, or make sure that it is powered off and run \
-             `lvsctl node remove {other} --force` on {own}"
+            "{waiting} ({error}); start {other_name}, or make sure that it is powered off and run \
+             `lvsctl node remove {other_name} --force` on {own_name}"
         )),
     }
 }
 
-async fn call(
+async fn call_consent_rpc(
     fleet: &FleetHandle,
     director: &Member,
-    last: LogPosition,
+    last_position: LogPosition,
 ) -> Result<ConsentResponse, String> {
-    let request =
-        ConsentRequest { id: fleet.identity.id.0, last_term: last.term, last_index: last.index };
+    let request = ConsentRequest {
+        id: fleet.identity.id.0,
+        last_term: last_position.term,
+        last_index: last_position.index,
+    };
     match fleet.channels.peer_client(director).consent(request).await {
         Ok(response) => Ok(response.into_inner()),
-        // An agent before 0.3.0 has no right to give up. Its status is the best evidence that there is.
+        // An agent before 0.3.0 has no right to lead alone that it could give up. Its status is the best available
+        // evidence.
         Err(status) if status.code() == Code::Unimplemented => {
-            let status = fleet.ask(director).await.map_err(|error| error.to_string())?;
+            let status = fleet.query_status(director).await.map_err(|error| error.to_string())?;
             let leading = (status.raft_leader == director.id.0).then_some(Objection::Leading);
-            Ok(response(leading.or((status.commit > last.index).then_some(Objection::Ahead))))
+            Ok(consent_response(
+                leading.or((status.commit > last_position.index).then_some(Objection::Ahead)),
+            ))
         }
         Err(status) => Err(one_line(&status)),
     }
 }
 
-/// Answers another director.
-pub(crate) async fn answer(fleet: &FleetHandle, request: ConsentRequest) -> ConsentResponse {
-    let last = LogPosition { term: request.last_term, index: request.last_index };
-    match fleet.raft.grant_consent(NodeId(request.id), last).await {
-        Some(decision) => response(decision.err()),
+pub(crate) async fn handle_consent_request(
+    fleet: &FleetHandle,
+    request: ConsentRequest,
+) -> ConsentResponse {
+    let last_position = LogPosition { term: request.last_term, index: request.last_index };
+    match fleet.raft.grant_consent(NodeId(request.id), last_position).await {
+        Some(decision) => consent_response(decision.err()),
         None => {
             ConsentResponse { objection: "its Raft log is unavailable".to_owned(), ahead: false }
         }
     }
 }
 
-fn response(objection: Option<Objection>) -> ConsentResponse {
+fn consent_response(objection: Option<Objection>) -> ConsentResponse {
     ConsentResponse {
         objection: objection.map(|it| it.to_string()).unwrap_or_default(),
         ahead: objection == Some(Objection::Ahead),

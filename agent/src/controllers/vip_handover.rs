@@ -1,6 +1,7 @@
 //! Moves the VIPs to another director: for an operator, for a failback, or because the holder's agent stops.
 //!
-//! *In*: a target, or none in particular. *Out*: the VIPs on the target. Runs on the leader, which is also the holder if there is one.
+//! The caller names the target or lets this module choose one. Runs on the leader, which is also the holder if there is
+//! one.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,25 +31,25 @@ use crate::fleet::fleet_view;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::local_service_health::Observer;
-use crate::fleet::node_status::{Answers, NodeError, heard};
+use crate::fleet::node_status::{NodeError, NodeResponses, successful_responses};
 use crate::health::track::results::Tracked;
 use crate::lease::Tenure;
 use crate::reconcile::NodeReport;
 use crate::transport::channels::one_line;
 
 /// A link that has just been repaired is still reported as broken for up to this long.
-const LINK_TEST: Duration = Duration::from_secs(3);
-/// The lease thread answers within milliseconds.
-const ABDICATION: Duration = Duration::from_secs(2);
-/// How often the target is asked whether it holds.
-const POLL: Duration = Duration::from_millis(50);
-/// At most so much of the caller's time is kept for finding out who holds after a failed move. With the profile `wan` that may take four times as long,
-/// but most of the time has to be left for the move itself.
-const REPORT: Duration = Duration::from_millis(1500);
-/// The part of it that is left for the answer to reach the caller.
-const WAY_BACK: Duration = Duration::from_millis(250);
+const LINK_RETEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum wait for the lease thread to release the lease. It normally does so within milliseconds.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between status queries to the target.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum part of the caller's timeout that is reserved for finding the holder after a failed handover. With the `wan`
+/// profile that may take four times as long, but the handover itself needs most of the time.
+const HOLDER_QUERY_RESERVE: Duration = Duration::from_millis(1500);
+/// The part of [`HOLDER_QUERY_RESERVE`] that is left for the response to reach the caller.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
 
-/// What a planned failover needs.
+/// Dependencies of a planned failover.
 #[derive(Clone, Debug)]
 pub struct Handover {
     pub(crate) config: watch::Receiver<Arc<Config>>,
@@ -57,142 +58,162 @@ pub struct Handover {
     pub(crate) tracked: watch::Sender<Tracked>,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
-    pub(crate) survival: watch::Sender<FailoverReadiness>,
+    pub(crate) readiness: watch::Sender<FailoverReadiness>,
 }
 
-/// What was moved.
+/// Result of a successful handover.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moved {
-    /// Name of the node that held before, empty if none did.
+    /// Name of the previous holder, or empty if there was none.
     pub from: String,
-    /// Name of the holder.
+    /// Name of the new holder.
     pub to: String,
-    /// Its tenure.
+    /// The new holder's tenure.
     pub epoch: u64,
 }
 
-/// Who wants the VIPs to move.
+/// The cause of a handover.
 #[derive(Clone, Copy, Debug)]
 pub enum Trigger<'a> {
-    /// An operator, who is remembered. The target is told so, and then does not give the VIPs back by itself.
+    /// An operator's request, which is recorded in the audit log. The target is notified, and does not fail back
+    /// automatically.
     Operator(&'a CallContext),
-    /// The fleet's policy.
+    /// The `fleet.failback` policy.
     Failback,
-    /// The holder itself, which is cut off from real servers that the target reaches. The target does not give the VIPs back by itself either.
+    /// The holder cannot reach real servers that the target reaches. The target does not fail back automatically.
     Reach,
-    /// The holder itself, which is worse than the target for this reason. `fleet.failback` says whether the VIPs come back.
+    /// The holder ranks below the target for the given reason. `fleet.failback` determines whether the VIPs move back.
     Ranking(&'a str),
 }
 
 impl Trigger<'_> {
-    /// In one line, for everybody to be told.
-    fn why(self, target: &str) -> String {
+    /// Returns the one-line reason for the handover event.
+    fn reason(self, target: &str) -> String {
         match self {
             Self::Operator(context) => format!("requested by {}", context.author),
             Self::Failback => format!("failback to {target}, as set by `fleet.failback`"),
             Self::Reach => {
                 format!("{target} reaches most real servers, and the previous holder did not")
             }
-            Self::Ranking(why) => why.to_owned(),
+            Self::Ranking(reason) => reason.to_owned(),
         }
     }
 }
 
-/// Moves the VIPs to the director of that name; with an empty name, to the most preferred one that could hold them and does not.
+/// Moves the VIPs to the named director. An empty name selects the most preferred eligible standby.
 ///
 /// # Errors
 ///
-/// If this node does not lead, there is no such node, it cannot hold the VIPs (then nothing was changed), or it does not hold them in time.
-pub async fn to(
+/// If this node is not the leader, the target does not exist or is not eligible (nothing was changed then), or the
+/// target does not hold the VIPs in time.
+pub async fn move_vips(
     handover: &Handover,
     name: &str,
     deadline: Instant,
-    wish: Trigger<'_>,
+    trigger: Trigger<'_>,
 ) -> Result<Moved, CallError> {
     if !handover.fleet.raft.status.borrow().leading {
         return Err(CallError::NotLeader);
     }
-    let started = Instant::now();
+    let started_at = Instant::now();
     let from = match *handover.fleet.lease.tenure.borrow() {
         Tenure::Holding { .. } | Tenure::Preparing { .. } => handover.fleet.identity.name.clone(),
         Tenure::None => String::new(),
     };
     let target = match name {
-        "" => named(&handover.fleet, &best(&handover.fleet).await?.name).await?,
-        name => named(&handover.fleet, name).await?,
+        "" => {
+            validate_target(&handover.fleet, &select_best_target(&handover.fleet).await?.name)
+                .await?
+        }
+        name => validate_target(&handover.fleet, name).await?,
     };
-    if let Trigger::Operator(context) = wish {
-        handover.fleet.remember(context, format!("failover --to {}", target.name)).await?;
+    if let Trigger::Operator(context) = trigger {
+        handover
+            .fleet
+            .record_audit_entry(context, format!("failover --to {}", target.name))
+            .await?;
     }
     if target.id == handover.fleet.identity.id {
-        // The lease and the VIPs follow by themselves, if they are not here yet.
-        announce(handover, &target, wish).await;
+        // This node is the leader, so it gets the lease and the VIPs automatically if it does not have them yet.
+        suppress_failback(handover, &target, trigger).await;
     } else {
-        let machine = begin(&handover.fleet, target.id, Route::Direct);
+        let machine = new_state_machine(&handover.fleet, target.id, Route::Direct);
         let machine = if from.is_empty() { machine.without_disk_test() } else { machine };
-        let late = |_| CallError::Unfit {
+        let timeout_error = |_| CallError::Unfit {
             name: target.name.clone(),
             reason: "it did not become ready in time".to_owned(),
         };
-        let next = timeout_at(deadline, prepare(&handover.fleet, machine, &target, wish))
-            .await
-            .map_err(late)??;
-        announce(handover, &target, wish).await;
-        stand_down(&handover.fleet, next).await;
+        let next_leader =
+            timeout_at(deadline, prepare_handover(&handover.fleet, machine, &target, trigger))
+                .await
+                .map_err(timeout_error)??;
+        suppress_failback(handover, &target, trigger).await;
+        step_down(&handover.fleet, next_leader).await;
     }
-    arrived(&handover.fleet, from, &target, started, deadline).await
+    wait_for_new_holder(&handover.fleet, from, &target, started_at, deadline).await
 }
 
-/// Carries out a move that the failover controller has planned. The target need not be reachable from here.
-pub(super) async fn to_better(
+/// Performs a handover that the failover controller has planned. The target need not be reachable from this node.
+pub(super) async fn execute_planned_move(
     handover: &Handover,
     target: &Member,
     planned: &Move,
 ) -> Result<(), CallError> {
     let fleet = &handover.fleet;
-    let why = format!("on {} {}", fleet.identity.name, planned.deficit.reason);
-    let wish = if planned.deficit.criterion == Criterion::RealServers {
+    let reason = format!("on {} {}", fleet.identity.name, planned.deficit.reason);
+    let trigger = if planned.deficit.criterion == Criterion::RealServers {
         Trigger::Reach
     } else {
-        Trigger::Ranking(&why)
+        Trigger::Ranking(&reason)
     };
-    let next = prepare(fleet, begin(fleet, target.id, planned.route), target, wish).await?;
-    announce(handover, target, wish).await;
-    stand_down(fleet, next).await;
+    let next_leader = prepare_handover(
+        fleet,
+        new_state_machine(fleet, target.id, planned.route),
+        target,
+        trigger,
+    )
+    .await?;
+    suppress_failback(handover, target, trigger).await;
+    step_down(fleet, next_leader).await;
     Ok(())
 }
 
-fn begin(fleet: &FleetHandle, to: NodeId, route: Route) -> failover::Handover {
+fn new_state_machine(fleet: &FleetHandle, to: NodeId, route: Route) -> failover::Handover {
     failover::Handover::new(raw_now(), to, route, fleet.raft.status.borrow().voters.len())
 }
 
-/// Drives the state machine until this node may stand down. Returns who is to lead next.
-async fn prepare(
+/// Drives the handover state machine until this node may step down. Returns the next leader.
+async fn prepare_handover(
     fleet: &FleetHandle,
     mut machine: failover::Handover,
     target: &Member,
-    wish: Trigger<'_>,
+    trigger: Trigger<'_>,
 ) -> Result<NodeId, CallError> {
     let (mut statuses, mut progress) = (fleet.raft.status.clone(), Progress::default());
-    let (mut explained, mut writes) =
-        (pin!(explain(fleet, wish.why(&target.name))), FuturesUnordered::new());
+    let (mut event_recorded, mut writes) = (
+        pin!(record_handover_reason(fleet, trigger.reason(&target.name))),
+        FuturesUnordered::new(),
+    );
     loop {
         let status = statuses.borrow_and_update().clone();
         (progress.commit, progress.matched) = (status.commit, status.matched);
         progress.log_failed = fleet.raft.fault().is_some();
         match machine.step(raw_now(), &progress) {
-            Step::Abdicate(next) => return Ok(next),
-            Step::Refuse(why) => {
+            Step::Abdicate(next_leader) => return Ok(next_leader),
+            Step::Refuse(reason) => {
                 return Err(CallError::Unfit {
                     name: target.name.clone(),
-                    reason: why.to_string(),
+                    reason: reason.to_string(),
                 });
             }
             Step::SyncLogs => {
-                status.voters.into_iter().for_each(|voter| writes.push(test_write(fleet, voter)));
+                status
+                    .voters
+                    .into_iter()
+                    .for_each(|voter| writes.push(test_log_write(fleet, voter)));
             }
             Step::Wait(until) => tokio::select! {
-                () = &mut explained, if !progress.explained => progress.explained = true,
+                () = &mut event_recorded, if !progress.explained => progress.explained = true,
                 Some((voter, written)) = writes.next() => drop(progress.synced.insert(voter, written)),
                 changed = statuses.changed() => changed.map_err(|_| CallError::Stopping)?,
                 () = sleep(until.remaining(raw_now())) => {}
@@ -201,31 +222,37 @@ async fn prepare(
     }
 }
 
-/// Hands leadership and lease over before this agent stops. Gives up at `deadline`: the process ends in either case, and the lease runs out by itself.
+/// Hands over leadership and the lease before this agent stops. Gives up at `deadline`, because the process exits in
+/// any case and the lease then expires.
 pub async fn before_stop(handover: &Handover, deadline: Instant) {
     if !handover.fleet.raft.status.borrow().leading {
         return;
     }
-    let successor = match timeout_at(deadline, best(&handover.fleet)).await {
+    let successor = match timeout_at(deadline, select_best_target(&handover.fleet)).await {
         Ok(Ok(member)) => Some(member),
         // No other director can hold the VIPs, but another voter can still lead.
-        Ok(Err(_)) | Err(_) => voter(&handover.fleet),
+        Ok(Err(_)) | Err(_) => most_up_to_date_voter(&handover.fleet),
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over leadership before stopping");
-    let held = handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
-    let why = format!("the agent of {} was stopped", handover.fleet.identity.name);
-    let machine = begin(&handover.fleet, successor.id, Route::Direct).without_disk_test();
+    let held_vips = handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
+    let reason = format!("the agent of {} was stopped", handover.fleet.identity.name);
+    let machine =
+        new_state_machine(&handover.fleet, successor.id, Route::Direct).without_disk_test();
     let handover = async {
-        if prepare(&handover.fleet, machine, &successor, Trigger::Ranking(&why)).await.is_ok() {
-            stand_down(&handover.fleet, successor.id).await;
+        if prepare_handover(&handover.fleet, machine, &successor, Trigger::Ranking(&reason))
+            .await
+            .is_ok()
+        {
+            step_down(&handover.fleet, successor.id).await;
             let mut status = handover.fleet.raft.status.clone();
-            // An error says that the raft thread is gone, and leads no more.
+            // An error indicates that the Raft thread has exited, so this node is no longer the leader either.
             drop(status.wait_for(|status| !status.leading).await);
             let voters = status.borrow().voters.clone();
-            let strict = failover::policy(&handover.fleet.applied(), &voters) == Policy::Strict;
-            if (voters.len() == 2 || !strict) && held && successor.is_director() {
-                until_serving(&handover.fleet, &successor).await;
+            let is_strict =
+                failover::policy(&handover.fleet.applied_state(), &voters) == Policy::Strict;
+            if (voters.len() == 2 || !is_strict) && held_vips && successor.is_director() {
+                wait_for_successor_claim(&handover.fleet, &successor).await;
             }
         }
     };
@@ -234,12 +261,13 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     }
 }
 
-/// The successor may need this node's promise for its first lease. Once it has claimed, `no_quorum` lets it
-/// go on; before, it would have to wait for a promise and its probes.
-async fn until_serving(fleet: &FleetHandle, successor: &Member) {
+/// Waits until `successor` has claimed the VIPs or is ineligible, because it may need this node's promise for its first
+/// lease. After the claim, `no_quorum` lets it continue alone. Before the claim, it would have to wait for one promise
+/// period and its probes.
+async fn wait_for_successor_claim(fleet: &FleetHandle, successor: &Member) {
     loop {
-        let answers = fleet.answers_of([successor.clone()]).await;
-        if heard(&answers).all(|(_, it)| {
+        let responses = fleet.query_nodes([successor.clone()]).await;
+        if successful_responses(&responses).all(|(_, it)| {
             !it.eligible
                 || (it.holding && !(it.vips_attached.is_empty() && it.claimed_groups.is_empty()))
         }) {
@@ -249,21 +277,22 @@ async fn until_serving(fleet: &FleetHandle, successor: &Member) {
     }
 }
 
-/// Records why this node is about to give the VIPs away, for the event.
-async fn explain(fleet: &FleetHandle, why: String) {
-    let holds = *fleet.lease.tenure.borrow() != Tenure::None;
-    if holds && fleet.applied().allows(Feature::Events) {
-        let _committed = fleet.raft.propose(Command::Seen(vec![Fact::Yields { why }])).await;
+/// Records why this node is about to hand over the VIPs, for the event log.
+async fn record_handover_reason(fleet: &FleetHandle, reason: String) {
+    let is_holder = *fleet.lease.tenure.borrow() != Tenure::None;
+    if is_holder && fleet.applied_state().allows(Feature::Events) {
+        let _committed =
+            fleet.raft.propose(Command::Seen(vec![Fact::Yields { why: reason }])).await;
     }
 }
 
-async fn test_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, bool) {
-    let written = match fleet.applied().member(voter) {
+async fn test_log_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, bool) {
+    let written = match fleet.applied_state().member(voter) {
         _ if voter == fleet.identity.id => fleet.raft.sync().await,
         Some(member) => {
             match fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
-                Ok(answer) => answer.into_inner().written,
-                // An older agent cannot be asked.
+                Ok(response) => response.into_inner().written,
+                // An older agent does not implement the test, and counts as passing.
                 Err(status) => status.code() == Code::Unimplemented,
             }
         }
@@ -272,29 +301,30 @@ async fn test_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, bool) {
     (voter, written)
 }
 
-/// Gives up the lease, and hands Raft's leadership to that voter. The lease thread does both, in this order: it stops emitting, sends RELINQUISH, and
-/// tells Raft to hand over, which only a node that still leads can do.
-pub(crate) async fn stand_down(fleet: &FleetHandle, successor: NodeId) {
+/// Releases the lease, and transfers Raft leadership to `successor`. The lease thread does both in this order: it stops
+/// emitting, sends RELINQUISH, and starts the transfer, which only the current leader can do.
+pub(crate) async fn step_down(fleet: &FleetHandle, successor: NodeId) {
     fleet.lease.inputs.send(Input::Abdicate { successor: Some(successor) });
     let mut tenure = fleet.lease.tenure.clone();
-    let silent = tenure.wait_for(|tenure| *tenure == Tenure::None);
-    if timeout_at(Instant::now() + ABDICATION, silent).await.is_err() {
+    let released = tenure.wait_for(|tenure| *tenure == Tenure::None);
+    if timeout_at(Instant::now() + RELEASE_TIMEOUT, released).await.is_err() {
         tracing::warn!("the lease was not released in time; it will expire");
     }
 }
 
-/// Tells the target that an operator wants it to hold. A target that does not get the message also holds, but may give the VIPs back.
-async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
-    if matches!(wish, Trigger::Failback | Trigger::Ranking(_)) {
+/// Notifies the target that it should keep the VIPs instead of failing back. A target that misses the notification
+/// still becomes the holder, but may fail back.
+async fn suppress_failback(handover: &Handover, target: &Member, trigger: Trigger<'_>) {
+    if matches!(trigger, Trigger::Failback | Trigger::Ranking(_)) {
         return;
     }
     if target.id == handover.fleet.identity.id {
-        handover.failback.announce();
+        handover.failback.record_manual_failover();
         return;
     }
     let mut peer = handover.fleet.channels.peer_client(target);
-    let told = timeout(handover.fleet.timeouts.answer, peer.announce(AnnounceRequest {})).await;
-    let reason = match told {
+    let result = timeout(handover.fleet.timeouts.answer, peer.announce(AnnounceRequest {})).await;
+    let reason = match result {
         Ok(Ok(_)) => return,
         Ok(Err(status)) => one_line(&status),
         Err(_) => "request timed out".to_owned(),
@@ -306,65 +336,68 @@ async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
     );
 }
 
-/// The view from these answers. Voters that were not asked count as healthy, because the handover tests them.
-fn partial_view(fleet: &FleetHandle, answers: &Answers) -> FleetView {
+/// Builds a fleet view from some nodes' responses. Voters that were not queried count as healthy, because the handover
+/// tests them.
+fn partial_view(fleet: &FleetHandle, responses: &NodeResponses) -> FleetView {
     let voters = fleet.raft.status.borrow().voters.clone();
-    let mut view = fleet_view::of_answers(&fleet.applied(), &voters, answers);
+    let mut view = fleet_view::from_responses(&fleet.applied_state(), &voters, responses);
     view.nodes.extend(
         voters
             .into_iter()
-            .filter(|id| !answers.contains_key(id))
+            .filter(|id| !responses.contains_key(id))
             .map(|id| (id, Default::default())),
     );
     view
 }
 
-/// The director of that name, if it could hold.
-async fn named(fleet: &FleetHandle, name: &str) -> Result<Member, CallError> {
-    let member = fleet.applied().member_by_name(name).cloned();
+/// Returns the named director if it is a valid handover target.
+async fn validate_target(fleet: &FleetHandle, name: &str) -> Result<Member, CallError> {
+    let member = fleet.applied_state().member_by_name(name).cloned();
     let member = member.ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?;
-    let unfit = |reason: String| CallError::Unfit { name: name.to_owned(), reason };
-    let (own, started) = (fleet.identity.id, Instant::now());
+    let ineligible_error = |reason: String| CallError::Unfit { name: name.to_owned(), reason };
+    let (own_id, started_at) = (fleet.identity.id, Instant::now());
     loop {
-        let answer = fit(fleet, &member).await.map_err(unfit)?;
-        let target = fleet_view::node_view(&answer);
-        let mut view =
-            partial_view(fleet, &[(member.id, Ok(answer)), (own, Ok(fleet.local.status()))].into());
+        let response = query_eligible_status(fleet, &member).await.map_err(ineligible_error)?;
+        let target = fleet_view::node_view(&response);
+        let mut view = partial_view(
+            fleet,
+            &[(member.id, Ok(response)), (own_id, Ok(fleet.local.status()))].into(),
+        );
         view.nodes.insert(member.id, target);
-        if let Some(objection) = view.objection(own, member.id) {
-            return Err(unfit(objection));
+        if let Some(objection) = view.objection(own_id, member.id) {
+            return Err(ineligible_error(objection));
         }
-        if member.id == own || view.is_electable(member.id) {
+        if member.id == own_id || view.is_electable(member.id) {
             return Ok(member);
         }
-        if started.elapsed() >= LINK_TEST {
-            return Err(unfit(
+        if started_at.elapsed() >= LINK_RETEST_TIMEOUT {
+            return Err(ineligible_error(
                 "it cannot win an election: `lvsctl status` names the broken links and disks"
                     .to_owned(),
             ));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The best other director that could hold.
-async fn best(fleet: &FleetHandle) -> Result<Member, CallError> {
-    let (state, own, answers) =
-        (fleet.applied(), fleet.identity.id, fleet.directors_answers().await);
+/// Returns the best other director that is eligible to hold the VIPs.
+async fn select_best_target(fleet: &FleetHandle) -> Result<Member, CallError> {
+    let (state, own_id, responses) =
+        (fleet.applied_state(), fleet.identity.id, fleet.query_directors().await);
     if let Some(member) =
-        partial_view(fleet, &answers).best_other(own).and_then(|id| state.member(id))
+        partial_view(fleet, &responses).best_other(own_id).and_then(|id| state.member(id))
     {
         return Ok(member.clone());
     }
-    let reason = |(id, answer): (NodeId, Result<SelfResponse, NodeError>)| {
-        let member = state.member(id).filter(|_| id != own)?;
+    let reason = |(id, response): (NodeId, Result<SelfResponse, NodeError>)| {
+        let member = state.member(id).filter(|_| id != own_id)?;
         Some(format!(
             "{}: {}",
             member.name,
-            voting_director(fleet, member).and(eligible(answer)).err()?
+            check_voting_director(fleet, member).and(check_eligible(response)).err()?
         ))
     };
-    let reasons: Vec<String> = answers.into_iter().filter_map(reason).collect();
+    let reasons: Vec<String> = responses.into_iter().filter_map(reason).collect();
     let reason = if reasons.is_empty() {
         "there is no other director".to_owned()
     } else {
@@ -373,8 +406,8 @@ async fn best(fleet: &FleetHandle) -> Result<Member, CallError> {
     Err(CallError::NobodyFit { reason })
 }
 
-/// A voter with the newest log, whether it may hold or not.
-fn voter(fleet: &FleetHandle) -> Option<Member> {
+/// Returns the reachable other voter with the newest log, whether or not it may hold the VIPs.
+fn most_up_to_date_voter(fleet: &FleetHandle) -> Option<Member> {
     let status = fleet.raft.status.borrow().clone();
     let newest = status
         .voters
@@ -384,17 +417,20 @@ fn voter(fleet: &FleetHandle) -> Option<Member> {
     fleet.raft.state.borrow().state.member(*newest).cloned()
 }
 
-/// The status of that member, if it could hold the VIPs.
+/// Returns the status of `member` if it is eligible to hold the VIPs.
 ///
 /// # Errors
 ///
-/// Why it could not.
-pub(crate) async fn fit(fleet: &FleetHandle, member: &Member) -> Result<SelfResponse, String> {
-    voting_director(fleet, member)?;
-    eligible(fleet.ask(member).await)
+/// The reason why it is not eligible.
+pub(crate) async fn query_eligible_status(
+    fleet: &FleetHandle,
+    member: &Member,
+) -> Result<SelfResponse, String> {
+    check_voting_director(fleet, member)?;
+    check_eligible(fleet.query_status(member).await)
 }
 
-fn voting_director(fleet: &FleetHandle, member: &Member) -> Result<(), String> {
+fn check_voting_director(fleet: &FleetHandle, member: &Member) -> Result<(), String> {
     if !member.is_director() {
         return Err("it is not a director".to_owned());
     }
@@ -404,68 +440,72 @@ fn voting_director(fleet: &FleetHandle, member: &Member) -> Result<(), String> {
     Ok(())
 }
 
-fn eligible(answer: Result<SelfResponse, NodeError>) -> Result<SelfResponse, String> {
-    let answer = answer.map_err(|reason| format!("it is unreachable: {reason}"))?;
-    match answer {
-        SelfResponse { eligible: true, .. } => Ok(answer),
+fn check_eligible(response: Result<SelfResponse, NodeError>) -> Result<SelfResponse, String> {
+    let response = response.map_err(|reason| format!("it is unreachable: {reason}"))?;
+    match response {
+        SelfResponse { eligible: true, .. } => Ok(response),
         SelfResponse { ineligible_reason, .. } => Err(ineligible_reason),
     }
 }
 
-/// Whether the VIPs may go back to a director: it passes its tracked programs, and is no worse than this node.
+/// Checks that the VIPs may fail back to a director: it runs no other VRRP daemon, passes its tracked items, and ranks
+/// no lower than this node.
 ///
 /// # Errors
 ///
-/// What speaks against it.
-pub(crate) fn sound(fleet: &FleetHandle, answer: &SelfResponse) -> Result<(), String> {
-    // It cannot receive the adverts of an agent on its own machine, and would become master too.
-    if let Some(daemon) = &answer.vrrp_daemon {
+/// The reason against a failback.
+pub(crate) fn check_failback_target(
+    fleet: &FleetHandle,
+    response: &SelfResponse,
+) -> Result<(), String> {
+    // The daemon cannot receive the adverts of an agent on its own machine, and would become master too.
+    if let Some(daemon) = &response.vrrp_daemon {
         return Err(format!("{daemon} still runs on it"));
     }
-    if !answer.doubt.is_empty() {
-        return Err(answer.doubt.clone());
+    if !response.doubt.is_empty() {
+        return Err(response.doubt.clone());
     }
-    Fitness::from(answer)
-        .deficit(&fleet.local.fitness(), fleet.applied().document().held().count())
+    Fitness::from(response)
+        .deficit(&fleet.local.fitness(), fleet.applied_state().document().held().count())
         .map_or(Ok(()), |deficit| Err(deficit.reason))
 }
 
-/// Until when the target is asked whether it holds, in a call that was made at `started` and ends at `deadline`.
-fn patience(started: Instant, deadline: Instant) -> Instant {
-    let time = deadline.saturating_duration_since(started);
-    started + (time - REPORT.min(time / 4))
+/// Returns the time until which the target is polled, for a call that began at `started_at` and ends at `deadline`.
+fn poll_deadline(started_at: Instant, deadline: Instant) -> Instant {
+    let total = deadline.saturating_duration_since(started_at);
+    started_at + (total - HOLDER_QUERY_RESERVE.min(total / 4))
 }
 
-async fn arrived(
+async fn wait_for_new_holder(
     fleet: &FleetHandle,
     from: String,
     target: &Member,
-    started: Instant,
+    started_at: Instant,
     deadline: Instant,
 ) -> Result<Moved, CallError> {
-    let until = patience(started, deadline);
+    let poll_until = poll_deadline(started_at, deadline);
     let moved = |epoch| Moved { from: from.clone(), to: target.name.clone(), epoch };
     loop {
-        // A target that does not answer must not use up the time that is kept for finding out who holds.
-        let asked = timeout_at(until, holding(fleet, target)).await;
-        if let Ok(Some(epoch)) = asked {
+        // An unresponsive target must not use up the time that is reserved for finding the holder.
+        let result = timeout_at(poll_until, query_tenure(fleet, target)).await;
+        if let Ok(Some(epoch)) = result {
             return Ok(moved(epoch));
         }
-        let next = Instant::now() + POLL;
-        if next < until {
-            sleep_until(next).await;
+        let next_poll_at = Instant::now() + POLL_INTERVAL;
+        if next_poll_at < poll_until {
+            sleep_until(next_poll_at).await;
             continue;
         }
-        let holder = match timeout_at(deadline - WAY_BACK, fleet.directors_answers()).await {
+        let holder = match timeout_at(deadline - RESPONSE_MARGIN, fleet.query_directors()).await {
             Err(_) => "timed out asking which node holds the VIPs".to_owned(),
-            Ok(answers) => {
-                let mut holders = answers.iter().filter_map(|(id, answer)| {
-                    let said = answer.as_ref().ok().filter(|answer| answer.holding)?;
-                    Some((*id, said.epoch))
+            Ok(responses) => {
+                let mut holders = responses.iter().filter_map(|(id, response)| {
+                    let status = response.as_ref().ok().filter(|response| response.holding)?;
+                    Some((*id, status.epoch))
                 });
                 let state = fleet.raft.state.borrow().state.clone();
                 match holders.next() {
-                    // On a busy machine this answer may be the first that came in time.
+                    // On a busy machine, this may be the target's first response that arrives in time.
                     Some((id, epoch)) if id == target.id => return Ok(moved(epoch)),
                     other => other
                         .and_then(|(id, _)| state.member(id))
@@ -475,33 +515,48 @@ async fn arrived(
                 }
             }
         };
-        let waited_ms = started.elapsed().as_millis();
+        let waited_ms = started_at.elapsed().as_millis();
         return Err(CallError::NotMoved { to: target.name.clone(), waited_ms, holder });
     }
 }
 
-/// The member's tenure, if it says that it holds.
-async fn holding(fleet: &FleetHandle, member: &Member) -> Option<u64> {
-    fleet.ask(member).await.ok().filter(|answer| answer.holding).map(|answer| answer.epoch)
+/// Returns the member's tenure if it reports holding the VIPs.
+async fn query_tenure(fleet: &FleetHandle, member: &Member) -> Option<u64> {
+    fleet
+        .query_status(member)
+        .await
+        .ok()
+        .filter(|response| response.holding)
+        .map(|response| response.epoch)
 }
 
-// Names of earlier releases.
+// Names of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use Trigger as Wish;
+
+#[doc(hidden)]
+pub use move_vips as to;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn most_of_the_time_that_a_caller_has_is_for_the_move_itself() {
-        let started = Instant::now();
-        for (call, for_the_move) in [(10_000, 8_500), (60_000, 58_500), (2_000, 1_500), (0, 0)] {
-            let until = patience(started, started + Duration::from_millis(call));
-            assert_eq!(until - started, Duration::from_millis(for_the_move), "of {call} ms");
+    fn poll_deadline_leaves_most_of_the_timeout_for_the_handover() {
+        let started_at = Instant::now();
+        for (timeout_ms, handover_ms) in [(10_000, 8_500), (60_000, 58_500), (2_000, 1_500), (0, 0)]
+        {
+            let poll_until =
+                poll_deadline(started_at, started_at + Duration::from_millis(timeout_ms));
+            assert_eq!(
+                poll_until - started_at,
+                Duration::from_millis(handover_ms),
+                "of {timeout_ms} ms"
+            );
         }
-        // A caller who has given up already.
-        let until = patience(started, started.checked_sub(Duration::from_secs(1)).unwrap());
-        assert_eq!(until, started);
+        // The caller's deadline has already passed.
+        let poll_until =
+            poll_deadline(started_at, started_at.checked_sub(Duration::from_secs(1)).unwrap());
+        assert_eq!(poll_until, started_at);
     }
 }

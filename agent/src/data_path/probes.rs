@@ -37,7 +37,7 @@ impl DataPath {
         memory: &mut Memory,
         due: &[(usize, SocketAddr)],
     ) -> Option<(Sample, Vec<Option<Probe>>)> {
-        let state = self.fleet.applied();
+        let state = self.fleet.applied_state();
         let mut others: Vec<&Member> = state
             .members()
             .filter(|it| it.is_director() && it.id != self.fleet.identity.id)
@@ -116,7 +116,7 @@ impl DataPath {
 
     /// `None` if the asking director is not on a segment of this one, or a target is not a VIP.
     pub(crate) async fn send_syns(&self, request: SendSynsRequest) -> Option<SendSynsResponse> {
-        let state = self.fleet.applied();
+        let state = self.fleet.applied_state();
         let vips: BTreeSet<&IpAddr> =
             state.document().vips.iter().flat_map(|it| &it.addresses).collect();
         let read =

@@ -117,7 +117,7 @@ fn read(path: &Path) -> Result<Targets, String> {
             ));
         }
     };
-    let text = text::file(path).map_err(|error| match sandbox_paths::why(path) {
+    let text = text::file(path).map_err(|error| match sandbox_paths::hidden_path_hint(path) {
         Some(why) => format!("{name}: {error}; {why}"),
         None => format!("{name}: {error}"),
     })?;

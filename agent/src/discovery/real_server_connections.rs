@@ -32,7 +32,7 @@ impl Usage for FleetHandle {
         let listing = match Ipvs::open().await {
             Ok(mut ipvs) if holds => ipvs.list().await.ok()?,
             // A fleet whose machines cannot forward has no holder, and no connections.
-            Err(KernelError::IpvsMissing) if self.holder().await.is_none() => {
+            Err(KernelError::IpvsMissing) if self.find_holder().await.is_none() => {
                 return Some(BTreeSet::new());
             }
             Ok(_) | Err(_) => return None,
@@ -55,7 +55,7 @@ impl Usage for FleetHandle {
 /// while another is ready.
 async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
     const UDP: u32 = 17;
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let document = state.document();
     let routed =
         document.services.iter().filter_map(|it| Some(listened(it, document.routed_group(it)?)));
@@ -71,7 +71,7 @@ async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
             }
         }
     }
-    let context = CallContext::own(&fleet.identity.name);
+    let context = CallContext::for_node(&fleet.identity.name);
     let tables = others.values().map(async |member| {
         let (mut control, request) = (
             fleet.channels.control_client(*member),

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::dns::System;
 use super::*;
 use crate::fixtures::{ReservedPort, TestFleet, document};
-use crate::fleet::leader_task::while_leading;
+use crate::fleet::leader_task::drive_while_leading;
 use crate::raft::RaftStatus;
 
 /// Applies what is proposed, as the log would.
@@ -96,7 +96,8 @@ async fn follows(log: Log, seen: watch::Receiver<RaftStatus>, remarks: SourceWar
     let state = log.state.subscribe();
     let secrets = Secrets::below("/".as_ref());
     let means = SourceContext { remarks, secrets, pushed: PushQueues::default(), usage: Idle };
-    while_leading(log, state, seen, |proposer, state| lead(proposer, state, means.clone())).await;
+    drive_while_leading(log, state, seen, |proposer, state| lead(proposer, state, means.clone()))
+        .await;
 }
 
 fn leads() -> RaftStatus {

@@ -28,8 +28,8 @@ use tokio::time::timeout;
 use super::{read, routes, state_consistency};
 use crate::config::Config;
 use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::failure_impact::Risks;
-use crate::fleet::fleet_view::{LAGGING, ids};
+use crate::fleet::failure_impact::FailureImpact;
+use crate::fleet::fleet_view::{LOG_LAG_WARNING, node_ids};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
 use crate::lease::{FilterFault, LeaseStatus};
@@ -51,7 +51,7 @@ pub struct Doctor {
 impl Doctor {
     /// What is wrong with this machine, the worst first.
     pub async fn examine(&self) -> Vec<Finding> {
-        let state = self.fleet.applied();
+        let state = self.fleet.applied_state();
         let outlook = self.fleet.lease.outlook.borrow().clone();
         let member = state.member(self.fleet.identity.id);
         let purpose = self.purpose(&state, member, &outlook);
@@ -126,7 +126,7 @@ impl Doctor {
 
     /// Checks that cannot run here, or could not after a takeover.
     fn unready(&self) -> Vec<Finding> {
-        let checks = self.observer.checks.borrow().clone();
+        let checks = self.observer.check_progress.borrow().clone();
         let lines = [checks.warnings(), self.survival.borrow().warnings(&checks)].concat();
         let remedy = "on every director, install the programs, files and kernel modules that the document needs, or change the document";
         lines.into_iter().map(|what| Finding::warning(Check::Configuration, what, remedy)).collect()
@@ -144,14 +144,26 @@ impl Doctor {
             .map(|why| Finding::warning(Check::Tracking, why, remedy))
             .collect();
         let remedy = "repair the script; without `ensure` it is not retried, so run it by hand";
-        let failed = self.observer.notify.borrow().by_script().into_values().collect::<Vec<_>>();
+        let failed = self
+            .observer
+            .notify_results
+            .borrow()
+            .failures_by_script()
+            .into_values()
+            .collect::<Vec<_>>();
         findings
             .extend(failed.iter().map(|why| Finding::warning(Check::Configuration, why, remedy)));
-        let (config, remedy) =
-            (self.observer.faults.borrow().config.clone(), "the agent keeps its previous settings");
+        let (config, remedy) = (
+            self.observer.faults.borrow().config_warning.clone(),
+            "the agent keeps its previous settings",
+        );
         findings.extend(config.map(|what| Finding::warning(Check::Configuration, what, remedy)));
-        findings.extend(failover.lagging.then(|| {
-            Finding::warning(Check::Log, LAGGING, "stop no other voter until it has caught up")
+        findings.extend(failover.is_lagging.then(|| {
+            Finding::warning(
+                Check::Log,
+                LOG_LAG_WARNING,
+                "stop no other voter until it has caught up",
+            )
         }));
         let remedy =
             "free the address, or remove it from the group; the other addresses are served";
@@ -163,7 +175,7 @@ impl Doctor {
             self.observer
                 .faults
                 .borrow()
-                .listeners
+                .listener_errors
                 .values()
                 .map(|why| Finding::warning(Check::Port, why, remedy)),
         );
@@ -196,17 +208,17 @@ impl Doctor {
             })
         };
         let members: Vec<Member> =
-            ids(&uncalled).into_iter().filter_map(|id| state.member(id).cloned()).collect();
+            node_ids(&uncalled).into_iter().filter_map(|id| state.member(id).cloned()).collect();
         join_all(members.into_iter().map(check)).await.into_iter().flatten().collect()
     }
 
     /// On the holder: broken links between voters, and nodes whose failure would take the VIPs down.
     async fn risks(&self, state: &State) -> Vec<Finding> {
-        if !self.fleet.serving.is_in_charge() {
+        if !self.fleet.serving.is_leader_or_holder() {
             return Vec::new();
         }
-        let (voters, answers) = self.fleet.voters_answers().await;
-        let risks = Risks::of(state, &voters, &answers);
+        let (voters, answers) = self.fleet.query_voters().await;
+        let risks = FailureImpact::new(state, &voters, &answers);
         let links = risks.broken_links().into_iter().map(|what| {
             Finding::warning(
                 Check::Port,
@@ -293,7 +305,7 @@ impl Doctor {
             let fleet = self.fleet.clone();
             asked.spawn(async move {
                 let (began, at) = (Instant::now(), now());
-                let said = fleet.ask(&member).await.ok()?;
+                let said = fleet.query_status(&member).await.ok()?;
                 let took = began.elapsed();
                 // Versions that do not say it.
                 (said.unix_ms != 0)

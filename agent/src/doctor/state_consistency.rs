@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 /// Asks every other voter. One that does not answer, runs another build, or is too far ahead or behind is left out.
 pub(super) async fn compare(fleet: &FleetHandle) -> Option<Finding> {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let voters = fleet.raft.status.borrow().voters.clone();
     let others = state.members().filter(|it| voters.contains(&it.id) && it.id != fleet.identity.id);
     let comparisons = others.map(|member| compare_with(fleet, member));

@@ -1,4 +1,4 @@
-//! Who did what: a change goes into the log with whoever asked for it, if the cluster version allows that.
+//! Audit log: records each change with its author in the Raft log, if the cluster version supports auditing.
 
 use lvsmesh_core::command::{AuditRecord, Command, Outcome};
 use lvsmesh_core::version::Feature;
@@ -9,35 +9,40 @@ use super::handle::FleetHandle;
 use super::leader_forwarding::CallContext;
 
 impl FleetHandle {
-    /// Proposes what an operator asked for. `what`: the command of `lvsctl` that does it, without `lvsctl`.
+    /// Proposes an operator's command with an audit entry. `description` is the equivalent `lvsctl` command line,
+    /// without `lvsctl`.
     ///
     /// # Errors
     ///
-    /// As [`super::leader_forwarding::Leader::propose`].
-    pub(crate) async fn propose_for(
+    /// See [`super::leader_forwarding::Leader::propose`].
+    pub(crate) async fn propose_audited(
         &self,
         context: &CallContext,
-        what: String,
+        description: String,
         command: Command,
     ) -> Result<Outcome, CallError> {
-        self.propose_once(context, "", what, command).await
+        self.propose_idempotent(context, "", description, command).await
     }
 
-    /// The same of a request that has a name: it is not carried out twice. Only where [`Self::remembers`].
+    /// Like [`Self::propose_audited`], but applies the command at most once per request ID, provided that
+    /// [`Self::has_audit_log`] is true.
     ///
     /// # Errors
     ///
-    /// As [`super::leader_forwarding::Leader::propose`].
-    pub(crate) async fn propose_once(
+    /// See [`super::leader_forwarding::Leader::propose`].
+    pub(crate) async fn propose_idempotent(
         &self,
         context: &CallContext,
-        request: &str,
-        what: String,
+        request_id: &str,
+        description: String,
         command: Command,
     ) -> Result<Outcome, CallError> {
-        let command = match self.remembers() {
+        let command = match self.has_audit_log() {
             true => {
-                let act = AuditRecord { request: request.to_owned(), ..act(context, what) };
+                let act = AuditRecord {
+                    request: request_id.to_owned(),
+                    ..audit_entry(context, description)
+                };
                 Command::Asked { act, command: Some(Box::new(command)) }
             }
             false => command,
@@ -45,37 +50,38 @@ impl FleetHandle {
         self.leader.propose(command).await
     }
 
-    /// Remembers what an operator asked for and the log does not do.
+    /// Adds an audit entry for an operator action that has no Raft command of its own.
     ///
     /// # Errors
     ///
-    /// As [`super::leader_forwarding::Leader::propose`].
-    pub(crate) async fn remember(
+    /// See [`super::leader_forwarding::Leader::propose`].
+    pub(crate) async fn record_audit_entry(
         &self,
         context: &CallContext,
-        what: String,
+        description: String,
     ) -> Result<(), CallError> {
-        match self.remembers() {
+        match self.has_audit_log() {
             true => {
-                let command = Command::Asked { act: act(context, what), command: None };
+                let command =
+                    Command::Asked { act: audit_entry(context, description), command: None };
                 self.leader.propose(command).await.map(drop)
             }
             false => Ok(()),
         }
     }
 
-    /// Whether entries record who asked for them, and under which request ID.
-    pub(crate) fn remembers(&self) -> bool {
-        self.applied().allows(Feature::Audit)
+    /// Whether the cluster version lets log entries record their author and request ID.
+    pub(crate) fn has_audit_log(&self) -> bool {
+        self.applied_state().allows(Feature::Audit)
     }
 }
 
-pub(super) fn act(context: &CallContext, what: String) -> AuditRecord {
+pub(super) fn audit_entry(context: &CallContext, description: String) -> AuditRecord {
     AuditRecord {
         author: context.author.clone(),
         from: context.from.map_or_else(String::new, |address| address.to_string()),
         unix_ms: unix_ms(),
-        what,
+        what: description,
         request: String::new(),
     }
 }

@@ -1,7 +1,7 @@
-//! Why a call to the fleet cannot be answered as asked. Every such error becomes a gRPC status here and nowhere else.
+//! Errors of gRPC calls to the fleet. Only this module converts them to a gRPC status.
 //!
-//! A status has a code, one line for the operator, details for programs, and the trailers that `control.proto` promises: a hint, a reason, the faults of a document,
-//! the revisions that came in between.
+//! A status has a code, a one-line message, machine-readable details, and the trailers that `control.proto` specifies:
+//! a hint, a reason, a document's validation errors, and the conflicting revisions.
 
 mod details;
 mod status;
@@ -19,256 +19,237 @@ use crate::transport::trailers::{
     NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, TOKEN, UNCONFIRMED, UNCONFIRMED_YET, WRONG_NODE,
 };
 
-/// Why a call cannot be answered as asked.
+/// Error of a gRPC call.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// No RPC has that path.
     #[error("unknown gRPC method {path}")]
-    NoSuchCall {
-        /// As it came.
-        path: String,
-    },
-    /// The caller showed no certificate.
+    NoSuchCall { path: String },
     #[error("a client certificate is required")]
     NoCertificate,
-    /// The caller's certificate names nobody.
+    /// The client certificate contains no valid identity.
     #[error("the client certificate has no valid SPIFFE URI")]
     Nobody(#[source] PeerError),
-    /// The caller is of another fleet.
+    /// The caller belongs to another fleet.
     #[error("{peer} belongs to fleet `{}`, but this agent belongs to fleet `{fleet}`", peer.fleet)]
     OtherFleet {
-        /// This fleet.
+        /// Name of this agent's fleet.
         fleet: String,
         peer: Peer,
     },
-    /// The caller's role is not enough.
+    /// The method requires a node certificate, and the caller has none.
     #[error("{peer} may not call {path}: this method requires a node certificate")]
     Denied { path: String, peer: Peer },
-    /// The caller's node is not in the fleet.
+    /// The calling node is not a fleet member.
     #[error("{peer} is not a fleet member")]
     Stranger { peer: Peer },
-    /// The calling agent failed the identity checks, or meant another node.
+    /// The calling agent failed the identity checks, or addressed another node.
     #[error(transparent)]
     Unidentified(#[from] Mismatch),
-    /// A real server did what only a director or the leader may do.
+    /// A real server attempted an action that is restricted to directors or the leader.
     #[error("a real server may not {action}")]
     NotDirector { action: String },
     /// A connection or TLS session has outlived its certificate.
     #[error("the certificate of {peer} has expired")]
     Expired { peer: Peer },
-    /// A node asks for what only an operator may.
+    /// A node requested an operation that is restricted to operators.
     #[error("{peer} is not authorized: this operation is restricted to operators")]
     NoOperator { peer: Peer },
-    /// Whoever calls may not do that much.
+    /// The caller's role is too low for the operation.
     #[error("{who} has the role {role}, but this operation requires the role {needed}")]
     Role {
-        /// `operator/ada`.
+        /// The caller's identity, such as `operator/ada`.
         who: String,
         role: OperatorRole,
-        /// The least that will do.
+        /// Minimum role for the operation.
         needed: OperatorRole,
-        /// How to get it.
+        /// How to obtain the required role.
         hint: String,
     },
-    /// A machine that asks for itself means another one.
+    /// A node tried to change a real server that belongs to another machine.
     #[error("node `{node}` may change only its own real servers, and {what} is not one of them")]
     NotOwn { node: String, what: String },
     /// A drain or a removal would leave a routed VIP group without a director.
     #[error("{name} is the last director of VIP group {group} that is not drained")]
     LastDirector { name: String, group: String },
-    /// The holder has no successor that could serve.
+    /// The node to be removed is the holder, and no successor could serve the VIPs.
     #[error("removing {name} would cause an outage: {reason}")]
     Indispensable { name: String, reason: String },
-    /// A machine that asks for itself would undo what an operator did.
+    /// A node tried to undo an operator's drain of its real server.
     #[error("{what} was {drain}")]
     DrainedByOthers {
         what: String,
-        /// `drained by operator/ann: new disk`.
+        /// Description of the drain, such as `drained by operator/ann: new disk`.
         drain: String,
     },
-    /// The fleet's certificates come from files, or it has none.
+    /// Join tokens are unavailable because the fleet uses external certificates, or no TLS.
     #[error("this fleet does not use the built-in CA, so it has no join tokens")]
     NoAuthority,
-    /// As above, for whoever wants another authority.
+    /// CA rotation is unavailable because the fleet does not use the built-in CA.
     #[error("this fleet does not use the built-in CA, so lvsmesh cannot rotate its CA")]
     NotItsOwn,
-    /// This node does not have that key of lease datagrams.
     #[error("this node does not have lease key {id}")]
     NoLeaseKey { id: u32 },
-    /// The same, of operators.
+    /// Operator certificates cannot be issued because the fleet does not use the built-in CA.
     #[error(
         "this fleet does not use the built-in CA, so lvsmesh cannot issue operator certificates"
     )]
     NoOperators,
-    /// The certificate of an operator is not on record.
+    /// The operator's certificate was revoked: the replicated state does not list it.
     #[error("the certificate of {peer} was revoked")]
     Withdrawn { peer: Peer },
-    /// This node does not have the key that signs.
+    /// This node does not have the CA's signing key.
     #[error("this node does not have the fleet's CA key")]
     NoAuthorityKey,
-    /// A machine asks to join as those do whose certificates come from files.
+    /// A machine tried to join without a join token, although the fleet uses the built-in CA.
     #[error("a join token is required: this fleet uses the built-in CA")]
     NeedsToken,
-    /// No member has that id and that key.
+    /// No member has this node ID and the caller's TLS key.
     #[error("node {id} is not a fleet member, or its TLS key is not the one registered for it")]
     UnknownKey { id: u64 },
-    /// Only directors get the authority's key.
+    /// The caller requested the CA key, but is not a director with a registered TLS key.
     #[error(
         "{peer} is not a director of this fleet, or its TLS key is not the one registered for it"
     )]
     NotEntrusted { peer: Peer },
-    /// Somebody may be guessing.
+    /// The source address is rate-limited after too many invalid tokens.
     #[error("too many invalid tokens from {source_address}")]
     TooManyTries {
         source_address: std::net::IpAddr,
-        /// For how long no other try is heard.
+        /// Time until the next attempt is accepted.
         seconds: u64,
     },
-    /// Another machine runs under that name.
     #[error("node `{name}` is already running at {address}")]
     NameTaken { name: String, address: std::net::SocketAddr },
-    /// A field of the request is not what it must be.
+    /// A request field is invalid.
     #[error("{field}: {reason}")]
     Field {
-        /// Its path in the request.
+        /// Path of the field in the request.
         field: &'static str,
-        /// With the value and the limit.
+        /// Why the field is invalid, including the value and the limit.
         reason: String,
     },
-    /// The document is wrong.
+    /// The document failed validation.
     #[error("the document has {} {}", .0.faults.len(), if .0.faults.len() == 1 { "error" } else { "errors" })]
     Document(v1::Faults),
-    /// The command was committed, and every node refused it: nothing changed.
+    /// The command was committed, but the state machine rejected it, so nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// There is nothing to confirm.
+    /// No change is awaiting confirmation.
     #[error("no change is awaiting confirmation")]
     NoTrial,
-    /// No majority of voters can be reached, or it has not elected a leader in time.
+    /// A majority of the voters is unreachable, or has not elected a leader in time.
     #[error("no quorum: no leader was found within {waited_ms} ms")]
-    NoQuorum {
-        /// For how long one was looked for.
-        waited_ms: u128,
-    },
-    /// The call was passed on to this agent as to the leader, which it is not.
+    NoQuorum { waited_ms: u128 },
+    /// The call was forwarded to this agent, which is not the leader.
     #[error("this agent is not the leader")]
     NotLeader,
-    /// The change was proposed, and then the leader or its majority was lost.
+    /// The change was proposed, but the leader or its quorum was lost before the commit. The outcome is unknown.
     #[error("the change was proposed but not committed in time; it may or may not take effect")]
     Unconfirmed {
-        /// There is a leader with a majority now.
+        /// Whether a leader with a quorum exists now.
         quorum: bool,
     },
-    /// The agent is stopping.
     #[error("the agent is stopping")]
     Stopping,
-    /// No such member.
     #[error("node `{name}` not found")]
     UnknownNode { name: String },
-    /// No such real server.
     #[error("real server {what} is not in any pool")]
     UnknownRealServer { what: String },
-    /// No such service.
     #[error("node `{node}` has no IPVS service {service}")]
     UnknownService { service: String, node: String },
-    /// The document has no such service, or the service no such real server.
+    /// The requested object, such as a service or one of its real servers, does not exist.
     #[error("{what}")]
     NotThere {
         what: String,
-        /// Names that there are.
+        /// Hint for the operator, such as a list of the existing names.
         hint: String,
     },
-    /// No such revision.
     #[error(
         "revision {revision} is not in the history: the current one is {current}, the oldest {oldest}"
     )]
     UnknownRevision {
         revision: u64,
-        /// The current one; 0 before the first document.
+        /// The current revision, or 0 before the first document.
         current: u64,
-        /// The oldest one kept.
+        /// The oldest revision in the history.
         oldest: u64,
     },
-    /// No token has that id.
     #[error("join token `{id}` not found")]
     UnknownToken { id: String },
-    /// A node cannot take the VIPs.
+    /// The node is not eligible to hold the VIPs.
     #[error("node `{name}` cannot hold the VIPs: {reason}")]
     Unfit { name: String, reason: String },
-    /// Without this node, the voters that can be heard are no majority.
+    /// Removing the node would leave the reachable voters without a majority.
     #[error("removing node `{name}` would lose quorum; unreachable voters: {silent}")]
     Needed {
-        /// The node that was to go.
+        /// Name of the node to be removed.
         name: String,
-        /// Voters, by name.
+        /// Names of the unreachable voters.
         silent: String,
     },
-    /// The document uses a word that a node's version does not know.
+    /// The document uses a key or value that a node's version may not support.
     #[error("{path}: `{word}` cannot be used because node `{node}` may not support it: {reason}")]
     TooNew {
-        /// Where it stands.
+        /// Location of the key or value in the document.
         path: String,
         word: String,
         node: String,
-        /// Its version, or why that is not known.
+        /// The node's version, or why it is unknown.
         reason: String,
     },
-    /// A machine that wants to join cannot read the fleet's log.
+    /// A joining machine's version is too old to read the fleet's Raft log.
     #[error(
         "the version of `{node}` is too old for this fleet: it has feature level {level}, and level {needed} is required"
     )]
     Outdated { node: String, level: u32, needed: u32 },
-    /// No other director could take the VIPs.
+    /// No other director is eligible to hold the VIPs.
     #[error("no other director can hold the VIPs: {reason}")]
     NobodyFit {
-        /// Each with why not.
+        /// Why each director is ineligible.
         reason: String,
     },
-    /// The VIPs are not where they were to go.
+    /// The VIPs did not reach the target of a handover in time.
     #[error("the VIPs did not move to `{to}` within {waited_ms} ms; {holder}")]
     NotMoved {
         to: String,
-        /// How long was waited.
         waited_ms: u128,
-        /// Who holds them.
+        /// Message that names the current holder.
         holder: String,
     },
-    /// Another node does not answer.
     #[error("node `{name}` at {address} is unreachable: {reason}")]
     Unreachable {
         name: String,
         address: std::net::SocketAddr,
-        /// In the transport's words.
+        /// The transport's error message.
         reason: String,
     },
-    /// The kernel has no IPVS.
+    /// The node's kernel has no IPVS support.
     #[error("node `{name}` has no IPVS table: {reason}")]
     NoIpvs {
         name: String,
         reason: String,
-        /// What its kernel needs.
+        /// How to enable IPVS in the node's kernel.
         hint: Option<String>,
     },
-    /// No page is served: by that node, or by any that answers.
+    /// The web UI is not enabled on the named node or, without a name, on any reachable node.
     #[error("the web UI is not enabled on {}", name.as_ref().map_or_else(|| "any reachable node".to_owned(), |name| format!("node `{name}`")))]
     NoPage { name: Option<String> },
-    /// A step failed that should not be able to.
     #[error("cannot {doing}: {reason}")]
     Internal { doing: &'static str, reason: String },
     /// The caller, or this agent's own machine, is not a member of the fleet.
     #[error("{0}")]
     NoMember(NonMember),
-    /// This agent's log failed: it takes no part in the fleet.
+    /// This agent's Raft log has failed, so the node does not participate in the fleet.
     #[error("this node is not taking part in the fleet: {fault}")]
     NoLog { fault: String },
-    /// Another agent's refusal, passed on as it came.
+    /// An error status from another agent, forwarded unchanged.
     #[error("{}", .0.message())]
     Remote(Box<Status>),
 }
 
 impl CallError {
-    /// An outcome that the command cannot have.
-    pub(crate) fn unexpected(outcome: &Outcome) -> Self {
+    /// Returns the internal error for an outcome that the proposed command cannot produce.
+    pub(crate) fn unexpected_outcome(outcome: &Outcome) -> Self {
         Self::Internal { doing: "read the outcome", reason: format!("{outcome:?}") }
     }
 
@@ -340,7 +321,7 @@ impl CallError {
         }
     }
 
-    /// What the operator can do about it, where we know.
+    /// Returns a suggested remedy for the operator, if there is one.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -466,7 +447,7 @@ impl CallError {
     fn reason(&self) -> Option<&'static str> {
         match self {
             Self::NoQuorum { .. } => Some(NO_QUORUM),
-            // Not `NO_QUORUM`, which promises that nothing happened.
+            // Not `NO_QUORUM`, which guarantees that the request had no effect.
             Self::Unconfirmed { quorum: false } => Some(UNCONFIRMED),
             Self::Unconfirmed { quorum: true } => Some(UNCONFIRMED_YET),
             Self::NotLeader => Some(NOT_LEADER),

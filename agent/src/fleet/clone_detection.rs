@@ -1,7 +1,8 @@
-//! Which of several machines with one identity is the node.
+//! Detects machines that run with a copy of another node's identity.
 //!
-//! *In*: the random number (incarnation) that each agent draws when it starts and sends with its calls. *Out*: whether that agent is the one that
-//! answers at the node's own address. A copied disk brings the name, the key and the certificate, but not the address.
+//! Each agent generates a random number (its incarnation) at startup and sends it with its calls. A caller is the
+//! original if the agent at the node's registered address has the same incarnation. A cloned disk has the node's name,
+//! key and certificate, but not its address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,69 +11,72 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::NodeId;
 
-/// An answer other than "it is the node" is asked for again after this.
-const STALE: Duration = Duration::from_secs(5);
-/// The warning about a copy ends when the copy has been silent for this long.
-const REMEMBERED: Duration = Duration::from_secs(60);
-/// Runs remembered of one node: the present one, and a few that are refused.
-const MOST_RUNS: usize = 4;
+/// Time for which a result other than [`Claimant::Original`] is cached.
+const RESULT_TTL: Duration = Duration::from_secs(5);
+/// Time for which the warning about a clone remains after its last call.
+const CLONE_WARNING_TTL: Duration = Duration::from_secs(60);
+/// Maximum number of incarnations cached per node: the original and a few rejected ones.
+const MAX_INCARNATIONS: usize = 4;
 
-/// What asking at the node's own address has shown about a caller.
+/// Classification of a caller, based on a query to its node's registered address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claimant {
-    /// The caller itself answers there.
+    /// The caller is the agent at the registered address.
     Original,
-    /// Another machine answers there, so the caller is a copy.
+    /// Another agent responds at the registered address, so the caller is a clone.
     Copy(SocketAddr),
-    /// Nobody answers there, or an older version that sends no incarnation: no reason to refuse the caller.
+    /// The query got no response, or one from an older version without incarnations. The caller is accepted.
     Unknown,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct CachedResult {
     incarnation: u64,
     claimant: Claimant,
-    at: Instant,
+    checked_at: Instant,
 }
 
-/// Runs by node. Clones share it.
+/// Cache of clone check results by node and incarnation. All copies of this value share one cache.
 #[derive(Clone, Debug, Default)]
-pub struct CloneDetector(Arc<Mutex<BTreeMap<NodeId, Vec<Run>>>>);
+pub struct CloneDetector(Arc<Mutex<BTreeMap<NodeId, Vec<CachedResult>>>>);
 
 impl CloneDetector {
-    /// What is known of a caller; `None` if the node's address has to be asked (again).
+    /// Returns the cached classification of a caller, or `None` if the node's address must be queried.
     #[must_use]
     pub fn claimant(&self, node: NodeId, incarnation: u64, now: Instant) -> Option<Claimant> {
-        let runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let run = runs.get(&node)?.iter().find(|run| run.incarnation == incarnation)?;
-        let lasts = run.claimant == Claimant::Original || now.duration_since(run.at) < STALE;
-        lasts.then_some(run.claimant)
+        let nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = nodes.get(&node)?.iter().find(|cached| cached.incarnation == incarnation)?;
+        let is_valid = cached.claimant == Claimant::Original
+            || now.duration_since(cached.checked_at) < RESULT_TTL;
+        is_valid.then_some(cached.claimant)
     }
 
-    /// Notes the answer. A new original replaces the one before, which is then asked about again.
-    pub fn note(&self, node: NodeId, incarnation: u64, claimant: Claimant, now: Instant) {
+    /// Caches a caller's classification. A new original evicts the previous original, which is then checked again.
+    pub fn record(&self, node: NodeId, incarnation: u64, claimant: Claimant, now: Instant) {
         let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let runs = nodes.entry(node).or_default();
-        runs.retain(|run| {
-            run.incarnation != incarnation
-                && !(claimant == Claimant::Original && run.claimant == Claimant::Original)
+        let results = nodes.entry(node).or_default();
+        results.retain(|cached| {
+            cached.incarnation != incarnation
+                && !(claimant == Claimant::Original && cached.claimant == Claimant::Original)
         });
-        runs.push(Run { incarnation, claimant, at: now });
-        if runs.len() > MOST_RUNS {
-            // Copies go first: the original is noted only once.
-            let oldest = runs.iter().position(|run| run.claimant != Claimant::Original);
-            runs.remove(oldest.unwrap_or(0));
+        results.push(CachedResult { incarnation, claimant, checked_at: now });
+        if results.len() > MAX_INCARNATIONS {
+            // Evict clones first, because the original is recorded only once.
+            let oldest = results.iter().position(|cached| cached.claimant != Claimant::Original);
+            results.remove(oldest.unwrap_or(0));
         }
     }
 
-    /// Nodes of which a copy has called lately, with the address of the original.
+    /// Returns the nodes whose clones have called recently, each with the address of the original.
     #[must_use]
-    pub fn copied(&self, now: Instant) -> BTreeMap<NodeId, SocketAddr> {
+    pub fn cloned_nodes(&self, now: Instant) -> BTreeMap<NodeId, SocketAddr> {
         let nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let copies = nodes.iter().flat_map(|(node, runs)| runs.iter().map(move |run| (node, run)));
+        let copies = nodes
+            .iter()
+            .flat_map(|(node, results)| results.iter().map(move |cached| (node, cached)));
         copies
-            .filter(|(_, run)| now.duration_since(run.at) < REMEMBERED)
-            .filter_map(|(node, run)| match run.claimant {
+            .filter(|(_, cached)| now.duration_since(cached.checked_at) < CLONE_WARNING_TTL)
+            .filter_map(|(node, cached)| match cached.claimant {
                 Claimant::Copy(original) => Some((*node, original)),
                 Claimant::Original | Claimant::Unknown => None,
             })
@@ -80,7 +84,7 @@ impl CloneDetector {
     }
 }
 
-// Names of earlier releases.
+// Names of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use CloneDetector as Roster;
 
@@ -90,47 +94,47 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    fn address() -> SocketAddr {
+    fn original_address() -> SocketAddr {
         ([192, 0, 2, 2], 7400).into()
     }
 
     #[test]
-    fn an_original_stays_one_and_every_other_verdict_is_asked_for_again() {
+    fn original_stays_cached_and_other_results_expire() {
         let (clones, now) = (CloneDetector::default(), Instant::now());
         assert_eq!(clones.claimant(NODE, 7, now), None);
-        clones.note(NODE, 7, Claimant::Original, now);
-        clones.note(NODE, 8, Claimant::Copy(address()), now);
-        clones.note(NODE, 9, Claimant::Unknown, now);
-        assert_eq!(clones.claimant(NODE, 8, now), Some(Claimant::Copy(address())));
+        clones.record(NODE, 7, Claimant::Original, now);
+        clones.record(NODE, 8, Claimant::Copy(original_address()), now);
+        clones.record(NODE, 9, Claimant::Unknown, now);
+        assert_eq!(clones.claimant(NODE, 8, now), Some(Claimant::Copy(original_address())));
         assert_eq!(clones.claimant(NODE, 9, now), Some(Claimant::Unknown));
-        assert_eq!(clones.copied(now), BTreeMap::from([(NODE, address())]));
+        assert_eq!(clones.cloned_nodes(now), BTreeMap::from([(NODE, original_address())]));
 
-        let later = now + STALE;
+        let later = now + RESULT_TTL;
         assert_eq!(clones.claimant(NODE, 7, later), Some(Claimant::Original));
         assert_eq!(clones.claimant(NODE, 8, later), None);
         assert_eq!(clones.claimant(NODE, 9, later), None);
-        assert_eq!(clones.copied(later).len(), 1, "a warning stands for a while");
-        assert!(clones.copied(now + REMEMBERED).is_empty());
+        assert_eq!(clones.cloned_nodes(later).len(), 1, "a warning stands for a while");
+        assert!(clones.cloned_nodes(now + CLONE_WARNING_TTL).is_empty());
     }
 
     #[test]
-    fn a_restarted_original_takes_the_place_of_its_predecessor() {
+    fn restarted_original_evicts_previous_incarnation() {
         let (clones, now) = (CloneDetector::default(), Instant::now());
-        clones.note(NODE, 7, Claimant::Original, now);
-        clones.note(NODE, 8, Claimant::Original, now);
+        clones.record(NODE, 7, Claimant::Original, now);
+        clones.record(NODE, 8, Claimant::Original, now);
         assert_eq!(clones.claimant(NODE, 7, now), None, "whether it is still there must be asked");
         assert_eq!(clones.claimant(NODE, 8, now), Some(Claimant::Original));
     }
 
     #[test]
-    fn many_copies_do_not_push_the_original_out() {
+    fn many_clones_do_not_evict_the_original() {
         let (clones, now) = (CloneDetector::default(), Instant::now());
-        clones.note(NODE, 7, Claimant::Original, now);
+        clones.record(NODE, 7, Claimant::Original, now);
         for incarnation in 10..30 {
-            clones.note(NODE, incarnation, Claimant::Copy(address()), now);
+            clones.record(NODE, incarnation, Claimant::Copy(original_address()), now);
         }
         assert_eq!(clones.claimant(NODE, 7, now), Some(Claimant::Original));
-        let runs = clones.0.lock().unwrap();
-        assert_eq!(runs[&NODE].len(), MOST_RUNS);
+        let nodes = clones.0.lock().unwrap();
+        assert_eq!(nodes[&NODE].len(), MAX_INCARNATIONS);
     }
 }

@@ -1,6 +1,6 @@
-//! The cluster version: raising it once every member can follow, and keeping out nodes that cannot.
+//! Raises the cluster version once every member supports it, and refuses joining nodes that do not.
 //!
-//! A node that meets an entry above its feature level exits, because its state would differ from that of the others.
+//! A node exits when it reads a log entry above its feature level, because its state would otherwise diverge.
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::document::feature_level::Need;
@@ -8,79 +8,88 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use tokio::sync::RwLockReadGuard;
 
-use super::audit::act;
+use super::audit::audit_entry;
 use super::call_error::CallError;
 use super::handle::FleetHandle;
 use super::leader_forwarding::CallContext;
-use super::node_status::Answers;
+use super::node_status::NodeResponses;
 
-/// What a command of `lvsctl` needs.
-pub(crate) fn command(words: &str, feature: Feature) -> Need {
-    Need { path: "lvsctl".to_owned(), word: words.to_owned(), level: feature.level() }
+/// Returns the feature level requirement of an `lvsctl` subcommand.
+pub(crate) fn command_requirement(subcommand: &str, feature: Feature) -> Need {
+    Need { path: "lvsctl".to_owned(), word: subcommand.to_owned(), level: feature.level() }
 }
 
 impl FleetHandle {
-    /// Checks that every member reads what is needed, the leader among them. They are asked only if the cluster version is too low.
+    /// Checks that every member, including the leader, supports the required feature level. Queries the members only if
+    /// the cluster version is too low.
     ///
     /// # Errors
     ///
-    /// [`CallError::TooNew`], which names the first member that is too old or does not answer.
-    pub(crate) async fn check_members(&self, need: &Need) -> Result<(), CallError> {
-        let state = self.applied();
+    /// [`CallError::TooNew`], which names the first member that is too old or unreachable.
+    pub(crate) async fn check_member_levels(&self, need: &Need) -> Result<(), CallError> {
+        let state = self.applied_state();
         if state.cluster_version() >= need.level {
             return Ok(());
         }
-        all_read(&state, &self.answers().await, need)
+        check_reported_levels(&state, &self.query_members().await, need)
     }
 
-    /// On the leader: raises the cluster version to what is needed, unless it is that high. Returns the version before, if it was raised.
+    /// On the leader: raises the cluster version to the required level if it is lower. Returns the previous version if
+    /// it was raised.
     ///
     /// # Errors
     ///
-    /// As [`Self::check_members`] and [`super::leader_forwarding::Leader::propose`].
-    pub(crate) async fn raise(
+    /// See [`Self::check_member_levels`] and [`super::leader_forwarding::Leader::propose`].
+    pub(crate) async fn raise_cluster_version(
         &self,
         context: &CallContext,
         need: &Need,
     ) -> Result<Option<u32>, CallError> {
         let level = need.level;
-        if self.applied().cluster_version() >= level {
+        if self.applied_state().cluster_version() >= level {
             return Ok(None);
         }
         let _no_joins = self.admission.write().await;
         // An earlier leader may have admitted a node, or raised the version.
         self.leader.confirm().await?;
-        let from = self.applied().cluster_version();
+        let from = self.applied_state().cluster_version();
         if from >= level {
             return Ok(None);
         }
-        self.check_members(need).await?;
-        let act = act(context, format!("upgrade finalize: cluster version {from} -> {level}"));
+        self.check_member_levels(need).await?;
+        let act =
+            audit_entry(context, format!("upgrade finalize: cluster version {from} -> {level}"));
         let command = Some(Box::new(Command::Finalize { level }));
         self.leader.propose(Command::Asked { act, command }).await?;
         tracing::info!(from, to = level, author = context.author, "cluster version raised");
         Ok(Some(from))
     }
 
-    /// The same for a change that needs it. Returns the warning for its author.
+    /// Raises the cluster version for a change that requires it. Returns a warning for the change's author if it was
+    /// raised.
     ///
     /// # Errors
     ///
-    /// As [`Self::raise`].
-    pub(crate) async fn require(
+    /// See [`Self::raise_cluster_version`].
+    pub(crate) async fn require_feature_level(
         &self,
         context: &CallContext,
         need: &Need,
     ) -> Result<Option<String>, CallError> {
-        Ok(self.raise(context, need).await?.map(|from| warning(need, from, "was raised")))
+        Ok(self
+            .raise_cluster_version(context, need)
+            .await?
+            .map(|from| raise_warning(need, from, "was raised")))
     }
 
-    /// On the leader: checks that a machine of that feature level may join. The cluster version stays as it is until the guard is dropped.
+    /// On the leader: checks that a machine with feature level `level` may join. The cluster version cannot be raised
+    /// until the returned lock guard is dropped.
     ///
     /// # Errors
     ///
-    /// [`CallError::Outdated`] if it is too old; [`CallError::NotLeader`] while this node may not have applied the whole log.
-    pub(crate) async fn may_join(
+    /// [`CallError::Outdated`] if the machine is too old; [`CallError::NotLeader`] while this node may not have applied
+    /// the whole log.
+    pub(crate) async fn check_join_level(
         &self,
         name: &str,
         level: u32,
@@ -89,7 +98,7 @@ impl FleetHandle {
         if !self.raft.status.borrow().settled {
             return Err(CallError::NotLeader);
         }
-        let needed = self.applied().cluster_version();
+        let needed = self.applied_state().cluster_version();
         match level >= needed {
             true => Ok(guard),
             false => Err(CallError::Outdated { node: name.to_owned(), level, needed }),
@@ -97,27 +106,33 @@ impl FleetHandle {
     }
 }
 
-/// The warning for a dry run of a change that would raise the cluster version.
-pub(crate) fn would_raise(need: &Need, state: &State) -> Option<String> {
+/// Returns the dry-run warning for a change that would raise the cluster version.
+pub(crate) fn dry_run_raise_warning(need: &Need, state: &State) -> Option<String> {
     let from = state.cluster_version();
-    (need.level > from).then(|| warning(need, from, "would be raised"))
+    (need.level > from).then(|| raise_warning(need, from, "would be raised"))
 }
 
-fn warning(need: &Need, from: u32, verb: &str) -> String {
+fn raise_warning(need: &Need, from: u32, verb: &str) -> String {
     let Need { path, word, level } = need;
     format!(
         "the cluster version {verb} from {from} to {level} for `{word}` ({path}); after that, nodes cannot be downgraded below feature level {level}"
     )
 }
 
-fn all_read(state: &State, answers: &Answers, need: &Need) -> Result<(), CallError> {
+fn check_reported_levels(
+    state: &State,
+    responses: &NodeResponses,
+    need: &Need,
+) -> Result<(), CallError> {
     for member in state.members() {
-        let reason = match answers.get(&member.id) {
-            Some(Ok(answer)) if answer.level >= need.level => continue,
-            Some(Ok(answer)) => {
-                let version = answer.status.as_ref().map_or("unknown", |status| &status.version);
-                let (has, needed) = (answer.level, need.level);
-                format!("its version {version} has feature level {has}; level {needed} is required")
+        let reason = match responses.get(&member.id) {
+            Some(Ok(response)) if response.level >= need.level => continue,
+            Some(Ok(response)) => {
+                let version = response.status.as_ref().map_or("unknown", |status| &status.version);
+                let (actual, needed) = (response.level, need.level);
+                format!(
+                    "its version {version} has feature level {actual}; level {needed} is required"
+                )
             }
             Some(Err(reason)) => format!("it does not report its version: {reason}"),
             None => "its version was not queried".to_owned(),
@@ -137,23 +152,29 @@ mod tests {
     use crate::fleet::node_status::NodeError;
 
     #[test]
-    fn one_old_or_silent_member_is_enough_to_refuse_a_new_key() {
+    fn new_key_is_rejected_if_one_member_is_old_or_unreachable() {
         let fleet = TestFleet::new();
         let need = Need { path: "pools[0].slow_start".into(), word: "30s".into(), level: 3 };
-        let at = |level| Ok(SelfResponse { level, ..SelfResponse::default() });
+        let response_with_level = |level| Ok(SelfResponse { level, ..SelfResponse::default() });
         #[rustfmt::skip]
         let cases = [
-            ("all know it",     at(3),                          None),
-            ("an old one",      at(2),                          Some("feature level 2; level 3 is required")),
+            ("all know it",     response_with_level(3),                          None),
+            ("an old one",      response_with_level(2),                          Some("feature level 2; level 3 is required")),
             ("a silent one",    Err(NodeError::Failed("no answer".into())),    Some("it does not report its version: no answer")),
         ];
-        for (why, third, expected) in cases {
-            let answers = Answers::from([(LVS_1, at(4)), (LVS_2, at(3)), (WEB_1, third)]);
-            let refusal = all_read(&fleet.state, &answers, &need).err().map(|it| it.to_string());
-            assert_eq!(refusal.is_some(), expected.is_some(), "{why}: {refusal:?}");
+        for (case, web_1_response, expected) in cases {
+            let responses = NodeResponses::from([
+                (LVS_1, response_with_level(4)),
+                (LVS_2, response_with_level(3)),
+                (WEB_1, web_1_response),
+            ]);
+            let refusal = check_reported_levels(&fleet.state, &responses, &need)
+                .err()
+                .map(|it| it.to_string());
+            assert_eq!(refusal.is_some(), expected.is_some(), "{case}: {refusal:?}");
             let Some((refusal, expected)) = refusal.zip(expected) else { continue };
             for part in ["pools[0].slow_start: `30s`", "`web-1`", expected] {
-                assert!(refusal.contains(part), "{why}: {refusal}");
+                assert!(refusal.contains(part), "{case}: {refusal}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A clean stop of one of two voters: it gives up its vote first, so that the other keeps a majority.
+//! Clean shutdown of one of two voters: the node first gives up its vote, so that the other voter keeps a quorum.
 
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
@@ -11,19 +11,21 @@ use super::leader_forwarding::CallContext;
 use super::voter_shutdown_notices::{Resignation, Resignations};
 
 impl FleetHandle {
-    /// Before a clean stop: gives up this node's vote if the other of two voters would lose its majority and the VIPs with it. Under `vrrp-fallback`
-    /// it keeps the vote, which it needs to take the VIPs if it comes back alone.
+    /// Gives up this node's vote before a clean shutdown if the other of two voters would otherwise lose its quorum and
+    /// the VIPs. Under `vrrp-fallback` the node keeps its vote, which it needs to take the VIPs if it restarts alone.
     ///
-    /// Returns whether to hand over and try again: the vote is still here, and the other director could take over.
-    pub(crate) async fn resign(&self, deadline: Instant) -> bool {
-        let (state, status) = (self.applied(), self.raft.status.borrow().clone());
+    /// Returns whether the caller should hand over and retry: this node still has its vote, and the other director
+    /// could take over.
+    pub(crate) async fn give_up_vote(&self, deadline: Instant) -> bool {
+        let (state, status) = (self.applied_state(), self.raft.status.borrow().clone());
         let other =
             status.voters.iter().find(|id| **id != status.id).and_then(|id| state.member(*id));
         let Some(other) = other.filter(|other| other.is_director()) else { return false };
-        let takes_alone = Policy::resolve(state.document().fleet.no_quorum, 2) == Policy::Vrrp;
+        let uses_vrrp_fallback =
+            Policy::resolve(state.document().fleet.no_quorum, 2) == Policy::Vrrp;
         if status.voters.len() != 2
             || !status.is_voter()
-            || takes_alone
+            || uses_vrrp_fallback
             || state.document().vips.is_empty()
         {
             return false;
@@ -33,11 +35,11 @@ impl FleetHandle {
         }
         self.raft.fault().is_none()
             && self.membership.non_member().is_none()
-            && self.ask(other).await.is_ok_and(|answer| answer.eligible)
+            && self.query_status(other).await.is_ok_and(|response| response.eligible)
     }
 
     async fn request_demotion(&self, deadline: Instant) -> bool {
-        let context = CallContext { deadline, ..CallContext::own(&self.identity.name) };
+        let context = CallContext { deadline, ..CallContext::for_node(&self.identity.name) };
         let request = ResignRequest { id: self.identity.id.0, incarnation: self.incarnation };
         let call = self.leader.call(
             &context,
@@ -58,8 +60,8 @@ impl FleetHandle {
         result.is_ok()
     }
 
-    /// On the leader: returns once that node has no vote.
-    pub(crate) async fn accept_resignation(
+    /// On the leader: registers a voter's shutdown notice, and waits until that node has been demoted.
+    pub(crate) async fn handle_shutdown_notice(
         &self,
         resignations: &Resignations,
         request: ResignRequest,
@@ -69,11 +71,14 @@ impl FleetHandle {
             return Err(CallError::NotLeader);
         }
         let (id, incarnation) = (NodeId(request.id), request.incarnation);
-        resignations.send_modify(|all| {
-            all.insert(id, Resignation { incarnation, done: false });
+        resignations.send_modify(|notices| {
+            notices.insert(id, Resignation { incarnation, done: false });
         });
-        let mut all = resignations.subscribe();
-        let done = timeout_at(deadline, all.wait_for(|all| all.get(&id).is_some_and(|it| it.done)));
+        let mut notices = resignations.subscribe();
+        let done = timeout_at(
+            deadline,
+            notices.wait_for(|notices| notices.get(&id).is_some_and(|it| it.done)),
+        );
         match done.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(CallError::Unconfirmed { quorum: true }),

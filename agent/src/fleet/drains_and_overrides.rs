@@ -1,4 +1,4 @@
-//! Drains and overrides: through the log if possible, and otherwise on the holder alone.
+//! Applies drains and overrides through the Raft log if possible, and otherwise only on the holder.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use lvsmesh_core::version::Feature;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::audit::act;
+use super::audit::audit_entry;
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader_forwarding::{CallContext, refusal};
-use super::node_status::{Answers, uncommitted};
+use super::leader_forwarding::{CallContext, map_remote_status};
+use super::node_status::{NodeResponses, uncommitted_entries};
 use crate::transport::channels::Channels;
 
 impl FleetHandle {
-    /// As [`super::leader_forwarding::Leader::call`], but while the log commits nothing the holder takes the call.
-    pub(crate) async fn call_steering<T, L, R>(
+    /// Like [`super::leader_forwarding::Leader::call`], but runs the call on the holder while the log cannot commit.
+    pub(crate) async fn call_leader_or_holder<T, L, R>(
         &self,
         context: &CallContext,
         local: impl Fn() -> L,
@@ -28,58 +28,66 @@ impl FleetHandle {
         L: Future<Output = Result<T, CallError>>,
         R: Future<Output = Result<T, Status>>,
     {
-        let at_holder = || async {
+        let try_holder = || async {
             if self.membership.non_member().is_some() {
                 return None;
             }
-            if self.serving.is_local() {
+            if self.serving.is_local_only() {
                 return Some(local().await);
             }
-            let led = self.raft.status.borrow().has_working_leader() && self.raft.fault().is_none();
-            if context.forwarded || led {
+            let has_leader =
+                self.raft.status.borrow().has_working_leader() && self.raft.fault().is_none();
+            if context.forwarded || has_leader {
                 return None;
             }
-            let holder = self.holder().await.filter(|holder| *holder != self.identity.id)?;
-            let address = self.applied().member(holder)?.grpc;
-            let answer = remote(self.channels.clone(), address).await.map_err(refusal);
-            (!matches!(answer, Err(CallError::NotLeader))).then_some(answer)
+            let holder = self.find_holder().await.filter(|holder| *holder != self.identity.id)?;
+            let address = self.applied_state().member(holder)?.grpc;
+            let result = remote(self.channels.clone(), address).await.map_err(map_remote_status);
+            (!matches!(result, Err(CallError::NotLeader))).then_some(result)
         };
-        if let Some(answer) = at_holder().await {
-            return answer;
+        if let Some(result) = try_holder().await {
+            return result;
         }
         match self.leader.call(context, &local, &remote).await {
             // The quorum may have been lost a moment before the call.
             Err(error @ (CallError::NoQuorum { .. } | CallError::NoLog { .. })) => {
-                at_holder().await.unwrap_or(Err(error))
+                try_holder().await.unwrap_or(Err(error))
             }
-            answer => answer,
+            result => result,
         }
     }
 
-    /// Makes an operator's drain or override take effect. Returns a warning unless it was committed.
-    pub(crate) async fn steer(
+    /// Applies an operator's drain or override. Returns a warning unless it was committed.
+    pub(crate) async fn submit_drain_or_override(
         &self,
         context: &CallContext,
-        what: String,
+        description: String,
         command: Command,
     ) -> Result<Option<String>, CallError> {
-        let local = self.serving.is_local();
-        if !local && !self.serving.has_pending() {
-            return self.propose_for(context, what, command).await.map(|_| None);
+        let is_local_only = self.serving.is_local_only();
+        if !is_local_only && !self.serving.has_pending() {
+            return self.propose_audited(context, description, command).await.map(|_| None);
         }
-        let command = Command::Asked { act: act(context, what), command: Some(Box::new(command)) };
-        let base = self.applied().applied();
-        let number = self.serving.push(command.clone()).map_err(|error| CallError::Internal {
-            doing: "apply the change locally",
-            reason: error.to_string(),
+        let command = Command::Asked {
+            act: audit_entry(context, description),
+            command: Some(Box::new(command)),
+        };
+        let base_index = self.applied_state().applied();
+        let number = self.serving.apply_locally(command.clone()).map_err(|error| {
+            CallError::Internal { doing: "apply the change locally", reason: error.to_string() }
         })?;
-        let patience = self
+        let commit_timeout = self
             .timeouts
             .answer
             .min(context.deadline.saturating_duration_since(Instant::now()) / 2);
-        if !local && timeout(patience, self.serving.merged(number)).await.is_ok() {
-            let (_, dropped) =
-                self.applied().check_local_change(self.serving.merge().journal, base, &command);
+        if !is_local_only
+            && timeout(commit_timeout, self.serving.wait_for_merge(number)).await.is_ok()
+        {
+            let (_, dropped) = self.applied_state().check_local_change(
+                self.serving.pending_merge().journal,
+                base_index,
+                &command,
+            );
             return Ok(dropped.first().map(ToString::to_string));
         }
         Ok(Some(format!(
@@ -89,27 +97,30 @@ impl FleetHandle {
         )))
     }
 
-    /// As [`Self::steer`], for a command that has nothing to undo. It is left out of the history, but it still
-    /// supersedes what a holder that is cut off has in its journal.
-    pub(crate) async fn steer_unchanged(
+    /// Like [`Self::submit_drain_or_override`], for a command that finds no drain or override to undo. The command is
+    /// omitted from the history, but still supersedes entries in the journal of a partitioned holder.
+    pub(crate) async fn submit_noop_undo(
         &self,
         context: &CallContext,
-        what: String,
+        description: String,
         command: Command,
     ) -> Result<Option<String>, CallError> {
-        if !self.applied().allows(Feature::JournalMerge) {
+        if !self.applied_state().allows(Feature::JournalMerge) {
             Ok(None)
-        } else if self.serving.is_local() || self.serving.has_pending() {
-            self.steer(context, what, command).await
+        } else if self.serving.is_local_only() || self.serving.has_pending() {
+            self.submit_drain_or_override(context, description, command).await
         } else {
             self.leader.propose(command).await.map(|_| None)
         }
     }
 }
 
-/// The state that the holder serves: the replicated one with the holder's uncommitted changes.
-pub(crate) fn served(mut state: Arc<State>, answers: &Answers) -> Arc<State> {
-    for entry in uncommitted(answers) {
+/// Returns the state that the holder serves: the replicated state plus the holder's uncommitted changes.
+pub(crate) fn with_uncommitted_changes(
+    mut state: Arc<State>,
+    responses: &NodeResponses,
+) -> Arc<State> {
+    for entry in uncommitted_entries(responses) {
         Arc::make_mut(&mut state).apply_locally(entry.unix_ms, entry.command);
     }
     state

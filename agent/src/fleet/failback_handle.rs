@@ -1,35 +1,34 @@
-//! The failback controller as the rest of the agent sees it.
+//! Handle through which the rest of the agent communicates with the failback controller.
 
 use lvsmesh_proto::v1::FailbackStatus;
 use tokio::sync::watch;
 
-/// What the rest of the agent sees of the failback.
+/// Reports manual failovers to the failback controller, and exposes the controller's status.
 #[derive(Clone, Debug, Default)]
 pub struct FailbackHandle {
-    /// How often operators asked for this node.
-    wishes: watch::Sender<u64>,
-    shown: watch::Sender<Option<FailbackStatus>>,
+    /// Number of times that an operator has moved the VIPs to this node.
+    manual_failovers: watch::Sender<u64>,
+    status: watch::Sender<Option<FailbackStatus>>,
 }
 
 impl FailbackHandle {
-    /// An operator wants this node to hold.
-    pub fn announce(&self) {
-        self.wishes.send_modify(|wishes| *wishes += 1);
+    /// Records that an operator wants this node to hold the VIPs.
+    pub fn record_manual_failover(&self) {
+        self.manual_failovers.send_modify(|count| *count += 1);
     }
 
-    /// What is waited for; nothing on a node that does not hold.
+    /// Returns what the next failback is waiting for. Always `None` on a node that is not the holder.
     #[must_use]
-    pub fn shown(&self) -> Option<FailbackStatus> {
-        self.shown.borrow().clone()
+    pub fn status(&self) -> Option<FailbackStatus> {
+        self.status.borrow().clone()
     }
 
-    /// How often operators have asked for this node, as it grows.
-    pub(crate) fn wishes(&self) -> watch::Receiver<u64> {
-        self.wishes.subscribe()
+    pub(crate) fn subscribe_manual_failovers(&self) -> watch::Receiver<u64> {
+        self.manual_failovers.subscribe()
     }
 
-    pub(crate) fn show(&self, shown: Option<FailbackStatus>) {
-        self.shown.send_replace(shown);
+    pub(crate) fn set_status(&self, status: Option<FailbackStatus>) {
+        self.status.send_replace(status);
     }
 }
 
@@ -38,11 +37,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operators_wish_reaches_the_task() {
+    fn manual_failover_notifies_subscriber() {
         let handle = FailbackHandle::default();
-        let mut wishes = handle.wishes();
-        handle.clone().announce();
-        assert!(wishes.has_changed().unwrap());
-        assert_eq!(*wishes.borrow_and_update(), 1);
+        let mut manual_failovers = handle.subscribe_manual_failovers();
+        handle.clone().record_manual_failover();
+        assert!(manual_failovers.has_changed().unwrap());
+        assert_eq!(*manual_failovers.borrow_and_update(), 1);
     }
 }

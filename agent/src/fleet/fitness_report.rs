@@ -7,11 +7,11 @@ use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_proto::internal::v1::{FitnessReport, Links};
 
-use super::fleet_view::{hold, ids};
+use super::fleet_view::{hold_state, node_ids};
 
 /// With these limits a report fits into the smallest IPv6 MTU.
 const MAX_GROUPS: usize = 640;
-const MAX_REASON: usize = 160;
+const MAX_REASON_LEN: usize = 160;
 
 const UNCLAIMABLE: u8 = 1;
 const INCOMPLETE: u8 = 2;
@@ -19,11 +19,15 @@ const CONNECTED: u8 = 4;
 const DISCONNECTED: u8 = 8;
 const UNADVERTISED: u8 = 16;
 
-fn shortened(reason: &str) -> String {
-    reason.char_indices().take_while(|(at, _)| *at < MAX_REASON).map(|(_, it)| it).collect()
+fn truncate_reason(reason: &str) -> String {
+    reason
+        .char_indices()
+        .take_while(|(offset, _)| *offset < MAX_REASON_LEN)
+        .map(|(_, it)| it)
+        .collect()
 }
 
-/// `groups`: the names of the VIP groups, in the document's order.
+/// Encodes a node's view as a report. `groups` lists the VIP group names in the document's order.
 pub(crate) fn encode(
     id: NodeId,
     sequence: u64,
@@ -38,14 +42,14 @@ pub(crate) fn encode(
             | (UNADVERTISED * u8::from(node.unadvertised.contains(group)))
             | connected.get(group).map_or(0, |up| if *up { CONNECTED } else { DISCONNECTED })
     };
-    let mut brief = Fitness {
+    let mut compact_fitness = Fitness {
         programs: programs.clone(),
         score: score.clone(),
         drained: *drained,
         ..Fitness::default()
     };
-    brief.log = log.as_ref().map(|_| String::new());
-    brief.score.lowered = score.lowered.as_deref().map(shortened);
+    compact_fitness.log = log.as_ref().map(|_| String::new());
+    compact_fitness.score.lowered = score.lowered.as_deref().map(truncate_reason);
     let mut counts = real_servers.clone();
     counts.missed.first.clear();
     counts.reached.first.clear();
@@ -63,47 +67,56 @@ pub(crate) fn encode(
         yielding: node.yielding,
         commit: node.commit,
         links: Some(Links { uncalled, unheard }),
-        fitness: Some(brief.into()),
-        failure: if let Programs::Fail(why) = programs { Some(shortened(why)) } else { None },
+        fitness: Some(compact_fitness.into()),
+        failure: if let Programs::Fail(reason) = programs {
+            Some(truncate_reason(reason))
+        } else {
+            None
+        },
         opinion: Some((&counts).into()),
         groups_hash: fleet_hash(&groups.join(" ")),
         groups: groups.iter().take(MAX_GROUPS).map(flags).collect(),
     }
 }
 
-/// For a group that the report does not cover, the sender gets this node's `own` faults, so that it decides nothing.
+/// Decodes a report. For a VIP group that the report does not cover, the sender is assigned this node's `own` faults,
+/// so that the group does not affect the ranking.
 pub(crate) fn decode(report: &FitnessReport, groups: &[String], own: &Fitness) -> NodeView {
     let links = report.links.clone().unwrap_or_default();
     let mut node = NodeView {
         ineligible: (!report.eligible).then(String::new),
         fitness: report.fitness.clone().unwrap_or_default().into(),
-        hold: hold(report.holding, report.leased),
+        hold: hold_state(report.holding, report.leased),
         lowered: report.lowered,
         yielding: report.yielding,
         commit: report.commit,
-        unreachable: ids(&links.uncalled),
-        unheard: ids(&links.unheard),
+        unreachable: node_ids(&links.uncalled),
+        unheard: node_ids(&links.unheard),
         ..NodeView::default()
     };
     let fitness = &mut node.fitness;
     fitness.real_servers = report.opinion.clone().map(HealthView::from).unwrap_or_default();
-    if let Some(why) = &report.failure {
-        fitness.programs = Programs::Fail(why.clone());
+    if let Some(reason) = &report.failure {
+        fitness.programs = Programs::Fail(reason.clone());
     }
-    let known: &[u8] =
+    let group_flags: &[u8] =
         if report.groups_hash == fleet_hash(&groups.join(" ")) { &report.groups } else { &[] };
     for (index, group) in groups.iter().enumerate() {
-        let has =
-            |flag: u8, default: bool| known.get(index).map_or(default, |flags| flags & flag != 0);
+        let has_flag = |flag: u8, default: bool| {
+            group_flags.get(index).map_or(default, |flags| flags & flag != 0)
+        };
         let fault = || (group.clone(), String::new());
         fitness
             .unclaimable
-            .extend(has(UNCLAIMABLE, own.unclaimable.contains_key(group)).then(fault));
-        fitness.incomplete.extend(has(INCOMPLETE, own.incomplete.contains_key(group)).then(fault));
+            .extend(has_flag(UNCLAIMABLE, own.unclaimable.contains_key(group)).then(fault));
+        fitness
+            .incomplete
+            .extend(has_flag(INCOMPLETE, own.incomplete.contains_key(group)).then(fault));
         fitness.connected.extend(
-            has(CONNECTED | DISCONNECTED, false).then(|| (group.clone(), has(CONNECTED, false))),
+            has_flag(CONNECTED | DISCONNECTED, false)
+                .then(|| (group.clone(), has_flag(CONNECTED, false))),
         );
-        node.unadvertised.extend(has(UNADVERTISED, false).then(|| group.clone()));
+        node.unadvertised.extend(has_flag(UNADVERTISED, false).then(|| group.clone()));
     }
     node
 }
@@ -114,7 +127,7 @@ mod tests {
 
     use super::*;
 
-    fn faulty(reason: &str) -> NodeView {
+    fn node_with_faults(reason: &str) -> NodeView {
         let mut node = NodeView {
             hold: Hold::Unleased,
             lowered: true,
@@ -122,7 +135,7 @@ mod tests {
             ..NodeView::default()
         };
         (node.unreachable, node.unheard, node.unadvertised) =
-            (ids(&[2, 3]), ids(&[4]), ["1".into()].into());
+            (node_ids(&[2, 3]), node_ids(&[4]), ["1".into()].into());
         node.fitness.unclaimable.insert("0".into(), String::new());
         node.fitness.incomplete.insert("2".into(), String::new());
         node.fitness.connected = [("1".into(), false), ("2".into(), true)].into();
@@ -131,17 +144,20 @@ mod tests {
         node
     }
 
-    fn groups(count: usize) -> Vec<String> {
+    fn group_names(count: usize) -> Vec<String> {
         (0..count).map(|number| number.to_string()).collect()
     }
 
     #[test]
-    fn a_report_arrives_whole_unless_the_documents_differ() {
-        let report = encode(NodeId(1), 1, &faulty("proxy"), &groups(4));
-        assert_eq!(decode(&report, &groups(4), &Fitness::default()), faulty("proxy"));
+    fn report_round_trips_unless_vip_groups_differ() {
+        let report = encode(NodeId(1), 1, &node_with_faults("proxy"), &group_names(4));
+        assert_eq!(
+            decode(&report, &group_names(4), &Fitness::default()),
+            node_with_faults("proxy")
+        );
         let own =
             Fitness { unclaimable: [("3".into(), String::new())].into(), ..Fitness::default() };
-        let other = decode(&report, &groups(5), &own).fitness;
+        let other = decode(&report, &group_names(5), &own).fitness;
         assert_eq!(
             (other.unclaimable, other.connected.len(), other.drained),
             (own.unclaimable, 0, true)
@@ -149,8 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_report_is_not_fragmented() {
-        let report = encode(NodeId(u64::MAX), u64::MAX, &faulty(&"€".repeat(9000)), &groups(9000));
+    fn largest_report_fits_minimum_ipv6_mtu() {
+        let report = encode(
+            NodeId(u64::MAX),
+            u64::MAX,
+            &node_with_faults(&"€".repeat(9000)),
+            &group_names(9000),
+        );
         assert!(report.encoded_len() < 1150, "{}", report.encoded_len());
     }
 }

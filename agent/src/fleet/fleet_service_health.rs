@@ -1,4 +1,4 @@
-//! What a verdict needs beside the replicated state, as the nodes' answers tell it.
+//! Derives the inputs of service verdicts that are not in the replicated state from the nodes' status responses.
 
 use std::collections::BTreeMap;
 
@@ -11,35 +11,36 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::{PathFault, SelfResponse};
 
 use super::fleet_view;
-use super::local_service_health::silent;
-use super::node_status::{Answers, heard, holder};
-use super::route_announcement_status::{carriers, routes};
+use super::local_service_health::unattached_groups;
+use super::node_status::{NodeResponses, reported_holder, successful_responses};
+use super::route_announcement_status::{director_routes, forwarding_directors};
 
-/// `quorum`: a majority follows a leader.
-pub(crate) fn facts(state: &State, answers: &Answers, quorum: bool) -> Facts {
-    let silent_director = || {
-        state.members().any(|it| it.is_director() && !matches!(answers.get(&it.id), Some(Ok(_))))
+/// Collects the inputs of the service verdicts. `has_quorum` is whether a majority of the voters follows a leader.
+pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum: bool) -> Facts {
+    let has_unreachable_director = || {
+        state.members().any(|it| it.is_director() && !matches!(responses.get(&it.id), Some(Ok(_))))
     };
-    let holding = match holder(answers) {
-        Some((id, answer)) => {
-            let view = fleet_view::of_answers(state, &membership::voters(state.members()), answers);
-            let mut holder = Holder::of(&view, id, Fitness::from(answer));
+    let holding = match reported_holder(responses) {
+        Some((id, response)) => {
+            let view =
+                fleet_view::from_responses(state, &membership::voters(state.members()), responses);
+            let mut holder = Holder::of(&view, id, Fitness::from(response));
             (holder.unleased, holder.silent) = (
-                !answer.unleased.is_empty(),
-                silent(state, &answer.vips_attached, &answer.claimed_groups),
+                !response.unleased.is_empty(),
+                unattached_groups(state, &response.vips_attached, &response.claimed_groups),
             );
-            holder.unconfirmed.extend(answer.unconfirmed_groups.clone());
-            holder.failing = holder.failing.or_else(|| answer.failed_repeat.clone());
-            holder.incomplete.extend(answer.unserved_addresses.clone());
-            holder.refused = answer.refused.iter().cloned().collect();
+            holder.unconfirmed.extend(response.unconfirmed_groups.clone());
+            holder.failing = holder.failing.or_else(|| response.failed_repeat.clone());
+            holder.incomplete.extend(response.unserved_addresses.clone());
+            holder.refused = response.refused.iter().cloned().collect();
             Holding::By(holder)
         }
-        None if !quorum && silent_director() => Holding::Unknown,
+        None if !has_quorum && has_unreachable_director() => Holding::Unknown,
         None => Holding::Nobody,
     };
-    let unchecked = checker(answers)
+    let unchecked = health_checker_status(responses)
         .into_iter()
-        .flat_map(|answer| &answer.checks)
+        .flat_map(|response| &response.checks)
         .flat_map(|checks| &checks.unchecked);
     let unchecked = unchecked.map(|it| {
         (
@@ -47,11 +48,12 @@ pub(crate) fn facts(state: &State, answers: &Answers, quorum: bool) -> Facts {
             (usize::try_from(it.real_servers).unwrap_or(usize::MAX), it.reason.clone()),
         )
     });
-    let announced = |vip: &Vip| {
-        let routes = routes(state, vip, answers);
-        let carriers =
-            carriers(&routes).into_iter().filter_map(|it| answers.get(&it.id)?.as_ref().ok());
-        let refused = carriers.flat_map(|answer| answer.refused.clone()).collect();
+    let group_announcement = |vip: &Vip| {
+        let routes = director_routes(state, vip, responses);
+        let carriers = forwarding_directors(&routes)
+            .into_iter()
+            .filter_map(|it| responses.get(&it.id)?.as_ref().ok());
+        let refused = carriers.flat_map(|response| response.refused.clone()).collect();
         (
             vip.name.clone(),
             Announced {
@@ -63,24 +65,27 @@ pub(crate) fn facts(state: &State, answers: &Answers, quorum: bool) -> Facts {
     Facts {
         holding,
         unchecked: unchecked.collect(),
-        paths: paths(heard(answers).map(|(_, answer)| answer)),
-        routed: state.document().routed().map(announced).collect(),
+        paths: path_faults_by_service(
+            successful_responses(responses).map(|(_, response)| response),
+        ),
+        routed: state.document().routed().map(group_announcement).collect(),
     }
 }
 
-pub(crate) fn paths<'a>(
-    answers: impl Iterator<Item = &'a SelfResponse>,
+pub(crate) fn path_faults_by_service<'a>(
+    responses: impl Iterator<Item = &'a SelfResponse>,
 ) -> BTreeMap<String, Fault> {
-    let read = |PathFault { service, clients_fail, message, fix }| {
+    let from_proto = |PathFault { service, clients_fail, message, fix }| {
         (service, Fault { clients_fail, message, fix })
     };
-    Fault::by_service(answers.flat_map(|it| it.path_faults.clone()).map(read))
+    Fault::by_service(responses.flat_map(|it| it.path_faults.clone()).map(from_proto))
 }
 
-/// The node whose health checks count: the holder, or else the leader.
-pub(crate) fn checker(answers: &Answers) -> Option<&SelfResponse> {
-    let leaders = || heard(answers).filter(|(id, answer)| answer.raft_leader == id.0);
-    holder(answers)
-        .or_else(|| leaders().max_by_key(|(_, answer)| answer.raft_term))
-        .map(|(_, answer)| answer)
+/// Returns the status of the node whose health checks are authoritative: the holder, or else the leader.
+pub(crate) fn health_checker_status(responses: &NodeResponses) -> Option<&SelfResponse> {
+    let leaders =
+        || successful_responses(responses).filter(|(id, response)| response.raft_leader == id.0);
+    reported_holder(responses)
+        .or_else(|| leaders().max_by_key(|(_, response)| response.raft_term))
+        .map(|(_, response)| response)
 }

@@ -19,62 +19,57 @@ use crate::raft::RaftHandle;
 use crate::transport::authenticator::Authenticator;
 use crate::transport::channels::Channels;
 
-/// This node's own status. It has parts from every subsystem, so it is implemented above all of them.
+/// Provides this node's own status. Implemented in a higher layer, because every subsystem contributes to the status.
 pub trait LocalStatus: Debug + Send + Sync {
-    /// The response to a status request from another node.
+    /// Returns the response to another node's status request.
     fn status(&self) -> SelfResponse;
-    /// What this director is ranked by.
+    /// Returns the fitness by which this director is ranked.
     fn fitness(&self) -> Fitness;
 }
 
-/// This node as a member of its fleet. Cheap to clone.
+/// Shared access to this node's Raft, lease and peer connections. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct FleetHandle {
-    /// Who this node is.
     pub identity: Arc<Identity>,
     /// Identifies this run of the agent; random, never 0.
     pub incarnation: u64,
-    /// The replicated log and its state.
     pub raft: RaftHandle,
     /// The replicated state plus the holder's uncommitted changes.
     pub serving: ServedState,
-    /// The lease thread.
     pub lease: LeaseHandle,
     /// gRPC channels to other agents.
     pub channels: Channels,
-    /// Forwards requests to the leader.
     pub leader: Leader,
-    /// Timeouts for calls to other nodes.
     pub timeouts: Timeouts,
     /// Whether this machine is still a member.
     pub membership: MembershipState,
-    /// Locked for reading while a node joins, and for writing while the cluster version is raised: an old node must not join between the check of
-    /// the members and the log entry.
+    /// Locked for reading while a node joins, and for writing while the cluster version is raised. This prevents an old
+    /// node from joining between the check of the members and the log entry that raises the version.
     pub admission: Arc<RwLock<()>>,
-    /// This node's own status.
     pub local: Arc<dyn LocalStatus>,
     /// The statuses that real servers push to this node while it leads.
     pub reports: StatusReports,
 }
 
 impl FleetHandle {
-    /// The newest state that this node has applied.
-    pub(crate) fn applied(&self) -> Arc<State> {
+    /// Returns the newest replicated state that this node has applied.
+    pub(crate) fn applied_state(&self) -> Arc<State> {
         Arc::clone(&self.raft.state.borrow().state)
     }
 
-    /// Identifies peers by what this node has applied.
+    /// Returns an authenticator that identifies peers from this node's applied state.
     pub(crate) fn authenticator(&self) -> Authenticator {
         self.raft.authenticator(self.identity.epoch)
     }
 
-    /// Guards a lease read: call this, read the applied state, then call the result. `true` means that the read was linearizable: this node led with
-    /// an applied entry of its own term and its lease is still valid, so no other leader can have committed anything meanwhile.
-    pub fn vouch(&self) -> impl Fn() -> bool + '_ {
-        let settled = {
+    /// Starts a lease read: call this method, read the applied state, then call the returned closure. The closure
+    /// returns `true` if the read was linearizable: this node was the leader with an applied entry of its own term and
+    /// its lease is still valid, so no other leader can have committed anything meanwhile.
+    pub fn begin_lease_read(&self) -> impl Fn() -> bool + '_ {
+        let is_established_leader = {
             let status = self.raft.status.borrow();
             status.leading && status.settled
         };
-        move || settled && !self.lease.remaining().is_zero()
+        move || is_established_leader && !self.lease.remaining().is_zero()
     }
 }

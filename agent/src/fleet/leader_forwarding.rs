@@ -1,7 +1,7 @@
-//! Calls that only the leader can answer, made at any agent: writes, and reads that must not be stale.
+//! Forwards calls that only the leader can serve: writes, and reads that must not be stale.
 //!
-//! *In*: the call, as it is done here and as it is passed on to another agent. *Out*: its answer; or why there is none, told apart by what the
-//! caller may conclude: nothing happened, or nobody knows.
+//! The caller supplies a local and a remote implementation of the call. The errors distinguish a call that certainly
+//! had no effect from one whose outcome is unknown.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -26,26 +26,27 @@ use crate::tls::peer_identity::{Caller, Grant};
 use crate::transport::channels::{Channels, reason};
 use crate::transport::trailers;
 
-/// A call without a deadline of its own gets this one.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// Taken off the caller's deadline, so that our answer arrives before the caller gives up.
-const MARGIN: Duration = Duration::from_millis(200);
-/// A leader that cannot be reached, or says that it does not lead, is asked again after this, unless Raft's view changes first.
-const RETRY: Duration = Duration::from_millis(100);
+/// Timeout of a call that has no deadline of its own.
+const DEFAULT_CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Subtracted from the caller's deadline, so that the response arrives before the caller gives up.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(200);
+/// Delay before retrying a leader that is unreachable or no longer leads. A change of the Raft status ends the delay
+/// early.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The outcome of a proposal that outlives its caller.
-const TIMED_OUT: ProposeError = ProposeError::TimedOut { after: PATIENCE };
+/// Error for a proposal that is still pending at the caller's deadline.
+const PROPOSAL_TIMED_OUT: ProposeError = ProposeError::TimedOut { after: DEFAULT_CALL_TIMEOUT };
 
-/// Marks a call that another agent has passed on. It is answered here or not at all, so that no call travels in circles.
-const FORWARDED: &str = "lvsmesh-forwarded";
-/// On whose behalf, UTF-8.
-const AUTHOR: &str = "lvsmesh-author-bin";
-/// What they may do. Versions before roles do not say it.
-const ROLE: &str = "lvsmesh-role";
-/// From which address they ask.
-const FROM: &str = "lvsmesh-from";
+/// Header that marks a call forwarded by another agent. Such a call is never forwarded again, which prevents loops.
+const FORWARDED_HEADER: &str = "lvsmesh-forwarded";
+/// Header with the original caller's identity, in UTF-8.
+const AUTHOR_HEADER: &str = "lvsmesh-author-bin";
+/// Header with the original caller's role. Versions that predate roles omit it.
+const ROLE_HEADER: &str = "lvsmesh-role";
+/// Header with the original caller's IP address.
+const SOURCE_ADDRESS_HEADER: &str = "lvsmesh-from";
 
-/// The way to the leader.
+/// Runs calls on the Raft leader, either locally or by forwarding them.
 #[derive(Clone, Debug)]
 pub struct Leader {
     raft: RaftHandle,
@@ -54,53 +55,55 @@ pub struct Leader {
     membership: MembershipState,
 }
 
-/// What the leader has to know about a call besides its message.
+/// Metadata of a call that the leader needs in addition to the request message.
 #[derive(Clone, Debug)]
 pub struct CallContext {
-    /// On whose behalf.
+    /// Identity of the original caller.
     pub author: String,
-    /// What they may do.
     pub role: OperatorRole,
-    /// From which address they ask; none over an agent's own socket.
+    /// The caller's IP address, or `None` on the agent's local socket.
     pub from: Option<IpAddr>,
-    /// The call is good for what belongs to that node alone.
+    /// If set, the call may affect only objects that belong to the node with this name.
     pub only: Option<String>,
-    /// Another agent passed it on.
+    /// Whether another agent forwarded the call.
     pub forwarded: bool,
-    /// Doing it twice does no harm, so it is tried again after a broken connection. Others are reported as unconfirmed.
+    /// Whether the call is idempotent, and is therefore retried after a broken connection. Other calls are then
+    /// reported as unconfirmed.
     pub repeatable: bool,
-    /// The feature level of their client.
+    /// Feature level of the caller's client.
     pub level: u32,
-    /// When the caller gives up.
     pub deadline: Instant,
 }
 
 impl CallContext {
-    /// Reads it from a call. `unverified` is what the client says of itself, which counts only without certificates.
+    /// Builds the context of an incoming request. `claimed_author` is the identity that the client reports for itself,
+    /// and is used only in a fleet without certificates.
     #[must_use]
-    pub fn from_call<T>(request: &Request<T>, unverified: &str, repeatable: bool) -> Self {
+    pub fn from_call<T>(request: &Request<T>, claimed_author: &str, repeatable: bool) -> Self {
         let (caller, metadata) = (request.extensions().get::<Caller>(), request.metadata());
         let grant = request.extensions().get::<Grant>().cloned();
         let grant = grant.unwrap_or(Grant { role: OperatorRole::Viewer, only: None });
-        let speaks_for_others = caller.is_none_or(Caller::speaks_for_others);
-        let passed_on = match &grant.only {
-            // Nobody else asks there.
+        let may_delegate = caller.is_none_or(Caller::speaks_for_others);
+        let delegated_author = match &grant.only {
+            // A call that is restricted to one node always originates on that node.
             Some(node) => Some(format!("local/{node}")),
-            None => author(metadata).filter(|_| speaks_for_others),
+            None => forwarded_author(metadata).filter(|_| may_delegate),
         };
-        let forwarded = metadata.contains_key(FORWARDED);
-        let from = match forwarded && speaks_for_others {
-            true => metadata.get(FROM).and_then(|from| from.to_str().ok()?.parse().ok()),
+        let forwarded = metadata.contains_key(FORWARDED_HEADER);
+        let from = match forwarded && may_delegate {
+            true => metadata
+                .get(SOURCE_ADDRESS_HEADER)
+                .and_then(|from| from.to_str().ok()?.parse().ok()),
             false => request.remote_addr().map(|address| address.ip()),
         };
-        let author = passed_on.unwrap_or_else(|| match caller {
+        let author = delegated_author.unwrap_or_else(|| match caller {
             Some(Caller::Certified(peer)) => peer.to_string(),
             Some(Caller::Local(node)) => format!("local/{node}"),
             Some(Caller::Stranger) => "unknown".to_owned(),
-            Some(Caller::Unverified) | None if unverified.is_empty() => {
+            Some(Caller::Unverified) | None if claimed_author.is_empty() => {
                 "unknown (unverified)".to_owned()
             }
-            Some(Caller::Unverified) | None => format!("{unverified} (unverified)"),
+            Some(Caller::Unverified) | None => format!("{claimed_author} (unverified)"),
         });
         Self {
             author,
@@ -110,13 +113,13 @@ impl CallContext {
             forwarded,
             repeatable,
             level: version::declared(metadata),
-            deadline: Instant::now() + patience(metadata),
+            deadline: Instant::now() + call_timeout(metadata),
         }
     }
 
-    /// A write of this node's own.
+    /// Returns the context for a write that this node makes on its own behalf.
     #[must_use]
-    pub fn own(node: &str) -> Self {
+    pub fn for_node(node: &str) -> Self {
         Self {
             author: format!("node/{node}"),
             role: OperatorRole::Viewer,
@@ -125,21 +128,21 @@ impl CallContext {
             forwarded: false,
             repeatable: true,
             level: LEVEL,
-            deadline: Instant::now() + PATIENCE,
+            deadline: Instant::now() + DEFAULT_CALL_TIMEOUT,
         }
     }
 
-    /// The request as it goes to the leader: with its author, its trace, and what is left of its deadline.
+    /// Wraps `message` in a request for the leader, with the author, the trace context and the remaining timeout.
     #[must_use]
     pub fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.deadline.saturating_duration_since(Instant::now()));
         let metadata = request.metadata_mut();
-        metadata.insert(FORWARDED, MetadataValue::from_static("1"));
-        metadata.insert_bin(AUTHOR, MetadataValue::from_bytes(self.author.as_bytes()));
-        metadata.insert(ROLE, MetadataValue::from_static(self.role.name()));
+        metadata.insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
+        metadata.insert_bin(AUTHOR_HEADER, MetadataValue::from_bytes(self.author.as_bytes()));
+        metadata.insert(ROLE_HEADER, MetadataValue::from_static(self.role.name()));
         if let Some(from) = self.from.and_then(|from| from.to_string().parse().ok()) {
-            metadata.insert(FROM, from);
+            metadata.insert(SOURCE_ADDRESS_HEADER, from);
         }
         version::declare(metadata, self.level);
         propagate::inject(metadata);
@@ -150,38 +153,43 @@ impl CallContext {
 /// The caller whose request another agent has forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ForwardedCaller {
-    /// As the other agent says.
+    /// Identity of the caller, as reported by the forwarding agent.
     pub(crate) author: String,
-    /// What they may do: everything, where a version before roles says nothing of them. A role that only a later version knows allows no more than to look.
+    /// The caller's role. `Admin` if the forwarding agent predates roles, and `Viewer` if only a later version knows
+    /// the role.
     pub(crate) role: OperatorRole,
 }
 
 impl ForwardedCaller {
-    /// `None`: nobody has passed the call on.
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
-        let role = match headers.get(ROLE) {
+    /// Returns `None` if the call was not forwarded.
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
+        let role = match headers.get(ROLE_HEADER) {
             None => OperatorRole::Admin,
             Some(role) => {
                 role.to_str().ok().and_then(OperatorRole::named).unwrap_or(OperatorRole::Viewer)
             }
         };
-        let author = author(&MetadataMap::from_headers(headers.clone())).unwrap_or_default();
-        headers.contains_key(FORWARDED).then_some(Self { author, role })
+        let author =
+            forwarded_author(&MetadataMap::from_headers(headers.clone())).unwrap_or_default();
+        headers.contains_key(FORWARDED_HEADER).then_some(Self { author, role })
     }
 }
 
-fn author(metadata: &MetadataMap) -> Option<String> {
-    let bytes = metadata.get_bin(AUTHOR)?.to_bytes().ok()?;
+fn forwarded_author(metadata: &MetadataMap) -> Option<String> {
+    let bytes = metadata.get_bin(AUTHOR_HEADER)?.to_bytes().ok()?;
     String::from_utf8(bytes.to_vec()).ok()
 }
 
-/// How long the caller waits: gRPC's own header (gRPC over HTTP/2, "Timeout"), less a margin.
-fn patience(metadata: &MetadataMap) -> Duration {
-    let given = metadata.get("grpc-timeout").and_then(|value| timeout(value.to_str().ok()?));
-    given.map_or(PATIENCE, |given| given.saturating_sub(MARGIN).max(given / 2))
+/// Returns the caller's timeout from the `grpc-timeout` header (gRPC over HTTP/2, "Timeout"), minus a margin.
+fn call_timeout(metadata: &MetadataMap) -> Duration {
+    let requested =
+        metadata.get("grpc-timeout").and_then(|value| parse_grpc_timeout(value.to_str().ok()?));
+    requested.map_or(DEFAULT_CALL_TIMEOUT, |requested| {
+        requested.saturating_sub(DEADLINE_MARGIN).max(requested / 2)
+    })
 }
 
-fn timeout(text: &str) -> Option<Duration> {
+fn parse_grpc_timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let count = digits.parse::<u64>().ok()?;
     match unit {
@@ -196,7 +204,6 @@ fn timeout(text: &str) -> Option<Duration> {
 }
 
 impl Leader {
-    /// Calls are answered by this node's Raft, or go over these channels.
     #[must_use]
     pub fn new(
         raft: RaftHandle,
@@ -207,13 +214,16 @@ impl Leader {
         Self { raft, channels, timeouts, membership }
     }
 
-    /// Runs `local` if this node leads a majority, else `remote` at the leader. Tries again while there is no leader, or while the one that this node
-    /// knows of cannot be reached or no longer leads.
+    /// Runs `local` if this node is the leader and has a quorum, and otherwise `remote` against the leader. Retries
+    /// while there is no leader, or while the known leader is unreachable or no longer leads.
     ///
     /// # Errors
     ///
-    /// [`CallError::NoMember`] if this machine is not a member of the fleet; [`CallError::NoQuorum`] if no leader was found in time; [`CallError::NotLeader`] if the call was passed on to us by mistake;
-    /// [`CallError::Unconfirmed`] if the connection broke after the leader may have begun; else what `local` or `remote` says.
+    /// - [`CallError::NoMember`] if this machine is not a fleet member.
+    /// - [`CallError::NoQuorum`] if no leader was found in time.
+    /// - [`CallError::NotLeader`] if the call was forwarded to this node, which is not the leader.
+    /// - [`CallError::Unconfirmed`] if the connection broke after the leader may have started the call.
+    /// - Otherwise the error of `local` or `remote`.
     pub async fn call<T, L, R>(
         &self,
         context: &CallContext,
@@ -224,88 +234,92 @@ impl Leader {
         L: Future<Output = Result<T, CallError>>,
         R: Future<Output = Result<T, Status>>,
     {
-        let started = Instant::now();
-        let until = context.deadline.min(started + self.timeouts.leader);
-        let mut view = self.raft.status.clone();
-        // An earlier attempt may have been made.
+        let started_at = Instant::now();
+        let retry_deadline = context.deadline.min(started_at + self.timeouts.leader);
+        let mut raft_status = self.raft.status.clone();
+        // Whether an earlier attempt may have taken effect.
         let mut unconfirmed = false;
-        let end = |error, unconfirmed| match unconfirmed {
+        let final_error = |error, unconfirmed| match unconfirmed {
             true => CallError::Unconfirmed { quorum: true },
             false => error,
         };
         loop {
             if let Some(non_member) = self.membership.non_member() {
-                return Err(end(CallError::NoMember(non_member), unconfirmed));
+                return Err(final_error(CallError::NoMember(non_member), unconfirmed));
             }
             if let Some(fault) = self.raft.fault() {
-                return Err(end(CallError::NoLog { fault }, unconfirmed));
+                return Err(final_error(CallError::NoLog { fault }, unconfirmed));
             }
-            let (leader, leading, backed) = {
-                let view = view.borrow_and_update();
-                (view.leader, view.leading, view.backed)
+            let (leader, leading, has_quorum) = {
+                let raft_status = raft_status.borrow_and_update();
+                (raft_status.leader, raft_status.leading, raft_status.backed)
             };
-            let answer = if leading && !backed {
-                // Not even proposed, so that the caller can be told for certain that nothing happened.
+            let result = if leading && !has_quorum {
+                // Do not propose without a quorum, so that the error can guarantee that the call had no effect.
                 Err(CallError::NotLeader)
             } else if leading {
-                let answer = tokio::time::timeout_at(context.deadline, local()).await;
-                answer.unwrap_or_else(|_| Err(self.unanswered(TIMED_OUT)))
+                let result = tokio::time::timeout_at(context.deadline, local()).await;
+                result.unwrap_or_else(|_| Err(self.map_propose_error(PROPOSAL_TIMED_OUT)))
             } else if context.forwarded {
                 return Err(CallError::NotLeader);
-            } else if let Some(address) = leader.and_then(|id| self.address(id)) {
+            } else if let Some(address) = leader.and_then(|id| self.grpc_address(id)) {
                 tokio::time::timeout_at(context.deadline, remote(self.channels.clone(), address))
                     .await
                     .unwrap_or_else(|_| Err(Status::cancelled("")))
-                    .map_err(refusal)
+                    .map_err(map_remote_status)
             } else {
                 Err(CallError::NotLeader)
             };
-            match answer {
+            match result {
                 Err(CallError::NotLeader) if !context.forwarded => {}
-                // A call that was passed on is tried again by the agent that passed it on.
+                // Retrying a forwarded call is left to the agent that forwarded it.
                 Err(CallError::Unconfirmed { quorum: true })
                     if context.repeatable && !context.forwarded =>
                 {
                     unconfirmed = true;
                 }
-                Ok(_) | Err(_) => return answer,
+                Ok(_) | Err(_) => return result,
             }
-            let wait = tokio::time::timeout_at(until.min(Instant::now() + RETRY), view.changed());
+            let wait = tokio::time::timeout_at(
+                retry_deadline.min(Instant::now() + RETRY_DELAY),
+                raft_status.changed(),
+            );
             if matches!(wait.await, Ok(Err(_))) {
-                return Err(end(CallError::Stopping, unconfirmed));
+                return Err(final_error(CallError::Stopping, unconfirmed));
             }
-            if Instant::now() >= until {
-                let waited_ms = started.elapsed().as_millis();
-                return Err(end(CallError::NoQuorum { waited_ms }, unconfirmed));
+            if Instant::now() >= retry_deadline {
+                let waited_ms = started_at.elapsed().as_millis();
+                return Err(final_error(CallError::NoQuorum { waited_ms }, unconfirmed));
             }
         }
     }
 
-    /// Proposes a command to this node's Raft, which must lead.
+    /// Proposes a command to the local Raft node, which must be the leader.
     ///
     /// # Errors
     ///
-    /// If it does not lead, ceased to before the command was committed, or every node rejected the command.
+    /// If this node is not the leader, loses leadership before the commit, or the state machine rejects the command.
     pub async fn propose(&self, command: Command) -> Result<Outcome, CallError> {
         match self.raft.propose(command).await {
             Ok(Outcome::Rejected(rejection)) => Err(CallError::Rejected(rejection)),
             Ok(outcome) => Ok(outcome),
-            Err(error) => Err(self.unanswered(error)),
+            Err(error) => Err(self.map_propose_error(error)),
         }
     }
 
-    /// Makes sure that this node leads and has applied everything that was committed before the call. Costs an empty entry of the log.
+    /// Confirms that this node is the leader and has applied every entry committed before the call. Appends an empty
+    /// log entry.
     ///
     /// # Errors
     ///
-    /// As [`Self::propose`].
+    /// See [`Self::propose`].
     pub async fn confirm(&self) -> Result<(), CallError> {
         self.propose(Command::Health(Vec::new())).await.map(drop)
     }
 
-    fn unanswered(&self, error: ProposeError) -> CallError {
+    fn map_propose_error(&self, error: ProposeError) -> CallError {
         match error {
-            // Nothing happened: it is tried again.
+            // The proposal had no effect, so `NotLeader` triggers a retry.
             ProposeError::NotLeader { .. }
             | ProposeError::Busy
             | ProposeError::Configuration
@@ -318,33 +332,37 @@ impl Leader {
                 let status = self.raft.status.borrow();
                 CallError::Unconfirmed { quorum: status.settled && status.backed }
             }
-            // The raft thread has ended, perhaps after it had sent the entry to others.
+            // The Raft thread has exited, possibly after replicating the entry.
             ProposeError::Stopped => CallError::Unconfirmed { quorum: true },
         }
     }
 
-    fn address(&self, id: NodeId) -> Option<SocketAddr> {
+    fn grpc_address(&self, id: NodeId) -> Option<SocketAddr> {
         self.raft.state.borrow().state.member(id).map(|member| member.grpc)
     }
 }
 
-/// What another agent's refusal means for the caller.
-pub(super) fn refusal(status: Status) -> CallError {
-    // It no longer leads, or is out of the fleet: it has done nothing, and another node leads or soon will.
-    let elsewhere = matches!(
+/// Converts the error status of a forwarded call to a [`CallError`].
+pub(super) fn map_remote_status(status: Status) -> CallError {
+    // The peer is no longer the leader or a member. The call had no effect, and another node leads or soon will.
+    let is_wrong_peer = matches!(
         reason(&status),
         Some(trailers::NOT_LEADER | trailers::NO_MEMBER | trailers::NO_LOG | trailers::WRONG_NODE)
     );
-    if elsewhere || is_unconnected(&status) {
+    if is_wrong_peer || is_connect_error(&status) {
         return CallError::NotLeader;
     }
     if reason(&status) == Some(trailers::UNCONFIRMED_YET) {
         return CallError::Unconfirmed { quorum: true };
     }
-    // An agent's own refusal carries a hint or a reason. One without either comes from the transport, and the request may have been carried out.
-    let made_up = status.metadata().get_bin(trailers::HINT).is_none() && reason(&status).is_none();
+    // An agent's own error has a hint or a reason. A status without either comes from the transport, so the request may
+    // have been executed.
+    let is_transport_error =
+        status.metadata().get_bin(trailers::HINT).is_none() && reason(&status).is_none();
     match status.code() {
-        Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded if made_up => {
+        Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded
+            if is_transport_error =>
+        {
             CallError::Unconfirmed { quorum: true }
         }
         Code::Ok
@@ -367,13 +385,13 @@ pub(super) fn refusal(status: Status) -> CallError {
     }
 }
 
-/// The request never left this machine.
-fn is_unconnected(status: &Status) -> bool {
+/// Whether the connection attempt failed, in which case the request was never sent.
+fn is_connect_error(status: &Status) -> bool {
     let first = std::error::Error::source(status);
     std::iter::successors(first, |error| error.source()).any(|error| error.is::<ConnectError>())
 }
 
-// Names of earlier releases.
+// Names of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use CallContext as Errand;
 
@@ -383,79 +401,86 @@ mod tests {
     use crate::fleet::removal_detection::NonMember;
     use crate::tls::peer_identity::{Peer, PeerKind};
 
-    fn certified(kind: PeerKind) -> Caller {
+    fn caller_with_certificate(kind: PeerKind) -> Caller {
         Caller::Certified(Peer { fleet: "web".into(), kind, name: "ada".into() })
     }
 
     #[test]
-    fn only_those_who_pass_calls_on_may_name_another_author() {
-        let (direct, mut passed_on) = (Request::new(()), Request::new(()));
-        let metadata = passed_on.metadata_mut();
-        metadata.insert(FORWARDED, MetadataValue::from_static("1"));
-        metadata.insert(FROM, MetadataValue::from_static("192.0.2.7"));
-        metadata.insert_bin(AUTHOR, MetadataValue::from_bytes("operator/eve".as_bytes()));
-        let operator = certified(PeerKind::Operator(OperatorRole::Admin));
-        let node = certified(PeerKind::Node);
+    fn only_forwarding_agents_may_set_another_author() {
+        let (direct, mut forwarded) = (Request::new(()), Request::new(()));
+        let metadata = forwarded.metadata_mut();
+        metadata.insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
+        metadata.insert(SOURCE_ADDRESS_HEADER, MetadataValue::from_static("192.0.2.7"));
+        metadata.insert_bin(AUTHOR_HEADER, MetadataValue::from_bytes("operator/eve".as_bytes()));
+        let operator = caller_with_certificate(PeerKind::Operator(OperatorRole::Admin));
+        let node = caller_with_certificate(PeerKind::Node);
         let local = Caller::Local("lvs-1".into());
 
         #[rustfmt::skip]
         let cases = [
-            // caller               request     says of itself  author
+            // caller               request     claimed author  author
             (&operator,             &direct,    "root@x",       "operator/ada"),
-            (&operator,             &passed_on, "root@x",       "operator/ada"),
+            (&operator,             &forwarded, "root@x",       "operator/ada"),
             (&node,                 &direct,    "",             "node/ada"),
-            (&node,                 &passed_on, "",             "operator/eve"),
+            (&node,                 &forwarded, "",             "operator/eve"),
             (&local,                &direct,    "root@x",       "local/lvs-1"),
-            (&local,                &passed_on, "root@x",       "local/lvs-1"),
+            (&local,                &forwarded, "root@x",       "local/lvs-1"),
             (&Caller::Unverified,   &direct,    "root@x",       "root@x (unverified)"),
             (&Caller::Unverified,   &direct,    "",             "unknown (unverified)"),
-            (&Caller::Unverified,   &passed_on, "root@x",       "operator/eve"),
+            (&Caller::Unverified,   &forwarded, "root@x",       "operator/eve"),
         ];
-        let ask = |caller: &Caller, request: &Request<()>, unverified: &str, only: Option<&str>| {
-            let mut call = Request::new(());
-            *call.metadata_mut() = request.metadata().clone();
-            let grant = Grant { role: OperatorRole::Operator, only: only.map(str::to_owned) };
-            call.extensions_mut().insert(caller.clone());
-            call.extensions_mut().insert(grant);
-            CallContext::from_call(&call, unverified, false)
-        };
-        for (caller, request, unverified, author) in cases {
-            let context = ask(caller, request, unverified, None);
+        let build_context =
+            |caller: &Caller, request: &Request<()>, claimed_author: &str, only: Option<&str>| {
+                let mut call = Request::new(());
+                *call.metadata_mut() = request.metadata().clone();
+                let grant = Grant { role: OperatorRole::Operator, only: only.map(str::to_owned) };
+                call.extensions_mut().insert(caller.clone());
+                call.extensions_mut().insert(grant);
+                CallContext::from_call(&call, claimed_author, false)
+            };
+        for (caller, request, claimed_author, author) in cases {
+            let context = build_context(caller, request, claimed_author, None);
             assert_eq!(context.author, author, "{caller:?}");
-            let believed = context.author == "operator/eve";
-            assert_eq!(context.from.is_some(), believed, "{caller:?}");
+            let trusts_headers = context.author == "operator/eve";
+            assert_eq!(context.from.is_some(), trusts_headers, "{caller:?}");
             let next = context.request(());
-            assert_eq!(next.metadata().get(ROLE).unwrap(), "operator");
-            assert_eq!(next.metadata().get(FROM).is_some(), believed);
+            assert_eq!(next.metadata().get(ROLE_HEADER).unwrap(), "operator");
+            assert_eq!(next.metadata().get(SOURCE_ADDRESS_HEADER).is_some(), trusts_headers);
         }
-        let own = ask(&node, &passed_on, "", Some("ada"));
+        let own = build_context(&node, &forwarded, "", Some("ada"));
         assert_eq!(own.author, "local/ada", "what it does to itself, nobody else has asked for");
     }
 
     #[test]
-    fn who_passes_a_call_on_without_a_role_is_older_than_roles() {
-        let headers = |pairs: &[(&'static str, &'static str)]| {
+    fn missing_forwarded_role_is_admin_and_unknown_role_is_viewer() {
+        let forwarded_role = |pairs: &[(&'static str, &'static str)]| {
             let pairs = pairs.iter().map(|(name, value)| {
                 (http::HeaderName::from_static(name), http::HeaderValue::from_static(value))
             });
-            ForwardedCaller::of(&pairs.collect()).map(|behalf| behalf.role)
+            ForwardedCaller::from_headers(&pairs.collect()).map(|caller| caller.role)
         };
-        assert_eq!(headers(&[(ROLE, "admin")]), None, "nobody has passed it on");
-        assert_eq!(headers(&[(FORWARDED, "1")]), Some(OperatorRole::Admin));
-        assert_eq!(headers(&[(FORWARDED, "1"), (ROLE, "editor")]), Some(OperatorRole::Editor));
-        assert_eq!(headers(&[(FORWARDED, "1"), (ROLE, "boss")]), Some(OperatorRole::Viewer));
+        assert_eq!(forwarded_role(&[(ROLE_HEADER, "admin")]), None, "nobody has passed it on");
+        assert_eq!(forwarded_role(&[(FORWARDED_HEADER, "1")]), Some(OperatorRole::Admin));
+        assert_eq!(
+            forwarded_role(&[(FORWARDED_HEADER, "1"), (ROLE_HEADER, "editor")]),
+            Some(OperatorRole::Editor)
+        );
+        assert_eq!(
+            forwarded_role(&[(FORWARDED_HEADER, "1"), (ROLE_HEADER, "boss")]),
+            Some(OperatorRole::Viewer)
+        );
     }
 
     #[test]
-    fn the_callers_deadline_is_kept_with_a_margin() {
+    fn call_timeout_is_grpc_timeout_minus_margin() {
         #[rustfmt::skip]
         let cases = [
-            // header       patience in ms
+            // header       timeout in ms
             (None,          15_000),
             (Some("10S"),    9_800),
             (Some("5000m"),  4_800),
             (Some("1M"),    59_800),
-            // A margin of its own size would leave nothing.
+            // The margin is at most half of the timeout.
             (Some("100m"),      50),
             (Some("S"),     15_000),
             (Some("soon"),  15_000),
@@ -465,31 +490,36 @@ mod tests {
             if let Some(header) = header {
                 metadata.insert("grpc-timeout", header.parse().unwrap());
             }
-            assert_eq!(patience(&metadata), Duration::from_millis(expected), "{header:?}");
+            assert_eq!(call_timeout(&metadata), Duration::from_millis(expected), "{header:?}");
         }
     }
 
     #[test]
-    fn what_may_have_been_done_is_done_twice_only_if_that_does_no_harm() {
+    fn remote_status_maps_to_unconfirmed_retryable_or_remote_error() {
         let broken = || Status::unavailable("connection closed");
-        assert!(matches!(refusal(broken()), CallError::Unconfirmed { quorum: true }));
+        assert!(matches!(map_remote_status(broken()), CallError::Unconfirmed { quorum: true }));
         let unconfirmed = CallError::Unconfirmed { quorum: true };
-        assert!(matches!(refusal(unconfirmed.into()), CallError::Unconfirmed { quorum: true }));
+        assert!(matches!(
+            map_remote_status(unconfirmed.into()),
+            CallError::Unconfirmed { quorum: true }
+        ));
 
-        let unconnected =
+        let connect_error =
             || Status::from_error(Box::new(ConnectError(Box::from("connection refused"))));
-        assert!(matches!(refusal(unconnected()), CallError::NotLeader));
-        assert!(matches!(refusal(CallError::NotLeader.into()), CallError::NotLeader));
+        assert!(matches!(map_remote_status(connect_error()), CallError::NotLeader));
+        assert!(matches!(map_remote_status(CallError::NotLeader.into()), CallError::NotLeader));
 
-        for gone in [
+        for error in [
             CallError::NoMember(NonMember::removed(NodeId(1), "web")),
             CallError::NoLog { fault: "disk full".into() },
         ] {
-            assert!(matches!(refusal(gone.into()), CallError::NotLeader));
+            assert!(matches!(map_remote_status(error.into()), CallError::NotLeader));
         }
 
-        let said = Status::from(CallError::UnknownNode { name: "x".into() });
-        let CallError::Remote(status) = refusal(said) else { panic!("it is the leader's word") };
+        let leader_status = Status::from(CallError::UnknownNode { name: "x".into() });
+        let CallError::Remote(status) = map_remote_status(leader_status) else {
+            panic!("it is the leader's word")
+        };
         assert_eq!(status.code(), Code::NotFound);
     }
 }

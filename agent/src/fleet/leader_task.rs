@@ -1,4 +1,4 @@
-//! What the duties of a leader share: they run while this node leads, and propose what they find.
+//! Helpers for controllers that run only while this node is the leader or holder, and propose their observations.
 
 use std::future::Future;
 
@@ -9,9 +9,9 @@ use tokio_util::sync::CancellationToken;
 use super::served_state::ServedState;
 use crate::raft::{Applied, RaftHandle, RaftStatus};
 
-/// Where observations go.
+/// Destination of a controller's commands.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
-    /// Returns once the command is applied here, or cannot be expected to be.
+    /// Returns once the command is applied on this node, or is no longer expected to be.
     fn propose(&self, command: Command) -> impl Future<Output = Result<(), String>> + Send;
 }
 
@@ -28,65 +28,66 @@ impl Proposer for ServedState {
     }
 }
 
-/// Runs `duty` on the served state while this node leads or holds, until `shutdown` is cancelled. A holder that gains or loses its quorum goes on.
-pub(crate) async fn serve<F: Future<Output = ()>>(
+/// Runs `controller` on the served state while this node is the leader or holder, until `shutdown` is cancelled. The
+/// controller keeps running when a holder gains or loses its quorum.
+pub(crate) async fn run_while_leader_or_holder<F: Future<Output = ()>>(
     serving: ServedState,
     shutdown: CancellationToken,
-    duty: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
+    controller: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
 ) {
-    serve_while(ServedState::is_in_charge, serving, shutdown, duty).await;
+    run_while(ServedState::is_leader_or_holder, serving, shutdown, controller).await;
 }
 
-/// The same while `condition` is true.
-pub(crate) async fn serve_while<F: Future<Output = ()>>(
+/// Runs `controller` on the served state while `condition` is true, until `shutdown` is cancelled.
+pub(crate) async fn run_while<F: Future<Output = ()>>(
     condition: fn(&ServedState) -> bool,
     serving: ServedState,
     shutdown: CancellationToken,
-    duty: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
+    controller: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
 ) {
     let work = async {
         loop {
-            serving.until(condition, true).await;
+            serving.wait_until(condition, true).await;
             serving.refresh();
             tokio::select! {
                 biased;
-                () = serving.until(condition, false) => {}
-                () = duty(serving.clone(), serving.subscribe()) => return,
+                () = serving.wait_until(condition, false) => {}
+                () = controller(serving.clone(), serving.subscribe()) => return,
             }
         }
     };
     shutdown.run_until_cancelled(work).await;
 }
 
-/// Runs `duty` as [`while_leading`] does, until `shutdown` is cancelled.
-pub(crate) async fn run<F: Future<Output = ()>>(
+/// Runs `controller` while this node is the leader (see [`drive_while_leading`]), until `shutdown` is cancelled.
+pub(crate) async fn run_while_leader<F: Future<Output = ()>>(
     raft: RaftHandle,
     shutdown: CancellationToken,
-    duty: impl Fn(RaftHandle, watch::Receiver<Applied>) -> F,
+    controller: impl Fn(RaftHandle, watch::Receiver<Applied>) -> F,
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
-    shutdown.run_until_cancelled(while_leading(raft, state, status, duty)).await;
+    shutdown.run_until_cancelled(drive_while_leading(raft, state, status, controller)).await;
 }
 
-/// Returns when this node no longer leads, or when Raft has ended. Lets go of the status before it does: while somebody looks at it, the Raft thread cannot
-/// tell the next, and what is dropped now may take a moment.
-async fn deposed(status: &mut watch::Receiver<RaftStatus>) {
+/// Waits until this node is no longer the leader, or Raft has stopped. Releases the borrow of the status before
+/// returning, because the borrow blocks the Raft thread's next update and dropping the controller may take a moment.
+async fn wait_for_leadership_loss(status: &mut watch::Receiver<RaftStatus>) {
     let _seen_or_ended = status.wait_for(|status| !status.settled).await.is_ok();
 }
 
-/// Starts `duty` whenever this node has become a leader that has committed in its term, and drops it when the node no longer is one. Returns when
-/// the duty does, or when Raft has ended.
-pub(crate) async fn while_leading<P: Proposer, F: Future<Output = ()>>(
+/// Starts `controller` whenever this node is the leader and has committed an entry of its term, and drops it on loss of
+/// leadership. Returns when the controller returns or Raft has stopped.
+pub(crate) async fn drive_while_leading<P: Proposer, F: Future<Output = ()>>(
     proposer: P,
     state: watch::Receiver<Applied>,
     mut status: watch::Receiver<RaftStatus>,
-    duty: impl Fn(P, watch::Receiver<Applied>) -> F,
+    controller: impl Fn(P, watch::Receiver<Applied>) -> F,
 ) {
     while status.wait_for(|status| status.settled).await.is_ok() {
         tokio::select! {
             biased;
-            () = deposed(&mut status) => {}
-            () = duty(proposer.clone(), state.clone()) => return,
+            () = wait_for_leadership_loss(&mut status) => {}
+            () = controller(proposer.clone(), state.clone()) => return,
         }
     }
 }

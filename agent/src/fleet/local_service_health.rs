@@ -1,4 +1,4 @@
-//! What a verdict needs beside the replicated state, as this node knows it.
+//! This node's local observations: the inputs of service verdicts that are not in the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,29 +21,29 @@ use super::route_announcement_status::OwnRoutes;
 use crate::lease::{LeaseHandle, LeaseStatus, Tenure};
 use crate::reconcile::NodeReport;
 
-/// Health checks without a result, on the node that runs them.
+/// Health checks that have no result yet, on the node that runs them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckProgress {
-    /// The revision whose checks run; `None`: this node runs none.
+    /// The revision whose health checks are running, or `None` if this node runs none.
     pub revision: Option<u64>,
-    /// By pool: real servers with a check that has no result yet.
+    /// By pool: the number of real servers with a health check that has no result yet.
     pub undecided: BTreeMap<String, usize>,
-    /// As in [`Facts`].
+    /// By pool: the number of real servers whose health checks cannot run, and one of the reasons.
     pub unchecked: BTreeMap<String, (usize, String)>,
 }
 
 impl CheckProgress {
-    /// One line for each pool whose checks cannot run.
+    /// Returns one warning for each pool whose health checks cannot run.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let line = |(pool, (_, why)): (&String, &(usize, String))| {
+        let line = |(pool, (_, reason)): (&String, &(usize, String))| {
             format!(
-                "the health check of pool {pool} cannot run, so its last results are kept: {why}"
+                "the health check of pool {pool} cannot run, so its last results are kept: {reason}"
             )
         };
         self.unchecked.iter().map(line).collect()
     }
 
-    pub(crate) fn written(&self) -> Option<internal::CheckProgress> {
+    pub(crate) fn to_proto(&self) -> Option<internal::CheckProgress> {
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let undecided = self.undecided.iter().map(|(pool, it)| (pool.clone(), count(*it)));
         let unchecked =
@@ -60,12 +60,12 @@ impl CheckProgress {
     }
 }
 
-/// What the failover controller saw at its last step.
+/// Snapshot of the failover controller's last step.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FailoverState {
-    pub(crate) own: NodeId,
+    pub(crate) own_id: NodeId,
     pub(crate) view: FleetView,
-    pub(crate) lagging: bool,
+    pub(crate) is_lagging: bool,
     /// This node's tracked items by name, each with the reason if it fails.
     pub(crate) tracked: BTreeMap<String, Option<String>>,
 }
@@ -73,28 +73,28 @@ pub(crate) struct FailoverState {
 /// By service and real server: when the persistence templates of probes expire.
 pub(crate) type ProbeTemplates = BTreeMap<(ServiceKey, IpAddr), Vec<Instant>>;
 
-/// This node's own knowledge. Clones share everything.
+/// Observations that this node's controllers share through `watch` channels. Clones share the channels.
 #[derive(Clone, Debug)]
 pub struct Observer {
     tenure: watch::Receiver<Tenure>,
-    outlook: watch::Receiver<LeaseStatus>,
+    lease_status: watch::Receiver<LeaseStatus>,
     report: watch::Receiver<NodeReport>,
-    /// By VIP group, whether the gateway or an arbiter answers on its interface.
+    /// By VIP group: whether the gateway or an arbiter responds on the group's interface.
     pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
-    /// An interface with a silent gateway receives nothing at all.
-    pub(crate) deaf: watch::Sender<bool>,
+    /// Whether an interface with an unresponsive gateway receives no frames at all.
+    pub(crate) receives_nothing: watch::Sender<bool>,
     /// The VIP groups whose interfaces have received frames, and since when.
-    pub(crate) received: watch::Sender<(BTreeSet<String>, Mono)>,
+    pub(crate) receiving_groups: watch::Sender<(BTreeSet<String>, Mono)>,
     pub(crate) failover: watch::Sender<FailoverState>,
-    pub(crate) checks: watch::Sender<CheckProgress>,
+    pub(crate) check_progress: watch::Sender<CheckProgress>,
     pub(crate) routes: watch::Sender<OwnRoutes>,
     pub(crate) faults: watch::Sender<NodeFaults>,
-    pub(crate) notify: watch::Sender<NotifyResults>,
+    pub(crate) notify_results: watch::Sender<NotifyResults>,
     pub(crate) routed_results: watch::Sender<RoutedResults>,
-    /// By service, on this director.
-    pub(crate) paths: watch::Sender<BTreeMap<String, Fault>>,
-    /// The same on other directors, while this node leads.
-    pub(crate) other_paths: watch::Sender<BTreeMap<String, Fault>>,
+    /// Data path faults on this director, by service.
+    pub(crate) own_path_faults: watch::Sender<BTreeMap<String, Fault>>,
+    /// Data path faults on the other directors, by service. Empty unless this node is the leader.
+    pub(crate) other_path_faults: watch::Sender<BTreeMap<String, Fault>>,
     pub(crate) probe_templates: watch::Sender<ProbeTemplates>,
 }
 
@@ -102,45 +102,49 @@ impl Observer {
     pub(crate) fn new(lease: &LeaseHandle, report: watch::Receiver<NodeReport>) -> Self {
         Self {
             tenure: lease.tenure.clone(),
-            outlook: lease.outlook.clone(),
+            lease_status: lease.outlook.clone(),
             report,
             ..Self::default()
         }
     }
 
-    /// Whether the gateway of that group answers another director.
+    /// Whether another director reaches the gateway of `group`.
     pub(crate) fn is_connected_elsewhere(&self, group: &str) -> bool {
-        let FailoverState { own, view, .. } = &*self.failover.borrow();
+        let FailoverState { own_id, view, .. } = &*self.failover.borrow();
         view.nodes
             .iter()
-            .any(|(id, node)| id != own && node.fitness.connected.get(group) == Some(&true))
+            .any(|(id, node)| id != own_id && node.fitness.connected.get(group) == Some(&true))
     }
 
-    pub(crate) fn all_paths(&self) -> BTreeMap<String, Fault> {
+    pub(crate) fn all_path_faults(&self) -> BTreeMap<String, Fault> {
         Fault::by_service(
-            [&self.other_paths, &self.paths].into_iter().flat_map(|it| it.borrow().clone()),
+            [&self.other_path_faults, &self.own_path_faults]
+                .into_iter()
+                .flat_map(|it| it.borrow().clone()),
         )
     }
 
-    /// For this node's status. Bounded, with failing clients first.
+    /// Returns a bounded list of data path faults for this node's status, starting with those that affect clients.
     pub(crate) fn path_faults(&self) -> Vec<internal::PathFault> {
-        let write = |(service, Fault { clients_fail, message, fix })| internal::PathFault {
+        let to_proto = |(service, Fault { clients_fail, message, fix })| internal::PathFault {
             service,
             clients_fail,
             message,
             fix,
         };
-        let mut all: Vec<_> = self.paths.borrow().clone().into_iter().map(write).collect();
-        all.sort_by_key(|it| !it.clients_fail);
-        all.truncate(2048);
-        all
+        let mut faults: Vec<_> =
+            self.own_path_faults.borrow().clone().into_iter().map(to_proto).collect();
+        faults.sort_by_key(|it| !it.clients_fail);
+        faults.truncate(2048);
+        faults
     }
 
-    /// The holder and the leader know all of it. Another node knows what the events tell.
-    pub(crate) fn facts(&self, state: &State) -> Facts {
+    /// Collects the inputs of the service verdicts. They are complete on the holder and the leader; other nodes have
+    /// only the recorded events.
+    pub(crate) fn verdict_facts(&self, state: &State) -> Facts {
         let mut facts = Facts {
-            unchecked: self.checks.borrow().unchecked.clone(),
-            paths: self.all_paths(),
+            unchecked: self.check_progress.borrow().unchecked.clone(),
+            paths: self.all_path_faults(),
             ..Facts::recorded(state)
         };
         // A service that this kernel refuses is served while another director is ready.
@@ -155,59 +159,68 @@ impl Observer {
             return facts;
         }
         let mut holder = {
-            let FailoverState { own, view, .. } = &*self.failover.borrow();
+            let FailoverState { own_id, view, .. } = &*self.failover.borrow();
             Holder::of(
                 view,
-                *own,
-                view.nodes.get(own).map(|node| node.fitness.clone()).unwrap_or_default(),
+                *own_id,
+                view.nodes.get(own_id).map(|node| node.fitness.clone()).unwrap_or_default(),
             )
         };
-        let outlook = self.outlook.borrow().clone();
+        let lease_status = self.lease_status.borrow().clone();
         let claimed: Vec<String> =
-            outlook.attached.union(&outlook.answering).map(ToString::to_string).collect();
+            lease_status.attached.union(&lease_status.answering).map(ToString::to_string).collect();
         (holder.unleased, holder.silent) = (
-            outlook.unleased.is_some(),
-            silent(state, &claimed, &Vec::from_iter(outlook.claimed_groups().cloned())),
+            lease_status.unleased.is_some(),
+            unattached_groups(
+                state,
+                &claimed,
+                &Vec::from_iter(lease_status.claimed_groups().cloned()),
+            ),
         );
-        let notify = self.notify.borrow().clone();
+        let notify = self.notify_results.borrow().clone();
         (holder.unconfirmed, holder.failing) =
             (notify.unconfirmed, holder.failing.or(notify.failed_repeat));
-        holder.incomplete.extend(outlook.unserved_addresses);
+        holder.incomplete.extend(lease_status.unserved_addresses);
         holder.unclaimable.clone_from(&self.report.borrow().unclaimable);
         holder.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
         Facts { holding: Holding::By(holder), ..facts }
     }
 }
 
-/// Of a node that never holds.
+/// An observer for a node that never holds the VIPs.
 impl Default for Observer {
     fn default() -> Self {
         Self {
             tenure: watch::channel(Tenure::None).1,
-            outlook: watch::channel(LeaseStatus::default()).1,
+            lease_status: watch::channel(LeaseStatus::default()).1,
             report: watch::channel(NodeReport::default()).1,
             connected: watch::Sender::default(),
-            deaf: watch::Sender::default(),
-            received: watch::Sender::default(),
+            receives_nothing: watch::Sender::default(),
+            receiving_groups: watch::Sender::default(),
             failover: watch::Sender::default(),
-            checks: watch::Sender::default(),
+            check_progress: watch::Sender::default(),
             routes: watch::Sender::default(),
             faults: watch::Sender::default(),
-            notify: watch::Sender::default(),
+            notify_results: watch::Sender::default(),
             routed_results: watch::Sender::default(),
-            paths: watch::Sender::default(),
-            other_paths: watch::Sender::default(),
+            own_path_faults: watch::Sender::default(),
+            other_path_faults: watch::Sender::default(),
             probe_templates: watch::Sender::default(),
         }
     }
 }
 
-/// The groups of which a node has no address, and those without addresses that it has not claimed.
-pub(super) fn silent(state: &State, attached: &[String], claimed: &[String]) -> BTreeSet<String> {
+/// Returns the VIP groups that a node does not serve: none of the group's addresses is attached, or the group has no
+/// addresses and is not claimed.
+pub(super) fn unattached_groups(
+    state: &State,
+    attached: &[String],
+    claimed: &[String],
+) -> BTreeSet<String> {
     let attached: BTreeSet<&String> = attached.iter().collect();
-    let silent = state.document().held().filter(|vip| match vip.addresses.as_slice() {
+    let unattached = state.document().held().filter(|vip| match vip.addresses.as_slice() {
         [] => !claimed.contains(&vip.name),
-        all => !all.iter().any(|it| attached.contains(&it.to_string())),
+        addresses => !addresses.iter().any(|it| attached.contains(&it.to_string())),
     });
-    silent.map(|vip| vip.name.clone()).collect()
+    unattached.map(|vip| vip.name.clone()).collect()
 }

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeFaults {
-    /// Why this sole voter does not campaign.
+    /// Why this node, as the sole voter, does not campaign.
     pub(crate) awaiting_consent: Vec<String>,
-    /// On the leader, by node name: how its replica contradicts the leader's, and the repair.
+    /// On the leader, by node name: how the node's replica differs from the leader's, and the remedy.
     pub(crate) diverged: BTreeMap<String, String>,
     /// The unconfirmed revision whose routes and rules this director has reverted.
-    pub(crate) reverted: Option<u64>,
+    pub(crate) reverted_revision: Option<u64>,
     /// By key in `agent.toml`: why an optional listener is not bound. These are only warnings.
-    pub(crate) listeners: BTreeMap<&'static str, String>,
-    /// The warning that `agent.toml` is invalid or not applied.
-    pub(crate) config: Option<String>,
+    pub(crate) listener_errors: BTreeMap<&'static str, String>,
+    /// Warning that `agent.toml` is invalid or not applied.
+    pub(crate) config_warning: Option<String>,
 }
 
-/// The fault of a pair whose only voter has lost entries that the other director has.
-pub(crate) fn restored(node: &str, other: &str) -> String {
+/// Returns the fault message for a pair whose only voter has lost entries that the other director has.
+pub(crate) fn restored_disk_message(node: &str, other: &str) -> String {
     format!(
         "the Raft log of {node} is older than that of {other}, so its disk was probably restored; if no leader is \
          elected, stop the agent on {node}, run `lvsctl node remove {node} --force` on {other}, and rejoin {node}"
@@ -25,10 +25,12 @@ pub(crate) fn restored(node: &str, other: &str) -> String {
 }
 
 impl NodeFaults {
-    pub(crate) fn lines(&self) -> Vec<String> {
-        let diverged =
-            self.diverged.iter().map(|(node, how)| format!("node {node} has diverged: {how}"));
-        let reverted = self.reverted.map(|revision| {
+    pub(crate) fn messages(&self) -> Vec<String> {
+        let diverged = self
+            .diverged
+            .iter()
+            .map(|(node, difference)| format!("node {node} has diverged: {difference}"));
+        let reverted = self.reverted_revision.map(|revision| {
             format!("it reverted the routes and rules of unconfirmed revision {revision}; the rollback needs a quorum")
         });
         self.awaiting_consent.iter().cloned().chain(diverged).chain(reverted).collect()

@@ -1,4 +1,4 @@
-//! Runs a request on the node that it names.
+//! Dispatches a request to the node that it names.
 
 use std::sync::Arc;
 
@@ -14,11 +14,12 @@ use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::one_line;
 
 impl FleetHandle {
-    /// The node that a call means; `None` is this one. Without a name that is the holder, and without a holder this node.
-    async fn whose(&self, name: &str) -> Result<Option<Member>, CallError> {
+    /// Returns the member that a request addresses, or `None` for this node. An empty name selects the holder, or this
+    /// node if there is no holder.
+    async fn resolve_target_node(&self, name: &str) -> Result<Option<Member>, CallError> {
         let state = Arc::clone(&self.raft.state.borrow().state);
         let member = match name {
-            "" => self.holder().await.and_then(|id| state.member(id)),
+            "" => self.find_holder().await.and_then(|id| state.member(id)),
             name => Some(
                 state
                     .member_by_name(name)
@@ -28,24 +29,24 @@ impl FleetHandle {
         Ok(member.filter(|member| member.id != self.identity.id).cloned())
     }
 
-    /// Answers with `here` if this node is meant, else with what `there` says at the node that is.
-    pub(crate) async fn at_node<T>(
+    /// Runs `local` if the request addresses this node, and otherwise runs `remote` against the addressed node.
+    pub(crate) async fn call_node<T>(
         &self,
         context: &CallContext,
         name: &str,
-        here: impl AsyncFnOnce() -> Result<T, CallError>,
-        there: impl AsyncFnOnce(ControlClient<PeerChannel>, String) -> Result<Response<T>, Status>,
+        local: impl AsyncFnOnce() -> Result<T, CallError>,
+        remote: impl AsyncFnOnce(ControlClient<PeerChannel>, String) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
         if context.forwarded && name != self.identity.name {
             return Err(CallError::UnknownNode { name: name.to_owned() });
         }
-        let Some(member) = self.whose(name).await? else { return here().await };
-        let asked = there(self.channels.control_client(&member), member.name.clone());
-        let answer = timeout_at(context.deadline, asked)
+        let Some(member) = self.resolve_target_node(name).await? else { return local().await };
+        let call = remote(self.channels.control_client(&member), member.name.clone());
+        let result = timeout_at(context.deadline, call)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
-        answer.map(Response::into_inner).map_err(|status| match status.code() {
-            // The other agent's own refusal: the transport makes up none with these codes.
+        result.map(Response::into_inner).map_err(|status| match status.code() {
+            // These codes come from the other agent: the transport never generates them.
             Code::NotFound
             | Code::FailedPrecondition
             | Code::InvalidArgument

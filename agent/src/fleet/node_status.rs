@@ -1,4 +1,4 @@
-//! The status that each node reports of itself: this node's own, and the answers of the others.
+//! Queries the status that each node reports about itself.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,94 +21,101 @@ use crate::transport::channels::one_line;
 /// Why a node's status is not available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
-    /// The call failed.
     #[error("{0}")]
     Failed(String),
-    /// There was no response in time.
     #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
 }
 
-/// Each member's status, or why it did not answer.
-pub type Answers = BTreeMap<NodeId, Result<SelfResponse, NodeError>>;
+/// Each queried member's status response, or why the query failed.
+pub type NodeResponses = BTreeMap<NodeId, Result<SelfResponse, NodeError>>;
 
-/// The members that answered.
-pub(crate) fn heard(answers: &Answers) -> impl Iterator<Item = (NodeId, &SelfResponse)> {
-    answers.iter().filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?)))
+/// Iterates over the members that responded, with their status.
+pub(crate) fn successful_responses(
+    responses: &NodeResponses,
+) -> impl Iterator<Item = (NodeId, &SelfResponse)> {
+    responses.iter().filter_map(|(id, response)| Some((*id, response.as_ref().ok()?)))
 }
 
-/// The node that says that it holds. Should there be several, one with a lease comes before others, and the newest tenure before older ones.
-pub(crate) fn holder(answers: &Answers) -> Option<(NodeId, &SelfResponse)> {
-    heard(answers)
-        .filter(|(_, answer)| answer.holding)
-        .max_by_key(|(_, answer)| (answer.unleased.is_empty(), answer.epoch))
+/// Returns the node that reports itself as the holder. If there are several, prefers one with a lease, then the newest
+/// tenure.
+pub(crate) fn reported_holder(responses: &NodeResponses) -> Option<(NodeId, &SelfResponse)> {
+    successful_responses(responses)
+        .filter(|(_, response)| response.holding)
+        .max_by_key(|(_, response)| (response.unleased.is_empty(), response.epoch))
 }
 
-/// The changes that the holder serves by and the log lacks.
-pub(crate) fn uncommitted(answers: &Answers) -> impl Iterator<Item = Entry> {
-    let holders = heard(answers).filter(|(_, answer)| answer.holding);
-    holders.flat_map(|(_, answer)| &answer.uncommitted).filter_map(|it| decode_entry(it).ok())
+/// Returns the changes that the holder has applied locally but not yet committed to the Raft log.
+pub(crate) fn uncommitted_entries(responses: &NodeResponses) -> impl Iterator<Item = Entry> {
+    let holders = successful_responses(responses).filter(|(_, response)| response.holding);
+    holders.flat_map(|(_, response)| &response.uncommitted).filter_map(|it| decode_entry(it).ok())
 }
 
 impl FleetHandle {
-    /// Asks every member for its status, all at once.
-    pub async fn answers(&self) -> Answers {
+    /// Queries the status of every member concurrently.
+    pub async fn query_members(&self) -> NodeResponses {
         let members = self.raft.state.borrow().state.members().cloned().collect::<Vec<_>>();
-        self.answers_of(members).await
+        self.query_nodes(members).await
     }
 
-    /// The same for the directors only.
-    pub(crate) async fn directors_answers(&self) -> Answers {
-        let state = self.applied();
+    /// Queries the status of every director concurrently.
+    pub(crate) async fn query_directors(&self) -> NodeResponses {
+        let state = self.applied_state();
         let directors: Vec<Member> =
             state.members().filter(|it| it.is_director()).cloned().collect();
-        self.answers_of(directors).await
+        self.query_nodes(directors).await
     }
 
-    /// Asks these members for their status, all at once.
-    pub(crate) async fn answers_of(&self, members: impl IntoIterator<Item = Member>) -> Answers {
+    /// Queries the status of the given members concurrently.
+    pub(crate) async fn query_nodes(
+        &self,
+        members: impl IntoIterator<Item = Member>,
+    ) -> NodeResponses {
         let mut tasks = JoinSet::new();
-        let mut answers = Answers::new();
+        let mut responses = NodeResponses::new();
         for member in members {
             if member.id == self.identity.id {
-                answers.insert(member.id, Ok(self.local.status()));
+                responses.insert(member.id, Ok(self.local.status()));
                 continue;
             }
             let fleet = self.clone();
-            tasks.spawn(async move { (member.id, fleet.ask(&member).await) });
+            tasks.spawn(async move { (member.id, fleet.query_status(&member).await) });
         }
-        while let Some(answer) = tasks.join_next().await {
-            match answer {
-                Ok((id, answer)) => {
-                    answers.insert(id, answer);
+        while let Some(response) = tasks.join_next().await {
+            match response {
+                Ok((id, response)) => {
+                    responses.insert(id, response);
                 }
                 Err(error) => tracing::error!(%error, "a node status request panicked"),
             }
         }
         // Standbys compare their health checks with the log, which may be behind the holder.
-        let local = uncommitted(&answers).map(|entry| entry.command).collect::<Vec<_>>();
-        for wire in answers.values_mut().flatten().filter_map(|answer| answer.opinion.as_mut()) {
-            let mut opinion = HealthView::from(wire.clone());
-            opinion.discount(&local);
-            *wire = (&opinion).into();
+        let local_commands =
+            uncommitted_entries(&responses).map(|entry| entry.command).collect::<Vec<_>>();
+        for wire in
+            responses.values_mut().flatten().filter_map(|response| response.opinion.as_mut())
+        {
+            let mut health_view = HealthView::from(wire.clone());
+            health_view.discount(&local_commands);
+            *wire = (&health_view).into();
         }
-        answers
+        responses
     }
 
-    /// The node that says that it holds the VIPs.
-    pub(crate) async fn holder(&self) -> Option<NodeId> {
-        let answers = self.directors_answers().await;
-        answers
+    /// Queries the directors, and returns the one that reports holding the VIPs.
+    pub(crate) async fn find_holder(&self) -> Option<NodeId> {
+        let responses = self.query_directors().await;
+        responses
             .into_iter()
-            .find_map(|(id, answer)| answer.is_ok_and(|said| said.holding).then_some(id))
+            .find_map(|(id, response)| response.is_ok_and(|status| status.holding).then_some(id))
     }
 
-    /// Asks one member for its status.
+    /// Queries the status of one member.
     ///
     /// # Errors
     ///
-    /// If it does not answer in time, in one line.
-    pub async fn ask(&self, member: &Member) -> Result<SelfResponse, NodeError> {
+    /// If the call fails or times out.
+    pub async fn query_status(&self, member: &Member) -> Result<SelfResponse, NodeError> {
         if member.id == self.identity.id {
             return Ok(self.local.status());
         }
@@ -121,7 +128,8 @@ impl FleetHandle {
     }
 }
 
-/// Without TLS, an agent before 0.3.0 identifies itself only in its status.
+/// Checks that a status response comes from `member`. Without TLS, an agent before 0.3.0 identifies itself only in its
+/// status.
 pub(super) fn check_responder(
     member: &Member,
     response: SelfResponse,
@@ -135,8 +143,8 @@ pub(super) fn check_responder(
     }
 }
 
-/// What is known of a member without asking it.
-pub(crate) fn node_status(
+/// Builds the part of a member's status that is known without querying the member.
+pub(crate) fn base_node_status(
     id: NodeId,
     name: &str,
     member: Option<&Member>,
@@ -148,7 +156,7 @@ pub(crate) fn node_status(
             Role::RealServer => "realserver".to_owned(),
         })
     });
-    let raft = match member {
+    let raft_role = match member {
         Some(member) if status.voters.contains(&id) && member.is_director() => "voter",
         Some(_) if status.voters.contains(&id) => "witness",
         Some(_) | None => "learner",
@@ -157,7 +165,7 @@ pub(crate) fn node_status(
         id: id.0,
         name: name.to_owned(),
         roles: roles.into_iter().flatten().collect(),
-        raft: raft.to_owned(),
+        raft: raft_role.to_owned(),
         addresses: member
             .iter()
             .flat_map(|member| &member.addresses)
@@ -167,8 +175,8 @@ pub(crate) fn node_status(
     }
 }
 
-/// `tcp 192.0.2.9:25`, as an operator would name a service.
-pub(crate) fn listing(key: &ServiceKey) -> String {
+/// Formats a service key for operators, such as `tcp 192.0.2.9:25`.
+pub(crate) fn format_service_key(key: &ServiceKey) -> String {
     match key {
         ServiceKey::Address { protocol, address, port } => {
             let protocol = format!("{protocol:?}").to_lowercase();
@@ -179,8 +187,11 @@ pub(crate) fn listing(key: &ServiceKey) -> String {
     }
 }
 
-/// The same of an address and port where clients' packets arrive.
-pub(crate) fn door(door: &ListenAddress) -> String {
-    let ListenAddress { protocol, at } = *door;
-    listing(&ServiceKey::Address { protocol, address: at.ip(), port: at.port() })
+/// Formats the address on which a real server receives client traffic, in the form of [`format_service_key`].
+pub(crate) fn format_listen_address(address: &ListenAddress) -> String {
+    let ListenAddress { protocol, at } = *address;
+    format_service_key(&ServiceKey::Address { protocol, address: at.ip(), port: at.port() })
 }
+
+#[doc(hidden)]
+pub use NodeResponses as Answers;

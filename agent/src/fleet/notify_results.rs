@@ -3,36 +3,38 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A failure is reported to the leader for at least this long, so that each one makes an event.
-const REPORTED: Duration = Duration::from_secs(20);
+/// Minimum time for which a failure is reported to the leader, so that each failure produces an event.
+const MIN_REPORT_DURATION: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NotifyResults {
     /// By key in `agent.toml` and by subject: why the last run failed.
     pub(crate) failing: BTreeMap<(String, String), String>,
-    /// By VIP group: which `ensure` script has not succeeded since the claim.
+    /// By VIP group: the `ensure` script that has not succeeded since the group was claimed.
     pub(crate) unconfirmed: BTreeMap<String, String>,
-    /// Why an `ensure` script fails that has succeeded before.
+    /// The error of an `ensure` script that succeeded earlier and now fails.
     pub(crate) failed_repeat: Option<String>,
-    /// Failed runs since the agent started.
-    pub(crate) failures: usize,
-    last: Option<(Instant, String)>,
+    /// Number of failed runs since the agent started.
+    pub(crate) failure_count: usize,
+    last_failure: Option<(Instant, String)>,
 }
 
 impl NotifyResults {
-    pub(crate) fn count_failure(&mut self, why: &str) {
-        self.failures += 1;
-        self.last = Some((Instant::now(), why.to_owned()));
+    pub(crate) fn count_failure(&mut self, reason: &str) {
+        self.failure_count += 1;
+        self.last_failure = Some((Instant::now(), reason.to_owned()));
     }
 
-    /// One failure for each key.
-    pub(crate) fn by_script(&self) -> BTreeMap<&str, String> {
-        self.failing.iter().map(|((key, _), why)| (key.as_str(), why.clone())).collect()
+    /// Returns one failure for each script key in `agent.toml`.
+    pub(crate) fn failures_by_script(&self) -> BTreeMap<&str, String> {
+        self.failing.iter().map(|((key, _), reason)| (key.as_str(), reason.clone())).collect()
     }
 
-    /// A current or recent failure.
-    pub(crate) fn reported(&self) -> Option<String> {
-        let recent = self.last.as_ref().filter(|(at, _)| at.elapsed() < REPORTED);
-        self.failing.values().next().or(recent.map(|(_, why)| why)).cloned()
+    pub(crate) fn current_or_recent_failure(&self) -> Option<String> {
+        let recent = self
+            .last_failure
+            .as_ref()
+            .filter(|(failed_at, _)| failed_at.elapsed() < MIN_REPORT_DURATION);
+        self.failing.values().next().or(recent.map(|(_, reason)| reason)).cloned()
     }
 }

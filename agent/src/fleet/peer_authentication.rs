@@ -1,4 +1,4 @@
-//! Checks callers that claim to be a node: members, and not machines with a copy of a member's disk.
+//! Checks that a caller that claims to be a node is a fleet member, and not a machine with a clone of a member's disk.
 
 use std::time::Instant;
 
@@ -11,21 +11,21 @@ use super::clone_detection::{Claimant, CloneDetector};
 use super::handle::FleetHandle;
 use super::removal_detection::{self, NonMember};
 
-/// Whether a caller that claims to be a node is a member.
+/// Result of checking whether a caller that claims to be a node is a fleet member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Judgement {
-    /// As far as this node knows.
+    /// The caller is a member, according to this node's state.
     Member,
-    /// It is not.
+    /// The caller is not a member.
     Outcast(NonMember),
     /// This node itself is not a member.
     Mine(NonMember),
 }
 
 impl FleetHandle {
-    /// Identifies the sender of a Raft batch or a greeting. If its incarnation is new, asks at the address that the
-    /// fleet knows for that node.
-    pub(crate) async fn judge(
+    /// Identifies the sender of a Raft batch or a `Greet` request. If the sender's incarnation is new, queries the
+    /// node's registered address to detect a clone.
+    pub(crate) async fn check_peer_membership(
         &self,
         view: &FleetView,
         clones: &CloneDetector,
@@ -34,7 +34,7 @@ impl FleetHandle {
     ) -> Result<Judgement, Mismatch> {
         let (fleet, id, state) =
             (&self.identity.fleet, claim.node.unwrap_or_default(), &view.state);
-        let outcast = match view.identify(claim) {
+        let rejection = match view.identify(claim) {
             Ok(_) => None,
             Err(Mismatch::Removed(id)) => Some(NonMember::removed(id, fleet)),
             Err(Mismatch::Superseded(epoch)) => {
@@ -43,19 +43,19 @@ impl FleetHandle {
             Err(mismatch) => return Err(mismatch),
         };
         if let Some(judgement) =
-            self.membership.non_member().map(Judgement::Mine).or(outcast.map(Judgement::Outcast))
+            self.membership.non_member().map(Judgement::Mine).or(rejection.map(Judgement::Outcast))
         {
             return Ok(judgement);
         }
-        // An older version sends no incarnation, and a node that is not known yet has no address to ask at.
+        // An older version sends no incarnation, and an unknown node has no registered address to query.
         let Some(member) = state.member(id).filter(|_| incarnation != 0) else {
             return Ok(Judgement::Member);
         };
         let claimant = match clones.claimant(id, incarnation, Instant::now()) {
             Some(claimant) => claimant,
             None => {
-                let claimant = self.look_up(member, incarnation).await;
-                clones.note(id, incarnation, claimant, Instant::now());
+                let claimant = self.classify_claimant(member, incarnation).await;
+                clones.record(id, incarnation, claimant, Instant::now());
                 claimant
             }
         };
@@ -65,11 +65,11 @@ impl FleetHandle {
         })
     }
 
-    async fn look_up(&self, member: &Member, incarnation: u64) -> Claimant {
+    async fn classify_claimant(&self, member: &Member, incarnation: u64) -> Claimant {
         let found = if member.id == self.identity.id {
             Some(self.incarnation)
         } else {
-            removal_detection::whoever_answers(&self.channels, member, self.timeouts.answer).await
+            removal_detection::query_incarnation(&self.channels, member, self.timeouts.answer).await
         };
         match found {
             Some(found) if found == incarnation => Claimant::Original,
@@ -82,7 +82,7 @@ impl FleetHandle {
     }
 }
 
-/// Refuses a request that names another node than the one that the authorization layer has identified.
+/// Rejects a request whose sender ID differs from the node that the authorization layer has identified.
 pub(crate) fn check_sender<T>(request: &Request<T>, id: u64) -> Result<(), CallError> {
     match request.extensions().get::<Identified>().and_then(|sender| sender.node) {
         Some(sender) if sender.0 != id => Err(Mismatch::Certificate(NodeId(id)).into()),

@@ -1,10 +1,12 @@
-//! Whether this machine still is a member of its fleet.
+//! Detects that this machine is no longer a member of its fleet.
 //!
-//! *In*: the applied state, and the directors' answers to `Greet`. *Out*: at most one [`NonMember`]. From then on this
-//! node neither campaigns nor votes, and refuses writes. Its kernel stays as it is until `lvs-agent leave`.
+//! The inputs are the applied state and the directors' responses to `Greet`. The result is at most one [`NonMember`].
+//! From then on this node neither campaigns nor votes, and refuses writes. Its kernel state is unchanged until
+//! `lvs-agent leave`.
 //!
-//! The leader does not speak to a removed node, so one that was unreachable at the time has to ask. A node asks while it hears no leader, and when a peer
-//! closes its stream. An answer never becomes wrong later: ids are not used again, and a fleet's epoch only grows.
+//! The leader sends nothing to a removed node, so a node that was unreachable during its removal must poll. A node
+//! polls while it receives nothing from a leader, and when a peer closes its stream. A negative result is final,
+//! because node IDs are never reused and a fleet's epoch only increases.
 
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
@@ -23,40 +25,39 @@ use crate::node::identity::Identity;
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::transport::channels::Channels;
 
-/// How often a node that hears no leader asks. Longer than a learner of a large fleet may be without a heartbeat (one second).
-const ASK_EVERY: Duration = Duration::from_secs(2);
-/// At most so many directors are asked at once.
-const MOST_ASKED: usize = 9;
+/// Interval between membership checks while no leader messages arrive. Longer than the maximum heartbeat interval of a
+/// learner in a large fleet (one second).
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_QUERIED_DIRECTORS: usize = 9;
 
 /// Why a machine is not a member of the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NonMemberKind {
-    /// It was removed, or admitted again under another id.
+    /// The node was removed, or rejoined under another ID.
     Removed,
-    /// Its disk is a copy; the node itself runs elsewhere.
+    /// The machine's disk is a clone; the original node runs elsewhere.
     Copy,
-    /// The fleet was started anew from a survivor, without this node.
+    /// The fleet was recovered from a surviving node, without this node.
     Superseded,
 }
 
-/// A machine that is not a member of the fleet, and why.
+/// The reason why a machine is not a member of the fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NonMember {
-    /// Why, in a word.
     pub kind: NonMemberKind,
-    /// Why, in one line.
+    /// One-line explanation.
     pub reason: String,
 }
 
 impl NonMember {
-    /// The node has been taken out of the fleet.
+    /// Returns the reason for a node that was removed from the fleet.
     #[must_use]
     pub fn removed(id: NodeId, fleet: &str) -> Self {
         let reason = format!("node {id} was removed from fleet `{fleet}`");
         Self { kind: NonMemberKind::Removed, reason }
     }
 
-    /// The node itself answers at that address.
+    /// Returns the reason for a clone of a node that is running at `original`.
     #[must_use]
     pub fn copy(id: NodeId, original: SocketAddr) -> Self {
         let reason = format!(
@@ -65,7 +66,7 @@ impl NonMember {
         Self { kind: NonMemberKind::Copy, reason }
     }
 
-    /// The fleet goes on in a later epoch.
+    /// Returns the reason for a node from an earlier epoch than the fleet's `current` one.
     #[must_use]
     pub fn superseded(id: NodeId, fleet: &str, epoch: u64, current: u64) -> Self {
         let reason = format!(
@@ -74,9 +75,9 @@ impl NonMember {
         Self { kind: NonMemberKind::Superseded, reason }
     }
 
-    /// As `lvsctl status` shows it, in the place of the node's part in Raft.
+    /// Returns the label that `lvsctl status` shows instead of the node's Raft role.
     #[must_use]
-    pub const fn word(&self) -> &'static str {
+    pub const fn label(&self) -> &'static str {
         match self.kind {
             NonMemberKind::Removed => "removed",
             NonMemberKind::Copy => "copy",
@@ -84,7 +85,7 @@ impl NonMember {
         }
     }
 
-    /// What to do about it.
+    /// Returns the suggested remedy for the operator.
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self.kind {
@@ -110,36 +111,36 @@ impl fmt::Display for NonMember {
 /// Whether this machine is a member, shared by all parts of the agent.
 #[derive(Clone, Debug)]
 pub struct MembershipState {
-    known: Arc<watch::Sender<Option<NonMember>>>,
+    non_member: Arc<watch::Sender<Option<NonMember>>>,
     raft: RaftHandle,
 }
 
 impl MembershipState {
-    /// A member, until something says otherwise.
+    /// Creates the state of a machine that is assumed to be a member.
     #[must_use]
     pub fn new(raft: RaftHandle) -> Self {
-        Self { known: Arc::new(watch::Sender::new(None)), raft }
+        Self { non_member: Arc::new(watch::Sender::new(None)), raft }
     }
 
-    /// Why this machine is not a member; `None` while it is one, as far as it knows.
+    /// Returns why this machine is not a member, or `None` while it is assumed to be one.
     #[must_use]
     pub fn non_member(&self) -> Option<NonMember> {
-        self.known.borrow().clone()
+        self.non_member.borrow().clone()
     }
 
-    /// The same, as it changes.
-    pub(crate) fn watch(&self) -> watch::Receiver<Option<NonMember>> {
-        self.known.subscribe()
+    /// Subscribes to changes of [`Self::non_member`].
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<NonMember>> {
+        self.non_member.subscribe()
     }
 
-    /// Notes that this machine is not a member. The first reason stands.
-    pub fn cast_out(&self, non_member: &NonMember) {
-        let first = self.known.send_if_modified(|known| {
-            let first = known.is_none();
-            known.get_or_insert_with(|| non_member.clone());
-            first
+    /// Records that this machine is not a member, and stops its participation in Raft. Only the first reason is kept.
+    pub fn mark_non_member(&self, non_member: &NonMember) {
+        let is_first = self.non_member.send_if_modified(|current| {
+            let is_first = current.is_none();
+            current.get_or_insert_with(|| non_member.clone());
+            is_first
         });
-        if first {
+        if is_first {
             self.raft.retire();
             tracing::error!(
                 reason = non_member.reason,
@@ -150,121 +151,124 @@ impl MembershipState {
     }
 }
 
-/// What is needed to ask the others whether this node still is a member.
+/// Dependencies of the task that checks whether this node is still a member.
 #[derive(Clone, Debug)]
 pub struct MembershipCheck {
-    /// As its data directory has it.
     pub identity: Arc<Identity>,
-    /// Which run of this agent this is.
+    /// Identifies this run of the agent.
     pub incarnation: u64,
-    /// Says whether a leader is heard.
     pub raft: RaftHandle,
-    /// Channels to other agents.
     pub channels: Channels,
-    /// How long each of them may take to answer.
+    /// Timeout of each request to another agent.
     pub patience: Duration,
-    /// Where the answer goes.
+    /// Receives the result of the check.
     pub membership: MembershipState,
 }
 
-/// Asks while no leader is heard, until `shutdown` is cancelled or this node turns out not to be a member.
-pub async fn run(inquiry: MembershipCheck, shutdown: CancellationToken) {
-    let mut heard = None;
-    let mut interval = tokio::time::interval(ASK_EVERY);
+/// Checks this node's membership while no leader messages arrive, until `shutdown` is cancelled or the node is found
+/// not to be a member.
+pub async fn run(check: MembershipCheck, shutdown: CancellationToken) {
+    let mut previous_count = None;
+    let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while inquiry.membership.non_member().is_none() {
-        let mut doubted = false;
+    while check.membership.non_member().is_none() {
+        let mut rejected_by_peer = false;
         tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
-            // Not more often than streams are opened again, which has pauses.
-            () = inquiry.raft.wait_for_membership_rejection() => doubted = true,
+            // Rate-limited by the delay before a closed stream is reopened.
+            () = check.raft.wait_for_membership_rejection() => rejected_by_peer = true,
             _ = interval.tick() => {}
         }
-        let now = inquiry.raft.leader_seen_at();
-        // A doubt comes between two ticks, too early to tell whether the leader is silent.
-        let silent = !doubted && heard.replace(now).is_none_or(|before| before == now);
-        if let Some(non_member) = by_own_log(&inquiry) {
-            inquiry.membership.cast_out(&non_member);
-        } else if doubted || (silent && !leads(&inquiry)) {
+        let leader_message_count = check.raft.leader_seen_at();
+        // A rejection arrives between two ticks, too early to decide whether the leader is silent.
+        let is_leader_silent = !rejected_by_peer
+            && previous_count
+                .replace(leader_message_count)
+                .is_none_or(|before| before == leader_message_count);
+        if let Some(non_member) = find_removal_in_own_log(&check) {
+            check.membership.mark_non_member(&non_member);
+        } else if rejected_by_peer || (is_leader_silent && !is_leader_with_quorum(&check)) {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => return,
-                told = ask(&inquiry) => if let Some(non_member) = told { inquiry.membership.cast_out(&non_member) },
+                result = query_membership(&check) => if let Some(non_member) = result { check.membership.mark_non_member(&non_member) },
             }
         }
     }
     shutdown.cancelled().await;
 }
 
-fn leads(inquiry: &MembershipCheck) -> bool {
-    let status = inquiry.raft.status.borrow();
+fn is_leader_with_quorum(check: &MembershipCheck) -> bool {
+    let status = check.raft.status.borrow();
     status.leading && status.backed
 }
 
-/// Whether the node with that id was removed, and Raft's configuration no longer has it. Until then its vote may be needed, if only for its own
-/// removal.
+/// Whether node `id` was removed from both the member list and the Raft configuration. Until then its vote may be
+/// needed, if only to commit its own removal.
 #[must_use]
 pub fn is_gone(state: &State, status: &RaftStatus, id: NodeId) -> bool {
-    let counted = status.voters.contains(&id) || status.learners.contains(&id);
-    id < state.next_id() && state.member(id).is_none() && !counted
+    let in_raft_config = status.voters.contains(&id) || status.learners.contains(&id);
+    id < state.next_id() && state.member(id).is_none() && !in_raft_config
 }
 
-fn by_own_log(inquiry: &MembershipCheck) -> Option<NonMember> {
-    let id = inquiry.identity.id;
-    let state = inquiry.raft.state.borrow().state.clone();
-    is_gone(&state, &inquiry.raft.status.borrow(), id)
-        .then(|| NonMember::removed(id, &inquiry.identity.fleet))
+fn find_removal_in_own_log(check: &MembershipCheck) -> Option<NonMember> {
+    let id = check.identity.id;
+    let state = check.raft.state.borrow().state.clone();
+    is_gone(&state, &check.raft.status.borrow(), id)
+        .then(|| NonMember::removed(id, &check.identity.fleet))
 }
 
-/// Greets the directors, all at once, and checks whether another machine answers at this node's address.
-async fn ask(inquiry: &MembershipCheck) -> Option<NonMember> {
-    let own = inquiry.identity.id;
-    let state = inquiry.raft.state.borrow().state.clone();
-    let voters = inquiry.raft.status.borrow().voters_of(&state);
-    let others = state.members().filter(|member| member.id != own);
-    // Their answers can retire this node, which no real server may do.
-    let mut asked: Vec<Member> = others.filter(|member| member.is_director()).cloned().collect();
-    asked.sort_by_key(|member| !voters.contains(&member.id));
-    asked.truncate(MOST_ASKED);
+/// Sends `Greet` to the directors concurrently, and checks whether another machine responds at this node's registered
+/// address.
+async fn query_membership(check: &MembershipCheck) -> Option<NonMember> {
+    let own_id = check.identity.id;
+    let state = check.raft.state.borrow().state.clone();
+    let voters = check.raft.status.borrow().voters_of(&state);
+    let others = state.members().filter(|member| member.id != own_id);
+    // Query only directors, because a response can retire this node and a real server must not be able to do that.
+    let mut directors: Vec<Member> =
+        others.filter(|member| member.is_director()).cloned().collect();
+    directors.sort_by_key(|member| !voters.contains(&member.id));
+    directors.truncate(MAX_QUERIED_DIRECTORS);
     let mut tasks = JoinSet::new();
-    for member in asked {
-        let inquiry = inquiry.clone();
-        tasks.spawn(async move { greet(&inquiry, &member).await });
+    for member in directors {
+        let check = check.clone();
+        tasks.spawn(async move { greet(&check, &member).await });
     }
-    if let Some(member) = state.member(own).cloned() {
-        let inquiry = inquiry.clone();
+    if let Some(member) = state.member(own_id).cloned() {
+        let check = check.clone();
         tasks.spawn(async move {
-            let MembershipCheck { identity, channels, patience, .. } = &inquiry;
-            original(channels, identity, inquiry.incarnation, &member, *patience).await
+            let MembershipCheck { identity, channels, patience, .. } = &check;
+            check_for_original(channels, identity, check.incarnation, &member, *patience).await
         });
     }
-    let mut worst: Option<NonMember> = None;
-    while let Some(told) = tasks.join_next().await {
-        match told {
-            // Of a removed node's copy, this is the reason that matters.
+    let mut rejection: Option<NonMember> = None;
+    while let Some(result) = tasks.join_next().await {
+        match result {
+            // For a clone of a removed node, being a clone is the more important reason.
             Ok(Some(non_member)) if non_member.kind == NonMemberKind::Copy => {
-                worst = Some(non_member);
+                rejection = Some(non_member);
             }
-            Ok(non_member) => worst = worst.or(non_member),
+            Ok(non_member) => rejection = rejection.or(non_member),
             Err(error) => tracing::error!(%error, "the membership check panicked"),
         }
     }
-    worst
+    rejection
 }
 
-async fn greet(inquiry: &MembershipCheck, member: &Member) -> Option<NonMember> {
-    let identity = &inquiry.identity;
+async fn greet(check: &MembershipCheck, member: &Member) -> Option<NonMember> {
+    let identity = &check.identity;
     let request = GreetRequest {
         fleet: identity.fleet.clone(),
         id: identity.id.0,
-        incarnation: inquiry.incarnation,
+        incarnation: check.incarnation,
         epoch: identity.epoch,
     };
-    let mut peer = inquiry.channels.peer_client(member);
-    // A node that does not answer has no objection.
-    let answer = timeout(inquiry.patience, peer.greet(request)).await.ok()?.ok()?.into_inner();
-    let kind = match answer.verdict() {
+    let mut peer = check.channels.peer_client(member);
+    // An unreachable node does not count as a rejection.
+    let response = timeout(check.patience, peer.greet(request)).await.ok()?.ok()?.into_inner();
+    let kind = match response.verdict() {
         Verdict::Removed => NonMemberKind::Removed,
         Verdict::Copy => NonMemberKind::Copy,
         Verdict::Superseded => NonMemberKind::Superseded,
@@ -272,57 +276,60 @@ async fn greet(inquiry: &MembershipCheck, member: &Member) -> Option<NonMember> 
     };
     Some(NonMember {
         kind,
-        reason: format!("{}, according to node `{}`", answer.reason, member.name),
+        reason: format!("{}, according to node `{}`", response.reason, member.name),
     })
 }
 
-/// Checks before this node takes part in anything whether another machine runs as this node at the address that the fleet knows. In a fleet of one
-/// node nobody else could notice the copy. Skipped if this machine has that address itself.
+/// Checks, before this node participates in the fleet, whether another machine runs as this node at its registered
+/// address. In a single-node fleet no other node could detect the clone. Skipped if this machine has the registered
+/// address.
 pub async fn precheck(
     channels: &Channels,
     identity: &Identity,
     incarnation: u64,
     state: &State,
     advertised: SocketAddr,
-    patience: Duration,
+    request_timeout: Duration,
 ) -> Option<NonMember> {
     let member = state.member(identity.id)?;
-    if advertised == member.grpc && is_local(member.grpc) {
+    if advertised == member.grpc && is_local_address(member.grpc) {
         return None;
     }
-    original(channels, identity, incarnation, member, patience).await
+    check_for_original(channels, identity, incarnation, member, request_timeout).await
 }
 
-/// Whether this machine has that address: only then can a socket be bound to it.
-fn is_local(address: SocketAddr) -> bool {
+/// Whether this machine has the IP address, tested by binding a socket to it.
+fn is_local_address(address: SocketAddr) -> bool {
     UdpSocket::bind((address.ip(), 0)).is_ok()
 }
 
-/// Asks at the address that the fleet knows for this node who answers there.
-async fn original(
+/// Returns a [`NonMember`] if another incarnation of this node responds at its registered address.
+async fn check_for_original(
     channels: &Channels,
     identity: &Identity,
     incarnation: u64,
     member: &Member,
-    patience: Duration,
+    request_timeout: Duration,
 ) -> Option<NonMember> {
-    let found = whoever_answers(channels, member, patience).await?;
+    let found = query_incarnation(channels, member, request_timeout).await?;
     (found != incarnation).then(|| NonMember::copy(identity.id, member.grpc))
 }
 
-/// The incarnation of the agent at that member's address; `None` if none answers, if it is another node, or if its version does not say.
-pub(crate) async fn whoever_answers(
+/// Returns the incarnation of the agent at `member`'s address. Returns `None` if there is no response, another node
+/// responds, or the agent's version reports no incarnation.
+pub(crate) async fn query_incarnation(
     channels: &Channels,
     member: &Member,
-    patience: Duration,
+    request_timeout: Duration,
 ) -> Option<u64> {
     let mut peer = channels.peer_client(member);
-    let answer = timeout(patience, peer.self_(SelfRequest {})).await.ok()?.ok()?.into_inner();
-    let same = answer.status.is_some_and(|status| status.id == member.id.0);
-    (same && answer.incarnation != 0).then_some(answer.incarnation)
+    let response =
+        timeout(request_timeout, peer.self_(SelfRequest {})).await.ok()?.ok()?.into_inner();
+    let is_same_node = response.status.is_some_and(|status| status.id == member.id.0);
+    (is_same_node && response.incarnation != 0).then_some(response.incarnation)
 }
 
-// Names of earlier releases.
+// Names of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use {
     MembershipCheck as Inquiry, MembershipState as Belonging, NonMember as Outcast,
@@ -339,7 +346,7 @@ mod tests {
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1};
 
     #[test]
-    fn a_node_is_gone_once_it_is_no_member_and_no_majority_counts_it() {
+    fn node_is_gone_only_after_leaving_members_voters_and_learners() {
         let mut fleet = TestFleet::new();
         let mut status =
             RaftStatus { voters: BTreeSet::from([LVS_1, LVS_2, WEB_1]), ..RaftStatus::default() };

@@ -1,4 +1,4 @@
-//! How directors announce routed VIP groups: this node's own routes, and the others' from their answers.
+//! Announcement status of routed VIP groups: this director's own routes, and those that other directors report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,43 +9,43 @@ use lvsmesh_core::routed_vips::{OrderRank, PacketRate, Session};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
-use super::node_status::Answers;
+use super::node_status::NodeResponses;
 
-/// This director's routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OwnRoutes {
-    /// By group.
+    /// This director's routes, by VIP group.
     pub(crate) groups: BTreeMap<String, OwnRoute>,
-    /// By group: its packet rate, or why that is unknown.
-    pub(crate) rates: BTreeMap<String, Result<PacketRate, String>>,
-    /// The routing daemon's sessions, or why they cannot be read. `None`: it is not asked.
+    /// By VIP group: the packet rate, or why it is unknown.
+    pub(crate) packet_rates: BTreeMap<String, Result<PacketRate, String>>,
+    /// The routing daemon's BGP sessions, or why they cannot be read. `None` if no daemon is queried.
     pub(crate) sessions: Option<Result<Vec<Session>, String>>,
 }
 
-/// This director's route to one group.
+/// This director's route to one VIP group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OwnRoute {
     pub(crate) report: RouteReport,
-    /// Those that are announced.
+    /// The addresses that are announced.
     pub(crate) addresses: BTreeSet<IpAddr>,
     pub(crate) rank: OrderRank,
-    /// As the decision saw it, so that a drain ends only after its withdrawal.
+    /// Whether the group was idle when the announcement was decided, so that a drain completes only after the route's
+    /// withdrawal.
     pub(crate) idle: bool,
 }
 
 impl OwnRoutes {
-    /// The rank of this director's order of real servers in a group.
-    pub(crate) fn rank(&self, group: &str) -> OrderRank {
+    /// Returns how authoritative this director's order of real servers is for `group`.
+    pub(crate) fn order_rank(&self, group: &str) -> OrderRank {
         self.groups.get(group).map(|it| it.rank).unwrap_or_default()
     }
 
-    /// The routers, as far as the routing daemon tells.
+    /// Returns the addresses of the BGP neighbors that the routing daemon reports.
     pub(crate) fn neighbors(&self) -> Vec<IpAddr> {
         self.sessions.iter().flatten().flatten().filter_map(|it| it.neighbor).collect()
     }
 
-    /// For this node's status.
-    pub(crate) fn written(&self) -> impl Iterator<Item = (String, v1::DirectorRoute)> {
+    /// Converts the routes to their form in this node's status, by VIP group.
+    pub(crate) fn to_proto(&self) -> impl Iterator<Item = (String, v1::DirectorRoute)> {
         self.groups.iter().map(|(group, OwnRoute { report, addresses, idle, .. })| {
             let sessions = self.sessions.iter().flatten().flatten().map(|it| v1::BgpSession {
                 name: it.name.clone(),
@@ -56,11 +56,11 @@ impl OwnRoutes {
             let sessions_unknown = match &self.sessions {
                 None => "no routing daemon is configured in agent.toml (`routing.bird` or `routing.frr`)"
                     .to_owned(),
-                Some(read) => read.as_ref().err().cloned().unwrap_or_default(),
+                Some(result) => result.as_ref().err().cloned().unwrap_or_default(),
             };
-            let (rate, packets_unknown) = match self.rates.get(group).cloned().transpose() {
+            let (rate, packets_unknown) = match self.packet_rates.get(group).cloned().transpose() {
                 Ok(rate) => (rate.unwrap_or_default(), String::new()),
-                Err(why) => (PacketRate::default(), why),
+                Err(reason) => (PacketRate::default(), reason),
             };
             let route = v1::DirectorRoute {
                 state: report.route.announcement.name().to_owned(),
@@ -77,11 +77,11 @@ impl OwnRoutes {
         })
     }
 
-    /// One line for each session that is down, or why that is not known.
+    /// Returns one warning for each BGP session that is down, or the reason why the sessions are unknown.
     pub(crate) fn warnings(&self) -> Vec<String> {
         match &self.sessions {
             None => Vec::new(),
-            Some(Err(why)) => vec![format!("its BGP sessions are unknown: {why}")],
+            Some(Err(reason)) => vec![format!("its BGP sessions are unknown: {reason}")],
             Some(Ok(sessions)) => {
                 let down = sessions.iter().filter(|it| !it.is_established());
                 down.map(|it| format!("BGP session {} is down: {}", it.name, it.state)).collect()
@@ -90,29 +90,29 @@ impl OwnRoutes {
     }
 }
 
-/// The route of each of the group's directors.
-pub(crate) fn routes<'a>(
+/// Returns each director of a routed VIP group with the route that it reports.
+pub(crate) fn director_routes<'a>(
     state: &'a State,
     vip: &Vip,
-    answers: &Answers,
+    responses: &NodeResponses,
 ) -> Vec<(&'a Member, v1::DirectorRoute)> {
     let route = |member: &'a Member| {
-        let without = |state: &str, reason: &str| v1::DirectorRoute {
+        let placeholder_route = |state: &str, reason: &str| v1::DirectorRoute {
             state: state.to_owned(),
             exported: Export::Unchecked.name().to_owned(),
             reason: reason.to_owned(),
             ..v1::DirectorRoute::default()
         };
-        let route = match answers.get(&member.id) {
-            Some(Ok(answer)) => answer.routes.get(&vip.name).cloned().unwrap_or_else(|| {
+        let route = match responses.get(&member.id) {
+            Some(Ok(response)) => response.routes.get(&vip.name).cloned().unwrap_or_else(|| {
                 // An agent that has just restarted may still have its addresses.
-                let known = state.routes().get(&vip.name, &member.name).is_some();
-                without(
-                    if known { "unknown" } else { Announcement::Withdrawn.name() },
+                let is_recorded = state.routes().get(&vip.name, &member.name).is_some();
+                placeholder_route(
+                    if is_recorded { "unknown" } else { Announcement::Withdrawn.name() },
                     "its agent has not applied the group yet",
                 )
             }),
-            Some(Err(_)) | None => without(
+            Some(Err(_)) | None => placeholder_route(
                 "unknown",
                 "its agent is unreachable; if the machine is still up, it keeps announcing its last known VIPs as spare (lower preference), even those since removed from the document",
             ),
@@ -123,17 +123,19 @@ pub(crate) fn routes<'a>(
     state.members().filter(|member| vip.routed.includes(member)).map(route).collect()
 }
 
-/// The directors to which a router sends packets: the ready ones, or else the spare ones.
-pub(crate) fn carriers<'a>(routes: &[(&'a Member, v1::DirectorRoute)]) -> Vec<&'a Member> {
-    let carries = |own: &v1::DirectorRoute, ipv6: bool| {
+/// Returns the directors to which a router sends packets: the ready ones, or else the spare ones.
+pub(crate) fn forwarding_directors<'a>(
+    routes: &[(&'a Member, v1::DirectorRoute)],
+) -> Vec<&'a Member> {
+    let gets_traffic = |candidate: &v1::DirectorRoute, ipv6: bool| {
         let effective =
             |it: &v1::DirectorRoute| it.route().unwrap_or_default().of_family(ipv6).effective();
-        effective(own) != Announcement::Withdrawn
-            && routes.iter().all(|(_, it)| effective(it) <= effective(own))
+        effective(candidate) != Announcement::Withdrawn
+            && routes.iter().all(|(_, it)| effective(it) <= effective(candidate))
     };
     routes
         .iter()
-        .filter(|(_, it)| carries(it, false) || carries(it, true))
+        .filter(|(_, it)| gets_traffic(it, false) || gets_traffic(it, true))
         .map(|(member, _)| *member)
         .collect()
 }

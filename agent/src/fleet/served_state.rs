@@ -1,7 +1,8 @@
-//! The state that this node serves: the replicated one, plus what the holder has decided while the log could not commit it.
+//! The state that this node serves: the replicated state plus the holder's changes that the Raft log could not commit.
 //!
-//! *In*: commands that affect serving and not the configuration, the applied state, and the tenure. *Out*: a view for the reconciler and the duties.
-//! A command goes to the log if that takes it promptly, and otherwise into a [`Journal`], which [`crate::controllers::local_journal_commit`] commits later.
+//! The reconciler and the controllers read this view. Commands that affect serving but not the configuration go to the
+//! log if it commits them promptly. Otherwise they go into a [`Journal`], which
+//! [`crate::controllers::local_journal_commit`] commits later.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,48 +17,49 @@ use tokio::time::{Instant, sleep};
 use crate::lease::Tenure;
 use crate::raft::{Applied, ProposeError, RaftHandle};
 
-/// The holder waits so long for a commit before it acts without one.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Time that the holder waits for a commit before it applies a command locally.
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A log that has committed nothing of the journal for so long is stalled.
-const STALLED: Duration = Duration::from_secs(4);
+/// The log counts as stalled if it has committed no journal entry for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Of more uncommitted changes, only the first are listed.
-const LISTED: usize = 8;
+/// Maximum number of uncommitted changes that a warning lists.
+const MAX_LISTED_CHANGES: usize = 8;
 
-/// Clones share everything.
+/// The replicated state with the local journal of uncommitted changes applied. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct ServedState {
     raft: RaftHandle,
     tenure: watch::Receiver<Tenure>,
-    local: Arc<Mutex<Local>>,
+    local: Arc<Mutex<LocalChanges>>,
     view: watch::Sender<Applied>,
-    /// This director announces routed VIP groups and has lost the log, so it goes by its own health checks.
+    /// Whether this director announces routed VIP groups and has lost contact with the Raft log, so that it uses its
+    /// own health check results.
     detached: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
-struct Local {
+struct LocalChanges {
     journal: Journal,
-    /// The replicated state that the view was made from.
+    /// The replicated state that the view was built from.
     source: Arc<State>,
-    /// The same, marked if this node is detached.
+    /// `source`, marked as detached if this node is detached.
     base: Applied,
     /// When the journal was last empty, or became shorter.
-    progress: Instant,
+    last_progress_at: Instant,
 }
 
 impl ServedState {
-    /// With an empty journal.
+    /// Creates a served state with an empty journal.
     #[must_use]
     pub fn new(raft: RaftHandle, tenure: watch::Receiver<Tenure>) -> Self {
         let base = raft.state.borrow().clone();
         let view = watch::Sender::new(base.clone());
-        let local = Local {
+        let local = LocalChanges {
             journal: Journal::new(RandomState::new().hash_one(unix_ms())),
             source: Arc::clone(&base.state),
             base,
-            progress: Instant::now(),
+            last_progress_at: Instant::now(),
         };
         Self {
             raft,
@@ -68,13 +70,13 @@ impl ServedState {
         }
     }
 
-    /// The view, as it changes.
+    /// Subscribes to changes of the served state.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Applied> {
         self.view.subscribe()
     }
 
-    /// The view now.
+    /// Returns the current served state.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
         self.refresh();
@@ -82,18 +84,20 @@ impl ServedState {
     }
 
     /// Whether this node holds the VIPs, or is about to.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn is_holder(&self) -> bool {
         *self.tenure.borrow() != Tenure::None
     }
 
-    /// Whether this director of routed VIP groups has lost the log.
+    /// Whether this director of routed VIP groups has lost contact with the Raft log.
     pub(crate) fn is_detached(&self) -> bool {
         *self.detached.borrow()
     }
 
-    /// Changes [`Self::is_detached`].
     pub(crate) fn set_detached(&self, detached: bool) {
-        if self.detached.send_if_modified(|known| std::mem::replace(known, detached) != detached) {
+        if self
+            .detached
+            .send_if_modified(|current| std::mem::replace(current, detached) != detached)
+        {
             let local = &mut *self.lock();
             if !detached {
                 local.journal.forget_unconfirmed_failures(&local.source);
@@ -102,91 +106,91 @@ impl ServedState {
         }
     }
 
-    /// Whether this node acts on what the log does not take.
-    pub(crate) fn serves_alone(&self) -> bool {
-        self.holds() || self.is_detached()
+    /// Whether this node applies commands that the log cannot commit: it is the holder, or is detached.
+    pub(crate) fn may_apply_locally(&self) -> bool {
+        self.is_holder() || self.is_detached()
     }
 
-    /// Whether this node's own health checks decide its table.
-    pub(crate) fn runs_checks(&self) -> bool {
-        self.is_in_charge() || self.is_detached()
+    /// Whether this node's own health checks determine its IPVS table.
+    pub(crate) fn runs_health_checks(&self) -> bool {
+        self.is_leader_or_holder() || self.is_detached()
     }
 
-    /// Whether this node leads a majority and can write.
-    pub(crate) fn commits(&self) -> bool {
-        let leads = {
+    /// Whether this node is the leader, has a quorum, and can write its log.
+    pub(crate) fn can_commit(&self) -> bool {
+        let is_leader_with_quorum = {
             let status = self.raft.status.borrow();
             status.settled && status.backed
         };
-        leads && self.raft.fault().is_none()
+        is_leader_with_quorum && self.raft.fault().is_none()
     }
 
-    /// Whether this node decides who gets traffic: as the holder, or as the leader.
-    pub(crate) fn is_in_charge(&self) -> bool {
-        let settled = self.raft.status.borrow().settled;
-        self.holds() || (settled && self.raft.fault().is_none())
+    /// Whether this node decides which real servers get traffic, as the holder or as the leader.
+    pub(crate) fn is_leader_or_holder(&self) -> bool {
+        let is_established_leader = self.raft.status.borrow().settled;
+        self.is_holder() || (is_established_leader && self.raft.fault().is_none())
     }
 
-    /// Whether this node holds and its log commits nothing.
-    pub(crate) fn is_local(&self) -> bool {
-        let stalled = {
+    /// Whether this node is the holder and cannot commit to the log, so that changes apply only locally.
+    pub(crate) fn is_local_only(&self) -> bool {
+        let is_stalled = {
             let local = self.lock();
-            local.journal.first().is_some() && local.progress.elapsed() >= STALLED
+            local.journal.first().is_some() && local.last_progress_at.elapsed() >= STALL_TIMEOUT
         };
-        self.holds() && (stalled || !self.commits())
+        self.is_holder() && (is_stalled || !self.can_commit())
     }
 
-    /// Returns when `condition`, such as [`Self::is_in_charge`], is as wanted.
-    pub(crate) async fn until(&self, condition: fn(&Self) -> bool, wanted: bool) {
+    /// Waits until `condition`, such as [`Self::is_leader_or_holder`], returns `expected`.
+    pub(crate) async fn wait_until(&self, condition: fn(&Self) -> bool, expected: bool) {
         let mut detached = self.detached.subscribe();
         let (mut status, mut tenure) = (self.raft.status.clone(), self.tenure.clone());
-        while condition(self) != wanted {
+        while condition(self) != expected {
             tokio::select! {
                 Ok(()) = status.changed() => {}
                 Ok(()) = tenure.changed() => {}
                 Ok(()) = detached.changed() => {}
-                // A write that hangs is no event.
-                () = sleep(Duration::from_secs(1)), if !wanted => {}
+                // Poll, because a hung log write triggers no notification.
+                () = sleep(Duration::from_secs(1)), if !expected => {}
                 else => std::future::pending().await,
             }
         }
     }
 
-    /// Makes a command take effect, and returns when the view has it.
+    /// Applies a command through the log or the local journal, and returns once the served state reflects it.
     ///
     /// # Errors
     ///
-    /// If the log does not take it and this node does not hold.
+    /// If the log does not commit the command and this node may not apply it locally.
     pub(crate) async fn submit(&self, command: Command) -> Result<(), ProposeError> {
-        // Commands keep their order, so none overtakes the journal.
-        if !self.has_pending() && (self.commits() || !self.serves_alone()) {
+        // Propose directly only if the journal is empty, to preserve the order of commands.
+        if !self.has_pending() && (self.can_commit() || !self.may_apply_locally()) {
             let overdue = async {
-                sleep(PATIENCE).await;
-                self.until(Self::serves_alone, true).await;
+                sleep(COMMIT_TIMEOUT).await;
+                self.wait_until(Self::may_apply_locally, true).await;
             };
             tokio::select! {
                 biased;
-                proposed = self.raft.propose(command.clone()) => if proposed.is_ok() || !self.serves_alone() {
+                proposed = self.raft.propose(command.clone()) => if proposed.is_ok() || !self.may_apply_locally() {
                     self.refresh();
                     return proposed.map(drop);
                 },
                 () = overdue => {}
             }
         }
-        self.push(command).map(drop)
+        self.apply_locally(command).map(drop)
     }
 
-    /// Applies a command to the view without waiting for the log. Returns its number in the journal.
-    pub(crate) fn push(&self, command: Command) -> Result<u64, ProposeError> {
+    /// Applies a command to the served state without waiting for the log. Returns the command's number in the journal.
+    pub(crate) fn apply_locally(&self, command: Command) -> Result<u64, ProposeError> {
         self.refresh();
         let mut local = self.lock();
-        let Local { journal, base, progress, .. } = &mut *local;
+        let LocalChanges { journal, base, last_progress_at, .. } = &mut *local;
         let cluster_version = base.state.cluster_version();
         if !command.is_allowed_at(cluster_version) {
             return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
         }
         if journal.first().is_none() {
-            *progress = Instant::now();
+            *last_progress_at = Instant::now();
         }
         let mut view = State::clone(&self.view.borrow().state);
         let number = journal.next_number();
@@ -199,28 +203,28 @@ impl ServedState {
         self.lock().journal.first().is_some()
     }
 
-    /// The oldest command that the log lacks.
-    pub(crate) fn first(&self) -> Option<Pending> {
+    /// Returns the oldest uncommitted command.
+    pub(crate) fn oldest_pending(&self) -> Option<Pending> {
         self.refresh();
         self.lock().journal.first().cloned()
     }
 
-    /// All commands that the log lacks.
-    pub(crate) fn merge(&self) -> Merge {
+    /// Returns all uncommitted commands as one [`Merge`].
+    pub(crate) fn pending_merge(&self) -> Merge {
         self.refresh();
         self.lock().journal.merge()
     }
 
-    /// Returns when the commands up to that number have left the journal.
-    pub(crate) async fn merged(&self, number: u64) {
+    /// Waits until the commands up to `number` have left the journal.
+    pub(crate) async fn wait_for_merge(&self, number: u64) {
         let mut view = self.subscribe();
-        while self.first().is_some_and(|first| first.number <= number)
+        while self.oldest_pending().is_some_and(|first| first.number <= number)
             && view.changed().await.is_ok()
         {}
     }
 
-    /// How the view differs from the replicated state.
-    pub(crate) fn net(&self) -> Vec<Command> {
+    /// Returns the fewest commands that turn the replicated state into the served state.
+    pub(crate) fn net_changes(&self) -> Vec<Command> {
         let local = self.lock();
         match local.journal.first() {
             Some(_) => local.journal.net_effect(&local.base.state, &self.view.borrow().state),
@@ -228,15 +232,15 @@ impl ServedState {
         }
     }
 
-    /// Changes the journal, and makes the view anew.
-    pub(crate) fn amend(&self, change: impl FnOnce(&mut Journal)) {
+    /// Modifies the journal and rebuilds the served state.
+    pub(crate) fn modify_journal(&self, change: impl FnOnce(&mut Journal)) {
         let mut local = self.lock();
         change(&mut local.journal);
-        local.progress = Instant::now();
+        local.last_progress_at = Instant::now();
         self.rebase(&mut local);
     }
 
-    /// Brings the view up to the newest applied state.
+    /// Updates the served state to the newest applied state.
     pub(crate) fn refresh(&self) {
         let mut local = self.lock();
         if !Arc::ptr_eq(&local.source, &self.raft.state.borrow().state) {
@@ -244,7 +248,7 @@ impl ServedState {
         }
     }
 
-    fn rebase(&self, local: &mut Local) {
+    fn rebase(&self, local: &mut LocalChanges) {
         local.base = self.raft.state.borrow().clone();
         local.source = Arc::clone(&local.base.state);
         if self.is_detached() {
@@ -257,20 +261,20 @@ impl ServedState {
         self.view.send_replace(view);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Local> {
+    fn lock(&self) -> MutexGuard<'_, LocalChanges> {
         self.local.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The warning that a node serves by changes that the log lacks.
-pub(crate) fn uncommitted(commands: &[Command]) -> String {
-    let health = |HealthChange { pool, real_server, fault }: &HealthChange| {
+/// Returns the warning that a node serves with changes that are not committed to the log.
+pub(crate) fn uncommitted_changes_warning(commands: &[Command]) -> String {
+    let describe_health_change = |HealthChange { pool, real_server, fault }: &HealthChange| {
         format!("{real_server} of pool {pool} is {}", if fault.is_some() { "down" } else { "up" })
     };
     let mut changes = Vec::new();
     for command in commands {
-        if let Command::Health(all) = command {
-            changes.extend(all.iter().map(health));
+        if let Command::Health(health_changes) = command {
+            changes.extend(health_changes.iter().map(describe_health_change));
         } else if let Command::Asked { act, .. } = command {
             changes.push(act.what.clone());
         } else {
@@ -280,7 +284,11 @@ pub(crate) fn uncommitted(commands: &[Command]) -> String {
     let line = "it cannot commit to the Raft log, so health check results, drains and overrides apply only on this node";
     match changes.len() {
         0 => line.to_owned(),
-        1..=LISTED => format!("{line}: {}", changes.join("; ")),
-        count => format!("{line}: {}; and {} more", changes[..LISTED].join("; "), count - LISTED),
+        1..=MAX_LISTED_CHANGES => format!("{line}: {}", changes.join("; ")),
+        count => format!(
+            "{line}: {}; and {} more",
+            changes[..MAX_LISTED_CHANGES].join("; "),
+            count - MAX_LISTED_CHANGES
+        ),
     }
 }

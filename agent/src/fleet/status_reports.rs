@@ -1,7 +1,8 @@
 //! Statuses that real servers push to the leader, so that `lvsctl status` does not call every node of a large fleet.
 //!
-//! Directors and voters are always asked directly, because verdicts depend on their current state. The leader subscribes to all other nodes. A node
-//! for which it has no current report, such as a dead one or one of an older release, is asked directly too.
+//! Directors and voters are always queried directly, because verdicts depend on their current state. The leader
+//! subscribes to all other nodes. A node without a current report, such as a dead node or one of an older release, is
+//! queried directly too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,17 +18,17 @@ use tonic::{Code, Status};
 
 use super::handle::FleetHandle;
 use super::leader_task;
-use super::node_status::{Answers, check_responder};
+use super::node_status::{NodeResponses, check_responder};
 use super::status_report_store::StatusReports;
 
 /// Changes within this time share one report.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// How often a node looks for changes that it is not notified of, such as a program that stopped listening.
-const REFRESH: Duration = Duration::from_secs(3);
+/// Interval at which a node polls for changes that trigger no notification, such as a program that stopped listening.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the leader updates its subscriptions and retries failed ones.
-const RESUBSCRIBE: Duration = Duration::from_secs(1);
-/// Delay before retrying a node whose release does not report.
-const UNSUPPORTED: Duration = Duration::from_secs(30);
+const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay before retrying a node whose release does not support status reports.
+const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Removes a node's report when its subscription ends, for whatever reason.
 struct Subscription<'a>(&'a StatusReports, NodeId);
@@ -39,36 +40,39 @@ impl Drop for Subscription<'_> {
 }
 
 impl FleetHandle {
-    /// The status of every member, taken from the leader's reports where possible.
-    pub(crate) async fn statuses(&self) -> Answers {
+    /// Returns the status of every member, taken from the leader's reports where possible.
+    pub(crate) async fn collect_statuses(&self) -> NodeResponses {
         let (reporting, direct) = self.partition_members();
         let reported = async {
-            let mut reports =
-                if reporting.is_empty() { BTreeMap::new() } else { self.leaders_reports().await };
+            let mut reports = if reporting.is_empty() {
+                BTreeMap::new()
+            } else {
+                self.fetch_leader_reports().await
+            };
             reports.remove(&self.identity.id.0);
             let (known, missing): (Vec<Member>, Vec<Member>) =
                 reporting.into_iter().partition(|member| reports.contains_key(&member.id.0));
-            let mut answers = self.answers_of(missing).await;
-            answers
+            let mut responses = self.query_nodes(missing).await;
+            responses
                 .extend(known.iter().filter_map(|it| Some((it.id, Ok(reports.remove(&it.id.0)?)))));
-            answers
+            responses
         };
-        let (mut answers, reported) = tokio::join!(self.answers_of(direct), reported);
-        answers.extend(reported);
-        answers
+        let (mut responses, reported) = tokio::join!(self.query_nodes(direct), reported);
+        responses.extend(reported);
+        responses
     }
 
-    /// This node's reports by node ID, without those of nodes that have stopped answering Raft's heartbeats.
+    /// Returns the stored reports by node ID, except those of nodes that no longer respond to Raft heartbeats.
     pub(crate) fn current_reports(&self) -> BTreeMap<u64, SelfResponse> {
-        let heard = self.raft.status.borrow().heard.clone();
+        let reachable = self.raft.status.borrow().heard.clone();
         let reports = self.reports.lock();
-        let current = reports.iter().filter(|(id, _)| heard.contains(id));
+        let current = reports.iter().filter(|(id, _)| reachable.contains(id));
         current.map(|(id, report)| (id.0, report.clone())).collect()
     }
 
-    /// Empty if there is no leader, or if it is too old or too slow.
-    async fn leaders_reports(&self) -> BTreeMap<u64, SelfResponse> {
-        let (state, leader) = (self.applied(), self.raft.status.borrow().leader);
+    /// Fetches the reports stored on the leader. Empty if there is no leader, or if the leader is too old or too slow.
+    async fn fetch_leader_reports(&self) -> BTreeMap<u64, SelfResponse> {
+        let (state, leader) = (self.applied_state(), self.raft.status.borrow().leader);
         let Some(leader) = leader.and_then(|id| state.member(id)) else { return BTreeMap::new() };
         if leader.id == self.identity.id {
             return self.current_reports();
@@ -81,15 +85,16 @@ impl FleetHandle {
         }
     }
 
-    /// The members that report to the leader, and those that are asked directly.
+    /// Splits the members into those that report to the leader and those that are queried directly.
     fn partition_members(&self) -> (Vec<Member>, Vec<Member>) {
-        let (state, voters) = (self.applied(), self.raft.status.borrow().voters.clone());
+        let (state, voters) = (self.applied_state(), self.raft.status.borrow().voters.clone());
         state.members().cloned().partition(|it| !it.is_director() && !voters.contains(&it.id))
     }
 }
 
-/// This node's status now, and again whenever it differs. `reconciled` signals a change of the reconciler's report.
-pub(crate) fn stream<T: Send + Sync>(
+/// Streams this node's status: once immediately, then on every change. `reconciled` signals a change of the
+/// reconciler's report.
+pub(crate) fn stream_own_status<T: Send + Sync>(
     fleet: FleetHandle,
     reconciled: watch::Receiver<T>,
 ) -> impl Stream<Item = SelfResponse> + Send {
@@ -105,14 +110,14 @@ pub(crate) fn stream<T: Send + Sync>(
                             changed = reconciled.changed() => changed,
                         }
                     };
-                    if let Ok(changed) = timeout(REFRESH, change).await {
+                    if let Ok(changed) = timeout(POLL_INTERVAL, change).await {
                         changed.ok()?;
                         sleep(DEBOUNCE).await;
                     }
                 }
                 applied.mark_unchanged();
                 reconciled.mark_unchanged();
-                // The clock differs every time, and a stored reading of it would be misleading.
+                // Omit the clock reading: it differs every time, and a stored reading would be misleading.
                 let status = SelfResponse { unix_ms: 0, ..fleet.local.status() };
                 if last.as_ref() != Some(&status) {
                     return Some((status.clone(), (fleet, applied, reconciled, Some(status))));
@@ -122,27 +127,28 @@ pub(crate) fn stream<T: Send + Sync>(
     )
 }
 
-/// Collects reports whenever this node leads, until `shutdown` is cancelled.
-pub(crate) async fn collect(fleet: FleetHandle, shutdown: CancellationToken) {
-    leader_task::run(fleet.raft.clone(), shutdown, |_, _| subscribe_to_all(&fleet)).await;
+/// Collects reports whenever this node is the leader, until `shutdown` is cancelled.
+pub(crate) async fn run_collector(fleet: FleetHandle, shutdown: CancellationToken) {
+    leader_task::run_while_leader(fleet.raft.clone(), shutdown, |_, _| subscribe_to_all(&fleet))
+        .await;
 }
 
 async fn subscribe_to_all(fleet: &FleetHandle) {
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<NodeId, AbortHandle> = BTreeMap::new();
-    let mut ticks = interval(RESUBSCRIBE);
+    let mut ticks = interval(RESUBSCRIBE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         while tasks.try_join_next().is_some() {}
-        let mut before = std::mem::take(&mut running);
+        let mut previous = std::mem::take(&mut running);
         for member in fleet.partition_members().0 {
             let id = member.id;
-            let task = before.remove(&id).filter(|task| !task.is_finished());
+            let task = previous.remove(&id).filter(|task| !task.is_finished());
             running
                 .insert(id, task.unwrap_or_else(|| tasks.spawn(subscribe(fleet.clone(), member))));
         }
-        before.values().for_each(AbortHandle::abort);
+        previous.values().for_each(AbortHandle::abort);
     }
 }
 
@@ -158,6 +164,6 @@ async fn subscribe(fleet: FleetHandle, member: Member) {
         Ok::<(), Status>(())
     };
     if receive.await.is_err_and(|status| status.code() == Code::Unimplemented) {
-        sleep(UNSUPPORTED).await;
+        sleep(UNSUPPORTED_RETRY_DELAY).await;
     }
 }

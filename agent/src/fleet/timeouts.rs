@@ -1,32 +1,33 @@
-//! How long other nodes are waited for.
+//! Timeouts for calls to other nodes.
 
 use std::time::Duration;
 
 use lvsmesh_core::lease::Timing;
 
-/// Derived from the lease's timing, which says how slow the machines and the network are.
+/// Timeouts derived from the lease timing, which reflects the latency of the machines and the network.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// How long a leader is looked for: several elections, but not so long that nobody would wait for the answer "no quorum".
+    /// Maximum time to wait for a leader: enough for several elections, but short enough that a user waits for the "no
+    /// quorum" error.
     pub leader: Duration,
-    /// How long a node may take to say how it is. Everybody who asks for the status waits for the slowest.
+    /// Timeout of a status request to one node. A status query of the fleet waits for the slowest node.
     pub answer: Duration,
-    /// Between two changes of who votes: two beats, so that the lease is renewed under the one before the next. Across two changes without a
-    /// renewal between them no lease stands.
+    /// Minimum time between two changes of the voters: two heartbeat intervals, so that the lease is renewed in
+    /// between. A lease does not survive two changes without a renewal.
     pub settle: Duration,
 }
 
 impl From<&Timing> for Timeouts {
     fn from(timing: &Timing) -> Self {
-        let span = timing.longest();
+        let longest = timing.longest();
         Self {
-            leader: Duration::from_secs(4) + span.promise * 3,
-            answer: Duration::from_secs(1).max(span.promise * 2),
-            settle: span.beat * 2,
+            leader: Duration::from_secs(4) + longest.promise * 3,
+            answer: Duration::from_secs(1).max(longest.promise * 2),
+            settle: longest.beat * 2,
         }
     }
 }
 
-// Names of earlier releases.
+// Names of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use Timeouts as Pace;

@@ -1,18 +1,18 @@
-//! Voters that have announced a clean stop, as the leader knows them.
+//! The leader's record of voters that have announced a clean shutdown.
 
 use std::collections::BTreeMap;
 
 use lvsmesh_core::model::NodeId;
 use tokio::sync::watch;
 
-/// One node's announcement.
+/// A voter's request to be demoted because its agent is stopping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resignation {
-    /// The run of its agent that is stopping. The next one gets the vote back.
+    /// Incarnation of the stopping agent. The next incarnation gets the vote back.
     pub incarnation: u64,
-    /// It has no vote, and no change is under way that would give it one.
+    /// Whether the node has lost its vote, and no pending change would restore it.
     pub done: bool,
 }
 
-/// By node. [`crate::controllers::membership`] acts on them.
+/// Demotion requests by node. [`crate::controllers::membership`] processes them.
 pub type Resignations = watch::Sender<BTreeMap<NodeId, Resignation>>;

@@ -2,11 +2,11 @@
 
 use tokio::sync::watch;
 
-/// Wakes the receivers only if the value is new.
-pub(crate) fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|known| {
-        *known != value && {
-            *known = value;
+/// Stores `value`, and wakes the receivers only if it differs from the current value.
+pub(crate) fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| {
+        *current != value && {
+            *current = value;
             true
         }
     });

@@ -24,7 +24,7 @@ pub async fn answer(
     request: ProbeRequest,
 ) -> Result<ProbeResponse, CallError> {
     let (check, real_server) = read(&fleet.identity.fleet, request)?;
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
     if !own.contains(&real_server.address) {
         return Err(wrong(format!("{} is not an address of this node", real_server.address)));
@@ -44,7 +44,7 @@ pub async fn second_opinion(
     request: &SecondOpinionRequest,
 ) -> Result<ProbeResponse, CallError> {
     let SecondOpinionRequest { pool, real_server, position } = request;
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     // It may have the address that the leader knows for a dead director.
     if !state.member(fleet.identity.id).is_some_and(|own| own.is_director()) {
         return Err(CallError::NotDirector { action: "give a second opinion".to_owned() });

@@ -17,7 +17,7 @@ use crate::raft::Applied;
 
 /// Runs while this node leads or holds, until `shutdown` is cancelled.
 pub async fn run(serving: ServedState, shutdown: CancellationToken) {
-    leader_task::serve_while(ServedState::runs_checks, serving, shutdown, lead).await;
+    leader_task::run_while(ServedState::runs_health_checks, serving, shutdown, lead).await;
 }
 
 async fn lead<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::checks::{CheckResources, Checks};
 use super::running_probes::InFlight;
 use crate::fleet::served_state::ServedState;
-use crate::fleet::watch_channel::publish;
+use crate::fleet::watch_channel::send_if_changed;
 use crate::raft::Applied;
 
 /// How often what was found is compared with what the fleet knows.
@@ -53,13 +53,13 @@ async fn until_needed(serving: &ServedState, own: NodeId, wanted: bool) {
         let now = Arc::clone(&state.borrow_and_update().state);
         let director = now.member(own).is_some_and(Member::is_director);
         let routed = now.document().routed().next().is_some();
-        let decides = serving.runs_checks();
+        let decides = serving.runs_health_checks();
         if (director && (routed || !decides)) == wanted {
             return;
         }
         tokio::select! {
             Ok(()) = state.changed() => {}
-            () = serving.until(ServedState::runs_checks, !decides) => {}
+            () = serving.wait_until(ServedState::runs_health_checks, !decides) => {}
         }
     }
 }
@@ -88,9 +88,9 @@ async fn follow(
             }
             _ = looks.tick() => {
                 let opinion = opinions.look(&checks.rounds, checks.now());
-                publish(shown, opinion);
+                send_if_changed(shown, opinion);
                 let earlier = Arc::clone(&routed.borrow().failures);
-                publish(routed, opinions.routed(&checks.rounds, &earlier, checks.now()));
+                send_if_changed(routed, opinions.routed(&checks.rounds, &earlier, checks.now()));
             }
             _changes = probes.step(&mut checks) => {}
         }

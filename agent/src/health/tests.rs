@@ -12,7 +12,7 @@ use super::probe::{Probe, ProbeKind, made};
 use super::*;
 use crate::fixtures::ReservedPort;
 use crate::fixtures::{LVS_1, TestFleet, document};
-use crate::fleet::leader_task::while_leading;
+use crate::fleet::leader_task::drive_while_leading;
 use crate::raft::RaftStatus;
 use crate::transport::channels::Channels;
 use crate::transport::dial::Connector;
@@ -98,7 +98,8 @@ async fn a_real_server_goes_down_and_comes_back_by_itself() {
     let at = port.address();
     let log = Log::new(probed(at));
     let (_status, seen) = watch::channel(leads(true));
-    let task = tokio::spawn(while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
+    let task =
+        tokio::spawn(drive_while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
     let fault = log.until(at, true).await.unwrap();
     assert_eq!(fault, format!("connecting to {at}: Connection refused (2 probes in a row)"));
 
@@ -113,7 +114,8 @@ async fn a_follower_probes_nothing_and_a_deposed_leader_stops() {
     let at = listener.local_addr().unwrap();
     let log = Log::new(probed(at));
     let (status, seen) = watch::channel(leads(false));
-    let task = tokio::spawn(while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
+    let task =
+        tokio::spawn(drive_while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
     // Five intervals without a probe.
     assert!(timeout(Duration::from_millis(100), listener.accept()).await.is_err());
 
@@ -142,7 +144,8 @@ async fn a_new_leader_keeps_what_is_replicated_until_a_probe_decides() {
     let entries = || log.fleet.lock().unwrap().state.applied();
     let before = entries();
     let (_status, seen) = watch::channel(leads(true));
-    let task = tokio::spawn(while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
+    let task =
+        tokio::spawn(drive_while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
     sleep(Duration::from_millis(200)).await;
     assert_eq!(log.until(at, true).await.as_deref(), Some(known.as_str()));
     assert_eq!(entries(), before, "still down is no news");
@@ -159,7 +162,8 @@ async fn a_verdict_that_was_not_taken_is_proposed_again() {
     let log = Log::new(probed(at));
     *log.refusing.lock().unwrap() = true;
     let (_status, seen) = watch::channel(leads(true));
-    let task = tokio::spawn(while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
+    let task =
+        tokio::spawn(drive_while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
     sleep(Duration::from_millis(200)).await;
     *log.refusing.lock().unwrap() = false;
     log.until(at, true).await;
@@ -238,7 +242,8 @@ async fn a_hundred_pools_with_one_real_server_cost_it_one_probe_each_interval() 
     let log = Log::new(document);
     let (_status, seen) = watch::channel(leads(true));
     let started = Instant::now();
-    let task = tokio::spawn(while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
+    let task =
+        tokio::spawn(drive_while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
     let mut probes = 0;
     while started.elapsed() < interval * 5 {
         probes += u32::from(timeout(interval, listener.accept()).await.is_ok());
@@ -267,7 +272,7 @@ async fn probes_that_get_no_answer_leave_room_for_others() {
     let log = Log::new(document);
     let (_status, seen) = watch::channel(leads(true));
     let one = |log, state| lead(log, state, checks(), 1);
-    let task = tokio::spawn(while_leading(log.clone(), log.state.subscribe(), seen, one));
+    let task = tokio::spawn(drive_while_leading(log.clone(), log.state.subscribe(), seen, one));
     log.until(at, true).await;
     timeout(Duration::from_secs(20), answering.accept()).await.expect("its turn comes").unwrap();
     task.abort();

@@ -1,6 +1,5 @@
-//! The identity file, which `init` and `join` create in the data directory: it makes this machine a node.
-//!
-//! *In*: the data directory. *Out*: id, name, fleet and the fleet's lease key, or a refusal that names `init` and `join`.
+//! The identity file, which `init` and `join` create in the data directory. It makes this machine a node, and contains
+//! the node's ID and name, and the fleet's name and lease key.
 
 use std::fs;
 use std::io;
@@ -13,80 +12,70 @@ use serde::{Deserialize, Serialize};
 use super::private_file;
 use crate::transport::lease_hmac::LeaseKey;
 
-const FILE: &str = "identity.toml";
-const HEADER: &str = "# Written by `lvs-agent init` or `lvs-agent join`. Contains the fleet's lease key. Do not edit it or copy it to another machine.\n";
+const FILE_NAME: &str = "identity.toml";
+const FILE_HEADER: &str = "# Written by `lvs-agent init` or `lvs-agent join`. Contains the fleet's lease key. Do not edit it or copy it to another machine.\n";
 
-/// Who this node is.
+/// This node's persistent identity in its fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Given by the leader, never used again once the node is removed.
+    /// Assigned by the leader, and never reused after the node is removed.
     pub id: NodeId,
-    /// The name it was admitted under.
+    /// The name under which the node joined.
     pub name: NodeName,
     /// The fleet's name.
     pub fleet: String,
-    /// Authenticates lease datagrams.
+    /// HMAC key for lease datagrams.
     pub lease_key: LeaseKey,
-    /// Others that do so while one replaces another; none at other times.
+    /// Additional lease keys that are valid during a key rotation. Empty at other times.
     pub more_lease_keys: Vec<LeaseKey>,
-    /// How often the fleet was started anew from a survivor; nodes of another epoch are not believed.
+    /// Number of times that the fleet was recovered from a surviving node. Nodes of another epoch are rejected.
     pub epoch: u64,
 }
 
-/// A lease key from the kernel's random number generator.
+/// Generates a lease key with the kernel's random number generator.
 ///
 /// # Errors
 ///
-/// If the kernel gives no random numbers.
+/// If the random number generator fails.
 pub fn random_key() -> io::Result<LeaseKey> {
     let mut secret = [0; 32];
     getrandom::fill(&mut secret).map_err(io::Error::other)?;
     Ok(LeaseKey { id: 1, secret })
 }
 
-/// The bits for a fleet ID.
+/// Generates the random bits of a fleet ID.
 pub(crate) fn random_bits() -> io::Result<u128> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(u128::from_be_bytes(bytes))
 }
 
-/// Why a node has no identity, or cannot be given one.
+/// Why a node's identity cannot be loaded or created.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The machine was never made a node.
+    /// The machine has not joined a fleet.
     #[error("no node identity in {}: this machine has not joined a fleet", dir.display())]
     Absent { dir: PathBuf },
-    /// The machine is a node already.
+    /// The machine already has an identity.
     #[error("{} already has the identity of node `{name}` of fleet `{fleet}`", dir.display())]
-    Present {
-        dir: PathBuf,
-        name: NodeName,
-        /// Its fleet.
-        fleet: String,
-    },
-    /// The file is incomplete or was changed.
+    Present { dir: PathBuf, name: NodeName, fleet: String },
+    /// The identity file is incomplete or invalid.
     #[error("{} is corrupt: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    /// Others may read the lease key.
+    /// Other users can read the lease key.
     #[error("{} contains the fleet's lease key and is readable by other users (mode {mode:04o}, expected 0600)", path.display())]
-    Exposed {
-        path: PathBuf,
-        /// Its permissions.
-        mode: u32,
-    },
-    /// `agent.toml` has another name.
+    Exposed { path: PathBuf, mode: u32 },
+    /// The name in `agent.toml` differs from the name in the identity file.
     #[error("agent.toml names this node `{configured}`, but it joined as `{admitted}`")]
     Renamed {
         /// `name` in `agent.toml`.
         configured: NodeName,
-        /// The identity's.
+        /// The name in the identity file.
         admitted: NodeName,
     },
-    /// The disk.
     #[error("cannot {doing} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
         path: PathBuf,
         #[source]
@@ -95,7 +84,7 @@ pub enum IdentityError {
 }
 
 impl IdentityError {
-    /// What to do about it.
+    /// Returns a suggested remedy for the operator, if there is one.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -114,19 +103,19 @@ impl IdentityError {
     }
 }
 
-/// The file's layout.
+/// On-disk format of the identity file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored {
+struct IdentityFile {
     id: u64,
     name: String,
     fleet: String,
     lease_key_id: u32,
     lease_key: String,
-    /// Left out while it is 0, which every release reads.
+    /// Omitted while 0, so that every release can read the file.
     #[serde(default, skip_serializing_if = "is_zero")]
     epoch: u64,
-    /// As the one above: id and secret.
+    /// The ID and hex-encoded secret of each additional lease key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     more_lease_keys: Vec<(u32, String)>,
 }
@@ -137,11 +126,11 @@ const fn is_zero(number: &u64) -> bool {
 }
 
 impl Identity {
-    /// Reads the identity that a node of this name was given.
+    /// Loads the identity from `dir`, and checks that it belongs to the node `name`.
     ///
     /// # Errors
     ///
-    /// If there is none, it is damaged, others may read it, or it is another name's.
+    /// If the file is missing, corrupt or readable by other users, or contains another name.
     pub fn load(dir: &Path, name: &str) -> Result<Self, IdentityError> {
         let identity = Self::read(dir)?.ok_or(IdentityError::Absent { dir: dir.to_owned() })?;
         if identity.name != name {
@@ -153,12 +142,12 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Refuses if there is an identity already, and makes the data directory, which only its owner may enter.
+    /// Checks that `dir` has no identity yet, and creates it with access for the owner only.
     ///
     /// # Errors
     ///
-    /// If there is one, or the directory cannot be made.
-    pub fn make_room(dir: &Path) -> Result<(), IdentityError> {
+    /// If an identity exists, or the directory cannot be created.
+    pub fn prepare_data_dir(dir: &Path) -> Result<(), IdentityError> {
         if let Some(Self { name, fleet, .. }) = Self::read(dir)? {
             return Err(IdentityError::Present { dir: dir.to_owned(), name, fleet });
         }
@@ -169,40 +158,40 @@ impl Identity {
             .map_err(|source| IdentityError::Io { doing: "make", path: dir.to_owned(), source })
     }
 
-    /// Writes the file, whole or not at all; it is on the disk when this returns. This is the last step of `init` and `join`, so that after a power cut
-    /// the machine is either a node or not.
+    /// Writes the identity file atomically and durably. This is the last step of `init` and `join`, so that a power
+    /// failure never leaves a partly initialized node.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
+    /// If the file cannot be written.
     pub fn store(&self, dir: &Path) -> Result<(), IdentityError> {
-        let stored = Stored {
+        let stored = IdentityFile {
             id: self.id.0,
             name: self.name.clone(),
             fleet: self.fleet.clone(),
             lease_key_id: self.lease_key.id,
-            lease_key: hex(&self.lease_key.secret),
+            lease_key: encode_hex(&self.lease_key.secret),
             epoch: self.epoch,
             more_lease_keys: self
                 .more_lease_keys
                 .iter()
-                .map(|key| (key.id, hex(&key.secret)))
+                .map(|key| (key.id, encode_hex(&key.secret)))
                 .collect(),
         };
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         toml::to_string(&stored)
             .map_err(io::Error::other)
-            .and_then(|text| private_file::write(&path, &format!("{HEADER}{text}")))
+            .and_then(|text| private_file::write(&path, &format!("{FILE_HEADER}{text}")))
             .map_err(|source| IdentityError::Io { doing: "write", path, source })
     }
 
-    /// Removes the file; nothing happens if there is none.
+    /// Removes the identity file if it exists.
     ///
     /// # Errors
     ///
-    /// If it is there and stays.
+    /// If the file exists and cannot be removed.
     pub fn remove(dir: &Path) -> Result<(), IdentityError> {
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         match fs::remove_file(&path) {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 Err(IdentityError::Io { doing: "remove", path, source })
@@ -212,45 +201,45 @@ impl Identity {
     }
 
     fn read(dir: &Path) -> Result<Option<Self>, IdentityError> {
-        let path = dir.join(FILE);
-        let failed = |source| IdentityError::Io { doing: "read", path: path.clone(), source };
+        let path = dir.join(FILE_NAME);
+        let read_error = |source| IdentityError::Io { doing: "read", path: path.clone(), source };
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(read_error(error)),
         };
-        let mode = fs::metadata(&path).map_err(failed)?.permissions().mode() & 0o7777;
+        let mode = fs::metadata(&path).map_err(read_error)?.permissions().mode() & 0o7777;
         if mode & 0o077 != 0 {
             return Err(IdentityError::Exposed { path, mode });
         }
         let damaged = |reason: String| IdentityError::Damaged { path: path.clone(), reason };
-        let stored =
-            toml::from_str::<Stored>(&text).map_err(|error| damaged(error.message().to_owned()))?;
+        let stored = toml::from_str::<IdentityFile>(&text)
+            .map_err(|error| damaged(error.message().to_owned()))?;
         if stored.id == 0 {
             return Err(damaged("invalid node ID 0".to_owned()));
         }
-        let key = |id, secret: &str| {
-            let secret = unhex(secret)
+        let parse_key = |id, secret: &str| {
+            let secret = decode_hex_key(secret)
                 .ok_or_else(|| damaged("lease_key is not 64 hexadecimal digits".to_owned()))?;
             Ok(LeaseKey { id, secret })
         };
-        let more = stored.more_lease_keys.iter().map(|(id, secret)| key(*id, secret));
+        let more_keys = stored.more_lease_keys.iter().map(|(id, secret)| parse_key(*id, secret));
         Ok(Some(Self {
             id: NodeId(stored.id),
             name: stored.name,
             fleet: stored.fleet,
-            lease_key: key(stored.lease_key_id, &stored.lease_key)?,
-            more_lease_keys: more.collect::<Result<_, _>>()?,
+            lease_key: parse_key(stored.lease_key_id, &stored.lease_key)?,
+            more_lease_keys: more_keys.collect::<Result<_, _>>()?,
             epoch: stored.epoch,
         }))
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn encode_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn unhex(text: &str) -> Option<[u8; 32]> {
+fn decode_hex_key(text: &str) -> Option<[u8; 32]> {
     let mut bytes = [0; 32];
     if text.len() != 64 || !text.is_ascii() {
         return None;
@@ -265,7 +254,7 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
 mod tests {
     use super::*;
 
-    fn identity() -> Identity {
+    fn sample_identity() -> Identity {
         Identity {
             id: NodeId(3),
             name: "lvs-1".into(),
@@ -277,19 +266,19 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_is_read_back_and_nobody_else_may_read_it() {
+    fn stored_identity_round_trips_and_has_mode_0600() {
         let dir = tempfile::tempdir().unwrap();
-        let identity = identity();
+        let identity = sample_identity();
         identity.store(dir.path()).unwrap();
 
         assert_eq!(Identity::load(dir.path(), "lvs-1").unwrap(), identity);
-        let mode = fs::metadata(dir.path().join(FILE)).unwrap().permissions().mode();
+        let mode = fs::metadata(dir.path().join(FILE_NAME)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a leftover stays behind");
     }
 
     #[test]
-    fn a_machine_without_identity_is_told_of_init_and_join() {
+    fn missing_identity_hint_mentions_init_and_join() {
         let dir = tempfile::tempdir().unwrap();
         let error = Identity::load(dir.path(), "lvs-1").unwrap_err();
         assert!(matches!(error, IdentityError::Absent { .. }));
@@ -300,17 +289,17 @@ mod tests {
     #[test]
     fn an_identity_is_never_overwritten() {
         let dir = tempfile::tempdir().unwrap();
-        Identity::make_room(&dir.path().join("a/b")).unwrap();
-        identity().store(dir.path()).unwrap();
-        let error = Identity::make_room(dir.path()).unwrap_err();
+        Identity::prepare_data_dir(&dir.path().join("a/b")).unwrap();
+        sample_identity().store(dir.path()).unwrap();
+        let error = Identity::prepare_data_dir(dir.path()).unwrap_err();
         assert!(matches!(error, IdentityError::Present { .. }), "{error}");
     }
 
     #[test]
-    fn what_cannot_be_trusted_is_refused() {
+    fn renamed_exposed_or_corrupt_identity_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(FILE);
-        identity().store(dir.path()).unwrap();
+        let path = dir.path().join(FILE_NAME);
+        sample_identity().store(dir.path()).unwrap();
 
         let error = Identity::load(dir.path(), "lvs-2").unwrap_err();
         assert!(matches!(error, IdentityError::Renamed { .. }), "{error}");

@@ -1,6 +1,6 @@
-//! Whether programs listen where clients' packets arrive, if this machine is a real server.
+//! Checks, on a real server, that a process listens on each address where client traffic arrives.
 //!
-//! *In*: the state, and the kernel's lists of sockets. *Out*: where nothing listens. What cannot be found out is not missed.
+//! Compares the replicated state with the kernel's socket lists. An address that cannot be checked is not reported.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,42 +12,45 @@ use lvsmesh_core::model::{NodeId, Protocol};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::socket_listing::listening;
 
-/// What was found stands for so long: a leader that moves the VIPs asks many times a second.
-const FRESH: Duration = Duration::from_secs(1);
+/// Time for which a result is cached, because a leader queries the status many times a second during a handover.
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// What was found last. Cheap to clone.
+/// Finds addresses without a listening process, and caches the result. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Listeners(Arc<Mutex<Option<Found>>>);
+pub struct Listeners(Arc<Mutex<Option<CachedResult>>>);
 
-/// Where nothing listened at that moment.
-type Found = (Instant, Vec<ListenAddress>);
+/// The time of a check, and the addresses that had no listener.
+type CachedResult = (Instant, Vec<ListenAddress>);
 
 impl Listeners {
-    /// Where nothing listens on that node, which is this one.
-    pub(crate) fn unheard(&self, state: &State, node: NodeId) -> Vec<ListenAddress> {
+    /// Returns the service addresses on which no local process listens. `node` is this node's ID.
+    pub(crate) fn missing_listeners(&self, state: &State, node: NodeId) -> Vec<ListenAddress> {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, unheard)) = &*last
-            && at.elapsed() < FRESH
+        if let Some((checked_at, missing)) = &*last
+            && checked_at.elapsed() < CACHE_TTL
         {
-            return unheard.clone();
+            return missing.clone();
         }
-        let doors = state.member(node).map(|member| doors(state, member)).unwrap_or_default();
+        let listen_addresses =
+            state.member(node).map(|member| doors(state, member)).unwrap_or_default();
         let mut sockets: BTreeMap<Protocol, Option<Vec<SocketAddr>>> = BTreeMap::new();
-        let mut unheard = Vec::new();
-        for door in doors {
-            let sockets = sockets.entry(door.protocol).or_insert_with(|| open(door.protocol));
+        let mut missing = Vec::new();
+        for address in listen_addresses {
+            let sockets = sockets
+                .entry(address.protocol)
+                .or_insert_with(|| listening_addresses(address.protocol));
             let Some(sockets) = sockets else { continue };
-            if !sockets.iter().any(|socket| takes(*socket, door.at)) {
-                unheard.push(door);
+            if !sockets.iter().any(|socket| takes(*socket, address.at)) {
+                missing.push(address);
             }
         }
-        *last = Some((Instant::now(), unheard.clone()));
-        unheard
+        *last = Some((Instant::now(), missing.clone()));
+        missing
     }
 }
 
-/// Every socket that takes what clients send; `None`: the kernel does not say.
-fn open(protocol: Protocol) -> Option<Vec<SocketAddr>> {
+/// Returns the addresses of all listening sockets of `protocol`, or `None` if they cannot be listed.
+fn listening_addresses(protocol: Protocol) -> Option<Vec<SocketAddr>> {
     match protocol {
         Protocol::Tcp => listening(true),
         Protocol::Udp => listening(false),
@@ -62,13 +65,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_says_where_programs_listen() {
+    fn open_tcp_and_udp_sockets_are_listed_until_closed() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let datagrams = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let (tcp, udp) = (listener.local_addr().unwrap(), datagrams.local_addr().unwrap());
-        assert!(open(Protocol::Tcp).unwrap().contains(&tcp));
-        assert!(open(Protocol::Udp).unwrap().contains(&udp));
+        let udp_socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let (tcp, udp) = (listener.local_addr().unwrap(), udp_socket.local_addr().unwrap());
+        assert!(listening_addresses(Protocol::Tcp).unwrap().contains(&tcp));
+        assert!(listening_addresses(Protocol::Udp).unwrap().contains(&udp));
         drop(listener);
-        assert!(!open(Protocol::Tcp).unwrap().contains(&tcp));
+        assert!(!listening_addresses(Protocol::Tcp).unwrap().contains(&tcp));
     }
 }

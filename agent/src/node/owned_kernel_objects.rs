@@ -1,8 +1,9 @@
-//! The owner record: what this agent put into its machine's kernel, on disk *before* it is put there.
+//! The owner record: lists the kernel objects that this agent created. Each is written to disk *before* it is created.
 //!
-//! A restarted agent reads it to tell its own services from an operator's. It is written to a new file, which is then renamed, so that a power cut leaves
-//! the old record or the new one. A record that lists too much is harmless, because removing what is not there is no error. One that lists too little
-//! would make our own services look foreign.
+//! A restarted agent reads the record to distinguish its own services from an operator's. The record is written to a
+//! new file and then renamed, so that a power failure leaves either the old or the new record. Listing too much is
+//! harmless, because removing a missing object is not an error. Listing too little would make the agent's own services
+//! look foreign.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -16,50 +17,44 @@ use lvsmesh_core::plan::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Name of the record below the data directory.
+/// File name of the record in the data directory.
 pub const FILE: &str = "owned.json";
 
-/// Its name below the run directory.
-const SPARE: &str = "owned.spare.json";
+/// File name of the fallback record in the run directory.
+const FALLBACK_FILE: &str = "owned.spare.json";
 
-/// The form that this version writes.
+/// The format version that this release writes.
 const VERSION: u32 = 1;
 
-/// The record of one data directory.
+/// Reads and writes the file that lists the kernel objects that this agent created.
 #[derive(Clone, Debug)]
 pub struct OwnerRecord {
     path: PathBuf,
-    /// Takes the record while the disk does not; newer than that one whenever it exists.
-    spare: Option<PathBuf>,
+    /// Path used while the data directory cannot be written. If this file exists, it is newer than the one at `path`.
+    fallback_path: Option<PathBuf>,
 }
 
 /// Why the record could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum OwnedError {
-    /// It cannot be read.
     #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
-    /// It is incomplete or was changed.
+    /// The record is incomplete or invalid.
     #[error("{} is corrupt", path.display())]
-    Damaged {
-        path: PathBuf,
-        /// What is wrong with it.
-        source: serde_json::Error,
-    },
-    /// A newer version of the program wrote it.
+    Damaged { path: PathBuf, source: serde_json::Error },
+    /// A newer release wrote the record.
     #[error("{} has format version {found}; this agent supports up to {VERSION}", path.display())]
     Newer {
         path: PathBuf,
-        /// Its form.
+        /// The record's format version.
         found: u32,
     },
-    /// It could not be replaced.
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
 }
 
 impl OwnedError {
-    /// What an operator can do about it.
+    /// Returns a suggested remedy for the operator.
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
@@ -81,25 +76,30 @@ impl OwnedError {
 }
 
 impl OwnerRecord {
-    /// The record below a data directory, which must exist by the first [`Self::store`].
+    /// Returns the record in `data_dir`. The directory must exist before the first [`Self::store`].
     #[must_use]
-    pub fn below(data_dir: &Path) -> Self {
-        Self { path: data_dir.join(FILE), spare: None }
+    pub fn in_data_dir(data_dir: &Path) -> Self {
+        Self { path: data_dir.join(FILE), fallback_path: None }
     }
 
-    /// Falls back to the run directory while the data directory cannot be written. That lasts until a reboot, as the kernel's state does.
+    /// Falls back to `run_dir` while the data directory cannot be written. The fallback record lasts until a reboot, as
+    /// the kernel state does.
     #[must_use]
-    pub fn or_below(self, run_dir: &Path) -> Self {
-        Self { spare: Some(run_dir.join(SPARE)), ..self }
+    pub fn with_fallback_dir(self, run_dir: &Path) -> Self {
+        Self { fallback_path: Some(run_dir.join(FALLBACK_FILE)), ..self }
     }
 
-    /// Reads what is ours; nothing if there is no record.
+    /// Loads the owned objects. Returns an empty set if there is no record.
     ///
     /// # Errors
     ///
-    /// If there is a record that cannot be read, is damaged, or is of a later form.
+    /// If the record is unreadable, is corrupt, or has a newer format version.
     pub fn load(&self) -> Result<Owned, OwnedError> {
-        let path = self.spare.as_ref().filter(|spare| spare.exists()).unwrap_or(&self.path);
+        let path = self
+            .fallback_path
+            .as_ref()
+            .filter(|fallback_path| fallback_path.exists())
+            .unwrap_or(&self.path);
         let bytes = match fs::read(path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Owned::default()),
@@ -114,35 +114,39 @@ impl OwnerRecord {
         Ok(record.into())
     }
 
-    /// Replaces the record; it is on the disk when this returns.
+    /// Replaces the record, and syncs it to disk.
     ///
     /// # Errors
     ///
-    /// If the file or its directory cannot be written. The old record is then still there.
+    /// If the file or its directory cannot be written. The old record then remains.
     pub fn store(&self, owned: &Owned) -> Result<(), OwnedError> {
-        let stored = match (Self::replace(&self.path, owned), &self.spare) {
-            (Ok(()), Some(spare)) if spare.exists() => fs::remove_file(spare),
-            (Err(error), Some(spare)) => Self::replace(spare, owned).or(Err(error)),
+        let stored = match (Self::write_atomically(&self.path, owned), &self.fallback_path) {
+            (Ok(()), Some(fallback_path)) if fallback_path.exists() => {
+                fs::remove_file(fallback_path)
+            }
+            (Err(error), Some(fallback_path)) => {
+                Self::write_atomically(fallback_path, owned).or(Err(error))
+            }
             (result, _) => result,
         };
         stored.map_err(|source| OwnedError::Write { path: self.path.clone(), source })
     }
 
-    fn replace(path: &Path, owned: &Owned) -> io::Result<()> {
+    fn write_atomically(path: &Path, owned: &Owned) -> io::Result<()> {
         let mut text = serde_json::to_vec_pretty(&Record::from(owned))?;
         text.push(b'\n');
-        let beside = path.with_extension("json.new");
-        let mut file = File::create(&beside)?;
+        let temp_path = path.with_extension("json.new");
+        let mut file = File::create(&temp_path)?;
         file.write_all(&text)?;
         file.sync_all()?;
-        fs::rename(&beside, path)?;
-        // The rename is only durable with its directory.
+        fs::rename(&temp_path, path)?;
+        // The rename is durable only after the directory is synced.
         let directory = path.parent().unwrap_or_else(|| Path::new("."));
         File::open(directory)?.sync_all()
     }
 }
 
-/// Read first, so that a newer form is reported as such and not as damage.
+/// Parsed first, so that a newer format is reported as such and not as corruption.
 #[derive(Deserialize)]
 struct Version {
     version: u32,
@@ -157,7 +161,7 @@ struct Record {
     sysctls: BTreeMap<String, Value>,
     /// Absent in records of earlier versions, as are the daemons.
     #[serde(default)]
-    timeouts: BTreeMap<Kind, Value>,
+    timeouts: BTreeMap<TimeoutKind, Value>,
     #[serde(default)]
     daemons: BTreeSet<Daemon>,
     #[serde(default)]
@@ -198,7 +202,7 @@ struct Route {
 
 #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "snake_case")]
-enum Kind {
+enum TimeoutKind {
     Tcp,
     TcpFin,
     Udp,
@@ -223,6 +227,7 @@ struct Daemon {
     ttl: u8,
 }
 
+/// A kernel setting that the agent changed: `before` is the original value, and `ours` the value that the agent set.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Value {
@@ -273,11 +278,11 @@ impl From<&Owned> for Record {
             timeouts: owned
                 .timeouts
                 .iter()
-                .map(|(which, &Raised { before, ours })| {
-                    let kind = match which {
-                        Timeout::Tcp => Kind::Tcp,
-                        Timeout::TcpFin => Kind::TcpFin,
-                        Timeout::Udp => Kind::Udp,
+                .map(|(timeout, &Raised { before, ours })| {
+                    let kind = match timeout {
+                        Timeout::Tcp => TimeoutKind::Tcp,
+                        Timeout::TcpFin => TimeoutKind::TcpFin,
+                        Timeout::Udp => TimeoutKind::Udp,
                     };
                     (kind, Value { before, ours })
                 })
@@ -327,12 +332,12 @@ impl From<Record> for Owned {
                 .timeouts
                 .into_iter()
                 .map(|(kind, Value { before, ours })| {
-                    let which = match kind {
-                        Kind::Tcp => Timeout::Tcp,
-                        Kind::TcpFin => Timeout::TcpFin,
-                        Kind::Udp => Timeout::Udp,
+                    let timeout = match kind {
+                        TimeoutKind::Tcp => Timeout::Tcp,
+                        TimeoutKind::TcpFin => Timeout::TcpFin,
+                        TimeoutKind::Udp => Timeout::Udp,
                     };
-                    (which, Raised { before, ours })
+                    (timeout, Raised { before, ours })
                 })
                 .collect(),
             daemons: record.daemons.into_iter().map(SyncDaemon::from).collect(),
@@ -433,7 +438,7 @@ impl From<Service> for ServiceKey {
 mod tests {
     use super::*;
 
-    fn everything() -> Owned {
+    fn owned_objects_of_every_kind() -> Owned {
         Owned {
             services: BTreeSet::from([
                 ServiceKey::Address {
@@ -483,22 +488,22 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_is_what_is_loaded() {
+    fn stored_record_round_trips() {
         let directory = tempfile::tempdir().unwrap();
-        let record = OwnerRecord::below(directory.path());
+        let record = OwnerRecord::in_data_dir(directory.path());
         assert_eq!(record.load().unwrap(), Owned::default(), "no record is an empty one");
 
-        record.store(&everything()).unwrap();
-        assert_eq!(record.load().unwrap(), everything());
+        record.store(&owned_objects_of_every_kind()).unwrap();
+        assert_eq!(record.load().unwrap(), owned_objects_of_every_kind());
         record.store(&Owned::default()).unwrap();
         assert_eq!(record.load().unwrap(), Owned::default());
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "nothing is left beside it");
     }
 
     #[test]
-    fn a_record_of_an_earlier_version_is_read() {
+    fn record_of_earlier_release_is_loaded() {
         let directory = tempfile::tempdir().unwrap();
-        let record = OwnerRecord::below(directory.path());
+        let record = OwnerRecord::in_data_dir(directory.path());
         let text = r#"{"version": 1, "services": [], "addresses": [{"interface": "lo", "address": "192.0.2.1"}], "sysctls": {}}"#;
         fs::write(directory.path().join(FILE), text).unwrap();
         let owned = record.load().unwrap();
@@ -507,15 +512,15 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_record_is_refused_by_name_and_says_what_to_do() {
+    fn truncated_record_is_rejected_with_path_and_hint() {
         let directory = tempfile::tempdir().unwrap();
-        let record = OwnerRecord::below(directory.path());
-        record.store(&everything()).unwrap();
+        let record = OwnerRecord::in_data_dir(directory.path());
+        record.store(&owned_objects_of_every_kind()).unwrap();
         let path = directory.path().join(FILE);
         let text = fs::read_to_string(&path).unwrap();
 
-        let whole = text.trim_end().len();
-        for cut in [0, 1, whole / 2, whole - 1] {
+        let full_len = text.trim_end().len();
+        for cut in [0, 1, full_len / 2, full_len - 1] {
             fs::write(&path, &text[..cut]).unwrap();
             let error = record.load().unwrap_err();
             assert!(matches!(error, OwnedError::Damaged { .. }), "cut at {cut}: {error}");
@@ -525,26 +530,26 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_a_later_form_is_not_called_damaged() {
+    fn newer_format_is_not_reported_as_corrupt() {
         let directory = tempfile::tempdir().unwrap();
-        let record = OwnerRecord::below(directory.path());
+        let record = OwnerRecord::in_data_dir(directory.path());
         fs::write(directory.path().join(FILE), r#"{"version": 2, "tunnels": []}"#).unwrap();
         assert!(matches!(record.load(), Err(OwnedError::Newer { found: 2, .. })));
     }
 
     #[test]
-    fn a_directory_that_is_not_there_is_an_error_with_the_path() {
+    fn store_in_missing_directory_fails_with_path() {
         let directory = tempfile::tempdir().unwrap();
-        let record = OwnerRecord::below(&directory.path().join("absent"));
-        let error = record.store(&everything()).unwrap_err();
+        let record = OwnerRecord::in_data_dir(&directory.path().join("absent"));
+        let error = record.store(&owned_objects_of_every_kind()).unwrap_err();
         assert!(error.to_string().contains("absent/owned.json"), "{error}");
     }
 
     #[test]
-    fn the_run_directory_takes_the_record_while_the_disk_does_not() {
+    fn record_falls_back_to_run_dir_while_data_dir_is_unwritable() {
         let (disk, run) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let data = disk.path().join("data");
-        let record = OwnerRecord::below(&data).or_below(run.path());
+        let record = OwnerRecord::in_data_dir(&data).with_fallback_dir(run.path());
         let owned = Owned { marks: true, ..Owned::default() };
         record.store(&owned).unwrap();
         assert_eq!(record.load().unwrap(), owned);

@@ -1,25 +1,26 @@
-//! Files that a unit of systemd keeps from the agent: they are there for everybody else, and "no such file" puzzles whoever looks.
+//! Explains "no such file" errors for files that exist but that the systemd unit hides from the agent.
 //!
-//! *In*: a path. *Out*: the unit's setting that hides it. The mounts of this process tell (`proc_pid_mountinfo(5)`): systemd puts an empty directory over what
-//! `ProtectHome=` and `InaccessiblePaths=` name, and one of its own over what `PrivateTmp=` does.
+//! The responsible setting is found in this process's mounts (`proc_pid_mountinfo(5)`). systemd mounts an empty
+//! directory over the paths of `ProtectHome=` and `InaccessiblePaths=`, and a private directory over those of
+//! `PrivateTmp=`.
 
 use std::path::Path;
 
-/// Why the agent cannot see that path, for the end of an error; `None`: the unit does not hide it.
+/// Returns an explanation to append to an error if the systemd unit hides `path`, and `None` otherwise.
 #[must_use]
-pub fn why(path: &Path) -> Option<String> {
+pub fn hidden_path_hint(path: &Path) -> Option<String> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
-    let (place, setting) = setting(&mounts, path)?;
+    let (mount_point, setting) = find_hiding_setting(&mounts, path)?;
     Some(format!(
-        "the systemd unit hides {place} from the agent ({setting}): move the file, or change the unit"
+        "the systemd unit hides {mount_point} from the agent ({setting}): move the file, or change the unit"
     ))
 }
 
-/// The directory that is hidden, and by what.
-fn setting<'a>(mounts: &'a str, path: &Path) -> Option<(&'a str, &'static str)> {
+/// Returns the hidden directory that contains `path`, and the unit setting that hides it.
+fn find_hiding_setting<'a>(mounts: &'a str, path: &Path) -> Option<(&'a str, &'static str)> {
     mounts.lines().find_map(|line| {
         let mut fields = line.split(' ').skip(3);
-        let (root, place) = (fields.next()?, fields.next()?);
+        let (root, mount_point) = (fields.next()?, fields.next()?);
         let setting = if root.ends_with("/systemd/inaccessible/dir") {
             "ProtectHome"
         } else if root.contains("/systemd-private-") {
@@ -27,15 +28,18 @@ fn setting<'a>(mounts: &'a str, path: &Path) -> Option<(&'a str, &'static str)> 
         } else {
             return None;
         };
-        path.starts_with(place).then_some((place, setting))
+        path.starts_with(mount_point).then_some((mount_point, setting))
     })
 }
+
+#[doc(hidden)]
+pub use hidden_path_hint as why;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Of an agent that Debian 12's systemd runs.
+    /// Mounts of an agent that runs under Debian 12's systemd.
     const MOUNTS: &str = "\
 571 433 8:1 / / ro,relatime shared:354 master:1 - ext4 /dev/sda1 rw
 610 571 0:25 /systemd/inaccessible/dir /home ro,nosuid,nodev,noexec shared:393 master:12 - tmpfs tmpfs rw,size=401952k,mode=755
@@ -45,7 +49,7 @@ mod tests {
 ";
 
     #[test]
-    fn the_setting_that_hides_a_file_is_named() {
+    fn hidden_path_maps_to_its_systemd_setting() {
         #[rustfmt::skip]
         let cases = [
             ("/home/ann/node.pem",    Some(("/home", "ProtectHome"))),
@@ -56,8 +60,8 @@ mod tests {
             ("/etc/lvsmesh/node.pem", None),
         ];
         for (path, expected) in cases {
-            assert_eq!(setting(MOUNTS, Path::new(path)), expected, "{path}");
+            assert_eq!(find_hiding_setting(MOUNTS, Path::new(path)), expected, "{path}");
         }
-        assert_eq!(why(Path::new("/nowhere")), None, "no unit runs this test");
+        assert_eq!(hidden_path_hint(Path::new("/nowhere")), None, "no unit runs this test");
     }
 }

@@ -38,7 +38,7 @@ pub async fn run(
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    leader_task::serve(serving, shutdown, |serving, state| {
+    leader_task::run_while_leader_or_holder(serving, shutdown, |serving, state| {
         lead(serving, state, undelivered.clone(), secrets.clone(), observer.clone())
     })
     .await;
@@ -188,7 +188,9 @@ impl<P: Proposer> TargetSender<P> {
 
     async fn send(&self, rhythm: &mut Batcher, state: &State, upto: u64) {
         let Some(told) = state.events().reported_state().told.get(&self.name) else { return };
-        let Some(message) = Message::of(state, &self.observer.facts(state), told.done, upto) else {
+        let Some(message) =
+            Message::of(state, &self.observer.verdict_facts(state), told.done, upto)
+        else {
             return;
         };
         let target = self.name.clone();

@@ -14,13 +14,13 @@ use lvsmesh_proto::v1;
 use super::handle::Pki;
 use super::issuer::Issuer;
 use crate::fleet::call_error::CallError;
-use crate::fleet::node_status::Answers;
+use crate::fleet::node_status::NodeResponses;
 use crate::tls::fingerprint::Pin;
 
 /// What each member says of itself in the replacement that is under way; `None` if it does not answer.
 pub fn said<'a>(
     state: &'a State,
-    answers: &'a Answers,
+    answers: &'a NodeResponses,
 ) -> impl Iterator<Item = (&'a Member, Option<NodeProgress>)> {
     let rotation = state.authorities().rotation.as_ref();
     let next = rotation.map(|rotation| Pin::from(rotation.next.pin).to_string());
@@ -61,7 +61,7 @@ pub async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
 }
 
 /// How far the replacement of the authority is.
-pub(crate) fn progress(state: &State, answers: &Answers) -> Option<v1::Rotation> {
+pub(crate) fn progress(state: &State, answers: &NodeResponses) -> Option<v1::Rotation> {
     let rotation = state.authorities().rotation.as_ref()?;
     let name = |id: NodeId| state.member(id).map(|member| member.name.clone());
     let waits_for = match state.authorities().next(said(state, answers)) {

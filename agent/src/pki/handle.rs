@@ -43,7 +43,7 @@ impl Pki {
             return Ok(issuer);
         }
         let successor = {
-            let (state, status) = (self.fleet.applied(), self.fleet.raft.status.borrow());
+            let (state, status) = (self.fleet.applied_state(), self.fleet.raft.status.borrow());
             let is_director = state.member(self.fleet.identity.id).is_some_and(Member::is_director);
             let votes = |id| status.voters.contains(&id) && status.heard.contains(&id);
             let next = state.members().find(|member| member.is_director() && votes(member.id));

@@ -66,7 +66,7 @@ async fn follow(pki: &Pki) {
 
 /// Asks the leader, then the others.
 async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
-    let state = pki.fleet.applied();
+    let state = pki.fleet.applied_state();
     let leader = pki.fleet.raft.status.borrow().leader;
     let mut others: Vec<&Member> =
         state.members().filter(|member| member.id != pki.fleet.identity.id).collect();

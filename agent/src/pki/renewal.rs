@@ -189,12 +189,12 @@ fn part() -> u8 {
 
 /// This node, once it knows itself as a member.
 fn own(fleet: &FleetHandle) -> Option<Member> {
-    fleet.applied().member(fleet.identity.id).cloned()
+    fleet.applied_state().member(fleet.identity.id).cloned()
 }
 
 /// Directors other than this node, in another order each time.
 fn directors(fleet: &FleetHandle) -> Vec<Member> {
-    let state = fleet.applied();
+    let state = fleet.applied_state();
     let others = state.members().filter(|member| member.id != fleet.identity.id);
     let mut directors: Vec<Member> =
         others.filter(|member| member.is_director()).cloned().collect();
@@ -212,7 +212,7 @@ async fn renew(pki: &Pki, keys: &KeyStore, credentials: &Credentials) -> Result<
         None => ask(&pki.fleet, keys, request).await?,
     };
     // The director that has signed may not have heard of it yet.
-    if let Some(Rotation { next, .. }) = &pki.fleet.applied().authorities().rotation
+    if let Some(Rotation { next, .. }) = &pki.fleet.applied_state().authorities().rotation
         && !bundle.authority.contains(&next.certificate)
     {
         bundle.authority.push_str(&next.certificate);
@@ -234,7 +234,7 @@ fn signed_here(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<Certificate
     let certificate = certificate.map_err(|error| chain(&error))?;
     Ok(CertificateBundle {
         certificate,
-        authority: issuer.trusted(pki.fleet.applied().authorities()),
+        authority: issuer.trusted(pki.fleet.applied_state().authorities()),
     })
 }
 

@@ -20,7 +20,7 @@ use super::handle::Pki;
 use super::lease_keyring::digest;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_task;
-use crate::fleet::node_status::Answers;
+use crate::fleet::node_status::NodeResponses;
 use crate::node::identity::random_key;
 use crate::raft::Applied;
 use crate::tls::fingerprint::Pin;
@@ -34,8 +34,10 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(pki: Pki, shutdown: CancellationToken) {
-    leader_task::run(pki.fleet.raft.clone(), shutdown, |_, applied| lead(pki.clone(), applied))
-        .await;
+    leader_task::run_while_leader(pki.fleet.raft.clone(), shutdown, |_, applied| {
+        lead(pki.clone(), applied)
+    })
+    .await;
 }
 
 async fn lead(pki: Pki, mut applied: watch::Receiver<Applied>) {
@@ -53,7 +55,7 @@ async fn lead(pki: Pki, mut applied: watch::Receiver<Applied>) {
         if known.as_ref() != Some(&step) {
             (known, since, pause) = (Some(step), Instant::now(), SHORTEST);
         }
-        let answers = pki.fleet.answers().await;
+        let answers = pki.fleet.query_members().await;
         let done = async {
             replace_authority(&pki, &state, &answers).await?;
             replace_lease_key(&pki, &state, &answers, since.elapsed() < PATIENCE).await
@@ -73,7 +75,11 @@ fn is_due(state: &State) -> bool {
         || key != NextStep::Nothing && state.allows(Feature::LeaseKeyRotation)
 }
 
-async fn replace_authority(pki: &Pki, state: &State, answers: &Answers) -> Result<(), String> {
+async fn replace_authority(
+    pki: &Pki,
+    state: &State,
+    answers: &NodeResponses,
+) -> Result<(), String> {
     match state.authorities().next(said(state, answers)) {
         Next::Nothing | Next::Wait(_) => Ok(()),
         Next::Take(turn) => {
@@ -102,7 +108,7 @@ async fn replace_authority(pki: &Pki, state: &State, answers: &Answers) -> Resul
 async fn replace_lease_key(
     pki: &Pki,
     state: &State,
-    answers: &Answers,
+    answers: &NodeResponses,
     patient: bool,
 ) -> Result<(), String> {
     let ids = state.members().map(|member| {

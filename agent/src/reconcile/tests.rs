@@ -64,12 +64,12 @@ impl Machine {
     }
 
     fn recorded(&self) -> Owned {
-        OwnerRecord::below(self.directory.path()).load().unwrap()
+        OwnerRecord::in_data_dir(self.directory.path()).load().unwrap()
     }
 }
 
 fn rounds(own: NodeId, kernel: &FakeKernel, directory: &Path) -> Rounds<FakeKernel> {
-    Rounds::new(own, kernel.clone(), OwnerRecord::below(directory), None).unwrap()
+    Rounds::new(own, kernel.clone(), OwnerRecord::in_data_dir(directory), None).unwrap()
 }
 
 fn web() -> ServiceKey {
@@ -289,7 +289,7 @@ async fn the_record_is_on_the_disk_before_the_first_operation() {
     let fail = machine.kernel.clone();
     fail.fail(1, Errno::EPERM);
     machine.round(HOLDING).await;
-    let owned = OwnerRecord::below(&gone).load().unwrap();
+    let owned = OwnerRecord::in_data_dir(&gone).load().unwrap();
     assert!(owned.addresses.contains(&("lo".to_owned(), ip(100))), "{owned:?}");
     assert_eq!(owned.sysctls.len(), 4, "with what each sysctl was: {owned:?}");
 }
@@ -402,7 +402,7 @@ async fn leaving_undoes_everything_of_ours_and_nothing_else() {
     };
     machine.round(HOLDING).await;
 
-    let record = OwnerRecord::below(machine.directory.path());
+    let record = OwnerRecord::in_data_dir(machine.directory.path());
     let failures = teardown(&mut machine.kernel, &record).await.unwrap();
     assert_eq!(failures, [""; 0]);
     let kernel = machine.kernel.state();
@@ -414,7 +414,7 @@ async fn leaving_undoes_everything_of_ours_and_nothing_else() {
 async fn what_leaving_could_not_undo_stays_in_the_record() {
     let mut machine = Machine::new(LVS_1);
     machine.round(Tenure::None).await;
-    let record = OwnerRecord::below(machine.directory.path());
+    let record = OwnerRecord::in_data_dir(machine.directory.path());
     machine.kernel.fail(1, Errno::EPERM);
     let failures = teardown(&mut machine.kernel, &record).await.unwrap();
     assert!(failures[0].contains("remove service"), "{failures:?}");
@@ -426,7 +426,7 @@ async fn what_leaving_could_not_undo_stays_in_the_record() {
 #[tokio::test]
 async fn a_vip_that_expires_while_the_machine_leaves_is_no_failure() {
     let mut machine = Machine::new(LVS_1);
-    let record = OwnerRecord::below(machine.directory.path());
+    let record = OwnerRecord::in_data_dir(machine.directory.path());
     let vip = Address { interface: "eth0".into(), address: ip(100), prefix: 32, marked: true };
     machine.kernel.state().addresses.insert(vip);
     for (errno, failures) in [(Errno::EPERM, 1), (Errno::EADDRNOTAVAIL, 0)] {
@@ -473,7 +473,7 @@ impl Loop {
             interfaces: Interfaces::default(),
             own,
             kernel: kernel.clone(),
-            record: OwnerRecord::below(directory.path()),
+            record: OwnerRecord::in_data_dir(directory.path()),
             applied: applied_seen,
             links: links_seen,
             news: news_seen,

@@ -4,15 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use lvsmesh_core::model::NodeId;
+use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::v1::FailbackStatus;
 use tokio::sync::watch;
 
 use crate::api::Api;
 use crate::crash_guard::{Credentials, Goodbye, Guard, SharedMemory, Vip};
+use crate::fleet::clone_detection::{Claimant, CloneDetector};
+use crate::fleet::failback_handle::FailbackHandle;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::node_status::{NodeError, NodeResponses};
+use crate::fleet::removal_detection::{MembershipState, NonMember};
 use crate::lease::{LeaseCommand, LeaseInputs};
+use crate::node::identity::{Identity, IdentityError};
+use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::raft::node::Node;
 use crate::raft::storage::{LogMetadata, LogStore};
 use crate::raft::{Directive, RaftHandle, RaftStatus};
@@ -87,9 +97,85 @@ impl SharedMemory {
 }
 
 #[doc(hidden)]
+impl CloneDetector {
+    pub fn note(&self, node: NodeId, incarnation: u64, claimant: Claimant, now: Instant) {
+        self.record(node, incarnation, claimant, now)
+    }
+
+    pub fn copied(&self, now: Instant) -> BTreeMap<NodeId, SocketAddr> {
+        self.cloned_nodes(now)
+    }
+}
+
+#[doc(hidden)]
+impl FailbackHandle {
+    pub fn announce(&self) {
+        self.record_manual_failover()
+    }
+
+    pub fn shown(&self) -> Option<FailbackStatus> {
+        self.status()
+    }
+}
+
+#[doc(hidden)]
+impl FleetHandle {
+    pub fn vouch(&self) -> impl Fn() -> bool + '_ {
+        self.begin_lease_read()
+    }
+
+    pub async fn answers(&self) -> NodeResponses {
+        self.query_members().await
+    }
+
+    pub async fn ask(&self, member: &Member) -> Result<SelfResponse, NodeError> {
+        self.query_status(member).await
+    }
+}
+
+#[doc(hidden)]
+impl CallContext {
+    pub fn own(node: &str) -> Self {
+        Self::for_node(node)
+    }
+}
+
+#[doc(hidden)]
+impl NonMember {
+    pub const fn word(&self) -> &'static str {
+        self.label()
+    }
+}
+
+#[doc(hidden)]
+impl MembershipState {
+    pub fn cast_out(&self, non_member: &NonMember) {
+        self.mark_non_member(non_member)
+    }
+}
+
+#[doc(hidden)]
 impl LeaseInputs {
     pub fn order(&self, order: LeaseCommand) {
         self.send_command(order)
+    }
+}
+
+#[doc(hidden)]
+impl Identity {
+    pub fn make_room(dir: &Path) -> Result<(), IdentityError> {
+        Self::prepare_data_dir(dir)
+    }
+}
+
+#[doc(hidden)]
+impl OwnerRecord {
+    pub fn below(data_dir: &Path) -> Self {
+        Self::in_data_dir(data_dir)
+    }
+
+    pub fn or_below(self, run_dir: &Path) -> Self {
+        self.with_fallback_dir(run_dir)
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::task_context::Shared;
 use crate::fleet::route_announcement_status::OwnRoute;
-use crate::fleet::watch_channel::publish;
+use crate::fleet::watch_channel::send_if_changed;
 use crate::reconcile::RoutedRound;
 
 /// A ready address lasts five times as long.
@@ -75,7 +75,7 @@ struct RouteController<'a> {
 impl RouteController<'_> {
     async fn step(&mut self, round: &RoutedRound) {
         self.meet(round).await;
-        let rates = self.shared.task.routes.borrow().rates.clone();
+        let rates = self.shared.task.routes.borrow().packet_rates.clone();
         let idle = rates
             .into_iter()
             .filter_map(|(group, rate)| rate.ok()?.idle.then_some(group))
@@ -126,8 +126,8 @@ impl RouteController<'_> {
     ) -> BTreeMap<String, Decision> {
         let (fleet, state, now) = (&self.shared.task.fleet, &round.state, raw_now());
         let (own, freshness) = (&fleet.identity, *self.shared.freshness.borrow());
-        let removed =
-            fleet.membership.non_member().is_some() || fleet.applied().member(own.id).is_none();
+        let removed = fleet.membership.non_member().is_some()
+            || fleet.applied_state().member(own.id).is_none();
         let excluded = removed
             .then(|| "it is no longer a fleet member".to_owned())
             .or_else(|| self.shared.task.tracked.borrow().exclusion());
@@ -173,7 +173,7 @@ impl RouteController<'_> {
         }
         fleet.serving.set_detached(lost && !removed && !decisions.is_empty());
         let awaiting = decisions.iter().filter(|(_, it)| it.awaits_order);
-        publish(
+        send_if_changed(
             &self.shared.unordered,
             awaiting.map(|(group, _)| (group.clone(), false)).collect(),
         );

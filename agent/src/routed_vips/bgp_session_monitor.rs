@@ -16,7 +16,7 @@ use super::task_context::Shared;
 use super::{bird, frr};
 use crate::config::RoutingDaemon;
 use crate::fleet::route_announcement_status::OwnRoutes;
-use crate::fleet::watch_channel::publish;
+use crate::fleet::watch_channel::send_if_changed;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ pub(super) async fn follow(shared: &Shared) {
             &ipv4.batch(&addresses[0]) | &ipv6.batch(&addresses[1])
         });
         let sessions = read(shared, daemon, &batches.collect()).await;
-        let by_family = shared.task.fleet.applied().allows(Feature::PathReports);
+        let by_family = shared.task.fleet.applied_state().allows(Feature::PathReports);
         let export = |(group, addresses): (&String, &[BTreeSet<IpAddr>; 2])| {
             let Ok(sessions) = &sessions else { return (group.clone(), Export::Unknown) };
             let families = monitors.entry(group.clone()).or_default().iter_mut().zip(addresses);
@@ -47,7 +47,7 @@ pub(super) async fn follow(shared: &Shared) {
                 if by_family || export.failure().is_none() { export } else { Export::No },
             )
         };
-        publish(&shared.exports, groups.iter().map(export).collect());
+        send_if_changed(&shared.exports, groups.iter().map(export).collect());
         shared.task.routes.send_modify(|routes| routes.sessions = Some(sessions));
         shared.pause(INTERVAL, &groups, announced).await;
         // The last group may be gone.
@@ -82,7 +82,7 @@ async fn read(
         match daemon {
             RoutingDaemon::Bird(_) => bird::sessions(socket, addresses).await,
             RoutingDaemon::Frr(_) => {
-                publish(&shared.frr_10, frr::is_10_or_later(&mut socket).await?);
+                send_if_changed(&shared.frr_10, frr::is_10_or_later(&mut socket).await?);
                 frr::sessions(&mut socket, addresses).await
             }
         }

@@ -43,7 +43,7 @@ async fn call(fleet: &FleetHandle, request: RouteReports) -> Option<ReportRoutes
     if leader == fleet.identity.id {
         return accept(fleet, request).await.ok();
     }
-    let address = fleet.applied().member(leader)?.grpc;
+    let address = fleet.applied_state().member(leader)?.grpc;
     fleet
         .channels
         .peer_client(address)
@@ -58,10 +58,10 @@ pub(crate) async fn accept(
     fleet: &FleetHandle,
     request: RouteReports,
 ) -> Result<ReportRoutesResponse, CallError> {
-    if !fleet.serving.commits() {
+    if !fleet.serving.can_commit() {
         return Err(CallError::NotLeader);
     }
-    let (state, node) = (fleet.applied(), NodeId(request.node));
+    let (state, node) = (fleet.applied_state(), NodeId(request.node));
     let director = state.member(node).filter(|it| it.is_director());
     let director = director.ok_or_else(|| CallError::Field {
         field: "node",

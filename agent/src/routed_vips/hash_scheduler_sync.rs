@@ -23,7 +23,7 @@ pub(super) async fn follow(shared: &Shared) {
     loop {
         shared.until_needed().await;
         sleep(LOOK).await;
-        let (state, awaiting) = (shared.task.fleet.applied(), shared.awaiting_order());
+        let (state, awaiting) = (shared.task.fleet.applied_state(), shared.awaiting_order());
         let routine = compared.elapsed() >= ROUTINE;
         if routine {
             compared = Instant::now();
@@ -59,10 +59,11 @@ async fn align(shared: &Shared, state: &State, vip: &Vip) -> bool {
             break;
         }
     }
-    let (conclusive, own) = (survey.is_conclusive(), shared.task.routes.borrow().rank(&vip.name));
+    let (conclusive, own) =
+        (survey.is_conclusive(), shared.task.routes.borrow().order_rank(&vip.name));
     let Some(best) = survey.choose(own) else { return false };
-    let in_order = conclusive && best.differing.is_empty();
-    best.adopt(&shared.task.put_back).await;
+    let in_order = conclusive && best.reinsertions.is_empty();
+    best.adopt_order(&shared.task.put_back).await;
     in_order
 }
 
@@ -70,9 +71,12 @@ async fn align(shared: &Shared, state: &State, vip: &Vip) -> bool {
 async fn compare(shared: &Shared, director: &Member, vip: &str) -> Option<Comparison> {
     let task = &shared.task;
     if director.id == task.fleet.identity.id {
-        return Some(Comparison { rank: task.routes.borrow().rank(vip), differing: Vec::new() });
+        return Some(Comparison {
+            rank: task.routes.borrow().order_rank(vip),
+            reinsertions: Vec::new(),
+        });
     }
-    let outcome = hash_scheduler_sync::compare(&task.hash_order, director, Some(vip)).await;
+    let outcome = hash_scheduler_sync::compare_order(&task.hash_order, director, Some(vip)).await;
     outcome.unwrap_or_else(|fault| {
         tracing::debug!(
             vip,

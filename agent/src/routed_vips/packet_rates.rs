@@ -20,7 +20,7 @@ pub(super) async fn measure(shared: &Shared) {
         // The meter of a group that is gone or cannot be sampled is dropped.
         let mut previous = std::mem::take(&mut meters);
         shared.task.routes.send_modify(|routes| {
-            routes.rates.clear();
+            routes.packet_rates.clear();
             for (group, table) in round.iter().flat_map(|round| &round.tables) {
                 let ready = routes
                     .groups
@@ -30,7 +30,7 @@ pub(super) async fn measure(shared: &Shared) {
                     let meter = previous.remove(group).unwrap_or_default();
                     meters.entry(group.clone()).or_insert(meter).sample(counters, ready)
                 });
-                routes.rates.insert(group.clone(), rate);
+                routes.packet_rates.insert(group.clone(), rate);
             }
         });
         sleep(PacketMeter::INTERVAL).await;

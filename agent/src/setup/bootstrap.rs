@@ -175,7 +175,7 @@ pub(super) fn remove(path: PathBuf) -> Result<(), BootstrapError> {
 /// Prepares the data directory and returns the path for a new log. Refuses if there is an identity. Removes a log without an identity, which an
 /// interrupted attempt has left.
 pub(super) fn room_for_log(data_dir: &Path) -> Result<PathBuf, BootstrapError> {
-    Identity::make_room(data_dir)?;
+    Identity::prepare_data_dir(data_dir)?;
     let path = log_path(data_dir);
     let leftover = match RedbStore::open(&path) {
         Ok(store) => store.id().is_some(),
@@ -210,7 +210,7 @@ pub(super) fn forget_old_node(machine: &Machine) -> Result<(), BootstrapError> {
     if machine.replaces {
         Identity::remove(dir)?;
         remove(log_path(dir))?;
-        Identity::make_room(dir)?;
+        Identity::prepare_data_dir(dir)?;
     }
     Ok(())
 }

@@ -83,7 +83,7 @@ async fn clear(
     let mut kernel = Linux::open()?;
     let mut left = reconcile::teardown(
         &mut kernel,
-        &OwnerRecord::below(&config.data_dir).or_below(&config.run_dir),
+        &OwnerRecord::in_data_dir(&config.data_dir).with_fallback_dir(&config.run_dir),
     )
     .await?;
     left.extend(lvsmesh_kernel::routing::withdraw().await);

@@ -1,4 +1,4 @@
-//! What this agent can say of itself, for whoever looks for a fault.
+//! This agent's diagnostic data for troubleshooting: its start time, recent log lines and metrics.
 
 use std::fmt;
 use std::pin::Pin;
@@ -7,32 +7,31 @@ use std::time::Instant;
 
 use crate::telemetry::LogBuffer;
 
-/// A text that is written when somebody asks for it.
-type Written = Pin<Box<dyn Future<Output = String> + Send>>;
+type MetricsFuture = Pin<Box<dyn Future<Output = String> + Send>>;
 
-/// Cheap to clone.
+/// Access to this agent's diagnostic data. Cheap to clone.
 #[derive(Clone)]
 pub struct Diagnostics {
-    /// When it was started.
+    /// When the agent was started.
     pub started: Instant,
-    /// The last lines of its log.
+    /// The most recent log lines.
     pub log: LogBuffer,
-    metrics: Arc<dyn Fn() -> Written + Send + Sync>,
+    render_metrics: Arc<dyn Fn() -> MetricsFuture + Send + Sync>,
 }
 
 impl Diagnostics {
-    /// Of an agent that starts now. `metrics` writes its page.
+    /// Creates the diagnostics of an agent that starts now. `render_metrics` renders the metrics text.
     pub fn new<F>(log: LogBuffer, metrics: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = String> + Send + 'static,
     {
-        let metrics = Arc::new(move || -> Written { Box::pin(metrics()) });
-        Self { started: Instant::now(), log, metrics }
+        let render_metrics = Arc::new(move || -> MetricsFuture { Box::pin(metrics()) });
+        Self { started: Instant::now(), log, render_metrics }
     }
 
-    /// Its metrics page, in OpenMetrics' text form.
+    /// Renders the metrics in the OpenMetrics text format.
     pub async fn metrics(&self) -> String {
-        (self.metrics)().await
+        (self.render_metrics)().await
     }
 }
 
@@ -42,6 +41,6 @@ impl fmt::Debug for Diagnostics {
     }
 }
 
-// Names of earlier releases.
+// Names of earlier releases, kept for compatibility.
 #[doc(hidden)]
 pub use Diagnostics as Portrait;

@@ -1,4 +1,4 @@
-//! The status of a moment that is over, as far as the fleet remembers it.
+//! Reconstructs the fleet status at a past time from the recorded history.
 
 use std::net::SocketAddr;
 
@@ -7,12 +7,12 @@ use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::{HistoricalState, State};
 use lvsmesh_proto::v1;
 
-use super::warnings::{Warnings, Weight};
-use super::{of_services, routed_vips, service};
-use crate::fleet::node_status::node_status;
+use super::warnings::{Severity, Warnings};
+use super::{add_service_warnings, routed_vips, service_status};
+use crate::fleet::node_status::base_node_status;
 use crate::raft::RaftStatus;
 
-/// `state` is the present one: nodes are those that are members now.
+/// Builds the status for `past`. The node list comes from the current `state`, not from the history.
 pub(crate) fn past_status(
     state: &State,
     past: &HistoricalState,
@@ -26,7 +26,7 @@ pub(crate) fn past_status(
     let document = past.state.document();
     let vips = document.vips.iter().map(|vip| {
         if vip.is_routed() {
-            routed_vips::recorded(&members, vip)
+            routed_vips::recorded_group_status(&members, vip)
         } else {
             v1::VipStatus {
                 name: vip.name.clone(),
@@ -38,7 +38,7 @@ pub(crate) fn past_status(
     });
     let nodes = state.members().map(|member| v1::NodeStatus {
         reachable: !past.silent.contains(&member.name),
-        ..node_status(member.id, &member.name, Some(member), &RaftStatus::default())
+        ..base_node_status(member.id, &member.name, Some(member), &RaftStatus::default())
     });
     let mut status = v1::StatusResponse {
         fleet: state.fleet().to_owned(),
@@ -46,28 +46,28 @@ pub(crate) fn past_status(
         answered_by: answered_by.to_owned(),
         vips: vips.collect(),
         nodes: nodes.collect(),
-        services: views.iter().map(|view| service(view, &facts)).collect(),
+        services: views.iter().map(|view| service_status(view, &facts)).collect(),
         ..v1::StatusResponse::default()
     };
-    let owner = |address: &str| {
-        let at: SocketAddr = address.parse().ok()?;
-        state.members().find(|member| member.addresses.contains(&at.ip()))
+    let owning_member = |address: &str| {
+        let socket_address: SocketAddr = address.parse().ok()?;
+        state.members().find(|member| member.addresses.contains(&socket_address.ip()))
     };
     for real_server in status.services.iter_mut().flat_map(|service| &mut service.real_servers) {
-        let owner = owner(&real_server.address);
-        real_server.node = owner.map(|member| member.name.clone()).unwrap_or_default();
+        let owning_member = owning_member(&real_server.address);
+        real_server.node = owning_member.map(|member| member.name.clone()).unwrap_or_default();
     }
 
-    let mut lines = Warnings::default();
-    lines.follow(Weight::Outage, "");
+    let mut warnings = Warnings::default();
+    warnings.set_context(Severity::Outage, "");
     if holder.is_empty() && document.held().next().is_some() {
-        lines.push("no node held the VIPs".to_owned());
+        warnings.push("no node held the VIPs".to_owned());
     }
-    lines.follow(Weight::Trouble, "");
-    lines.extend(past.silent.iter().map(|name| format!("node {name} was unreachable")));
-    of_services(&mut lines, &views, &facts);
-    (status.warnings, status.concerns) = lines.finish();
-    // Commands tell of the present.
+    warnings.set_context(Severity::Trouble, "");
+    warnings.extend(past.silent.iter().map(|name| format!("node {name} was unreachable")));
+    add_service_warnings(&mut warnings, &views, &facts);
+    (status.warnings, status.concerns) = warnings.finish();
+    // Omit the suggested commands, because they show the current state.
     status.concerns.iter_mut().for_each(|concern| concern.command.clear());
     status
 }

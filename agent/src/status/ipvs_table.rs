@@ -15,52 +15,59 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::ProbeTemplates;
 use crate::node::owned_kernel_objects::OwnerRecord;
 
-/// Reads this node's kernel for requests, and knows which of its objects lvsmesh created.
+/// Reads this node's kernel state for API requests, and identifies the objects that lvsmesh created.
 #[derive(Clone, Debug)]
 pub struct KernelReader {
     pub(crate) fleet: FleetHandle,
-    pub(crate) owned: OwnerRecord,
+    pub(crate) owner_record: OwnerRecord,
     pub(crate) probe_templates: watch::Receiver<ProbeTemplates>,
 }
 
-/// Reads the table.
+/// Reads this node's IPVS table.
 ///
 /// # Errors
 ///
-/// [`CallError::NoIpvs`] if this kernel has none.
+/// [`CallError::NoIpvs`] if this kernel has no IPVS.
 pub async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallError> {
-    let failed = |error| failed(&kernel.fleet, "read the IPVS table", error);
-    let mut ipvs = Ipvs::open().await.map_err(failed)?;
-    let info = ipvs.info().await.map_err(failed)?;
-    let mut listing = ipvs.list().await.map_err(failed)?;
-    discount_probes(&mut listing, &kernel.probe_templates.borrow());
-    let owned = kernel.owned.load().map(|owned| owned.services).unwrap_or_default();
+    let to_call_error = |error| map_kernel_error(&kernel.fleet, "read the IPVS table", error);
+    let mut ipvs = Ipvs::open().await.map_err(to_call_error)?;
+    let info = ipvs.info().await.map_err(to_call_error)?;
+    let mut listing = ipvs.list().await.map_err(to_call_error)?;
+    subtract_probe_templates(&mut listing, &kernel.probe_templates.borrow());
+    let owned = kernel.owner_record.load().map(|owned| owned.services).unwrap_or_default();
     let (major, minor, patch) = info.version;
     Ok(v1::ListIpvsResponse {
         node: kernel.fleet.identity.name.clone(),
         version: format!("{major}.{minor}.{patch}"),
         connection_table_size: info.connection_table_size,
-        services: services(&listing, &owned),
+        services: services_to_proto(&listing, &owned),
     })
 }
 
-/// A drain waits for the persistence templates of clients, but not for those of probes.
-fn discount_probes(listing: &mut Listing, templates: &ProbeTemplates) {
-    for ((key, real), counters) in listing.counters.iter_mut().filter(|(_, it)| it.persistent > 0) {
-        let drains = listing
+/// Subtracts the persistence templates of probes from the counters of draining real servers, because a drain waits only
+/// for the templates of clients.
+fn subtract_probe_templates(listing: &mut Listing, templates: &ProbeTemplates) {
+    for ((key, real_server), counters) in
+        listing.counters.iter_mut().filter(|(_, it)| it.persistent > 0)
+    {
+        let is_draining = listing
             .table
             .get(key)
-            .and_then(|it| it.destinations.get(real))
+            .and_then(|it| it.destinations.get(real_server))
             .is_some_and(|it| it.weight == 0);
-        let expiries = templates.get(&(*key, real.ip())).filter(|_| drains).into_iter().flatten();
-        counters.persistent = counters
-            .persistent
-            .saturating_sub(expiries.map(|at| u32::from(*at > Instant::now())).sum());
+        let expiries =
+            templates.get(&(*key, real_server.ip())).filter(|_| is_draining).into_iter().flatten();
+        counters.persistent = counters.persistent.saturating_sub(
+            expiries.map(|expires_at| u32::from(*expires_at > Instant::now())).sum(),
+        );
     }
 }
 
-/// A refusal of this node's kernel as an error for the caller.
-pub(crate) fn failed(fleet: &FleetHandle, doing: &'static str, error: KernelError) -> CallError {
+pub(crate) fn map_kernel_error(
+    fleet: &FleetHandle,
+    operation: &'static str,
+    error: KernelError,
+) -> CallError {
     let (reason, hint) = (chain(&error), error.hint());
     match error {
         KernelError::IpvsMissing => {
@@ -70,52 +77,54 @@ pub(crate) fn failed(fleet: &FleetHandle, doing: &'static str, error: KernelErro
         | KernelError::TimedOut { .. }
         | KernelError::Unsteady { .. }
         | KernelError::Program { .. }
-        | KernelError::Malformed { .. } => CallError::Internal { doing, reason },
+        | KernelError::Malformed { .. } => CallError::Internal { doing: operation, reason },
     }
 }
 
-fn services(listing: &Listing, owned: &BTreeSet<ServiceKey>) -> Vec<v1::IpvsService> {
+fn services_to_proto(listing: &Listing, owned: &BTreeSet<ServiceKey>) -> Vec<v1::IpvsService> {
     let service = |(key, service): (&ServiceKey, &VirtualService)| v1::IpvsService {
         destinations: service
             .destinations
             .iter()
-            .map(|(real, settings)| destination(listing, *key, *real, settings))
+            .map(|(real_server, settings)| {
+                destination_to_proto(listing, *key, *real_server, settings)
+            })
             .collect(),
         owned: owned.contains(key),
-        statistics: listing.services.get(key).copied().map(statistics),
+        statistics: listing.services.get(key).copied().map(statistics_to_proto),
         ..(key, service).into()
     };
     listing.table.iter().map(service).collect()
 }
 
-fn destination(
+fn destination_to_proto(
     listing: &Listing,
     key: ServiceKey,
-    real: SocketAddr,
+    real_server: SocketAddr,
     settings: &Destination,
 ) -> v1::IpvsDestination {
-    let counters = listing.counters.get(&(key, real)).copied().unwrap_or_default();
+    let counters = listing.counters.get(&(key, real_server)).copied().unwrap_or_default();
     v1::IpvsDestination {
         active: counters.active,
         inactive: counters.inactive,
         persistent: counters.persistent,
         connections: counters.connections,
-        statistics: listing.destinations.get(&(key, real)).copied().map(statistics),
-        ..(&real, settings).into()
+        statistics: listing.destinations.get(&(key, real_server)).copied().map(statistics_to_proto),
+        ..(&real_server, settings).into()
     }
 }
 
-fn statistics(counted: Statistics) -> v1::IpvsStatistics {
+fn statistics_to_proto(stats: Statistics) -> v1::IpvsStatistics {
     v1::IpvsStatistics {
-        connections: counted.connections,
-        packets_in: counted.packets_in,
-        packets_out: counted.packets_out,
-        bytes_in: counted.bytes_in,
-        bytes_out: counted.bytes_out,
-        connections_per_second: counted.connections_per_second,
-        packets_in_per_second: counted.packets_in_per_second,
-        packets_out_per_second: counted.packets_out_per_second,
-        bytes_in_per_second: counted.bytes_in_per_second,
-        bytes_out_per_second: counted.bytes_out_per_second,
+        connections: stats.connections,
+        packets_in: stats.packets_in,
+        packets_out: stats.packets_out,
+        bytes_in: stats.bytes_in,
+        bytes_out: stats.bytes_out,
+        connections_per_second: stats.connections_per_second,
+        packets_in_per_second: stats.packets_in_per_second,
+        packets_out_per_second: stats.packets_out_per_second,
+        bytes_in_per_second: stats.bytes_in_per_second,
+        bytes_out_per_second: stats.bytes_out_per_second,
     }
 }

@@ -23,10 +23,10 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::fleet_view::LAGGING;
+use crate::fleet::fleet_view::LOG_LAG_WARNING;
 use crate::fleet::handle::LocalStatus;
 use crate::fleet::local_service_health::Observer;
-use crate::fleet::node_status::{door, listing, node_status};
+use crate::fleet::node_status::{base_node_status, format_listen_address, format_service_key};
 use crate::fleet::served_state;
 use crate::fleet::served_state::ServedState;
 use crate::health::track::results::Tracked;
@@ -45,27 +45,28 @@ use crate::tls::credentials::Credentials;
 pub(crate) struct LocalNode {
     pub(crate) identity: Arc<Identity>,
     pub(crate) incarnation: u64,
-    /// As at the start.
+    /// The configuration at startup.
     pub(crate) config: Arc<Config>,
-    /// As after the last reload.
-    pub(crate) reloaded: watch::Receiver<Arc<Config>>,
-    pub(crate) differences: Arc<[String]>,
+    /// The configuration after the last reload.
+    pub(crate) current_config: watch::Receiver<Arc<Config>>,
+    /// Settings in `agent.toml` that differ from this node's registration in the fleet.
+    pub(crate) config_differences: Arc<[String]>,
     pub(crate) raft: RaftHandle,
     pub(crate) serving: ServedState,
     pub(crate) lease: LeaseHandle,
     pub(crate) report: watch::Receiver<NodeReport>,
-    pub(crate) clones: CloneDetector,
+    pub(crate) clone_detector: CloneDetector,
     pub(crate) listeners: Listeners,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
-    pub(crate) survival: watch::Sender<FailoverReadiness>,
+    pub(crate) failover_readiness: watch::Sender<FailoverReadiness>,
     pub(crate) tracked: watch::Sender<Tracked>,
-    pub(crate) opinion: Arc<watch::Sender<HealthView>>,
-    pub(crate) remarks: SourceWarnings,
-    pub(crate) undelivered: DeliveryFailures,
-    pub(crate) unpublished: DeliveryFailures,
+    pub(crate) health_view: Arc<watch::Sender<HealthView>>,
+    pub(crate) discovery_warnings: SourceWarnings,
+    pub(crate) notification_failures: DeliveryFailures,
+    pub(crate) registry_failures: DeliveryFailures,
     pub(crate) credentials: Option<Credentials>,
-    pub(crate) keys: Option<KeyStore>,
+    pub(crate) key_store: Option<KeyStore>,
     pub(crate) lease_keyring: LeaseKeyring,
     pub(crate) ui_origin: String,
 }
@@ -81,36 +82,40 @@ impl LocalStatus for LocalNode {
             Tenure::Preparing { epoch } => (false, epoch),
             Tenure::Holding { epoch } => (true, epoch),
         };
-        let outlook = self.lease.outlook.borrow().clone();
-        let unleased = outlook.unleased.filter(|_| holding);
+        let lease_status = self.lease.outlook.borrow().clone();
+        let unleased = lease_status.unleased.filter(|_| holding);
         let tracked = self.tracked.borrow().clone();
-        let log = self.raft.fault();
-        let (checks, survival) =
-            (self.observer.checks.borrow().clone(), self.survival.borrow().clone());
-        let uncommitted = self.serving.net();
+        let log_fault = self.raft.fault();
+        let (checks, readiness) = (
+            self.observer.check_progress.borrow().clone(),
+            self.failover_readiness.borrow().clone(),
+        );
+        let uncommitted = self.serving.net_changes();
         let routes = self.observer.routes.borrow().clone();
-        let local = (self.serving.is_local()
+        let local_changes_warning = (self.serving.is_local_only()
             || (self.serving.is_detached() && !uncommitted.is_empty()))
-        .then(|| served_state::uncommitted(&uncommitted));
+        .then(|| served_state::uncommitted_changes_warning(&uncommitted));
         let fitness = self.fitness();
-        let unserved = unserved(&fitness, &report);
+        let unserved_warnings = unserved_group_warnings(&fitness, &report);
         let member = applied.member(self.identity.id);
-        let unheard = self.listeners.unheard(&applied, self.identity.id);
-        let unheard: Vec<String> = unheard.iter().map(door).collect();
-        let faults = self.observer.faults.borrow().lines();
+        let missing_listeners = self.listeners.missing_listeners(&applied, self.identity.id);
+        let missing_listeners: Vec<String> =
+            missing_listeners.iter().map(format_listen_address).collect();
+        let faults = self.observer.faults.borrow().messages();
         let stopping = self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
-        let lagging = self.observer.failover.borrow().lagging;
+        let lagging = self.observer.failover.borrow().is_lagging;
         let reporting = self.observer.failover.borrow().view.nodes.keys().map(|id| id.0).collect();
-        let listeners = self.observer.faults.borrow().listeners.values().cloned().collect();
-        let config = Vec::from_iter(self.observer.faults.borrow().config.clone());
-        let notify = self.observer.notify.borrow().clone();
-        let unready = report
+        let listener_errors =
+            self.observer.faults.borrow().listener_errors.values().cloned().collect();
+        let config_warning = Vec::from_iter(self.observer.faults.borrow().config_warning.clone());
+        let notify = self.observer.notify_results.borrow().clone();
+        let unready_reason = report
             .ineligible
             .clone()
             .or(tracked.fault())
             .or_else(|| fitness.drained.then(|| "it is drained".to_owned()));
         let node = v1::NodeStatus {
-            unready: unready
+            unready: unready_reason
                 .filter(|_| member.is_some_and(|own| own.is_director()))
                 .unwrap_or_default(),
             reachable: true,
@@ -119,50 +124,50 @@ impl LocalStatus for LocalNode {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             warnings: [
                 faults.clone(),
-                log.iter().map(|fault| failed_log(fault)).collect(),
-                local.into_iter().collect(),
-                unserved,
-                listeners,
-                lagging.then(|| LAGGING.to_owned()).into_iter().collect(),
+                log_fault.iter().map(|fault| failed_log_warning(fault)).collect(),
+                local_changes_warning.into_iter().collect(),
+                unserved_warnings,
+                listener_errors,
+                lagging.then(|| LOG_LAG_WARNING.to_owned()).into_iter().collect(),
                 report.warnings,
                 tracked.warnings(),
                 notify
-                    .by_script()
+                    .failures_by_script()
                     .into_values()
-                    .filter(|why| !tracked.warnings().contains(why))
+                    .filter(|reason| !tracked.warnings().contains(reason))
                     .collect(),
-                config,
+                config_warning,
                 routes.warnings(),
                 checks.warnings(),
-                survival.warnings(&checks),
-                self.copies(&applied),
-                self.differences.to_vec(),
-                self.ending(),
-                deaf(&unheard),
-                if status.leading { self.remarks.shown() } else { vec![] },
-                self.undelivered.untold(),
-                self.unpublished.unpublished(),
+                readiness.warnings(&checks),
+                self.clone_warnings(&applied),
+                self.config_differences.to_vec(),
+                self.certificate_expiry_warnings(),
+                missing_listener_warnings(&missing_listeners),
+                if status.leading { self.discovery_warnings.shown() } else { vec![] },
+                self.notification_failures.untold(),
+                self.registry_failures.unpublished(),
             ]
             .concat(),
-            foreign: report.foreign.iter().map(listing).collect(),
+            foreign: report.foreign.iter().map(format_service_key).collect(),
             faults,
             drift_repaired: report.drift_repaired,
             last_drift: report.last_drift,
             operations: report.operations,
-            ..node_status(self.identity.id, &self.identity.name, member, &status)
+            ..base_node_status(self.identity.id, &self.identity.name, member, &status)
         };
         SelfResponse {
             status: Some(node),
-            claimed_groups: outlook.claimed_groups().cloned().collect(),
-            blocked_groups: outlook.blocked.into_iter().collect(),
-            external_priorities: outlook
+            claimed_groups: lease_status.claimed_groups().cloned().collect(),
+            blocked_groups: lease_status.blocked.into_iter().collect(),
+            external_priorities: lease_status
                 .foreign
                 .into_iter()
                 .map(|it| (it.vip, it.priority.into()))
                 .collect(),
-            local_conflicts: outlook.local_conflicts.into_iter().collect(),
-            vrrp_daemon: survival.vrrp_daemon,
-            notify_failure: notify.reported(),
+            local_conflicts: lease_status.local_conflicts.into_iter().collect(),
+            vrrp_daemon: readiness.vrrp_daemon,
+            notify_failure: notify.current_or_recent_failure(),
             path_faults: self.observer.path_faults(),
             unconfirmed_groups: notify.unconfirmed.into_iter().collect(),
             failed_repeat: notify.failed_repeat,
@@ -171,8 +176,8 @@ impl LocalStatus for LocalNode {
             unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
             lease_remaining_ms: if holding { self.lease_remaining_ms() } else { 0 },
             promise_ms: millis(self.lease.counters.promise.get()),
-            gated: outlook.gated.into_iter().collect(),
-            ungated_reason: outlook
+            gated: lease_status.gated.into_iter().collect(),
+            ungated_reason: lease_status
                 .gate_faults
                 .iter()
                 .map(ToString::to_string)
@@ -187,41 +192,41 @@ impl LocalStatus for LocalNode {
             raft_term: status.term,
             raft_leader: status.leader.map_or(0, |id| id.0),
             eligible_without_log: report.ineligible.is_none() && stopping.is_none(),
-            eligible: report.ineligible.is_none() && log.is_none() && stopping.is_none(),
-            ineligible_reason: log.or(report.ineligible).or(stopping).unwrap_or_default(),
+            eligible: report.ineligible.is_none() && log_fault.is_none() && stopping.is_none(),
+            ineligible_reason: log_fault.or(report.ineligible).or(stopping).unwrap_or_default(),
             commit: status.commit,
             applied: status.applied,
             incarnation: self.incarnation,
-            failback: self.failback.shown(),
+            failback: self.failback.status(),
             level: LEVEL,
             source_commit: lvsmesh_proto::version::commit().to_owned(),
             unix_ms: millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
-            certificate: self.certificate(),
+            certificate: self.certificate_status(),
             page: self.ui_origin.clone(),
             lease_keys: self.lease_keyring.in_force(),
-            ending: self.ends(),
-            opinion: self.own_probes().as_ref().map(Into::into),
-            unheard,
-            checks: checks.written(),
+            ending: self.certificate_expiry(),
+            opinion: self.own_health_view().as_ref().map(Into::into),
+            unheard: missing_listeners,
+            checks: checks.to_proto(),
             refused: report.refused.iter().map(ToString::to_string).collect(),
-            links: survival.links,
-            missing_modules: survival.missing_modules,
+            links: readiness.links,
+            missing_modules: readiness.missing_modules,
             uncommitted: uncommitted
                 .iter()
                 .map(|command| encode_entry_at(0, command, "", 0, 0))
                 .collect(),
-            unadvertised: outlook.unadvertised.into_iter().collect(),
+            unadvertised: lease_status.unadvertised.into_iter().collect(),
             fitness: Some(fitness.into()),
             lagging,
             reporting,
-            yielding: outlook.yielding,
-            hears_member: outlook.hears_member,
-            unserved_addresses: outlook.unserved_addresses.into_iter().collect(),
-            routes: routes.written().collect(),
+            yielding: lease_status.yielding,
+            hears_member: lease_status.hears_member,
+            unserved_addresses: lease_status.unserved_addresses.into_iter().collect(),
+            routes: routes.to_proto().collect(),
             doubt: tracked.doubt().unwrap_or_default(),
             interfaces: member
                 .filter(|own| own.is_director())
-                .map_or_else(Vec::new, |_| interfaces(&self.config.interfaces)),
+                .map_or_else(Vec::new, |_| usable_interface_names(&self.config.interfaces)),
         }
     }
 
@@ -234,8 +239,8 @@ impl LocalStatus for LocalNode {
             None if tracked.doubt().is_some() => Programs::Unknown,
             None => Programs::Pass,
         };
-        let real_servers = self.own_probes().unwrap_or_default();
-        let score = tracked.score(self.reloaded.borrow().track.priority);
+        let real_servers = self.own_health_view().unwrap_or_default();
+        let score = tracked.score(self.current_config.borrow().track.priority);
         let incomplete = self.report.borrow().incomplete.clone();
         let drained = is_drained(&self.raft.state.borrow().state, self.identity.id);
         Fitness {
@@ -252,47 +257,48 @@ impl LocalStatus for LocalNode {
 }
 
 impl LocalNode {
-    /// How its probes differ from the replicated results. A leader's can only differ for routed VIP groups, where a second opinion overrules them.
-    fn own_probes(&self) -> Option<HealthView> {
+    /// Returns how this node's health check results differ from the replicated ones. A leader's results can differ only
+    /// for routed VIP groups, where another director's result can override them.
+    fn own_health_view(&self) -> Option<HealthView> {
         let leading = self.raft.status.borrow().leading;
-        let routed = self.raft.state.borrow().state.document().routed().next().is_some();
-        (routed || !leading).then(|| self.opinion.borrow().clone())
+        let has_routed_groups = self.raft.state.borrow().state.document().routed().next().is_some();
+        (has_routed_groups || !leading).then(|| self.health_view.borrow().clone())
     }
 
-    /// Certificates that end soon.
-    fn ending(&self) -> Vec<String> {
+    /// Returns the warning about certificates that expire soon.
+    fn certificate_expiry_warnings(&self) -> Vec<String> {
         let credentials = self.credentials.as_ref();
         credentials.and_then(|files| files.warning(SystemTime::now())).into_iter().collect()
     }
 
-    /// The same, for the leader to tell everybody.
-    fn ends(&self) -> Option<Ends> {
+    /// Returns the upcoming certificate expiry, which the leader records as an event.
+    fn certificate_expiry(&self) -> Option<Ends> {
         let credentials = self.credentials.as_ref()?;
-        let what = credentials.warning(SystemTime::now())?;
+        let warning = credentials.warning(SystemTime::now())?;
         let end_unix_ms = credentials.ending().at.saturating_mul(1000);
-        Some(Ends { node: 0, end_unix_ms, what })
+        Some(Ends { node: 0, end_unix_ms, what: warning })
     }
 
-    /// What this node's certificate says, whom the node trusts, and which authorities' keys it has.
-    fn certificate(&self) -> Option<v1::NodeCertificate> {
-        let shown = self.credentials.as_ref()?.shown();
-        let issuers = self.keys.as_ref().map(KeyStore::issuers).unwrap_or_default();
+    /// Describes this node's certificate, the CAs that it trusts, and the CA keys that it has.
+    fn certificate_status(&self) -> Option<v1::NodeCertificate> {
+        let summary = self.credentials.as_ref()?.shown();
+        let issuers = self.key_store.as_ref().map(KeyStore::issuers).unwrap_or_default();
         Some(v1::NodeCertificate {
             node: self.identity.name.clone(),
             keys: issuers.iter().map(|issuer| issuer.pin().to_string()).collect(),
-            ..shown.written()
+            ..summary.written()
         })
     }
 
-    /// One warning for each node whose identity a second machine also uses.
-    fn copies(&self, state: &State) -> Vec<String> {
-        let copied = self.clones.copied(Instant::now());
+    /// Returns one warning for each node whose identity a second machine also uses.
+    fn clone_warnings(&self, state: &State) -> Vec<String> {
+        let cloned_nodes = self.clone_detector.cloned_nodes(Instant::now());
         let line = |(id, original): (NodeId, SocketAddr)| {
             let name =
                 state.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
             format!("refusing a clone of node {name}; the original is running at {original}")
         };
-        copied.into_iter().map(line).collect()
+        cloned_nodes.into_iter().map(line).collect()
     }
 
     fn lease_remaining_ms(&self) -> u64 {
@@ -300,28 +306,27 @@ impl LocalNode {
     }
 }
 
-/// Warnings about VIP groups that this node could not serve, unless the report has them already.
-fn unserved(fitness: &Fitness, report: &NodeReport) -> Vec<String> {
+/// Returns warnings about VIP groups that this node could not serve, except those already in `report`.
+fn unserved_group_warnings(fitness: &Fitness, report: &NodeReport) -> Vec<String> {
     let unclaimable = fitness.unclaimable.values();
-    let unclaimable =
-        unclaimable.filter(|why| report.ineligible.is_none() && !report.warnings.contains(why));
-    let silent = fitness
+    let unclaimable = unclaimable
+        .filter(|reason| report.ineligible.is_none() && !report.warnings.contains(reason));
+    let disconnected_groups = fitness
         .connected
         .iter()
         .filter(|(group, connected)| !**connected && !fitness.unclaimable.contains_key(*group));
-    unclaimable.cloned().chain(silent.map(|(group, _)| disconnected(group))).collect()
+    unclaimable.cloned().chain(disconnected_groups.map(|(group, _)| disconnected(group))).collect()
 }
 
-/// The warning that this node's log cannot be written.
-fn failed_log(fault: &str) -> String {
+fn failed_log_warning(fault: &str) -> String {
     format!(
         "its Raft log cannot be written, so it neither votes nor acknowledges entries until the disk recovers: {fault}"
     )
 }
 
-/// The warning that nothing listens where clients' packets arrive.
-fn deaf(unheard: &[String]) -> Vec<String> {
-    match unheard {
+/// Returns the warning that no process listens on addresses where client traffic arrives.
+fn missing_listener_warnings(addresses: &[String]) -> Vec<String> {
+    match addresses {
         [] => vec![],
         [first] => vec![format!(
             "no process listens on {first}, although this node is a real server for that service"
@@ -333,18 +338,18 @@ fn deaf(unheard: &[String]) -> Vec<String> {
     }
 }
 
-/// The interface names that a document can use on this machine; none if the kernel does not tell.
-fn interfaces(names: &Interfaces) -> Vec<String> {
-    let name = |one: &Interface| one.name().to_string_lossy().into_owned();
-    let own: Vec<String> =
+/// Returns the interface names that a document can use on this machine. Empty if the interfaces cannot be listed.
+fn usable_interface_names(names: &Interfaces) -> Vec<String> {
+    let name = |interface: &Interface| interface.name().to_string_lossy().into_owned();
+    let existing: Vec<String> =
         if_nameindex().map(|all| all.iter().map(name).collect()).unwrap_or_default();
-    let usable = own
+    let usable = existing
         .iter()
         .chain(names.0.keys())
-        .filter(|name| own.iter().any(|it| it == names.local(name)));
+        .filter(|name| existing.iter().any(|it| it == names.local(name)));
     usable.cloned().collect()
 }
 
-fn millis(span: Duration) -> u64 {
-    span.as_millis().try_into().unwrap_or(u64::MAX)
+fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
 }

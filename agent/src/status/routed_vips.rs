@@ -1,4 +1,4 @@
-//! What `status` says about routed VIP groups.
+//! Status and warnings of routed VIP groups.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Warnings, Weight};
-use crate::fleet::node_status::{Answers, listing};
-use crate::fleet::route_announcement_status::{carriers, routes};
+use super::warnings::{Severity, Warnings};
+use crate::fleet::node_status::{NodeResponses, format_service_key};
+use crate::fleet::route_announcement_status::{director_routes, forwarding_directors};
 
-pub(crate) fn status(state: &State, vip: &Vip, answers: &Answers) -> v1::VipStatus {
-    of_routes(state, vip, routes(state, vip, answers))
+pub(crate) fn group_status(state: &State, vip: &Vip, responses: &NodeResponses) -> v1::VipStatus {
+    status_from_routes(state, vip, director_routes(state, vip, responses))
 }
 
-/// As the log had it.
-pub(super) fn recorded(state: &State, vip: &Vip) -> v1::VipStatus {
+/// Builds a routed group's status from the routes recorded in the Raft log.
+pub(super) fn recorded_group_status(state: &State, vip: &Vip) -> v1::VipStatus {
     let routes = directors(state, vip).map(|it| {
         let route = v1::DirectorRoute {
             director: it.member.name.clone(),
@@ -29,22 +29,26 @@ pub(super) fn recorded(state: &State, vip: &Vip) -> v1::VipStatus {
         };
         (it.member, route)
     });
-    of_routes(state, vip, routes.collect())
+    status_from_routes(state, vip, routes.collect())
 }
 
-fn of_routes(state: &State, vip: &Vip, routes: Vec<(&Member, v1::DirectorRoute)>) -> v1::VipStatus {
+fn status_from_routes(
+    state: &State,
+    vip: &Vip,
+    routes: Vec<(&Member, v1::DirectorRoute)>,
+) -> v1::VipStatus {
     let document = state.document();
     let services = document.services.iter().filter(|it| it.vip == vip.name);
     v1::VipStatus {
         name: vip.name.clone(),
         addresses: vip.addresses.iter().map(ToString::to_string).collect(),
-        // Released clients take a group without a holder for an outage.
-        holder: carriers(&routes).first().map(|it| it.name.clone()).unwrap_or_default(),
+        // Set a holder, because released clients treat a group without one as an outage.
+        holder: forwarding_directors(&routes).first().map(|it| it.name.clone()).unwrap_or_default(),
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
             ipvs_services: services
                 .flat_map(|it| kernel_planner::listened(it, vip))
-                .map(|key| listing(&key))
+                .map(|key| format_service_key(&key))
                 .collect(),
             sync: document.fleet.ipvs.sync.is_some(),
         }),
@@ -52,19 +56,25 @@ fn of_routes(state: &State, vip: &Vip, routes: Vec<(&Member, v1::DirectorRoute)>
     }
 }
 
-/// Groups without a route, directors that are not ready, and names that are no director's.
-pub(super) fn warn(lines: &mut Warnings, state: &State, facts: &Facts, vips: &[v1::VipStatus]) {
+/// Adds warnings about groups without a route, directors that are not ready, and names in `routed.directors` that are
+/// not directors.
+pub(super) fn add_warnings(
+    warnings: &mut Warnings,
+    state: &State,
+    facts: &Facts,
+    vips: &[v1::VipStatus],
+) {
     let mut unready = BTreeMap::<[&str; 3], Vec<&str>>::new();
     for (name, routed) in vips.iter().filter_map(|vip| Some((&vip.name, vip.routed.as_ref()?))) {
         if let Some(reason) = facts.of_group(name).filter(|it| it.level() > Level::Degraded) {
-            lines.follow(
-                if reason.level() == Level::Down { Weight::Outage } else { Weight::Trouble },
+            warnings.set_context(
+                if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble },
                 "lvsctl vip status",
             );
-            lines.push(format!("VIP group {name}: {reason}"));
+            warnings.push(format!("VIP group {name}: {reason}"));
         }
-        lines.follow(Weight::Trouble, "lvsctl vip status");
-        lines.extend(unused(&routed.directors).map(|director| {
+        warnings.set_context(Severity::Trouble, "lvsctl vip status");
+        warnings.extend(directors_without_traffic(&routed.directors).map(|director| {
             format!("VIP group {name}: {director} is ready but gets almost no packets; the router may reject its route")
         }));
         for it in routed.directors.iter().filter(|it| !it.drained) {
@@ -82,25 +92,25 @@ pub(super) fn warn(lines: &mut Warnings, state: &State, facts: &Facts, vips: &[v
         }
     }
     for ([director, announcement, reason], groups) in unready {
-        lines.follow(Weight::Trouble, format!("lvsctl doctor {director}"));
-        lines.push(format!(
+        warnings.set_context(Severity::Trouble, format!("lvsctl doctor {director}"));
+        warnings.push(format!(
             "VIP group {}: the route of {director} is {announcement}: {reason}",
             groups.join(", ")
         ));
     }
-    lines.follow(Weight::Trouble, "lvsctl get");
+    warnings.set_context(Severity::Trouble, "lvsctl get");
     for vip in state.document().routed() {
-        let strangers = vip
+        let unknown_directors = vip
             .routed
             .directors
             .iter()
             .filter(|name| !state.member_by_name(name).is_some_and(Member::is_director));
-        lines.extend(strangers.map(|name| format!("VIP group {}: `routed.directors` names {name}, which is not a director of the fleet", vip.name)));
+        warnings.extend(unknown_directors.map(|name| format!("VIP group {}: `routed.directors` names {name}, which is not a director of the fleet", vip.name)));
     }
 }
 
-/// Ready directors with less than a hundredth of a busy one's packets.
-fn unused(directors: &[v1::DirectorRoute]) -> impl Iterator<Item = &str> {
+/// Returns the ready directors that get less than 1 % of the busiest director's packets.
+fn directors_without_traffic(directors: &[v1::DirectorRoute]) -> impl Iterator<Item = &str> {
     let busiest = directors
         .iter()
         .map(|it| it.packets_per_second)
@@ -118,15 +128,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ready_director_without_packets_is_reported_only_beside_a_busy_one() {
+    fn idle_ready_director_is_reported_only_if_another_is_busy() {
         let route = |(state, packets_per_second): (&str, u64)| v1::DirectorRoute {
             state: state.into(),
             exported: "yes".into(),
             packets_per_second,
             ..Default::default()
         };
-        let count =
-            |rate: u64| unused(&[("ready", rate), ("ready", 2), ("spare", 0)].map(route)).count();
+        let count = |rate: u64| {
+            directors_without_traffic(&[("ready", rate), ("ready", 2), ("spare", 0)].map(route))
+                .count()
+        };
         assert_eq!([count(900), count(5000)], [0, 1]);
     }
 }

@@ -1,32 +1,32 @@
-//! What `status` says about services and their real servers.
+//! Status and warnings of services and their real servers.
 
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Warnings, Weight};
-use crate::fleet::fleet_service_health::checker;
-use crate::fleet::node_status::{Answers, listing};
+use super::warnings::{Severity, Warnings};
+use crate::fleet::fleet_service_health::health_checker_status;
+use crate::fleet::node_status::{NodeResponses, format_service_key};
 use crate::raft::RaftStatus;
 
-pub(super) fn service(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
+pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let verdict = facts.verdict(view);
     v1::ServiceStatus {
         name: view.name.clone(),
-        listens: view.listens.iter().map(listing).collect(),
+        listens: view.listens.iter().map(format_service_key).collect(),
         scheduler: view.scheduler.to_owned(),
         ready: count(view.ready()),
         total: count(view.real_servers.len()),
-        real_servers: real_servers(&view.real_servers, view.stand_in().is_none()),
+        real_servers: real_server_statuses(&view.real_servers, view.stand_in().is_none()),
         sorry: view
             .sorry
             .iter()
             .map(|sorry| v1::SorryStatus {
                 pool: sorry.pool.clone(),
                 reason: sorry.because.clone().unwrap_or_default(),
-                real_servers: real_servers(&sorry.real_servers, sorry.because.is_some()),
+                real_servers: real_server_statuses(&sorry.real_servers, sorry.because.is_some()),
             })
             .collect(),
         verdict: verdict.level().name().to_owned(),
@@ -35,17 +35,18 @@ pub(super) fn service(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
     }
 }
 
-/// How many of the service's real servers wait for a result: all, unless the checks are this revision's and the state has their results.
+/// Returns the number of the service's real servers that await a health check result. All of them count, unless the
+/// running checks belong to the current revision and `state` contains their results.
 pub(super) fn pending_checks(
     view: &ServiceView,
     state: &State,
     raft: &RaftStatus,
-    answers: &Answers,
+    responses: &NodeResponses,
 ) -> u32 {
-    let checker = checker(answers);
-    let checked = state.document().pool(&view.pool).is_some_and(|pool| !pool.checks.is_empty());
-    // An agent before 0.2.0 does not say.
-    if !checked || checker.is_some_and(|it| it.level < 4) {
+    let checker = health_checker_status(responses);
+    let has_checks = state.document().pool(&view.pool).is_some_and(|pool| !pool.checks.is_empty());
+    // An agent before 0.2.0 does not report its health check progress.
+    if !has_checks || checker.is_some_and(|it| it.level < 4) {
         return 0;
     }
     // Raft's index also counts membership changes and empty entries, which do not advance the state's.
@@ -58,8 +59,11 @@ pub(super) fn pending_checks(
     count.unwrap_or(u32::MAX)
 }
 
-/// Those of one pool, which serves, or another in its place.
-fn real_servers(views: &[RealServerView], pool_serves: bool) -> Vec<v1::RealServerStatus> {
+/// Builds the status of one pool's real servers. `pool_is_active` is whether this pool serves rather than another one.
+fn real_server_statuses(
+    views: &[RealServerView],
+    pool_is_active: bool,
+) -> Vec<v1::RealServerStatus> {
     let status = |view: &RealServerView| v1::RealServerStatus {
         address: view.address.to_string(),
         weight: view.weight,
@@ -70,7 +74,7 @@ fn real_servers(views: &[RealServerView], pool_serves: bool) -> Vec<v1::RealServ
         state: match () {
             () if view.is_ready() => "serves",
             () if view.drained && view.meant => "drains",
-            () if !pool_serves && !view.failing && (view.meant || view.reason.is_none()) => {
+            () if !pool_is_active && !view.failing && (view.meant || view.reason.is_none()) => {
                 "stands-by"
             }
             () if view.reason.is_none() => "idle",
@@ -82,29 +86,36 @@ fn real_servers(views: &[RealServerView], pool_serves: bool) -> Vec<v1::RealServ
     views.iter().map(status).collect()
 }
 
-/// Warnings about services and real servers without traffic.
-pub(super) fn of_services(lines: &mut Warnings, services: &[ServiceView], facts: &Facts) {
+/// Adds warnings about services and real servers that get no traffic.
+pub(super) fn add_service_warnings(
+    warnings: &mut Warnings,
+    services: &[ServiceView],
+    facts: &Facts,
+) {
     for view in services {
-        // VIP groups, real servers and checks have lines of their own.
-        let own = |it: &&Reason| {
+        // VIP groups, real servers and health checks have their own warnings.
+        let is_service_reason = |it: &&Reason| {
             !it.is_about_vip()
                 && !matches!(it, Reason::RealServersDown { .. } | Reason::Unchecked { .. })
         };
         let command = format!("lvsctl explain {}", view.name);
-        lines.follow(Weight::Trouble, &command);
-        for reason in facts.verdict(view).0.iter().filter(own) {
+        warnings.set_context(Severity::Trouble, &command);
+        for reason in facts.verdict(view).0.iter().filter(is_service_reason) {
             let weight =
-                if reason.level() == Level::Down { Weight::Outage } else { Weight::Trouble };
+                if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble };
             let verb = if matches!(reason, Reason::Path(_)) { "probe" } else { "explain" };
-            lines.follow(weight, format!("lvsctl {verb} {}", view.name));
-            lines.push(reason.about(&view.name));
+            warnings.set_context(weight, format!("lvsctl {verb} {}", view.name));
+            warnings.push(reason.about(&view.name));
         }
         if facts.paths.contains_key(&view.name) {
-            lines.follow(Weight::Trouble, &command);
+            warnings.set_context(Severity::Trouble, &command);
         }
-        lines.unserved(&view.name, view.real_servers.iter());
+        warnings.add_real_server_warnings(&view.name, view.real_servers.iter());
     }
     for view in services {
-        lines.unserved(&view.name, view.sorry.iter().flat_map(|sorry| &sorry.real_servers));
+        warnings.add_real_server_warnings(
+            &view.name,
+            view.sorry.iter().flat_map(|sorry| &sorry.real_servers),
+        );
     }
 }

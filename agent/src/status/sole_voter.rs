@@ -5,12 +5,12 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::v1::NodeStatus;
 
-use crate::fleet::node_faults::restored;
-use crate::fleet::node_status::Answers;
+use crate::fleet::node_faults::restored_disk_message;
+use crate::fleet::node_status::NodeResponses;
 use crate::raft::RaftStatus;
 
-/// The only voting director besides `director`, if there is no other voter.
-fn survivor<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -> Option<&'a str> {
+/// Returns the name of the only voter besides `director`, if both are directors.
+fn remaining_voter<'a>(state: &'a State, raft: &RaftStatus, director: &Member) -> Option<&'a str> {
     let mut others = raft.voters.iter().filter(|id| **id != director.id);
     let survivor = state.member(*others.next()?)?;
     (others.next().is_none() && director.is_director() && survivor.is_director())
@@ -24,13 +24,13 @@ fn reboot_warning(stopped: &str, survivor: &str) -> String {
     )
 }
 
-/// For `lvsctl node can-stop`.
+/// Returns the warning of `lvsctl node can-stop` that stopping `member` leaves a sole voter.
 pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) -> Option<String> {
     let (name, survivor, document) =
-        (&member.name, survivor(state, raft, member)?, state.document());
-    let resigns =
+        (&member.name, remaining_voter(state, raft, member)?, state.document());
+    let gives_up_vote =
         Policy::resolve(document.fleet.no_quorum, 2) != Policy::Vrrp && !document.vips.is_empty();
-    resigns.then(|| {
+    gives_up_vote.then(|| {
         format!(
             "{survivor} is the only voter while {name} is stopped; {}",
             reboot_warning(name, survivor)
@@ -38,7 +38,7 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
     })
 }
 
-/// For an unreachable member.
+/// Returns the warning for an unreachable member that is the only voter, or that gave up its vote when it stopped.
 pub(super) fn demotion_warning(
     state: &State,
     raft: &RaftStatus,
@@ -46,13 +46,13 @@ pub(super) fn demotion_warning(
 ) -> Option<String> {
     let name = &member.name;
     if raft.voters.iter().eq([&member.id]) && raft.learners.iter().eq([&raft.id]) {
-        let own = &state.member(raft.id)?.name;
+        let own_name = &state.member(raft.id)?.name;
         return Some(format!(
             "{name} is the only voter; start it, or make sure that it is powered off and run \
-             `lvsctl node remove {name} --force` on {own}, which loses the changes that only {name} has"
+             `lvsctl node remove {name} --force` on {own_name}, which loses the changes that only {name} has"
         ));
     }
-    let survivor = survivor(state, raft, member)
+    let survivor = remaining_voter(state, raft, member)
         .filter(|_| raft.learners.contains(&member.id) && raft.awaited.is_empty())?;
     Some(format!(
         "director {name} gave up its Raft vote when its agent stopped, and regains it on restart; \
@@ -61,17 +61,24 @@ pub(super) fn demotion_warning(
     ))
 }
 
-/// In a pair without a leader, a learner that is ahead cannot campaign and votes for nobody. The restored node does not
-/// notice that unless its image has it as the only voter.
-pub(super) fn report_restored(nodes: &mut [NodeStatus], answers: &Answers) {
+/// Adds a restored-disk fault to the voter of a leaderless pair if the learner's log is ahead of it. Such a learner can
+/// neither campaign nor vote for it. The restored node detects this itself only if its disk image lists it as the only
+/// voter.
+pub(super) fn report_restored_disk(nodes: &mut [NodeStatus], responses: &NodeResponses) {
     let [first, second] = nodes else { return };
-    let answer = |node: &NodeStatus| answers.get(&NodeId(node.id))?.as_ref().ok();
-    let (Some(one), Some(other)) = (answer(first), answer(second)) else { return };
-    let (behind, ahead, report) =
-        if one.commit < other.commit { (first, second, other) } else { (second, first, one) };
-    let is_learner = report.status.as_ref().is_some_and(|status| status.raft == "learner");
-    if is_learner && one.commit != other.commit && behind.faults.is_empty() {
-        let fault = restored(&behind.name, &ahead.name);
+    let response_of = |node: &NodeStatus| responses.get(&NodeId(node.id))?.as_ref().ok();
+    let (Some(first_response), Some(second_response)) = (response_of(first), response_of(second))
+    else {
+        return;
+    };
+    let (behind, ahead, ahead_response) = if first_response.commit < second_response.commit {
+        (first, second, second_response)
+    } else {
+        (second, first, first_response)
+    };
+    let is_learner = ahead_response.status.as_ref().is_some_and(|status| status.raft == "learner");
+    if is_learner && first_response.commit != second_response.commit && behind.faults.is_empty() {
+        let fault = restored_disk_message(&behind.name, &ahead.name);
         behind.warnings.push(fault.clone());
         behind.faults.push(fault);
     }

@@ -1,6 +1,5 @@
-//! `WatchTraffic`: what the fleet carries, out of the IPVS tables of all directors.
-//!
-//! *In*: the status, and each director's table. *Out*: both side by side, added up for each service and real server.
+//! `WatchTraffic`: the fleet's traffic, summed from all directors' IPVS tables for each service and real server, and
+//! sent with the fleet status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -19,15 +18,15 @@ use tonic::Status;
 use super::ipvs_table::KernelReader;
 use super::{ipvs_table, watch};
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::listing;
+use crate::fleet::node_status::format_service_key;
 
-/// The kernel computes its averages as often.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
-/// So many of the events before are sent first.
-const EVENTS: usize = 20;
+/// Interval between traffic updates. The kernel updates its rate estimates at the same interval.
+pub(crate) const UPDATE_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of past events in the first response.
+const INITIAL_EVENT_COUNT: usize = 20;
 
-/// A director's table, or why it cannot be read.
-pub(crate) struct Kernel {
+/// A director's IPVS table, or why it cannot be read.
+pub(crate) struct DirectorTable {
     pub(crate) director: String,
     pub(crate) table: Result<Vec<v1::IpvsService>, String>,
 }
@@ -35,58 +34,70 @@ pub(crate) struct Kernel {
 /// Traffic counters, and when they were read.
 type TrafficSample = (Instant, Arc<v1::WatchTrafficResponse>);
 
-/// The last figures, for everybody who watches: the directors are asked no more often however many do.
+/// The latest traffic sample, shared by all watchers so that more watchers do not cause more queries to the directors.
 #[derive(Clone, Debug)]
 pub(crate) struct TrafficCache {
-    status: watch::StatusCache,
-    last: Arc<Mutex<Option<TrafficSample>>>,
+    status_cache: watch::StatusCache,
+    last_sample: Arc<Mutex<Option<TrafficSample>>>,
 }
 
 impl TrafficCache {
-    pub(crate) fn new(status: watch::StatusCache) -> Self {
-        Self { status, last: Arc::default() }
+    pub(crate) fn new(status_cache: watch::StatusCache) -> Self {
+        Self { status_cache, last_sample: Arc::default() }
     }
 
-    /// The last ones, or new ones if those are old.
-    pub(crate) async fn show(&self, kernel: &KernelReader) -> Arc<v1::WatchTrafficResponse> {
-        let mut last = self.last.lock().await;
-        if let Some((taken, figures)) = &*last
-            && taken.elapsed() < INTERVAL / 2
+    /// Returns the cached traffic sample, or reads a new one if it is too old.
+    pub(crate) async fn get_or_refresh(
+        &self,
+        kernel: &KernelReader,
+    ) -> Arc<v1::WatchTrafficResponse> {
+        let mut last = self.last_sample.lock().await;
+        if let Some((sampled_at, sample)) = &*last
+            && sampled_at.elapsed() < UPDATE_INTERVAL / 2
         {
-            return Arc::clone(figures);
+            return Arc::clone(sample);
         }
-        let (status, kernels) = tokio::join!(self.status.show(&kernel.fleet), kernels(kernel));
-        let figures = Arc::new(add_up(status, &kernels, unix_ms()));
-        *last = Some((Instant::now(), Arc::clone(&figures)));
-        figures
+        let (status, tables) = tokio::join!(
+            self.status_cache.get_or_refresh(&kernel.fleet),
+            read_director_tables(kernel)
+        );
+        let sample = Arc::new(aggregate_traffic(status, &tables, unix_ms()));
+        *last = Some((Instant::now(), Arc::clone(&sample)));
+        sample
     }
 }
 
-/// The figures now, and then at each interval; with each event once.
-pub(crate) fn watch(
+/// Streams a traffic sample immediately and then at each interval. Each event is sent once.
+pub(crate) fn watch_traffic(
     kernel: KernelReader,
-    figures: TrafficCache,
+    cache: TrafficCache,
 ) -> impl Stream<Item = Result<v1::WatchTrafficResponse, Status>> {
-    let known =
-        kernel.fleet.applied().events().all().rev().nth(EVENTS).map_or(0, |event| event.number);
-    let start = (kernel, figures, known, Instant::now());
-    stream::unfold(start, async |(kernel, figures, known, next)| {
-        sleep_until(next).await;
-        let next = Instant::now() + INTERVAL;
-        let mut answer = v1::WatchTrafficResponse::clone(&*figures.show(&kernel).await);
-        answer.events = kernel.fleet.applied().events().after(known).map(Into::into).collect();
-        let known = answer.events.last().map_or(known, |last| last.number);
-        Some((Ok(answer), (kernel, figures, known, next)))
+    let last_event = kernel
+        .fleet
+        .applied_state()
+        .events()
+        .all()
+        .rev()
+        .nth(INITIAL_EVENT_COUNT)
+        .map_or(0, |event| event.number);
+    let start = (kernel, cache, last_event, Instant::now());
+    stream::unfold(start, async |(kernel, cache, last_event, next_sample_at)| {
+        sleep_until(next_sample_at).await;
+        let next_sample_at = Instant::now() + UPDATE_INTERVAL;
+        let mut response = v1::WatchTrafficResponse::clone(&*cache.get_or_refresh(&kernel).await);
+        response.events =
+            kernel.fleet.applied_state().events().after(last_event).map(Into::into).collect();
+        let last_event = response.events.last().map_or(last_event, |last| last.number);
+        Some((Ok(response), (kernel, cache, last_event, next_sample_at)))
     })
 }
 
-/// What each director's kernel has.
-async fn kernels(kernel: &KernelReader) -> Vec<Kernel> {
-    let state = kernel.fleet.applied();
-    let mut context = CallContext::own(&kernel.fleet.identity.name);
+async fn read_director_tables(kernel: &KernelReader) -> Vec<DirectorTable> {
+    let state = kernel.fleet.applied_state();
+    let mut context = CallContext::for_node(&kernel.fleet.identity.name);
     context.deadline = Instant::now() + kernel.fleet.timeouts.answer;
     let directors = state.members().filter(|member| member.is_director()).map(async |member| {
-        let read = kernel.fleet.at_node(
+        let read = kernel.fleet.call_node(
             &context,
             &member.name,
             async || ipvs_table::read(kernel).await,
@@ -94,23 +105,25 @@ async fn kernels(kernel: &KernelReader) -> Vec<Kernel> {
                 control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
             },
         );
-        let table = read.await.map(|answer| answer.services).map_err(|error| error.to_string());
-        Kernel { director: member.name.clone(), table }
+        let table = read.await.map(|response| response.services).map_err(|error| error.to_string());
+        DirectorTable { director: member.name.clone(), table }
     });
     join_all(directors).await
 }
 
-/// Puts what the kernels count beside the services of the status.
-pub(crate) fn add_up(
+/// Sums the directors' counters for each service in `status`.
+pub(crate) fn aggregate_traffic(
     status: v1::StatusResponse,
-    kernels: &[Kernel],
+    tables: &[DirectorTable],
     unix_ms: u64,
 ) -> v1::WatchTrafficResponse {
-    let names: BTreeMap<&str, usize> = status
+    let service_indexes: BTreeMap<&str, usize> = status
         .services
         .iter()
         .enumerate()
-        .flat_map(|(place, service)| service.listens.iter().map(move |on| (on.as_str(), place)))
+        .flat_map(|(index, service)| {
+            service.listens.iter().map(move |listen| (listen.as_str(), index))
+        })
         .collect();
     let mut services: Vec<(v1::Traffic, BTreeMap<SocketAddr, v1::Traffic>)> =
         vec![Default::default(); status.services.len()];
@@ -119,54 +132,61 @@ pub(crate) fn add_up(
     let unshared = status.vips.iter().filter_map(|vip| vip.routed.as_ref()).filter(|it| !it.sync);
     let unshared: BTreeSet<usize> = unshared
         .flat_map(|it| &it.ipvs_services)
-        .filter_map(|on| names.get(on.as_str()))
+        .filter_map(|listen| service_indexes.get(listen.as_str()))
         .copied()
         .collect();
-    for Kernel { director, table } in kernels {
-        let mut own = v1::Traffic::default();
-        // A service may have several addresses. What one director knows of them adds up; what others know of the same connections does not.
-        let mut counted: BTreeMap<(usize, Option<SocketAddr>), (u64, u64)> = BTreeMap::new();
+    for DirectorTable { director, table } in tables {
+        let mut director_total = v1::Traffic::default();
+        // A service may have several addresses. Sum one director's connections over them, but not across directors,
+        // which count the same connections.
+        let mut connection_counts: BTreeMap<(usize, Option<SocketAddr>), (u64, u64)> =
+            BTreeMap::new();
         for service in table.as_deref().unwrap_or_default() {
             let Ok(key) = ServiceKey::try_from(service) else { continue };
-            let Some(&place) = names.get(listing(&key).as_str()) else { continue };
-            let (traffic, real_servers) = &mut services[place];
-            add(traffic, service.statistics.as_ref());
-            add(&mut own, service.statistics.as_ref());
+            let Some(&index) = service_indexes.get(format_service_key(&key).as_str()) else {
+                continue;
+            };
+            let (traffic, real_servers) = &mut services[index];
+            add_rates(traffic, service.statistics.as_ref());
+            add_rates(&mut director_total, service.statistics.as_ref());
             for destination in &service.destinations {
-                let Some(at) = address(destination) else { continue };
-                add(real_servers.entry(at).or_default(), destination.statistics.as_ref());
+                let Some(real_server) = destination_address(destination) else { continue };
+                add_rates(
+                    real_servers.entry(real_server).or_default(),
+                    destination.statistics.as_ref(),
+                );
                 let (active, inactive) =
                     (u64::from(destination.active), u64::from(destination.inactive));
-                own.active += active;
-                own.inactive += inactive;
-                for whose in [None, Some(at)] {
-                    let sum = counted.entry((place, whose)).or_default();
+                director_total.active += active;
+                director_total.inactive += inactive;
+                for scope in [None, Some(real_server)] {
+                    let sum = connection_counts.entry((index, scope)).or_default();
                     *sum = (sum.0 + active, sum.1 + inactive);
                 }
             }
         }
-        for ((place, whose), (active, inactive)) in counted {
-            let (traffic, real_servers) = &mut services[place];
-            let known = match whose {
+        for ((index, scope), (active, inactive)) in connection_counts {
+            let (traffic, real_servers) = &mut services[index];
+            let total = match scope {
                 None => traffic,
-                Some(at) => real_servers.entry(at).or_default(),
+                Some(real_server) => real_servers.entry(real_server).or_default(),
             };
-            if unshared.contains(&place) {
-                (known.active, known.inactive) = (known.active + active, known.inactive + inactive);
-            } else if known.active + known.inactive < active + inactive {
-                (known.active, known.inactive) = (active, inactive);
+            if unshared.contains(&index) {
+                (total.active, total.inactive) = (total.active + active, total.inactive + inactive);
+            } else if total.active + total.inactive < active + inactive {
+                (total.active, total.inactive) = (active, inactive);
             }
         }
         directors.push(v1::DirectorTraffic {
             director: director.clone(),
-            traffic: Some(own),
+            traffic: Some(director_total),
             unread: table.as_ref().err().cloned().unwrap_or_default(),
         });
     }
     let services =
         status.services.iter().zip(services).map(|(service, (traffic, real_servers))| {
-            let real_servers = real_servers.into_iter().map(|(at, traffic)| {
-                v1::RealServerTraffic { address: at.to_string(), traffic: Some(traffic) }
+            let real_servers = real_servers.into_iter().map(|(real_server, traffic)| {
+                v1::RealServerTraffic { address: real_server.to_string(), traffic: Some(traffic) }
             });
             v1::ServiceTraffic {
                 service: service.name.clone(),
@@ -184,27 +204,32 @@ pub(crate) fn add_up(
     }
 }
 
-fn address(destination: &v1::IpvsDestination) -> Option<SocketAddr> {
+fn destination_address(destination: &v1::IpvsDestination) -> Option<SocketAddr> {
     let address: IpAddr = destination.address.parse().ok()?;
     Some(SocketAddr::new(address, u16::try_from(destination.port).ok()?))
 }
 
-fn add(sum: &mut v1::Traffic, more: Option<&v1::IpvsStatistics>) {
-    let Some(more) = more else { return };
-    sum.connections_per_second += more.connections_per_second;
-    sum.packets_in_per_second += more.packets_in_per_second;
-    sum.packets_out_per_second += more.packets_out_per_second;
-    sum.bytes_in_per_second += more.bytes_in_per_second;
-    sum.bytes_out_per_second += more.bytes_out_per_second;
+fn add_rates(sum: &mut v1::Traffic, stats: Option<&v1::IpvsStatistics>) {
+    let Some(stats) = stats else { return };
+    sum.connections_per_second += stats.connections_per_second;
+    sum.packets_in_per_second += stats.packets_in_per_second;
+    sum.packets_out_per_second += stats.packets_out_per_second;
+    sum.bytes_in_per_second += stats.bytes_in_per_second;
+    sum.bytes_out_per_second += stats.bytes_out_per_second;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn destination(last: u8, rate: u64, active: u32, inactive: u32) -> v1::IpvsDestination {
+    fn sample_destination(
+        last_octet: u8,
+        rate: u64,
+        active: u32,
+        inactive: u32,
+    ) -> v1::IpvsDestination {
         v1::IpvsDestination {
-            address: format!("192.0.2.{last}"),
+            address: format!("192.0.2.{last_octet}"),
             port: 80,
             active,
             inactive,
@@ -216,12 +241,12 @@ mod tests {
         }
     }
 
-    fn service(last: u8, destinations: Vec<v1::IpvsDestination>) -> v1::IpvsService {
+    fn sample_service(last_octet: u8, destinations: Vec<v1::IpvsDestination>) -> v1::IpvsService {
         let rate = destinations.iter().flat_map(|it| &it.statistics);
         let connections_per_second = rate.map(|rate| rate.connections_per_second).sum();
         v1::IpvsService {
             protocol: 6,
-            address: format!("192.0.2.{last}"),
+            address: format!("192.0.2.{last_octet}"),
             port: 80,
             scheduler: "rr".into(),
             statistics: Some(v1::IpvsStatistics { connections_per_second, ..Default::default() }),
@@ -231,41 +256,49 @@ mod tests {
     }
 
     #[test]
-    fn directors_rates_add_up_and_connections_that_several_know_count_once() {
+    fn rates_are_summed_and_synced_connections_count_once() {
         let listens = vec!["tcp 192.0.2.100:80".to_owned(), "tcp 192.0.2.101:80".to_owned()];
         let web = v1::ServiceStatus { name: "web".into(), listens, ..Default::default() };
         let idle = v1::ServiceStatus { name: "idle".into(), ..Default::default() };
         let status = v1::StatusResponse { services: vec![web, idle], ..Default::default() };
-        let kernel = |director: &str, table| Kernel { director: director.into(), table };
-        let kernels = [
-            kernel(
+        let director_table =
+            |director: &str, table| DirectorTable { director: director.into(), table };
+        let tables = [
+            director_table(
                 "lvs-1",
                 Ok(vec![
-                    service(100, vec![destination(3, 5, 40, 2), destination(4, 1, 1, 0)]),
-                    service(101, vec![destination(3, 2, 10, 0)]),
-                    // Somebody else's.
-                    service(9, vec![destination(3, 1000, 1000, 0)]),
+                    sample_service(
+                        100,
+                        vec![sample_destination(3, 5, 40, 2), sample_destination(4, 1, 1, 0)],
+                    ),
+                    sample_service(101, vec![sample_destination(3, 2, 10, 0)]),
+                    // A service that lvsmesh does not manage.
+                    sample_service(9, vec![sample_destination(3, 1000, 1000, 0)]),
                 ]),
             ),
-            kernel("lvs-2", Ok(vec![service(100, vec![destination(3, 1, 0, 41)])])),
-            kernel("lvs-3", Err("no answer".into())),
+            director_table(
+                "lvs-2",
+                Ok(vec![sample_service(100, vec![sample_destination(3, 1, 0, 41)])]),
+            ),
+            director_table("lvs-3", Err("no answer".into())),
         ];
-        let answer = add_up(status, &kernels, 7);
-        let figures = |traffic: &Option<v1::Traffic>| {
+        let response = aggregate_traffic(status, &tables, 7);
+        let counters = |traffic: &Option<v1::Traffic>| {
             let traffic = traffic.as_ref().unwrap();
             (traffic.connections_per_second, traffic.active, traffic.inactive)
         };
-        let [web, idle] = &answer.services[..] else { panic!("{answer:?}") };
-        assert_eq!(figures(&web.traffic), (9, 51, 2));
-        let real = web.real_servers.iter().map(|it| (it.address.as_str(), figures(&it.traffic)));
+        let [web, idle] = &response.services[..] else { panic!("{response:?}") };
+        assert_eq!(counters(&web.traffic), (9, 51, 2));
+        let real_servers =
+            web.real_servers.iter().map(|it| (it.address.as_str(), counters(&it.traffic)));
         assert_eq!(
-            real.collect::<Vec<_>>(),
+            real_servers.collect::<Vec<_>>(),
             [("192.0.2.3:80", (8, 50, 2)), ("192.0.2.4:80", (1, 1, 0))]
         );
-        assert_eq!((figures(&idle.traffic), idle.real_servers.len()), ((0, 0, 0), 0));
-        let directors = answer.directors.iter();
+        assert_eq!((counters(&idle.traffic), idle.real_servers.len()), ((0, 0, 0), 0));
+        let directors = response.directors.iter();
         let directors =
-            directors.map(|it| (it.director.as_str(), figures(&it.traffic), it.unread.as_str()));
+            directors.map(|it| (it.director.as_str(), counters(&it.traffic), it.unread.as_str()));
         assert_eq!(
             directors.collect::<Vec<_>>(),
             [

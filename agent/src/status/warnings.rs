@@ -1,23 +1,24 @@
-//! What is wrong with the fleet, for two readers: lines for people, and concerns, each with the command that tells more.
+//! Collects the fleet's problems in two forms: plain warning lines, and concerns, each with a command that shows
+//! details.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_planner::RealServerView;
 use lvsmesh_proto::v1;
 
-/// How much something matters. The worst come first.
+/// Severity of a warning, ordered most severe first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Weight {
-    /// Clients get no answer.
+pub(super) enum Severity {
+    /// Clients are not served.
     Outage,
-    /// Somebody should look.
+    /// An operator should investigate.
     #[default]
     Trouble,
-    /// All is well, but not as one may expect.
+    /// The fleet works, but possibly not as expected.
     Note,
 }
 
-impl Weight {
+impl Severity {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Outage => "outage",
@@ -27,25 +28,25 @@ impl Weight {
     }
 }
 
-/// What was found so far. Each line that is pushed is of the last weight and command that were given.
+/// Accumulates warnings. Each pushed line gets the severity and command of the last [`Self::set_context`] call.
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
     lines: Vec<String>,
-    /// Lines about real servers: one pool may be behind many services.
-    unserved: BTreeSet<String>,
-    concerns: Vec<(Weight, v1::Concern)>,
-    weight: Weight,
+    /// Lines already added about real servers, to avoid duplicates when several services share a pool.
+    real_server_lines: BTreeSet<String>,
+    concerns: Vec<(Severity, v1::Concern)>,
+    severity: Severity,
     command: String,
 }
 
 impl Warnings {
-    /// What follows matters so much, and that command tells more about it.
-    pub(super) fn follow(&mut self, weight: Weight, command: impl Into<String>) {
-        (self.weight, self.command) = (weight, command.into());
+    /// Sets the severity and the suggested command for the warnings that are pushed next.
+    pub(super) fn set_context(&mut self, severity: Severity, command: impl Into<String>) {
+        (self.severity, self.command) = (severity, command.into());
     }
 
     pub(super) fn push(&mut self, line: String) {
-        self.concern(self.weight, line.clone(), self.command.clone());
+        self.add_concern(self.severity, line.clone(), self.command.clone());
         self.lines.push(line);
     }
 
@@ -53,113 +54,118 @@ impl Warnings {
         lines.into_iter().for_each(|line| self.push(line));
     }
 
-    /// Real servers that should get traffic and do not, or do although they should not. Those of a service that have the same fault are one concern.
-    pub(super) fn unserved<'a>(
+    /// Adds warnings about real servers that should get traffic and do not, or that get traffic although they should
+    /// not. A service's real servers with the same fault form one concern.
+    pub(super) fn add_real_server_warnings<'a>(
         &mut self,
         service: &str,
         real_servers: impl Iterator<Item = &'a RealServerView>,
     ) {
-        let mut alike: BTreeMap<(Verdict, String), Vec<Unserved>> = BTreeMap::new();
-        for found in real_servers.filter_map(Unserved::of) {
+        let mut by_fault: BTreeMap<(TrafficEffect, String), Vec<RealServerProblem>> =
+            BTreeMap::new();
+        for found in real_servers.filter_map(RealServerProblem::from_view) {
             let line = found.to_string();
-            if self.unserved.insert(line.clone()) {
+            if self.real_server_lines.insert(line.clone()) {
                 self.lines.push(line);
             }
-            let key = (found.verdict, found.reason.clone());
-            alike.entry(key).or_default().push(found);
+            let key = (found.effect, found.reason.clone());
+            by_fault.entry(key).or_default().push(found);
         }
-        for ((verdict, reason), found) in alike {
-            let (what, command) = match found.as_slice() {
+        for ((effect, reason), found) in by_fault {
+            let (message, command) = match found.as_slice() {
                 [only] => {
                     (only.to_string(), format!("lvsctl explain {service} {}", only.view.address))
                 }
-                all => (
+                several => (
                     format!(
                         "{} real servers of service {service} {} {reason}",
-                        all.len(),
-                        verdict.of_many()
+                        several.len(),
+                        effect.plural_phrase()
                     ),
                     format!("lvsctl explain {service}"),
                 ),
             };
-            self.concern(Weight::Trouble, what, command);
+            self.add_concern(Severity::Trouble, message, command);
         }
     }
 
-    fn concern(&mut self, weight: Weight, what: String, command: String) {
-        // A node that says why it cannot hold is not told of twice.
-        let said = what.split_once(": ").map_or(what.as_str(), |(_, said)| said);
-        let repeats = |other: &v1::Concern| other.command == command && other.what.ends_with(said);
-        if !self.concerns.iter().any(|(_, other)| repeats(other)) {
-            let concern = v1::Concern { weight: weight.name().to_owned(), what, command };
-            self.concerns.push((weight, concern));
+    fn add_concern(&mut self, severity: Severity, message: String, command: String) {
+        // Skip duplicates, such as a node's own report of why it cannot hold the VIPs.
+        let detail = message.split_once(": ").map_or(message.as_str(), |(_, detail)| detail);
+        let is_duplicate =
+            |other: &v1::Concern| other.command == command && other.what.ends_with(detail);
+        if !self.concerns.iter().any(|(_, other)| is_duplicate(other)) {
+            let concern =
+                v1::Concern { weight: severity.name().to_owned(), what: message, command };
+            self.concerns.push((severity, concern));
         }
     }
 
-    /// The lines in the order in which they were pushed, and the concerns with the worst first.
+    /// Returns the lines in insertion order, and the concerns sorted by severity.
     pub(super) fn finish(mut self) -> (Vec<String>, Vec<v1::Concern>) {
         self.lines.dedup();
-        self.concerns.sort_by_key(|(weight, _)| *weight);
+        self.concerns.sort_by_key(|(severity, _)| *severity);
         (self.lines, self.concerns.into_iter().map(|(_, concern)| concern).collect())
     }
 }
 
-/// What is odd about a real server.
+/// How a real server's fault affects its traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
-    Out,
-    Quiet,
-    Kept,
+enum TrafficEffect {
+    NoTraffic,
+    NoNewConnections,
+    KeptInService,
 }
 
-impl Verdict {
-    const fn of_one(self) -> &'static str {
+impl TrafficEffect {
+    const fn singular_phrase(self) -> &'static str {
         match self {
-            Self::Out => "gets no traffic:",
-            Self::Quiet => "gets no new connections:",
-            Self::Kept => "gets traffic although",
+            Self::NoTraffic => "gets no traffic:",
+            Self::NoNewConnections => "gets no new connections:",
+            Self::KeptInService => "gets traffic although",
         }
     }
 
-    const fn of_many(self) -> &'static str {
+    const fn plural_phrase(self) -> &'static str {
         match self {
-            Self::Out => "get no traffic:",
-            Self::Quiet => "get no new connections:",
-            Self::Kept => "get traffic although",
+            Self::NoTraffic => "get no traffic:",
+            Self::NoNewConnections => "get no new connections:",
+            Self::KeptInService => "get traffic although",
         }
     }
 }
 
-struct Unserved<'a> {
+struct RealServerProblem<'a> {
     view: &'a RealServerView,
-    verdict: Verdict,
-    /// Without its node's name.
+    effect: TrafficEffect,
+    /// The reason, without the prefix that names the node.
     reason: String,
 }
 
-impl<'a> Unserved<'a> {
-    fn of(view: &'a RealServerView) -> Option<Self> {
-        // Somebody wants it so, or it has just come back: its own line says it.
+impl<'a> RealServerProblem<'a> {
+    fn from_view(view: &'a RealServerView) -> Option<Self> {
+        // No warning if an operator intends this state, or the real server has just recovered. Its own status line
+        // shows that.
         if view.meant || (view.serving && !view.failing) {
             return None;
         }
         let reason = view.reason.as_deref()?;
         let prefix = view.node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
-        let verdict = match (view.serving, view.weight) {
-            (true, 0) => Verdict::Quiet,
-            (true, _) => Verdict::Kept,
-            (false, _) => Verdict::Out,
+        let effect = match (view.serving, view.weight) {
+            (true, 0) => TrafficEffect::NoNewConnections,
+            (true, _) => TrafficEffect::KeptInService,
+            (false, _) => TrafficEffect::NoTraffic,
         };
         let reason = reason.strip_prefix(&prefix).unwrap_or(reason).to_owned();
-        Some(Self { view, verdict, reason })
+        Some(Self { view, effect, reason })
     }
 }
 
-impl std::fmt::Display for Unserved<'_> {
-    /// `real server 192.168.3.102:80 (lvs-2) gets no traffic: VIP 192.168.3.100 is not on lo`
+impl std::fmt::Display for RealServerProblem<'_> {
+    /// Example: `real server 192.168.3.102:80 (lvs-2) gets no traffic: VIP 192.168.3.100 is not on lo`
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { view, verdict, reason } = self;
+        let Self { view, effect, reason } = self;
         let node = view.node.as_ref().map(|node| format!(" ({node})")).unwrap_or_default();
-        write!(f, "real server {}{node} {} {reason}", view.address, verdict.of_one())
+        write!(f, "real server {}{node} {} {reason}", view.address, effect.singular_phrase())
     }
 }

@@ -1,4 +1,5 @@
-//! `Status` and `Watch`: collects every node's status, and sends a new status whenever it differs, with the revisions that a client has not seen.
+//! `Status` and `Watch`: collects every node's status, and streams each change with the revisions that the client has
+//! not seen.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,66 +12,75 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Request, Status};
 
-use super::{cast_out, discount_outdated, fleet_status};
+use super::{add_non_member_warning, clear_converged_if_outdated, fleet_status};
 use crate::fleet::call_error::CallError;
-use crate::fleet::drains_and_overrides::served;
+use crate::fleet::drains_and_overrides::with_uncommitted_changes;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::Applied;
 use crate::tls::fingerprint::{Fingerprint, fingerprint_of};
 use crate::tls::peer_identity::{Caller, PeerKind, has_expired};
 
-/// How often the status is looked up for the clients of `Watch`.
+/// Interval at which the status is refreshed for `Watch` clients.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The status now.
-pub(crate) async fn look(fleet: &FleetHandle) -> StatusResponse {
-    let asked_in = fleet.applied();
-    let answers = fleet.statuses().await;
+/// Queries the nodes and builds the current fleet status.
+pub(crate) async fn current_status(fleet: &FleetHandle) -> StatusResponse {
+    let before_queries = fleet.applied_state();
+    let responses = fleet.collect_statuses().await;
     let raft = fleet.raft.status.borrow().clone();
-    let state = served(fleet.applied(), &answers);
-    let mut status = fleet_status(&state, &raft, &answers, &fleet.identity.name);
-    discount_outdated(&mut status, &asked_in, &state);
-    status.trial = standing(&state, unix_ms());
+    let state = with_uncommitted_changes(fleet.applied_state(), &responses);
+    let mut status = fleet_status(&state, &raft, &responses, &fleet.identity.name);
+    clear_converged_if_outdated(&mut status, &before_queries, &state);
+    status.trial = pending_confirmation(&state, unix_ms());
     if let Some(non_member) = fleet.membership.non_member() {
-        cast_out(&mut status, &fleet.identity, &non_member);
+        add_non_member_warning(&mut status, &fleet.identity, &non_member);
     }
     status
 }
 
-/// The last status that was looked up for a client of `Watch`. All of them see the same one, so that the nodes are asked no more often however many watch.
+/// The latest fleet status, shared by all `Watch` clients so that more clients do not cause more queries to the nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StatusCache(Arc<Mutex<Option<(Instant, StatusResponse)>>>);
 
 impl StatusCache {
-    /// The last one, or a new one if that is as old as the interval. Whoever comes while it is looked up waits for it.
-    pub(crate) async fn show(&self, fleet: &FleetHandle) -> StatusResponse {
+    /// Returns the cached status, or refreshes it if it is at least [`WATCH_INTERVAL`] old. Concurrent callers wait for
+    /// the refresh.
+    pub(crate) async fn get_or_refresh(&self, fleet: &FleetHandle) -> StatusResponse {
         let mut last = self.0.lock().await;
-        if let Some((taken, status)) = &*last
-            && taken.elapsed() < WATCH_INTERVAL
+        if let Some((refreshed_at, status)) = &*last
+            && refreshed_at.elapsed() < WATCH_INTERVAL
         {
             return status.clone();
         }
-        let status = look(fleet).await;
+        let status = current_status(fleet).await;
         *last = Some((Instant::now(), status.clone()));
         status
     }
 }
 
-/// The status now, and again whenever it differs; with every revision after that one, if the client names one.
-pub(crate) fn watch(
+/// Streams the status immediately and then on every change. With `after_revision`, also sends every later revision.
+pub(crate) fn watch_status(
     fleet: FleetHandle,
-    picture: StatusCache,
-    after: Option<u64>,
+    cache: StatusCache,
+    after_revision: Option<u64>,
 ) -> impl Stream<Item = Result<StatusResponse, Status>> {
     let now = Instant::now();
-    // A client that comes from another agent may know more than this one has applied yet.
-    let until = now + fleet.timeouts.leader;
-    let watcher = Watcher { fleet, picture, told: None, next: now, after, until };
-    stream::unfold(Some(watcher), async |watcher| watcher?.next().await)
+    // A client that reconnects from another agent may have seen revisions that this agent has not applied yet.
+    let catch_up_deadline = now + fleet.timeouts.leader;
+    let watcher = Watcher {
+        fleet,
+        cache,
+        last_sent: None,
+        next_poll_at: now,
+        after_revision,
+        catch_up_deadline,
+    };
+    stream::unfold(Some(watcher), async |watcher| watcher?.next_status().await)
 }
 
-/// Ends when the caller may no longer ask, which nobody looks at again while a stream goes on.
-pub(crate) fn withdrawn<T>(
+/// Completes when the caller's access is revoked or its certificate expires. Streams need this because they are
+/// authorized only once, at the start.
+pub(crate) fn wait_for_access_loss<T>(
     fleet: &FleetHandle,
     request: &Request<T>,
 ) -> impl Future<Output = ()> + Send + use<T> {
@@ -88,17 +98,18 @@ pub(crate) fn withdrawn<T>(
             sleep(Duration::from_secs(1)).await;
         }
     };
-    let removed = removed(caller, key, fleet.raft.state.clone());
+    let revoked = wait_for_revocation(caller, key, fleet.raft.state.clone());
     async move {
         tokio::select! {
-            () = removed => {}
+            () = revoked => {}
             () = expired => {}
         }
     }
 }
 
-/// Returns when the caller's node is no member any more, or the fleet has withdrawn the operator's certificate with that key; for any other caller, never.
-async fn removed(
+/// Waits until the caller's node is removed from the fleet, or the operator certificate with `key` is revoked. Never
+/// returns for any other caller.
+async fn wait_for_revocation(
     caller: Option<Caller>,
     key: Option<Fingerprint>,
     mut state: watch::Receiver<Applied>,
@@ -106,60 +117,60 @@ async fn removed(
     if let Some(Caller::Certified(peer)) = caller {
         // A node that rejoins under its name gets another ID.
         let id = state.borrow().state.member_by_name(&peer.name).map(|member| member.id);
-        let is_gone = |now: &Applied| match peer.kind {
+        let is_revoked = |now: &Applied| match peer.kind {
             PeerKind::Node => id.and_then(|id| now.state.member(id)).is_none(),
             PeerKind::Operator(_) => {
-                let known = key.and_then(|key| now.state.operators().of_key(&key));
-                !now.state.join_tokens().are_unused() && known.is_none()
+                let operator = key.and_then(|key| now.state.operators().of_key(&key));
+                !now.state.join_tokens().are_unused() && operator.is_none()
             }
         };
-        if state.wait_for(is_gone).await.is_ok() {
+        if state.wait_for(is_revoked).await.is_ok() {
             return;
         }
     }
     std::future::pending::<()>().await;
 }
 
-/// A client of `Watch`. The status is looked up only while the client reads, so a slow one skips some.
+/// State of one `Watch` stream. The status is fetched only while the client reads, so a slow client skips updates.
 struct Watcher {
     fleet: FleetHandle,
-    picture: StatusCache,
-    told: Option<StatusResponse>,
-    next: Instant,
-    /// The last revision that the client knows, if it wants to know them all.
-    after: Option<u64>,
-    /// So long that one may be unknown here.
-    until: Instant,
+    cache: StatusCache,
+    last_sent: Option<StatusResponse>,
+    next_poll_at: Instant,
+    /// The last revision that the client has, if it wants every revision.
+    after_revision: Option<u64>,
+    /// Time until which this node waits to apply `after_revision` before it reports that revision as unknown.
+    catch_up_deadline: Instant,
 }
 
 impl Watcher {
-    /// The next status, and who waits for the one after it; nobody after an error.
-    async fn next(mut self) -> Option<(Result<StatusResponse, Status>, Option<Self>)> {
+    /// Waits for the next changed status. Returns it with the stream's next state, which is `None` after an error.
+    async fn next_status(mut self) -> Option<(Result<StatusResponse, Status>, Option<Self>)> {
         loop {
-            sleep_until(self.next).await;
-            self.next = Instant::now() + WATCH_INTERVAL;
-            let mut status = self.picture.show(&self.fleet).await;
-            if let Some(after) = self.after {
-                if after > status.revision && Instant::now() < self.until {
+            sleep_until(self.next_poll_at).await;
+            self.next_poll_at = Instant::now() + WATCH_INTERVAL;
+            let mut status = self.cache.get_or_refresh(&self.fleet).await;
+            if let Some(after) = self.after_revision {
+                if after > status.revision && Instant::now() < self.catch_up_deadline {
                     continue;
                 }
-                match since(&self.fleet.applied(), after, status.revision) {
+                match revisions_between(&self.fleet.applied_state(), after, status.revision) {
                     Ok(revisions) => status.revisions = revisions,
                     Err(error) => return Some((Err(error.into()), None)),
                 }
-                self.after = Some(status.revision);
+                self.after_revision = Some(status.revision);
             }
-            let telling = telling(&status);
-            if self.told.as_ref() != Some(&telling) {
-                self.told = Some(telling);
+            let comparable = without_volatile_fields(&status);
+            if self.last_sent.as_ref() != Some(&comparable) {
+                self.last_sent = Some(comparable);
                 return Some((Ok(status), Some(self)));
             }
         }
     }
 }
 
-/// The revisions after one that a client knows, up to that of the status that it is told.
-fn since(state: &State, after: u64, to: u64) -> Result<Vec<Revision>, CallError> {
+/// Returns the revisions after `after`, up to and including `to`.
+fn revisions_between(state: &State, after: u64, to: u64) -> Result<Vec<Revision>, CallError> {
     let mut kept = state.history().summaries().peekable();
     let oldest = kept.peek().map_or(0, |oldest| oldest.revision);
     if after > to || (after < to && after + 1 < oldest) {
@@ -169,17 +180,18 @@ fn since(state: &State, after: u64, to: u64) -> Result<Vec<Revision>, CallError>
     Ok(kept.filter(|it| (after + 1..=to).contains(&it.revision)).map(Into::into).collect())
 }
 
-/// The status without what changes all the time, such as the remaining lease: a client of `Watch` is told when this differs.
-pub(crate) fn telling(status: &StatusResponse) -> StatusResponse {
-    let mut telling = status.clone();
-    // They come with a new `revision`.
-    telling.revisions.clear();
-    if let Some(trial) = &mut telling.trial {
+/// Returns the status without constantly changing fields, such as the remaining lease time. `Watch` sends an update
+/// when this value changes.
+pub(crate) fn without_volatile_fields(status: &StatusResponse) -> StatusResponse {
+    let mut stable = status.clone();
+    // New revisions also change the `revision` field.
+    stable.revisions.clear();
+    if let Some(trial) = &mut stable.trial {
         trial.left_ms = 0;
-        // Each time that it is counted it may differ a little.
+        // The end time may differ slightly each time it is recomputed.
         trial.end_unix_ms = 0;
     }
-    for vip in &mut telling.vips {
+    for vip in &mut stable.vips {
         vip.lease_remaining_ms = 0;
         vip.routed
             .iter_mut()
@@ -189,11 +201,11 @@ pub(crate) fn telling(status: &StatusResponse) -> StatusResponse {
             failback.remaining_ms = 0;
         }
     }
-    telling
+    stable
 }
 
-/// What is on trial, at that moment by the wall clock.
-pub(crate) fn standing(state: &State, now_ms: u64) -> Option<lvsmesh_proto::v1::Trial> {
+/// Returns the change that is awaiting confirmation, with its remaining time at wall clock time `now_ms`.
+pub(crate) fn pending_confirmation(state: &State, now_ms: u64) -> Option<lvsmesh_proto::v1::Trial> {
     let trial = state.pending_change()?;
     Some(lvsmesh_proto::v1::Trial {
         revision: state.revision(),
@@ -217,20 +229,21 @@ mod tests {
     use crate::tls::peer_identity::Peer;
 
     #[test]
-    fn a_client_that_was_away_misses_no_revision_or_is_told_to_begin_anew() {
+    fn resumed_watch_gets_all_missed_revisions_or_an_error() {
         let mut fleet = TestFleet::new();
-        let mut make = |count: u32| {
+        let mut add_revisions = |count: u32| {
             for _ in 0..count {
                 let mut document = (**fleet.state.document()).clone();
-                let least = &mut document.pools[0].min_healthy;
-                *least = 1 - *least;
+                let min_healthy = &mut document.pools[0].min_healthy;
+                *min_healthy = 1 - *min_healthy;
                 fleet.apply(document);
             }
             fleet.state.clone()
         };
-        let state = make(9);
+        let state = add_revisions(9);
         let numbers = |state: &State, after, to| -> Result<Vec<u64>, String> {
-            let revisions = since(state, after, to).map_err(|error| error.to_string())?;
+            let revisions =
+                revisions_between(state, after, to).map_err(|error| error.to_string())?;
             Ok(revisions.iter().map(|revision| revision.revision).collect())
         };
         assert_eq!(numbers(&state, 7, 10), Ok(vec![8, 9, 10]));
@@ -239,36 +252,36 @@ mod tests {
         let unknown = "revision 11 is not in the history: the current one is 10, the oldest 1";
         assert_eq!(numbers(&state, 11, 10), Err(unknown.to_owned()));
 
-        let state = make(195);
+        let state = add_revisions(195);
         assert_eq!(numbers(&state, 5, 205).map(|all| all.len()), Ok(200));
         let gone = "revision 5 is not in the history: the current one is 205, the oldest 6";
         assert_eq!(numbers(&state, 4, 205), Err(gone.to_owned()));
     }
 
     #[tokio::test]
-    async fn a_removed_nodes_watch_ends_and_no_other() {
+    async fn watch_ends_only_for_removed_node_or_revoked_operator() {
         let mut fleet = TestFleet::new();
         let (sender, state) = watch::channel(fleet.applied());
         let caller = |kind, name: &str| {
             Some(Caller::Certified(Peer { fleet: "blue".into(), kind, name: name.into() }))
         };
-        let watches = || {
+        let ended_watches = || {
             [
                 caller(PeerKind::Node, "web-1"),
                 caller(PeerKind::Node, "lvs-1"),
                 caller(PeerKind::Operator(OperatorRole::Admin), "web-1"),
                 None,
             ]
-            .map(|caller| removed(caller, None, state.clone()).now_or_never().is_some())
+            .map(|caller| wait_for_revocation(caller, None, state.clone()).now_or_never().is_some())
         };
-        assert_eq!(watches(), [false; 4]);
+        assert_eq!(ended_watches(), [false; 4]);
         fleet.run(Command::Remove { name: "web-1".into(), vacates: false });
         sender.send_replace(fleet.applied());
-        assert_eq!(watches(), [true, false, false, false]);
+        assert_eq!(ended_watches(), [true, false, false, false]);
 
-        // In a fleet that makes certificates itself, an operator's is one of them.
-        let mut doors = JoinTokens::default();
-        doors.keep(LVS_1, [7; 32]);
+        // With the built-in CA, an operator's certificate must be in the replicated state.
+        let mut join_tokens = JoinTokens::default();
+        join_tokens.keep(LVS_1, [7; 32]);
         let operator = Operator {
             name: "ada".into(),
             role: OperatorRole::Viewer,
@@ -278,12 +291,12 @@ mod tests {
             outgoing: false,
             ahead_by: None,
         };
-        fleet.state = fleet.state.clone().with_join_tokens(doors);
+        fleet.state = fleet.state.clone().with_join_tokens(join_tokens);
         fleet.run(Command::AddOperator { operator, unix_ms: 0 });
         sender.send_replace(fleet.applied());
         let ada = || {
             let ada = caller(PeerKind::Operator(OperatorRole::Viewer), "ada");
-            removed(ada, Some([5; 32]), state.clone()).now_or_never().is_some()
+            wait_for_revocation(ada, Some([5; 32]), state.clone()).now_or_never().is_some()
         };
         assert!(!ada());
         fleet.run(Command::RevokeOperator { which: "ada".into() });

@@ -51,7 +51,7 @@ impl Site {
     }
 
     pub(super) fn may_look(&self, visitor: &Session) -> bool {
-        visitor.may_look(&self.ui.fleet.applied(), unix_ms())
+        visitor.may_look(&self.ui.fleet.applied_state(), unix_ms())
     }
 }
 

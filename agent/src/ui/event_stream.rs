@@ -71,9 +71,9 @@ impl Reader {
 
     async fn look(&mut self) {
         let ui = &self.site.ui;
-        let status = self.site.status.show(&ui.fleet).await;
-        let state = ui.fleet.applied();
-        let telling = watch::telling(&status);
+        let status = self.site.status.get_or_refresh(&ui.fleet).await;
+        let state = ui.fleet.applied_state();
+        let telling = watch::without_volatile_fields(&status);
         if self.seen.as_ref() != Some(&telling) {
             let revision = state.history().summaries().next_back();
             self.ready.push_back(("fleet", view_model::fleet(&status, revision, unix_ms())));
@@ -81,8 +81,8 @@ impl Reader {
         }
         self.ready.extend(view_model::past(&state, &mut self.told).map(|past| ("past", past)));
         if Instant::now() >= self.figures {
-            self.figures = Instant::now() + traffic::INTERVAL;
-            let figures = self.site.figures.show(&ui.kernel).await;
+            self.figures = Instant::now() + traffic::UPDATE_INTERVAL;
+            let figures = self.site.figures.get_or_refresh(&ui.kernel).await;
             self.ready.push_back(("traffic", view_model::traffic(&figures)));
         }
     }

@@ -32,7 +32,7 @@ pub(crate) async fn open(
     let key = visitor.key.map(Vec::from).unwrap_or_default();
     let end_unix_ms = visitor.end_ms;
     ui.fleet
-        .at_node(
+        .call_node(
             &context,
             &node,
             async || here(ui, visitor),
@@ -75,9 +75,9 @@ async fn nearest(ui: &WebUi) -> Result<String, CallError> {
     if ui.sessions.is_some() {
         return Ok(ui.fleet.identity.name.clone());
     }
-    let answers = ui.fleet.statuses().await;
+    let answers = ui.fleet.collect_statuses().await;
     let serves = answers.iter().find(|(_, said)| said.as_ref().is_ok_and(|it| !it.page.is_empty()));
-    let state = ui.fleet.applied();
+    let state = ui.fleet.applied_state();
     let member = serves.and_then(|(id, _)| state.member(*id));
     member.map(|member| member.name.clone()).ok_or(CallError::NoPage { name: None })
 }

@@ -1,4 +1,5 @@
-//! What the document needs on the holder, and this director lacks. Blocks.
+//! Finds the files, programs and kernel modules that this director lacks and would need as the holder. All functions
+//! block.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,16 +13,16 @@ use crate::config::Config;
 use crate::external_clients::secret_files::Secrets;
 use crate::health::AllowedPrograms;
 
-/// More lines would hide the other warnings.
-const MOST: usize = 8;
+/// Maximum number of missing files reported. More would hide the other warnings.
+const MAX_MISSING_FILES: usize = 8;
 
-/// Check programs, discovery files, secret files and certificates, one line each.
-pub(super) fn lacks(config: &Config, document: &Document) -> Vec<String> {
+/// Returns one message for each missing health check program, discovery file, secret file or certificate.
+pub(super) fn missing_files(config: &Config, document: &Document) -> Vec<String> {
     let allowed = AllowedPrograms::with_scripts(config);
     let checks =
         || document.pools.iter().flat_map(|pool| &pool.checks).filter(|it| it.by != By::Agent);
     let programs: BTreeSet<&str> = checks().filter_map(|check| check.command.as_deref()).collect();
-    let sources = sources(document).filter_map(|source| {
+    let sources = discovery_sources(document).filter_map(|source| {
         if let Discovery::File(file) = source { Some(file.path.as_str()) } else { None }
     });
     let files: BTreeSet<&str> = sources.collect();
@@ -35,11 +36,11 @@ pub(super) fn lacks(config: &Config, document: &Document) -> Vec<String> {
     let secrets = secret_files(document)
         .into_iter()
         .filter_map(|file| secrets.whole(file).err().map(String::from));
-    programs.chain(files).chain(secrets).take(MOST).collect()
+    programs.chain(files).chain(secrets).take(MAX_MISSING_FILES).collect()
 }
 
-/// Why `notify.command` could not be started.
-pub(super) fn notify_command(config: &Config) -> Option<String> {
+/// Returns why `notify.command` could not be started, or `None` if it can.
+pub(super) fn notify_command_error(config: &Config) -> Option<String> {
     let program = config.notify.first()?;
     match std::fs::metadata(program) {
         Ok(file) => (file.mode() & 0o111 == 0)
@@ -48,13 +49,13 @@ pub(super) fn notify_command(config: &Config) -> Option<String> {
     }
 }
 
-/// Those of these kernel modules that cannot be loaded.
-pub(super) fn missing(needed: BTreeSet<String>) -> Vec<String> {
-    let all = modules::presence(needed).into_iter();
-    all.filter(|(_, presence)| *presence == Presence::Missing).map(|(name, _)| name).collect()
+/// Returns the kernel modules in `needed` that cannot be loaded.
+pub(super) fn missing_modules(needed: BTreeSet<String>) -> Vec<String> {
+    let presences = modules::presence(needed).into_iter();
+    presences.filter(|(_, presence)| *presence == Presence::Missing).map(|(name, _)| name).collect()
 }
 
-fn sources(document: &Document) -> impl Iterator<Item = &Discovery> {
+fn discovery_sources(document: &Document) -> impl Iterator<Item = &Discovery> {
     document.pools.iter().filter_map(|pool| match &pool.source {
         PoolSource::Discovery(source) => Some(source),
         PoolSource::Listed(_) => None,
@@ -71,7 +72,7 @@ fn secret_files<'a>(document: &'a Document) -> BTreeSet<&'a str> {
         );
     };
     let fleet = &document.fleet;
-    sources(document).for_each(|source| add(source.credential_file(), source.tls()));
+    discovery_sources(document).for_each(|source| add(source.credential_file(), source.tls()));
     fleet.publish.iter().for_each(|it| add(it.registry.credential_file(), it.registry.tls()));
     fleet.notifications.mail.iter().for_each(|mail| add(mail.password_file.as_deref(), None));
     for hook in &fleet.notifications.webhooks {

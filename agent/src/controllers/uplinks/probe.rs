@@ -1,7 +1,7 @@
-//! Asks the arbiters on one interface for their hardware addresses.
+//! Probes the arbiters on one interface with ARP requests and neighbour solicitations.
 //!
-//! Requests come from the interface's own address. A request from no address would look like a conflict to an arbiter that is starting (RFC 5227
-//! §2.1.1, RFC 4862 §5.4.3).
+//! Probes are sent from the interface's own address. A probe from the unspecified address would look like an address
+//! conflict to an arbiter that is starting (RFC 5227 §2.1.1, RFC 4862 §5.4.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,35 +12,34 @@ use lvsmesh_core::packet::ndp;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
 
-/// The arbiters are silent after so many requests in a row without a reply.
-const MISSES: u8 = 3;
+/// Number of consecutive unanswered probes after which the arbiters count as unreachable.
+const MAX_MISSED_REPLIES: u8 = 3;
 
-/// Frames that are read at one go.
-const AT_ONCE: usize = 64;
+const MAX_FRAMES_PER_STEP: usize = 64;
 
 const BROADCAST: Mac = [0xff; 6];
 
-/// An interface, and whom to ask there from which address.
+/// An interface, the arbiters to probe on it, and the source address for each.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
     ifindex: u32,
     mac: Mac,
-    /// By arbiter, the source address.
+    /// Source address by arbiter.
     v4: BTreeMap<Ipv4Addr, Ipv4Addr>,
     v6: BTreeMap<Ipv6Addr, Ipv6Addr>,
 }
 
 impl Target {
-    /// `None` if no arbiter can be asked from that interface.
-    pub(super) fn find(
+    /// Selects a source address for each arbiter. Returns `None` if no arbiter can be probed from `interface`.
+    pub(super) fn resolve(
         interface: &str,
         arbiters: &[IpAddr],
         vips: &BTreeSet<IpAddr>,
     ) -> Option<Self> {
         arbiters.first()?;
-        let found = look_up(interface).ok()?;
+        let link = look_up(interface).ok()?;
         let (mut own_v4, mut link_local) = (Vec::new(), None);
-        for own in found.addresses.iter().map(IpNet::addr).filter(|own| !vips.contains(own)) {
+        for own in link.addresses.iter().map(IpNet::addr).filter(|own| !vips.contains(own)) {
             match own {
                 IpAddr::V4(own) => own_v4.push(own),
                 IpAddr::V6(own) if own.is_unicast_link_local() => {
@@ -49,16 +48,13 @@ impl Target {
                 IpAddr::V6(_) => {}
             }
         }
-        let mut target = Self {
-            ifindex: found.index,
-            mac: found.mac?,
-            v4: BTreeMap::new(),
-            v6: BTreeMap::new(),
-        };
+        let mut target =
+            Self { ifindex: link.index, mac: link.mac?, v4: BTreeMap::new(), v6: BTreeMap::new() };
         for arbiter in arbiters {
             match *arbiter {
                 IpAddr::V4(arbiter) => {
-                    // The longest common prefix: routers ignore requests from other subnets.
+                    // Use the address with the longest common prefix, because routers ignore requests from other
+                    // subnets.
                     let nearest = own_v4.iter().min_by_key(|own| own.to_bits() ^ arbiter.to_bits());
                     target
                         .v4
@@ -71,16 +67,16 @@ impl Target {
     }
 }
 
-/// The sockets for one [`Target`], and what was heard.
+/// The sockets and the probe state for one [`Target`].
 #[derive(Debug)]
 pub(super) struct Probe {
     sender: FrameSender,
     links: (LinkTarget, LinkTarget),
-    arp: FrameListener,
-    neighbours: Option<FrameListener>,
-    /// Requests since the last reply.
+    arp_listener: FrameListener,
+    ndp_listener: Option<FrameListener>,
+    /// Number of probes sent since the last reply.
     unanswered: u8,
-    /// `None` until there is a result.
+    /// Whether any arbiter responds. `None` until there is a result.
     connected: Option<bool>,
 }
 
@@ -92,45 +88,46 @@ impl Probe {
         Ok(Self {
             sender: FrameSender::open()?,
             links: (LinkTarget::new(target.ifindex)?, LinkTarget::ipv6(target.ifindex)?),
-            arp: FrameListener::arp_from(target.ifindex, &v4)?,
-            neighbours: neighbours.transpose()?,
+            arp_listener: FrameListener::arp_from(target.ifindex, &v4)?,
+            ndp_listener: neighbours.transpose()?,
             unanswered: 0,
             connected: None,
         })
     }
 
-    /// Reads the replies to the last requests, sends the next ones, and returns whether any arbiter answers.
+    /// Reads the replies to the last probes, sends the next probes, and returns whether any arbiter responds.
     ///
-    /// Only replies count: a link that receives and cannot send still gets the arbiters' broadcasts.
+    /// Only replies count, because a link that can receive but not send still gets the arbiters' broadcasts.
     pub(super) fn step(&mut self, target: &Target) -> Option<bool> {
         let mut buffer = [0; 128];
         let mut replied: BTreeMap<IpAddr, Mac> = BTreeMap::new();
-        for _ in 0..AT_ONCE {
-            let Ok(Some(frame)) = self.arp.receive(&mut buffer) else { break };
+        for _ in 0..MAX_FRAMES_PER_STEP {
+            let Ok(Some(frame)) = self.arp_listener.receive(&mut buffer) else { break };
             let reply = Packet::decode(frame).ok().filter(|packet| {
                 packet.operation == Operation::Reply && packet.target_mac == target.mac
             });
             replied.extend(reply.map(|reply| (reply.sender.into(), reply.sender_mac)));
         }
-        for _ in 0..AT_ONCE {
+        for _ in 0..MAX_FRAMES_PER_STEP {
             let Some(Ok(Some(frame))) =
-                self.neighbours.as_ref().map(|socket| socket.receive(&mut buffer))
+                self.ndp_listener.as_ref().map(|socket| socket.receive(&mut buffer))
             else {
                 break;
             };
-            // Routers may leave the link-layer address option out, so the frame is not decoded: the socket's filter has matched its target.
+            // The frame is not decoded, because routers may omit the link-layer address option. The socket's filter has
+            // already matched the target address.
             if frame.starts_with(&target.mac) {
                 replied.insert(Ipv6Addr::UNSPECIFIED.into(), BROADCAST);
             }
         }
         if !replied.is_empty() {
             (self.unanswered, self.connected) = (0, Some(true));
-        } else if self.unanswered >= MISSES {
+        } else if self.unanswered >= MAX_MISSED_REPLIES {
             self.connected = Some(false);
         }
         self.unanswered = self.unanswered.saturating_add(1);
 
-        // A request that cannot be sent gets no reply, which is the right result.
+        // Send errors are ignored: the probe then gets no reply, which is the correct result.
         for (&arbiter, &sender) in &target.v4 {
             let request = Packet {
                 operation: Operation::Request,
@@ -139,7 +136,7 @@ impl Probe {
                 target_mac: [0; 6],
                 target: arbiter,
             };
-            // By unicast while that is answered, as the kernel confirms its neighbours.
+            // Use unicast while the arbiter replies, as the kernel does to confirm its neighbours.
             let to = replied.get(&arbiter.into()).copied().unwrap_or(BROADCAST);
             let _sent = self.sender.send(&self.links.0, &request.encode(to));
         }

@@ -1,4 +1,5 @@
-//! Finds out which interfaces receive any frames. That is the evidence left when a gateway is silent.
+//! Detects which interfaces receive any frames. That is the only evidence of connectivity when a gateway does not
+//! respond.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,31 +10,34 @@ use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::received_packets;
 
 #[derive(Debug, Default)]
-pub(super) struct Reception {
+pub(super) struct ReceiveMonitor {
     /// By VIP group: its interface's packet counter, and when that last changed.
     counters: BTreeMap<String, (u64, Mono)>,
-    read: Mono,
+    polled_at: Mono,
 }
 
-impl Reception {
-    /// Returns the groups whose interfaces have received something, and since when.
-    pub(super) fn read(&mut self, groups: &[Vip]) -> (BTreeSet<String>, Mono) {
-        let (now, before) = (raw_now(), std::mem::take(&mut self.counters));
+impl ReceiveMonitor {
+    /// Returns the VIP groups whose interfaces have received frames since the previous poll, and the time of that poll.
+    pub(super) fn poll_counters(&mut self, groups: &[Vip]) -> (BTreeSet<String>, Mono) {
+        let (now, previous) = (raw_now(), std::mem::take(&mut self.counters));
         let packets = groups.first().and_then(|_| received_packets().ok()).unwrap_or_default();
         let mut receiving = BTreeSet::new();
         for vip in groups {
             let Some(&count) = packets.get(&vip.interface) else { continue };
-            let (known, since) = before.get(&vip.name).copied().unwrap_or((count, now));
-            receiving.extend((count > known).then(|| vip.name.clone()));
-            self.counters
-                .insert(vip.name.clone(), (count, if count == known { since } else { now }));
+            let (previous_count, changed_at) =
+                previous.get(&vip.name).copied().unwrap_or((count, now));
+            receiving.extend((count > previous_count).then(|| vip.name.clone()));
+            self.counters.insert(
+                vip.name.clone(),
+                (count, if count == previous_count { changed_at } else { now }),
+            );
         }
-        (receiving, std::mem::replace(&mut self.read, now))
+        (receiving, std::mem::replace(&mut self.polled_at, now))
     }
 
     pub(super) fn is_silent(&self, group: &str) -> bool {
         self.counters
             .get(group)
-            .is_some_and(|(_, changed)| self.read.since(*changed) > RX_EVIDENCE_TTL)
+            .is_some_and(|(_, changed_at)| self.polled_at.since(*changed_at) > RX_EVIDENCE_TTL)
     }
 }

@@ -1,5 +1,5 @@
-//! What a failed call tells a program: which kind of fault it is, about what, where in the request, and when to try again. In google.rpc's messages, which gRPC's
-//! libraries know.
+//! Machine-readable error details as standard `google.rpc` messages: the reason code, the affected object, the invalid
+//! fields and the retry delay.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,17 +11,16 @@ use tonic_types::{ErrorDetails, FieldViolation};
 
 use super::CallError;
 
-/// Whose words the reasons are.
+/// The `ErrorInfo` domain of all reason codes.
 pub(super) const DOMAIN: &str = "lvsmesh";
 
-/// Bytes of all that is said of fields; the rest of a document's faults is in a trailer of its own.
-const FIELDS_LIMIT: usize = 1024;
+/// Maximum total size of the field violations, in bytes. A separate trailer lists more of a document's errors.
+const MAX_VIOLATIONS_LEN: usize = 1024;
 
-/// The error without its text.
-pub(super) fn details(error: &CallError) -> ErrorDetails {
-    let (reason, about) = kind(error);
+pub(super) fn error_details(error: &CallError) -> ErrorDetails {
+    let (reason, attributes) = reason_and_metadata(error);
     let mut metadata: HashMap<String, String> =
-        about.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+        attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
     if let Some(hint) = error.hint() {
         metadata.insert("hint".to_owned(), hint);
     }
@@ -30,7 +29,7 @@ pub(super) fn details(error: &CallError) -> ErrorDetails {
         details.add_bad_request_violation(*field, reason);
     }
     if let CallError::Document(faults) = error {
-        details.set_bad_request(violations(&faults.faults));
+        details.set_bad_request(field_violations(&faults.faults));
     }
     if let CallError::TooManyTries { seconds, .. } = error {
         details.set_retry_info(Some(Duration::from_secs(*seconds)));
@@ -38,21 +37,21 @@ pub(super) fn details(error: &CallError) -> ErrorDetails {
     details
 }
 
-/// The first faults of a document that fit.
-fn violations(faults: &[Fault]) -> Vec<FieldViolation> {
-    let mut room = FIELDS_LIMIT;
+/// Converts a document's first errors to field violations, up to [`MAX_VIOLATIONS_LEN`] bytes.
+fn field_violations(faults: &[Fault]) -> Vec<FieldViolation> {
+    let mut remaining_len = MAX_VIOLATIONS_LEN;
     let fits = |fault: &&Fault| {
         let size = fault.path.len() + fault.message.len() + 8;
-        let fits = size <= room;
-        room = room.saturating_sub(size);
+        let fits = size <= remaining_len;
+        remaining_len = remaining_len.saturating_sub(size);
         fits
     };
     let violation = |fault: &Fault| FieldViolation::new(&fault.path, &fault.message);
     faults.iter().take_while(fits).map(violation).collect()
 }
 
-/// A word that stays, and what it is about. `control.proto` lists the words.
-fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
+/// Returns the error's stable reason code and its metadata. `control.proto` lists the codes.
+fn reason_and_metadata(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
     let node = |name: &str| vec![("node", name.to_owned())];
     match error {
         CallError::NoSuchCall { path } => ("NO_SUCH_CALL", vec![("call", path.clone())]),
@@ -84,7 +83,7 @@ fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
         CallError::NoLeaseKey { .. } | CallError::NoAuthorityKey => ("KEY_NOT_HERE", vec![]),
         CallError::UnknownKey { .. } | CallError::NotEntrusted { .. } => ("OTHER_KEY", vec![]),
         CallError::NeedsToken => ("TOKEN_NEEDED", vec![]),
-        CallError::Rejected(Rejection::Token(refusal)) => (token(refusal), vec![]),
+        CallError::Rejected(Rejection::Token(refusal)) => (token_refusal_reason(refusal), vec![]),
         CallError::UnknownToken { id } => ("UNKNOWN_TOKEN", vec![("token", id.clone())]),
         CallError::TooManyTries { .. } => ("TOO_MANY_TRIES", vec![]),
         CallError::Rejected(Rejection::TooManyTokens) => ("TOO_MANY_TOKENS", vec![]),
@@ -98,8 +97,9 @@ fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
             ("INVALID_DOCUMENT", vec![("faults", faults.faults.len().to_string())])
         }
         CallError::Rejected(Rejection::Stale { expected, actual, .. }) => {
-            let about = vec![("expected", expected.to_string()), ("revision", actual.to_string())];
-            ("REVISION_CHANGED", about)
+            let metadata =
+                vec![("expected", expected.to_string()), ("revision", actual.to_string())];
+            ("REVISION_CHANGED", metadata)
         }
         CallError::UnknownRevision { current, oldest, .. } => (
             "UNKNOWN_REVISION",
@@ -140,12 +140,12 @@ fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
             ("NO_PAGE", name.iter().map(|name| ("node", name.clone())).collect())
         }
         CallError::Internal { .. } => ("INTERNAL", vec![]),
-        // It has details of its own.
+        // A forwarded status already has its own details.
         CallError::Remote(_) => ("REMOTE", vec![]),
     }
 }
 
-fn token(refusal: &TokenRefusal) -> &'static str {
+fn token_refusal_reason(refusal: &TokenRefusal) -> &'static str {
     let unknown = matches!(refusal, TokenRefusal::Unknown { .. } | TokenRefusal::Secret { .. });
     if unknown { "UNKNOWN_TOKEN" } else { "TOKEN_REFUSED" }
 }
@@ -160,16 +160,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_learns_what_is_wrong_and_where() {
+    fn details_contain_reason_metadata_violations_and_retry_delay() {
         let status = Status::from(CallError::Field { field: "message", reason: "too long".into() });
         assert_eq!((status.code(), status.message()), (Code::InvalidArgument, "message: too long"));
         let details = status.get_error_details();
         let info = details.error_info().unwrap();
         assert_eq!((info.reason.as_str(), info.domain.as_str()), ("INVALID_FIELD", "lvsmesh"));
         let fields = &details.bad_request().unwrap().field_violations;
-        let said: Vec<_> =
+        let violations: Vec<_> =
             fields.iter().map(|it| (it.field.as_str(), it.description.as_str())).collect();
-        assert_eq!(said, [("message", "too long")]);
+        assert_eq!(violations, [("message", "too long")]);
 
         let status = Status::from(CallError::UnknownNode { name: "lvs-9".into() });
         let details = status.get_error_details();
@@ -188,20 +188,20 @@ mod tests {
     }
 
     #[test]
-    fn the_protos_name_every_reason() {
-        let quoted = |text: &str, mark: char| -> BTreeSet<String> {
-            let words = text.split(mark).skip(1).step_by(2);
-            let reason = |word: &&str| {
+    fn control_proto_lists_every_reason_code() {
+        let quoted_reasons = |text: &str, quote: char| -> BTreeSet<String> {
+            let words = text.split(quote).skip(1).step_by(2);
+            let is_reason_code = |word: &&str| {
                 word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_')
             };
-            words.filter(reason).map(str::to_owned).collect()
+            words.filter(is_reason_code).map(str::to_owned).collect()
         };
         let source = include_str!("details.rs");
         let source = source.split("#[cfg(test)]").next().unwrap().replace("REMOTE", "");
         let protos = include_str!("../../../../proto/lvsmesh/v1/control.proto");
         let head = protos.split("service Control {").next().unwrap();
-        let (given, named) = (quoted(&source, '"'), quoted(head, '`'));
-        assert!(given.len() > 30, "{given:?}");
-        assert_eq!(given, named);
+        let (in_source, in_proto) = (quoted_reasons(&source, '"'), quoted_reasons(head, '`'));
+        assert!(in_source.len() > 30, "{in_source:?}");
+        assert_eq!(in_source, in_proto);
     }
 }

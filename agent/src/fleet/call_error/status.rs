@@ -1,4 +1,4 @@
-//! The error as a gRPC status: code, line, details and trailers.
+//! Converts a [`CallError`] to a gRPC status with a code, a message, details and trailers.
 
 use lvsmesh_core::command::Rejection;
 use lvsmesh_kernel::chain;
@@ -9,7 +9,7 @@ use tonic::metadata::MetadataValue;
 use tonic_types::StatusExt as _;
 
 use super::CallError;
-use super::details::details;
+use super::details::error_details;
 use crate::transport::trailers::{CONFLICT, FAULTS, HINT, REASON};
 
 impl From<CallError> for Status {
@@ -17,7 +17,7 @@ impl From<CallError> for Status {
         if let CallError::Remote(status) = error {
             return *status;
         }
-        let details = details(&error);
+        let details = error_details(&error);
         let mut status = Self::with_error_details(error.code(), chain(&error), details);
         let trailers = status.metadata_mut();
         if let Some(hint) = error.hint() {
@@ -27,35 +27,38 @@ impl From<CallError> for Status {
             trailers.insert(REASON, MetadataValue::from_static(reason));
         }
         if let CallError::Document(faults) = &error {
-            let faults = first_fitting(faults.clone());
+            let faults = truncate_faults(faults.clone());
             trailers.insert_bin(FAULTS, MetadataValue::from_bytes(&faults.encode_to_vec()));
         }
         if let CallError::Rejected(Rejection::Stale { since, .. }) = &error {
             let revisions = since.iter().map(Into::into).collect();
-            let conflict =
-                fitting(v1::HistoryResponse { revisions, ..v1::HistoryResponse::default() });
+            let conflict = truncate_history(v1::HistoryResponse {
+                revisions,
+                ..v1::HistoryResponse::default()
+            });
             trailers.insert_bin(CONFLICT, MetadataValue::from_bytes(&conflict.encode_to_vec()));
         }
         status
     }
 }
 
-/// Bytes of the longest trailer, which base64 makes a third longer. Clients on gRPC's C core, Python's among them, take 8 KiB for all headers of an answer.
-const TRAILER_LIMIT: usize = 3 * 1024;
+/// Maximum size of a trailer in bytes, before base64 adds a third. Clients based on gRPC's C core, such as Python's,
+/// accept only 8 KiB for all headers of a response.
+const MAX_TRAILER_LEN: usize = 3 * 1024;
 
 /// Drops the oldest revisions until the rest fits a trailer.
-fn fitting(mut history: v1::HistoryResponse) -> v1::HistoryResponse {
-    while history.encoded_len() > TRAILER_LIMIT && !history.revisions.is_empty() {
+fn truncate_history(mut history: v1::HistoryResponse) -> v1::HistoryResponse {
+    while history.encoded_len() > MAX_TRAILER_LEN && !history.revisions.is_empty() {
         history.revisions.remove(0);
     }
     history
 }
 
-/// Keeps the first faults that fit a trailer, and says how many there are beyond.
-fn first_fitting(mut faults: v1::Faults) -> v1::Faults {
+/// Keeps the first errors that fit a trailer, and appends the number of omitted ones.
+fn truncate_faults(mut faults: v1::Faults) -> v1::Faults {
     let total = faults.faults.len();
-    while faults.encoded_len() > TRAILER_LIMIT {
-        // The last place is for the line that says what is missing.
+    while faults.encoded_len() > MAX_TRAILER_LEN {
+        // Reserve the last entry for the "and N more" line.
         faults.faults.truncate(faults.faults.len().saturating_sub(2));
         faults.faults.push(v1::Fault {
             path: String::new(),
@@ -76,7 +79,7 @@ mod tests {
     use crate::transport::channels::reason;
     use crate::transport::trailers::NO_QUORUM;
 
-    fn summary(revision: u64) -> RevisionSummary {
+    fn sample_revision(revision: u64) -> RevisionSummary {
         RevisionSummary {
             revision,
             author: "operator/ada".into(),
@@ -88,32 +91,32 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_says_who_changed_what() {
-        let since = vec![summary(4), summary(5)];
+    fn conflict_trailer_lists_intervening_revisions() {
+        let since = vec![sample_revision(4), sample_revision(5)];
         let stale = Rejection::Stale { expected: 3, actual: 5, since };
         let status = Status::from(CallError::from(stale));
 
         assert_eq!(status.code(), Code::Aborted);
         let trailer = status.metadata().get_bin(CONFLICT).unwrap().to_bytes().unwrap();
         let history = v1::HistoryResponse::decode(trailer).unwrap();
-        assert_eq!(history.revisions, [(&summary(4)).into(), (&summary(5)).into()]);
+        assert_eq!(history.revisions, [(&sample_revision(4)).into(), (&sample_revision(5)).into()]);
         assert!(status.metadata().get_bin(HINT).is_some());
     }
 
     #[test]
-    fn a_long_conflict_keeps_its_newest_revisions() {
-        let since = (1..=200).map(summary).collect();
+    fn oversized_conflict_trailer_keeps_newest_revisions() {
+        let since = (1..=200).map(sample_revision).collect();
         let stale = Rejection::Stale { expected: 0, actual: 200, since };
         let status = Status::from(CallError::from(stale));
 
         let trailer = status.metadata().get_bin(CONFLICT).unwrap().to_bytes().unwrap();
         assert!(trailer.len() <= 8 * 1024, "{}", trailer.len());
         let history = v1::HistoryResponse::decode(trailer).unwrap();
-        assert_eq!(history.revisions.last(), Some(&(&summary(200)).into()));
+        assert_eq!(history.revisions.last(), Some(&(&sample_revision(200)).into()));
     }
 
     #[test]
-    fn of_very_many_faults_the_first_are_told_and_the_rest_counted() {
+    fn oversized_error_list_keeps_first_errors_and_counts_the_rest() {
         let fault = |n: usize| v1::Fault {
             path: format!("services[{n}].scheduler"),
             message: "unknown scheduler `wlcc`".into(),
@@ -123,15 +126,18 @@ mod tests {
         let status = Status::from(CallError::Document(faults));
 
         let trailer = status.metadata().get_bin(FAULTS).unwrap().to_bytes().unwrap();
-        assert!(trailer.len() <= TRAILER_LIMIT, "{}", trailer.len());
-        let told = v1::Faults::decode(trailer).unwrap().faults;
-        assert_eq!(told[0], fault(0));
-        assert_eq!(told.last().unwrap().message, format!("and {} more", 1000 - (told.len() - 1)));
+        assert!(trailer.len() <= MAX_TRAILER_LEN, "{}", trailer.len());
+        let decoded = v1::Faults::decode(trailer).unwrap().faults;
+        assert_eq!(decoded[0], fault(0));
+        assert_eq!(
+            decoded.last().unwrap().message,
+            format!("and {} more", 1000 - (decoded.len() - 1))
+        );
         assert_eq!(status.message(), "the document has 1000 errors");
     }
 
     #[test]
-    fn a_lost_quorum_is_told_from_other_unavailability() {
+    fn no_quorum_has_a_reason_trailer_and_stopping_has_none() {
         let status = Status::from(CallError::NoQuorum { waited_ms: 5000 });
         assert_eq!((status.code(), reason(&status)), (Code::Unavailable, Some(NO_QUORUM)));
         let status = Status::from(CallError::Stopping);
@@ -139,11 +145,11 @@ mod tests {
     }
 
     #[test]
-    fn another_agents_refusal_is_passed_on_whole() {
-        let first = Status::from(CallError::NoQuorum { waited_ms: 1 });
-        let passed_on = Status::from(CallError::Remote(Box::new(first.clone())));
-        assert_eq!(passed_on.code(), first.code());
-        assert_eq!(passed_on.message(), first.message());
-        assert_eq!(reason(&passed_on), Some(NO_QUORUM));
+    fn remote_status_is_forwarded_unchanged() {
+        let original = Status::from(CallError::NoQuorum { waited_ms: 1 });
+        let forwarded = Status::from(CallError::Remote(Box::new(original.clone())));
+        assert_eq!(forwarded.code(), original.code());
+        assert_eq!(forwarded.message(), original.message());
+        assert_eq!(reason(&forwarded), Some(NO_QUORUM));
     }
 }

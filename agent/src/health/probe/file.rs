@@ -31,7 +31,8 @@ pub(in crate::health) async fn number(file: &Arc<Path>) -> Result<i64, String> {
         // What else is in it is nobody's business: the agent may read files that the document's author may not.
         Ok(text) => text.trim().parse().map_err(|_| format!("{shown} does not contain a number")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            sandbox_paths::why(file).map_or(Ok(0), |why| Err(format!("{shown}: {why}")))
+            sandbox_paths::hidden_path_hint(file)
+                .map_or(Ok(0), |why| Err(format!("{shown}: {why}")))
         }
         Err(error) => Err(format!("{shown}: {}", reason(&error))),
     }
