@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
-use lvsmesh_core::kernel_planner::place;
+use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
     VrrpVersion,
@@ -109,7 +109,7 @@ impl TestFleet {
     }
 
     pub(crate) fn ready(&mut self, node: NodeId) {
-        let digest = place(&self.state, node, false).real_server.digest();
+        let digest = plan_node(&self.state, node, false).real_server.digest();
         self.run(Command::Ready(Readiness { node, digest, fault: None, items: None }));
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::document::changes;
-use lvsmesh_core::kernel_planner::{Placer, explain, place};
+use lvsmesh_core::kernel_planner::{IncrementalPlanner, explain, plan_node};
 use lvsmesh_core::model::{
     Attach, Document, Fleet, NodeId, Pool, PoolSource, RealServer, Role, Service, Vip,
 };
@@ -39,24 +39,26 @@ fn bench(managed: bool) {
     if managed {
         for node in 2..=u64::from(NODES) + 1 {
             let node = NodeId(node);
-            let digest = place(&state, node, false).real_server.digest();
+            let digest = plan_node(&state, node, false).real_server.digest();
             let index = state.applied() + 1;
             state
                 .apply(index, Command::Ready(Readiness { node, digest, fault: None, items: None }));
         }
     }
     let director = NodeId(1);
-    let plan = place(&state, director, false);
+    let plan = plan_node(&state, director, false);
     let real_servers: usize = plan.table.values().map(|service| service.destinations.len()).sum();
     assert_eq!((plan.table.len(), real_servers), (SERVICES.into(), REAL_SERVERS as usize));
 
     let empty = Observed { table: Some([].into()), ..Observed::default() };
     let full = Observed { table: Some(plan.table.clone()), ..Observed::default() };
     let owned = Owned { services: plan.table.keys().copied().collect(), ..Owned::default() };
-    time("place the table", || place(&state, director, false));
+    time("place the table", || plan_node(&state, director, false));
     time("compare with an empty kernel", || diff(&empty, &plan, &Owned::default()).ops.len());
     time("compare with a kernel that has it", || diff(&full, &plan, &owned).ops.len());
-    time("place and compare", || diff(&empty, &place(&state, director, false), &owned).ops.len());
+    time("place and compare", || {
+        diff(&empty, &plan_node(&state, director, false), &owned).ops.len()
+    });
     time("what differs, in words", || changes(&document, &changed));
     time("apply a document with one weight changed", || {
         let mut state = state.clone();
@@ -67,7 +69,7 @@ fn bench(managed: bool) {
     let before = Arc::new(state.clone());
     apply(&mut state, changed);
     let after = Arc::new(state);
-    let mut placer = Placer::new(director);
+    let mut placer = IncrementalPlanner::new(director);
     placer.update(&before, false);
     // There and back again: each run follows two changes.
     let mut extent = Extent::NONE;

@@ -1,7 +1,8 @@
-//! What a change will do to a kernel, worked out beforehand with the rules that do it later.
+//! Previews a change's kernel operations with the same planner that later applies it.
 //!
-//! *In*: the replicated state, a command that is not in the log yet, and what a node's kernel has. *Out*: that node's operations. There are two lots of them. Some
-//! follow at once; the others once real servers have set up their sides and their agents have said so, because directors send no traffic before that.
+//! The inputs are the replicated state, a command that is not yet in the log, and a node's observed kernel state. The
+//! resulting operations have two phases. The first runs immediately. The second runs after the real servers report
+//! readiness, because directors send them no traffic before that.
 
 mod simulation;
 
@@ -11,42 +12,43 @@ use std::net::SocketAddr;
 pub use simulation::{Simulation, simulate};
 
 use crate::command::{Command, Outcome, Readiness, Rejection};
-use crate::kernel_planner::place;
+use crate::kernel_planner::plan_node;
 use crate::model::{Member, NodeId, Protocol};
 use crate::plan::{
     Action, Counters, NodePlan, Observed, Op, Owned, Plan, ServiceKey, Table, TableAction, diff,
 };
 use crate::state::State;
 
-/// How the fleet's state goes on.
+/// The replicated state as it would be after a command.
 #[derive(Clone, Debug)]
-pub struct Ahead {
-    /// Once the command is applied.
+pub struct ProjectedState {
+    /// The state immediately after the command.
     pub next: State,
-    /// Once every agent has set up its side as well. One that cannot do so now is not expected to.
+    /// The state after the real servers have also reported readiness. Real servers with a fault or no report are
+    /// assumed to stay unready.
     pub settled: State,
 }
 
-impl Ahead {
-    /// After that command; without one, as things are now.
+impl ProjectedState {
+    /// Projects the state after `command`, or from the current state if `command` is `None`.
     ///
     /// # Errors
     ///
-    /// If the command would be refused.
-    pub fn of(state: &State, command: Option<Command>) -> Result<Self, Rejection> {
+    /// Returns the rejection if the state machine would reject the command.
+    pub fn new(state: &State, command: Option<Command>) -> Result<Self, Rejection> {
         let mut next = state.clone();
         if let Some(command) = command
             && let Outcome::Rejected(rejection) = next.apply(next.applied() + 1, command)
         {
             return Err(rejection);
         }
-        let able = |member: &&Member| {
+        let fault_free = |member: &&Member| {
             let report = next.readiness(member.id);
             member.is_real_server() && report.is_some_and(|report| report.fault.is_none())
         };
-        let able = next.members().filter(able).map(|member| member.id);
-        let reports = able.map(|node| {
-            let digest = place(&next, node, false).real_server.digest();
+        let fault_free = next.members().filter(fault_free).map(|member| member.id);
+        let reports = fault_free.map(|node| {
+            let digest = plan_node(&next, node, false).real_server.digest();
             Readiness { node, digest, fault: None, items: None }
         });
         let reports: Vec<Readiness> = reports.collect();
@@ -55,53 +57,62 @@ impl Ahead {
         Ok(Self { next, settled })
     }
 
-    /// What a node's kernel should look like, first and in the end. `holding`: as now, which the command is not expected to change.
+    /// Returns the node's plans for `next` and `settled`. `is_holder` is its current role, which the command is assumed
+    /// not to change.
     #[must_use]
-    pub fn plans(&self, node: NodeId, holding: bool) -> [NodePlan; 2] {
-        [&self.next, &self.settled].map(|state| place(state, node, holding))
+    pub fn plans(&self, node: NodeId, is_holder: bool) -> [NodePlan; 2] {
+        [&self.next, &self.settled].map(|state| plan_node(state, node, is_holder))
     }
 }
 
-/// What will happen to a kernel.
+/// The operations that a change will cause on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Foreseen {
-    /// What follows at once, and what is wanted and not done.
+pub struct NodePreview {
+    /// The operations that run immediately, and any withheld changes.
     pub first: Plan,
-    /// What follows once agents have set up their sides.
+    /// The operations that run after the real servers report readiness.
     pub then: Vec<Op>,
 }
 
-/// Lists a node's operations for its two plans.
+/// Lists a node's operations for the two plans from [`ProjectedState::plans`].
 #[must_use]
-pub fn foresee(observed: &Observed, owned: &Owned, [next, settled]: &[NodePlan; 2]) -> Foreseen {
+pub fn preview_ops(
+    observed: &Observed,
+    owned: &Owned,
+    [next, settled]: &[NodePlan; 2],
+) -> NodePreview {
     let first = diff(observed, next, owned);
     let table = observed.table.as_ref().map(|table| {
         let foreign = table.iter().filter(|(key, _)| first.foreign.contains(key));
         let foreign = foreign.map(|(key, service)| (*key, service.clone()));
         foreign.chain(next.table.clone()).collect::<Table>()
     });
-    let between = Observed { table, ..observed.clone() };
-    // Reports change nothing but the tables of directors.
-    let mut then = diff(&between, settled, &first.settled).ops;
+    let after_first_phase = Observed { table, ..observed.clone() };
+    // Readiness reports change only the directors' IPVS tables.
+    let mut then = diff(&after_first_phase, settled, &first.settled).ops;
     then.retain(|op| op.action.is_about_table());
-    Foreseen { first, then }
+    NodePreview { first, then }
 }
 
-/// Connections that an operation cuts, of those that the kernel counts.
+/// Returns the number of connections that `action` would drop, according to the kernel's counters.
 #[must_use]
-pub fn cut(action: &Action, counted: &BTreeMap<(ServiceKey, SocketAddr), Counters>) -> u64 {
-    let live = |key: &ServiceKey, counters: &Counters| {
-        let tcp = matches!(key, ServiceKey::Address { protocol: Protocol::Tcp, .. });
-        // Without a handshake there is no end either, and the kernel takes every connection for inactive.
-        u64::from(counters.active) + if tcp { 0 } else { u64::from(counters.inactive) }
+pub fn dropped_connections(
+    action: &Action,
+    counters_by_destination: &BTreeMap<(ServiceKey, SocketAddr), Counters>,
+) -> u64 {
+    let live_connections = |key: &ServiceKey, counters: &Counters| {
+        let is_tcp = matches!(key, ServiceKey::Address { protocol: Protocol::Tcp, .. });
+        // Protocols without a handshake have no close either, and the kernel counts all their connections as inactive.
+        u64::from(counters.active) + if is_tcp { 0 } else { u64::from(counters.inactive) }
     };
     match action {
-        Action::Table(TableAction::RemoveDestination(key, at)) => {
-            counted.get(&(*key, *at)).map_or(0, |counters| live(key, counters))
-        }
+        Action::Table(TableAction::RemoveDestination(key, address)) => counters_by_destination
+            .get(&(*key, *address))
+            .map_or(0, |counters| live_connections(key, counters)),
         Action::Table(TableAction::RemoveService(key)) => {
-            let its = counted.iter().filter(|((service, _), _)| service == key);
-            its.map(|(_, counters)| live(key, counters)).sum()
+            let service_counters =
+                counters_by_destination.iter().filter(|((service, _), _)| service == key);
+            service_counters.map(|(_, counters)| live_connections(key, counters)).sum()
         }
         Action::Table(
             TableAction::AddService(..)
@@ -115,3 +126,9 @@ pub fn cut(action: &Action, counted: &BTreeMap<(ServiceKey, SocketAddr), Counter
         | Action::Marks(_) => 0,
     }
 }
+
+#[doc(hidden)]
+pub use {
+    NodePreview as Foreseen, ProjectedState as Ahead, dropped_connections as cut,
+    preview_ops as foresee,
+};

@@ -1,107 +1,114 @@
-//! How a change came about: what each node remembers of it, put together.
+//! Assembles the trace of a change from the steps that each node recorded.
 //!
-//! *In*: steps, each with the one that caused it, by the clocks of the nodes that took them. *Out*: the same in the order in which they caused each other.
+//! Each step names its parent and is timed by its node's clock. This module corrects clock offsets and sorts the steps
+//! in causal order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Something that a node did for a change.
+/// One step that a node performed for a change, like a span in a distributed trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
-    /// Different for each.
+    /// Unique ID of the step.
     pub id: u64,
-    /// The step that caused it, on whatever node; 0: none.
+    /// ID of the step that caused this step, possibly on another node. 0 if there is none.
     pub parent: u64,
-    /// Name of the node.
+    /// Name of the node that performed the step.
     pub node: String,
-    /// `kernel.perform`.
+    /// The span name, such as `kernel.perform`.
     pub name: String,
-    /// What exactly, in one line.
+    /// One-line description of the step.
     pub what: String,
-    /// Why it failed; empty if it did not.
+    /// The error message, or empty if the step succeeded.
     pub error: String,
-    /// The revision that it put into force, if it did.
+    /// The revision that the step applied, if any.
     pub revision: Option<u64>,
-    /// By the clock of whoever asks, in microseconds since 1970.
+    /// Start time by the requester's clock, in microseconds since the Unix epoch.
     pub begun_us: u64,
-    /// For how long it went on.
+    /// Duration in microseconds.
     pub took_us: u64,
 }
 
-/// How far a node's clock is from that of whoever asks it.
+/// The offset of a node's clock from the requester's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Offset {
-    /// Microseconds that the node's clock is ahead; below 0: behind.
+    /// Microseconds by which the node's clock is ahead. Negative if it is behind.
     pub ahead_us: i64,
-    /// It may be that much more or less.
+    /// Maximum measurement error in either direction, in microseconds.
     pub error_us: u64,
 }
 
 impl Offset {
-    /// From a question that left at `asked_us` and was answered by `answered_us`, both by the clock of whoever asks. The node read its own meanwhile.
+    /// Estimates the offset from one round trip. `sent_us` and `received_us` are by the requester's clock, and
+    /// `node_us` is the node's clock reading in between.
     #[must_use]
-    pub fn measured(asked_us: u64, node_us: u64, answered_us: u64) -> Self {
-        let error_us = answered_us.saturating_sub(asked_us) / 2;
-        let ahead_us = signed(node_us).saturating_sub(signed(asked_us + error_us));
+    pub fn measured(sent_us: u64, node_us: u64, received_us: u64) -> Self {
+        let error_us = received_us.saturating_sub(sent_us) / 2;
+        let ahead_us =
+            to_i64_saturating(node_us).saturating_sub(to_i64_saturating(sent_us + error_us));
         Self { ahead_us, error_us }
     }
 
-    /// A time of the node by the clock of whoever asks. A difference that the way there explains is none.
+    /// Converts a time on the node's clock to the requester's clock. Ignores an offset that is within the measurement
+    /// error.
     #[must_use]
     pub fn correct(self, node_us: u64) -> u64 {
-        match self.is_known() {
+        match self.is_significant() {
             true => node_us.saturating_add_signed(self.ahead_us.saturating_neg()),
             false => node_us,
         }
     }
 
-    /// Whether the clocks differ by more than the error.
+    /// Whether the offset exceeds the measurement error.
     #[must_use]
-    pub const fn is_known(self) -> bool {
+    pub const fn is_significant(self) -> bool {
         self.ahead_us.unsigned_abs() > self.error_us
     }
 }
 
-fn signed(us: u64) -> i64 {
+fn to_i64_saturating(us: u64) -> i64 {
     i64::try_from(us).unwrap_or(i64::MAX)
 }
 
-/// The steps that led to a revision or came of it, each with its depth. Causes come first, and what has one cause is in the order of time. A trace may have other
-/// revisions too, of a script for instance: these are left out.
+/// Returns the steps that led to `revision` or resulted from it, each with its depth. Parents precede their children,
+/// and siblings are sorted by start time. Omits the trace's other revisions, such as other changes by the same script.
 #[must_use]
-pub fn story(steps: Vec<Step>, revision: u64) -> Vec<(u32, Step)> {
+pub fn steps_for_revision(steps: Vec<Step>, revision: u64) -> Vec<(u32, Step)> {
     let steps: BTreeMap<u64, Step> = steps.into_iter().map(|step| (step.id, step)).collect();
-    let mut caused: BTreeMap<u64, Vec<&Step>> = BTreeMap::new();
-    let mut first = Vec::new();
+    let mut children: BTreeMap<u64, Vec<&Step>> = BTreeMap::new();
+    let mut roots = Vec::new();
     for step in steps.values() {
-        // A node that does not answer may have the cause.
+        // The parent may be missing because its node did not respond.
         if step.parent != step.id && steps.contains_key(&step.parent) {
-            caused.entry(step.parent).or_default().push(step);
+            children.entry(step.parent).or_default().push(step);
         } else {
-            first.push(step);
+            roots.push(step);
         }
     }
     let by_time = |step: &&Step| (step.begun_us, step.id);
-    first.sort_by_key(by_time);
-    caused.values_mut().for_each(|steps| steps.sort_by_key(by_time));
+    roots.sort_by_key(by_time);
+    children.values_mut().for_each(|steps| steps.sort_by_key(by_time));
 
-    let mut story = Vec::new();
-    let mut told = BTreeSet::new();
-    for root in first {
-        let mut part = Vec::new();
-        let mut next = vec![(0, root)];
-        while let Some((depth, step)) = next.pop() {
-            if told.insert(step.id) {
-                part.push((depth, step.clone()));
-                let caused = caused.get(&step.id).into_iter().flatten().rev();
-                next.extend(caused.map(|step| (depth + 1, *step)));
+    let mut ordered = Vec::new();
+    let mut visited = BTreeSet::new();
+    for root in roots {
+        let mut subtree = Vec::new();
+        let mut stack = vec![(0, root)];
+        while let Some((depth, step)) = stack.pop() {
+            if visited.insert(step.id) {
+                subtree.push((depth, step.clone()));
+                let children = children.get(&step.id).into_iter().flatten().rev();
+                stack.extend(children.map(|step| (depth + 1, *step)));
             }
         }
-        if part.iter().any(|(_, step)| step.revision == Some(revision)) {
-            story.append(&mut part);
+        if subtree.iter().any(|(_, step)| step.revision == Some(revision)) {
+            ordered.append(&mut subtree);
         }
     }
-    story
+    ordered
 }
+
+#[doc(hidden)]
+pub use steps_for_revision as story;
 
 #[cfg(test)]
 mod tests {
@@ -111,42 +118,42 @@ mod tests {
         Step { id, parent, begun_us, revision, ..Step::default() }
     }
 
-    fn told(steps: &[Step], revision: u64) -> Vec<(u32, u64)> {
-        let story = story(steps.to_vec(), revision);
-        story.into_iter().map(|(depth, step)| (depth, step.id)).collect()
+    fn depths_and_ids(steps: &[Step], revision: u64) -> Vec<(u32, u64)> {
+        let ordered = steps_for_revision(steps.to_vec(), revision);
+        ordered.into_iter().map(|(depth, step)| (depth, step.id)).collect()
     }
 
     #[test]
-    fn causes_come_before_what_they_caused_and_other_revisions_are_left_out() {
+    fn parents_precede_children_and_other_revisions_are_omitted() {
         let steps = [
             step(1, 9, 10, None),
             step(2, 1, 12, Some(7)),
             step(3, 1, 11, None),
             step(4, 2, 13, None),
-            // Its cause is on a node that does not answer.
+            // This step's parent is on a node that did not respond.
             step(5, 8, 12, Some(7)),
             // The next change of the same script.
             step(6, 9, 20, Some(8)),
         ];
-        assert_eq!(told(&steps, 7), [(0, 1), (1, 3), (1, 2), (2, 4), (0, 5)]);
-        assert_eq!(told(&steps, 8), [(0, 6)]);
-        assert!(told(&steps, 9).is_empty());
+        assert_eq!(depths_and_ids(&steps, 7), [(0, 1), (1, 3), (1, 2), (2, 4), (0, 5)]);
+        assert_eq!(depths_and_ids(&steps, 8), [(0, 6)]);
+        assert!(depths_and_ids(&steps, 9).is_empty());
     }
 
     #[test]
-    fn steps_that_claim_to_have_caused_each_other_do_no_harm() {
-        assert!(told(&[step(1, 2, 1, Some(1)), step(2, 1, 2, None)], 1).is_empty());
-        assert_eq!(told(&[step(1, 1, 1, Some(1))], 1), [(0, 1)]);
+    fn cyclic_parent_links_are_tolerated() {
+        assert!(depths_and_ids(&[step(1, 2, 1, Some(1)), step(2, 1, 2, None)], 1).is_empty());
+        assert_eq!(depths_and_ids(&[step(1, 1, 1, Some(1))], 1), [(0, 1)]);
     }
 
     #[test]
-    fn a_clock_that_is_off_is_told_from_a_slow_way() {
+    fn clock_offset_is_distinguished_from_network_delay() {
         let ahead = Offset::measured(1000, 51_100, 1200);
         assert_eq!(ahead, Offset { ahead_us: 50_000, error_us: 100 });
         assert_eq!(ahead.correct(51_100), 1100);
         let behind = Offset::measured(10_000, 1000, 10_200);
         assert_eq!((behind.ahead_us, behind.correct(1000)), (-9100, 10_100));
         let slow = Offset::measured(1000, 1150, 1200);
-        assert_eq!((slow.is_known(), slow.correct(1150)), (false, 1150));
+        assert_eq!((slow.is_significant(), slow.correct(1150)), (false, 1150));
     }
 }

@@ -1,8 +1,8 @@
-//! Replicated state and one node give that node's plan.
+//! Computes a node's desired kernel state from the replicated state.
 //!
-//! *In*: [`State`](crate::state::State), the node, and whether it holds. *Out*: [`NodePlan`](crate::plan::NodePlan), what the node's kernel should
-//! look like; and [`explain()`] and [`chains()`], the same decisions in words. All ask one function whether a real server gets traffic, so that a status never
-//! says otherwise than the table.
+//! The inputs are the [`State`](crate::state::State), the node ID and whether the node is the holder. The output is a
+//! [`NodePlan`](crate::plan::NodePlan). [`explain()`] and [`explain_weights()`] describe the same decisions as text.
+//! One function decides real server eligibility for all of them, so status output never contradicts the IPVS table.
 
 mod director_settings;
 mod document_index;
@@ -25,16 +25,31 @@ mod weights;
 
 pub use director_settings::implied_sysctls;
 pub use explain::{
-    Quorum, RealServerView, ServiceView, SorryView, Standing, explain, listened, on_sorry, quorums,
-    standings,
+    Quorum, RealServerAvailability, RealServerView, ServiceView, SorryView, explain, quorums,
+    real_server_availability, service_keys, sorry_pool_activity,
 };
-pub use full_plan::{needs_table, place};
-pub use holder_preference::{preferred, standing};
-pub use incremental::{Change, Placer};
+pub use full_plan::{needs_table, plan_node};
+pub use holder_preference::{election_rank, preferred_directors};
+pub use incremental::{Change, IncrementalPlanner};
 pub use interfaces::Interfaces;
-pub use listen_addresses::{ListenAddress, doors, parse_socket, takes};
-pub use weight_explanation::{Chain, Link, PoolChains, chains, listens, named, wanted};
+pub use listen_addresses::{
+    ListenAddress, parse_socket, required_listen_addresses, socket_accepts,
+};
+pub use weight_explanation::{
+    ExplanationStep, PoolExplanation, WeightExplanation, desired_service_table, explain_weights,
+    service_keys_by_name, service_names_by_key,
+};
 
-// Names of earlier releases.
+// Aliases for names from earlier releases.
 #[doc(hidden)]
 pub use ListenAddress as Door;
+
+#[doc(hidden)]
+pub use {
+    ExplanationStep as Link, IncrementalPlanner as Placer, PoolExplanation as PoolChains,
+    RealServerAvailability as Standing, WeightExplanation as Chain,
+    desired_service_table as wanted, election_rank as standing, explain_weights as chains,
+    plan_node as place, preferred_directors as preferred, real_server_availability as standings,
+    required_listen_addresses as doors, service_keys as listened, service_keys_by_name as listens,
+    service_names_by_key as named, socket_accepts as takes, sorry_pool_activity as on_sorry,
+};

@@ -1,9 +1,10 @@
-//! From what is and what should be to what to do.
+//! Computes the operations that turn the observed kernel state into the desired state.
 //!
-//! *In*: what a machine's kernel has ([`Observed`]), what it should have ([`NodePlan`]), the record of what is ours ([`Owned`]). *Out*:
-//! operations in the order in which they may be performed, each with its reason, so specific that performing one needs no decision.
+//! The inputs are the [`Observed`] state, the desired [`NodePlan`] and the ownership record ([`Owned`]). The output is
+//! an ordered list of operations, each with a reason. Operations are fully specified, so executing them needs no
+//! further decisions.
 //!
-//! The files here are the nouns; `diff/` compares them.
+//! The modules here define the data types, and `diff/` compares them.
 
 pub mod action;
 mod addresses_and_sysctls;
@@ -22,8 +23,8 @@ pub use restore_ipvs_table as restore;
 
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
 pub(crate) use addresses_and_sysctls::arp_sysctls;
-pub use addresses_and_sysctls::{Address, LOOPBACK, Raised, Sysctl, Want};
-pub use desired_kernel_state::{DirectorSide, NodePlan, RealServerSide};
+pub use addresses_and_sysctls::{Address, LOOPBACK, SettingChange, Sysctl, Want};
+pub use desired_kernel_state::{DirectorSettings, NodePlan, RealServerConfig};
 pub use diff::{
     Failed, Plan, address_fault, arp_fault, batches, blocks, diff, diff_within, director_fault,
     real_server_fault, teardown,
@@ -34,6 +35,11 @@ pub use ipvs_table::{
 };
 pub use observed_kernel_state::{Observed, Owned};
 
-// Paths of earlier releases.
+// Aliases for module paths from earlier releases.
 #[doc(hidden)]
 pub use {crate::released_paths::plan::*, hash_schedulers as hashed};
+
+#[doc(hidden)]
+pub use {
+    DirectorSettings as DirectorSide, RealServerConfig as RealServerSide, SettingChange as Raised,
+};

@@ -27,7 +27,9 @@ pub mod fallback {
 pub mod placement {
     pub use crate::kernel_planner::parse_socket as socket;
     pub use crate::kernel_planner::*;
-    pub use crate::plan::{DirectorSide, NodePlan, RealServerSide};
+    pub use crate::plan::{
+        DirectorSettings as DirectorSide, NodePlan, RealServerConfig as RealServerSide,
+    };
 }
 
 pub mod probing {
@@ -90,11 +92,11 @@ pub(crate) mod plan {
         pub use crate::plan::diff::{forwarding::PathDiff, paths as diff};
         use crate::plan::diff::{return_routes, tunnels};
         pub use crate::plan::forwarding::*;
-        use crate::plan::{Observed, RealServerSide};
+        use crate::plan::{Observed, RealServerConfig};
 
-        pub fn fault(observed: &Observed, side: &RealServerSide) -> Option<String> {
-            tunnels::fault(observed, &side.paths)
-                .or_else(|| return_routes::fault(observed, &side.paths))
+        pub fn fault(observed: &Observed, side: &RealServerConfig) -> Option<String> {
+            tunnels::tunnel_fault(observed, &side.paths)
+                .or_else(|| return_routes::return_route_fault(observed, &side.paths))
         }
     }
 

@@ -501,7 +501,7 @@ impl Facts {
 }
 
 fn of_pools(view: &ServiceView) -> Option<Reason> {
-    let sorry = view.stand_in();
+    let sorry = view.active_sorry_pool();
     let serving = sorry.map_or(&view.real_servers, |sorry| &sorry.real_servers);
     let mut ready = serving.iter().filter(|it| it.is_ready()).peekable();
     if ready.peek().is_none() {

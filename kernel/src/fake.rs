@@ -37,9 +37,9 @@ pub struct FakeState {
     /// Sysctls that exist.
     pub sysctls: BTreeMap<Sysctl, i64>,
     /// Tunnels' ends and ways back.
-    pub paths: forwarding::Seen,
+    pub paths: forwarding::ObservedPaths,
     /// Firewall marks; absent at first.
-    pub marks: firewall_marks::Seen,
+    pub marks: firewall_marks::ObservedMarks,
     /// Operations that succeeded, in order.
     pub performed: Vec<Action>,
     /// Operations to come before one fails (0: the next), and with which error; then it is `None` again.
@@ -85,8 +85,11 @@ impl FakeKernel {
             interfaces: interfaces.iter().copied().chain(["lo"]).map(Into::into).collect(),
             addresses: BTreeSet::new(),
             sysctls: BTreeMap::new(),
-            paths: forwarding::Seen { ports: Some(BTreeMap::new()), ..forwarding::Seen::default() },
-            marks: firewall_marks::Seen::Absent,
+            paths: forwarding::ObservedPaths {
+                ports: Some(BTreeMap::new()),
+                ..forwarding::ObservedPaths::default()
+            },
+            marks: firewall_marks::ObservedMarks::Absent,
             performed: Vec::new(),
             fail_after: None,
             missing_schedulers: BTreeSet::new(),
@@ -161,10 +164,18 @@ impl Kernel for FakeKernel {
                 .iter()
                 .filter_map(|name| Some((name.clone(), *state.sysctls.get(name)?)))
                 .collect(),
-            marks: if what.marks { state.marks.clone() } else { firewall_marks::Seen::Unasked },
-            paths: forwarding::Seen {
+            marks: if what.marks {
+                state.marks.clone()
+            } else {
+                firewall_marks::ObservedMarks::Unasked
+            },
+            paths: forwarding::ObservedPaths {
                 ports: state.paths.ports.clone().filter(|_| what.gue),
-                ..if what.paths { state.paths.clone() } else { forwarding::Seen::default() }
+                ..if what.paths {
+                    state.paths.clone()
+                } else {
+                    forwarding::ObservedPaths::default()
+                }
             },
         })
     }
@@ -286,15 +297,15 @@ impl FakeState {
             },
             Action::Path(action) => self.path(action),
             Action::Marks(MarksAction::Set(rules)) => {
-                self.marks = firewall_marks::Seen::Present { rules: Some(rules.clone()) };
+                self.marks = firewall_marks::ObservedMarks::Present { rules: Some(rules.clone()) };
                 Ok(())
             }
             Action::Marks(MarksAction::Clear) => {
-                match std::mem::replace(&mut self.marks, firewall_marks::Seen::Absent) {
-                    firewall_marks::Seen::Present { .. } => Ok(()),
-                    firewall_marks::Seen::Absent
-                    | firewall_marks::Seen::Unable(_)
-                    | firewall_marks::Seen::Unasked => Err(Errno::ENOENT.into()),
+                match std::mem::replace(&mut self.marks, firewall_marks::ObservedMarks::Absent) {
+                    firewall_marks::ObservedMarks::Present { .. } => Ok(()),
+                    firewall_marks::ObservedMarks::Absent
+                    | firewall_marks::ObservedMarks::Unable(_)
+                    | firewall_marks::ObservedMarks::Unasked => Err(Errno::ENOENT.into()),
                 }
             }
         }

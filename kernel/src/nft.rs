@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::process::{Output, Stdio};
 
 use lvsmesh_core::model::{PortRange, Protocol};
-use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, Seen, TABLE};
+use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, ObservedMarks, TABLE};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -25,24 +25,24 @@ const CHAIN: &str = "prerouting";
 const PRIORITY: i64 = -150;
 
 /// Reads the table.
-pub(crate) async fn observe() -> Result<Seen, KernelError> {
+pub(crate) async fn observe() -> Result<ObservedMarks, KernelError> {
     const OPERATION: &str = "read nftables table";
 
     let answer = run(OPERATION, &["--json", "list", "table", "inet", TABLE], "").await?;
-    let Some(output) = answer else { return Ok(Seen::Unable(missing())) };
+    let Some(output) = answer else { return Ok(ObservedMarks::Unable(missing())) };
     if !output.status.success() {
         let said = said(&output);
         // ENOENT, as the program words it.
         return Ok(match said.contains("No such file or directory") {
-            true => Seen::Absent,
-            false => Seen::Unable(format!("nft: {said}")),
+            true => ObservedMarks::Absent,
+            false => ObservedMarks::Unable(format!("nft: {said}")),
         });
     }
     let list: Value = serde_json::from_slice(&output.stdout).map_err(|error| {
         let (object, detail) = (format!("inet {TABLE}"), error.to_string());
         KernelError::Malformed { operation: OPERATION, object, detail }
     })?;
-    Ok(Seen::Present { rules: rules(&list) })
+    Ok(ObservedMarks::Present { rules: rules(&list) })
 }
 
 /// Replaces the table.

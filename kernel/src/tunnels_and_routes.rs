@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use lvsmesh_core::model::Protocol;
 use lvsmesh_core::plan::PathAction;
 use lvsmesh_core::plan::forwarding::{
-    PRIORITY, Route, Rule, Seen, SeenTunnel, TABLES, Tunnel, TunnelKind,
+    ObservedPaths, PRIORITY, Route, Rule, SeenTunnel, TABLES, Tunnel, TunnelKind,
 };
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::link::{
@@ -27,8 +27,8 @@ use crate::{PROTOCOL_MARK, fou};
 const ALIAS: &str = "lvsmesh";
 
 /// Reads tunnels' devices, and rules and routes of our form.
-pub(crate) async fn observe(addresses: &Addresses) -> Result<Seen, KernelError> {
-    Ok(Seen {
+pub(crate) async fn observe(addresses: &Addresses) -> Result<ObservedPaths, KernelError> {
+    Ok(ObservedPaths {
         tunnels: tunnels(addresses).await?,
         ports: None,
         rules: rules(addresses).await?,

@@ -29,7 +29,7 @@ use lvsmesh_agent::node::owned_kernel_objects::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
 use lvsmesh_agent::reconcile::{self, NEWS, NodeReport, Reconciler};
 use lvsmesh_core::command::{Apply, Candidate, Command};
-use lvsmesh_core::kernel_planner::place;
+use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
     VrrpVersion,
@@ -227,7 +227,7 @@ fn fleet() -> State {
 fn wanted(options: &Options, weight: u32) -> Table {
     let mut state = fleet();
     applied(&mut state, document(options, weight));
-    place(&state, NodeId(1), false).table
+    plan_node(&state, NodeId(1), false).table
 }
 
 /// Looks at the kernel until it has the table, cheaply: the last service first, then the number of services, then everything once. Returns the

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{self, Apply, Candidate, HealthChange};
 use lvsmesh_core::document::{self, Value};
-use lvsmesh_core::kernel_planner::place;
+use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{NodeId, Role};
 use lvsmesh_core::plan::{NodePlan, Observed, Owned, Table, diff};
 use lvsmesh_core::state::State;
@@ -75,7 +75,7 @@ fn wanted(arguments: &[&str], down: &[&str]) -> Table {
     let outcome = state.apply(1, command::Command::Apply(apply));
     assert!(matches!(outcome, command::Outcome::Applied { .. }), "{outcome:?}");
     state.apply(2, command::Command::Health(changes.collect()));
-    place(&state, NodeId(1), true).table
+    plan_node(&state, NodeId(1), true).table
 }
 
 /// The table that the node's kernel has, read by the agents' own code.

@@ -183,7 +183,7 @@ impl Check {
         let (Some(state), [holder]) = (newest, holders.as_slice()) else {
             return Err(Violation::new(format!("{holders:?} hold, long after all was mended")));
         };
-        let plan = kernel_planner::place(state, *holder, true);
+        let plan = kernel_planner::plan_node(state, *holder, true);
         if plan.table.len() != state.document().services.len() {
             return Err(Violation::new(format!("holder {holder} would not forward")));
         }

@@ -216,7 +216,7 @@ impl Agent {
 
     /// Queues how this node may stand for election, if that changed.
     pub(crate) fn tell_standing(&mut self, id: NodeId, carrier: bool) {
-        let (rank, witness) = kernel_planner::standing(&self.state, id);
+        let (rank, witness) = kernel_planner::election_rank(&self.state, id);
         let eligible = !witness && carrier;
         let standing = Standing { eligible, rank, witness };
         if self.told.standing != standing {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::health_probes::{HealthViewTracker, ProbeScheduler};
-use lvsmesh_core::kernel_planner::wanted;
+use lvsmesh_core::kernel_planner::desired_service_table;
 use lvsmesh_core::model::{
     Check, CheckKind, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Sorry, Vip,
 };
@@ -142,7 +142,7 @@ impl Site {
 
     /// Who gets new connections.
     fn served_by(&self) -> BTreeSet<u8> {
-        let table = wanted(&self.state, "web", NodeId(1), true);
+        let table = desired_service_table(&self.state, "web", NodeId(1), true);
         let all = table.values().flat_map(|service| &service.destinations);
         all.filter(|(_, it)| it.weight > 0).map(|(at, _)| last(at.ip())).collect()
     }

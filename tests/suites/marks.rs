@@ -4,7 +4,7 @@ use std::process::Command;
 
 use lvsmesh_core::model::{PortRange, Protocol};
 use lvsmesh_core::plan::MarksAction;
-use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, Seen};
+use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, ObservedMarks};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Kernel, Linux, Scope};
 
@@ -19,12 +19,12 @@ fn rule(mark: u32, addresses: &[&str], protocol: Protocol, ports: &[(u16, u16)])
     }
 }
 
-async fn seen<K: Kernel>(kernel: &mut K) -> Seen {
+async fn seen<K: Kernel>(kernel: &mut K) -> ObservedMarks {
     kernel.observe(&Scope { marks: true, ..Scope::default() }).await.unwrap().marks
 }
 
 async fn marks_are_replaced_as_a_whole<K: Kernel>(mut kernel: K) {
-    assert_eq!(seen(&mut kernel).await, Seen::Absent);
+    assert_eq!(seen(&mut kernel).await, ObservedMarks::Absent);
     // One and several of everything: nft writes single ones in another way.
     for marks in [
         Marks::from([rule(7, &["192.0.2.1"], Protocol::Tcp, &[(80, 80)])]),
@@ -41,10 +41,10 @@ async fn marks_are_replaced_as_a_whole<K: Kernel>(mut kernel: K) {
         Marks::new(),
     ] {
         perform(&mut kernel, [MarksAction::Set(marks.clone())]).await;
-        assert_eq!(seen(&mut kernel).await, Seen::Present { rules: Some(marks) });
+        assert_eq!(seen(&mut kernel).await, ObservedMarks::Present { rules: Some(marks) });
     }
     perform(&mut kernel, [MarksAction::Clear]).await;
-    assert_eq!(seen(&mut kernel).await, Seen::Absent);
+    assert_eq!(seen(&mut kernel).await, ObservedMarks::Absent);
     assert!(kernel.perform(&MarksAction::Clear.into()).await.is_err(), "there is nothing left");
 }
 
@@ -75,7 +75,7 @@ fn linux_what_others_did_to_the_table_is_seen() {
             assert!(done.success(), "{tampering}");
             assert_ne!(
                 seen(&mut kernel).await,
-                Seen::Present { rules: Some(marks.clone()) },
+                ObservedMarks::Present { rules: Some(marks.clone()) },
                 "{tampering}"
             );
         }

@@ -1,6 +1,6 @@
 //! `lvsctl trace`: collects a change's spans from every node and merges them.
 
-use lvsmesh_core::change_trace::{Offset, Step, story};
+use lvsmesh_core::change_trace::{Offset, Step, steps_for_revision};
 use lvsmesh_core::model::Member;
 use lvsmesh_proto::internal::v1::{RecallRequest, RecallResponse, RememberedStep};
 use lvsmesh_proto::v1;
@@ -87,7 +87,7 @@ pub(super) async fn trace(
             clock_error_us: offset.error_us,
         });
     }
-    let step_tree = story(steps, revision);
+    let step_tree = steps_for_revision(steps, revision);
     let Some(start_us) = step_tree.iter().map(|(_, step)| step.begun_us).min() else {
         return Err(CallError::NotThere {
             what: format!("no reachable node has a trace of revision {revision}"),

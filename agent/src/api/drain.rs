@@ -57,7 +57,7 @@ async fn execute_drain(
     let mut response = v1::DrainResponse {
         warnings: Vec::new(),
         real_servers: selected.iter().map(ToString::to_string).collect(),
-        services: kernel_planner::listens(&state, &request.service)
+        services: kernel_planner::service_keys_by_name(&state, &request.service)
             .iter()
             .map(Into::into)
             .collect(),
@@ -114,8 +114,8 @@ async fn execute_drain(
     Ok(response)
 }
 
-/// Returns warnings about the effect on clients of draining these real servers. An empty `only_service` covers all
-/// services. `state` is from before the drain.
+/// Returns warnings about the effect on clients of draining these real servers. An empty `destination_weights` covers
+/// all services. `state` is from before the drain.
 fn drain_warnings(
     state: &State,
     only_service: &str,
@@ -304,7 +304,7 @@ fn select_real_servers(
 
 /// Returns the real servers of `service` that match `places`.
 fn service_real_servers(state: &State, places: &[Place], service: &str) -> BTreeSet<SocketAddr> {
-    let pools = kernel_planner::chains(state, service).unwrap_or_default();
+    let pools = kernel_planner::explain_weights(state, service).unwrap_or_default();
     let service_addresses: BTreeSet<SocketAddr> =
         pools.iter().flat_map(|pool| &pool.real_servers).map(|chain| chain.address).collect();
     matching_real_servers(state, places, |real_server| {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::change_preview::{Ahead, cut, foresee};
+use lvsmesh_core::change_preview::{ProjectedState, dropped_connections, preview_ops};
 use lvsmesh_core::command::Command;
-use lvsmesh_core::kernel_planner::place;
+use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::plan::NodePlan;
 use lvsmesh_core::plan::{Counters, Observed, Op, ServiceKey};
@@ -63,11 +63,11 @@ pub(super) async fn preview_command(
     let is_director = state.member(id).is_some_and(Member::is_director);
     let ahead = move || {
         let current_plan = if state.document().routed().next().is_some() {
-            place(&state, id, holding)
+            plan_node(&state, id, holding)
         } else {
             NodePlan::default()
         };
-        Ahead::of(&state, command).map(|ahead| (current_plan, ahead.plans(id, holding)))
+        ProjectedState::new(&state, command).map(|ahead| (current_plan, ahead.plans(id, holding)))
     };
     let plans =
         tokio::task::spawn_blocking(ahead).await.map_err(|error| internal_error(chain(&error)))?;
@@ -78,7 +78,7 @@ pub(super) async fn preview_command(
     let kernel_error = |error| map_kernel_error(&kernel.fleet, ERROR_CONTEXT, error);
     let observed =
         Linux::open().map_err(kernel_error)?.observe(&scope).await.map_err(kernel_error)?;
-    let preview = foresee(&observed, &owned, &plans);
+    let preview = preview_ops(&observed, &owned, &plans);
     let mut withheld = preview.first.withheld;
     if observed.table.is_none() && plans.iter().any(|plan| !plan.table.is_empty()) {
         withheld.push(chain(&ipvs_missing()));
@@ -92,7 +92,7 @@ pub(super) async fn preview_command(
         what: op.action.to_string(),
         kind: op.action.kind().to_owned(),
         reason: op.reason.clone(),
-        connections_cut: cut(&op.action, &counters),
+        connections_cut: dropped_connections(&op.action, &counters),
         later,
     };
     let routed: BTreeSet<&ServiceKey> = current_plan.director.routed_services().collect();
@@ -102,7 +102,8 @@ pub(super) async fn preview_command(
         .iter()
         .chain(&preview.then)
         .filter(|op| op.action.service().is_some_and(|key| routed.contains(key)));
-    let routed_connections_cut = routed_ops.map(|op| cut(&op.action, &counters)).sum();
+    let routed_connections_cut =
+        routed_ops.map(|op| dropped_connections(&op.action, &counters)).sum();
     let first = preview.first.ops.iter().map(|op| operation(op, false));
     let operations: Vec<_> =
         first.chain(preview.then.iter().map(|op| operation(op, true))).collect();

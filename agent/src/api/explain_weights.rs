@@ -1,14 +1,14 @@
 //! `lvsctl explain`: explains the real servers' weights in the directors' IPVS tables.
 //!
-//! *In*: a service's [`kernel_planner::chains`], and the IPVS tables of all directors. *Out*: both side by side, with
-//! their differences.
+//! *In*: a service's [`kernel_planner::explain_weights`], and the IPVS tables of all directors. *Out*: both side by
+//! side, with their differences.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::document::reading::nearest;
-use lvsmesh_core::kernel_planner::{self, Chain, PoolChains};
+use lvsmesh_core::kernel_planner::{self, PoolExplanation, WeightExplanation};
 use lvsmesh_core::model::Member;
 use lvsmesh_core::plan::{ServiceKey, Table};
 use lvsmesh_core::state::State;
@@ -55,7 +55,8 @@ pub(super) async fn explain(
             Some(Err(reason)) => Err(reason.to_string()),
             Some(Ok(_)) | None => read_table(kernel, &context, member).await,
         };
-        let desired = kernel_planner::wanted(&state, &service, member.id, is_holder(member));
+        let desired =
+            kernel_planner::desired_service_table(&state, &service, member.id, is_holder(member));
         DirectorTables { name: member.name.clone(), desired, observed }
     });
     let directors = join_all(directors).await;
@@ -116,18 +117,18 @@ pub(super) fn select_chains(
     state: &State,
     service: &str,
     real_server: &str,
-) -> Result<Vec<PoolChains>, CallError> {
-    let Some(mut pools) = kernel_planner::chains(state, service) else {
+) -> Result<Vec<PoolExplanation>, CallError> {
+    let Some(mut pools) = kernel_planner::explain_weights(state, service) else {
         return Err(unknown_service_error(state, service));
     };
     if real_server.is_empty() {
         return Ok(pools);
     }
-    let names = |chain: &Chain| {
+    let names = |chain: &WeightExplanation| {
         let node = chain.node.clone().unwrap_or_default();
         [node, chain.address.ip().to_string(), chain.address.to_string()]
     };
-    let is_selected = |chain: &Chain| {
+    let is_selected = |chain: &WeightExplanation| {
         let parsed = real_server.parse() == Ok(chain.address.ip());
         parsed || real_server.parse() == Ok(chain.address) || names(chain)[0] == real_server
     };
@@ -178,13 +179,13 @@ fn build_response(
     state: &State,
     service: &str,
     holder: String,
-    pools: &[PoolChains],
+    pools: &[PoolExplanation],
     directors: &[DirectorTables],
 ) -> v1::ExplainResponse {
     let document = state.document();
     let definition = document.services.iter().find(|other| other.name == service);
-    let listens = kernel_planner::listens(state, service);
-    let real_server = |chain: &Chain| v1::ExplainedRealServer {
+    let listens = kernel_planner::service_keys_by_name(state, service);
+    let real_server = |chain: &WeightExplanation| v1::ExplainedRealServer {
         address: chain.address.to_string(),
         node: chain.node.clone().unwrap_or_default(),
         weight: chain.weight,
@@ -359,7 +360,7 @@ mod tests {
     #[test]
     fn kernel_weights_show_each_directors_differences_from_desired() {
         let fleet = TestFleet::new();
-        let key = kernel_planner::listens(&fleet.state, "web")[0];
+        let key = kernel_planner::service_keys_by_name(&fleet.state, "web")[0];
         let server_addr = |last| SocketAddr::new(crate::fixtures::ip(last), 80);
         let table_with = |weights: &[(u8, u32)]| {
             let destination = |weight| v1::IpvsDestination { weight, active: 7, ..<_>::default() };
@@ -370,7 +371,7 @@ mod tests {
         };
         let director = |name: &str, id, holding, observed| DirectorTables {
             name: name.into(),
-            desired: kernel_planner::wanted(&fleet.state, "web", id, holding),
+            desired: kernel_planner::desired_service_table(&fleet.state, "web", id, holding),
             observed,
         };
         let directors = [

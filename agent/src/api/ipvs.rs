@@ -158,7 +158,7 @@ fn managed_services(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
     let planned = state
         .members()
         .filter(|member| member.is_director())
-        .flat_map(|member| kernel_planner::place(&state, member.id, true).table.into_keys());
+        .flat_map(|member| kernel_planner::plan_node(&state, member.id, true).table.into_keys());
     planned.chain(recorded).collect()
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::auto_rollback::{healthy_targets, regressions};
-use lvsmesh_core::change_preview::Ahead;
+use lvsmesh_core::change_preview::ProjectedState;
 use lvsmesh_core::command::{Amend, Apply, Command};
 use lvsmesh_core::model::{Document, DocumentDelta, Member};
 use lvsmesh_core::service_health::{Facts, Holder, Holding};
@@ -71,7 +71,7 @@ pub(super) async fn plan(
             message,
             unix_ms: 0,
         }));
-        if let Ok(ahead) = Ahead::of(&state, command.clone()) {
+        if let Ok(ahead) = ProjectedState::new(&state, command.clone()) {
             let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
             let healthy_before = healthy_targets(&state, &Facts::held(true));
             response.outages = regressions(

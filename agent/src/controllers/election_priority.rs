@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use lvsmesh_core::failover::{is_drained, policy};
-use lvsmesh_core::kernel_planner::{Interfaces, standing};
+use lvsmesh_core::kernel_planner::{Interfaces, election_rank};
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, Vip};
 use lvsmesh_core::state::State;
@@ -153,7 +153,7 @@ fn election_settings(
     report: &NodeReport,
     voters: &BTreeSet<NodeId>,
 ) -> ElectionSettings {
-    let (rank, witness) = standing(state, own_id);
+    let (rank, witness) = election_rank(state, own_id);
     // Use the last report even if it covers an older revision. Otherwise each `apply` would briefly make every director
     // ineligible.
     let is_director = state.member(own_id).is_some_and(Member::is_director);

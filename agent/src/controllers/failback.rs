@@ -87,7 +87,7 @@ impl FailbackController {
         let preferred: Vec<Member> = match policy {
             Failback::Never => vec![],
             Failback::Delayed(_) | Failback::Immediate => {
-                kernel_planner::preferred(&state, handover.fleet.identity.id)
+                kernel_planner::preferred_directors(&state, handover.fleet.identity.id)
                     .into_iter()
                     .cloned()
                     .collect()

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::Member;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::plan::hash_schedulers::{order_digest, put_back};
+use lvsmesh_core::plan::hash_schedulers::{order_digest, servers_to_reinsert};
 use lvsmesh_core::routed_vips::OrderRank;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::{KernelError, chain};
@@ -151,7 +151,7 @@ fn plan_reinsertions(
             let wanted = &holder_services.get(key.to_string().as_str())?.real_servers;
             let wanted: Vec<SocketAddr> =
                 wanted.iter().filter_map(|address| address.parse().ok()).collect();
-            let reinsert = put_back(order, &wanted);
+            let reinsert = servers_to_reinsert(order, &wanted);
             (!reinsert.is_empty()).then_some((*key, reinsert))
         })
         .collect()

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::command::{Announcement, Route};
-use lvsmesh_core::kernel_planner::listened;
+use lvsmesh_core::kernel_planner::service_keys;
 use lvsmesh_core::model::Protocol;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::routed_vips::directors;
@@ -57,8 +57,10 @@ async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
     const UDP: u32 = 17;
     let state = fleet.applied_state();
     let document = state.document();
-    let routed =
-        document.services.iter().filter_map(|it| Some(listened(it, document.routed_group(it)?)));
+    let routed = document
+        .services
+        .iter()
+        .filter_map(|it| Some(service_keys(it, document.routed_group(it)?)));
     let keys: BTreeSet<ServiceKey> = routed.flatten().collect();
     let mut others = BTreeMap::new();
     for vip in document.routed() {

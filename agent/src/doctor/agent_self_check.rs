@@ -286,7 +286,7 @@ impl Doctor {
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),
             // Before the first document nothing says what it will be needed for.
             plan: (state.revision() > 0).then(|| {
-                self.config.interfaces.plan(kernel_planner::place(
+                self.config.interfaces.plan(kernel_planner::plan_node(
                     state,
                     self.fleet.identity.id,
                     true,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
-use lvsmesh_core::kernel_planner::{explain, on_sorry};
+use lvsmesh_core::kernel_planner::{explain, sorry_pool_activity};
 use lvsmesh_core::model::PoolSource;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
@@ -33,7 +33,7 @@ pub(super) fn real_servers(state: &State) -> Vec<Sample> {
 pub(super) fn sorry(state: &State) -> Vec<Sample> {
     let sample =
         |(service, on): (&str, bool)| labelled(&[("service", service)], f64::from(u8::from(on)));
-    on_sorry(state).into_iter().flat_map(sample).collect()
+    sorry_pool_activity(state).into_iter().flat_map(sample).collect()
 }
 
 /// One sample for each service and verdict.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use lvsmesh_core::kernel_planner::named;
+use lvsmesh_core::kernel_planner::service_names_by_key;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
@@ -64,7 +64,9 @@ impl Traffic {
             Err(error) => Err(error),
         };
         match listing {
-            Ok(listing) => self.keep(Counted::sum(&listing, &named(state), self.most)),
+            Ok(listing) => {
+                self.keep(Counted::sum(&listing, &service_names_by_key(state), self.most))
+            }
             Err(error) => tracing::debug!(error = chain(&error), "cannot read the IPVS counters"),
         }
         *read = Some(Instant::now());

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::kernel_planner::{ListenAddress, doors, takes};
+use lvsmesh_core::kernel_planner::{ListenAddress, required_listen_addresses, socket_accepts};
 use lvsmesh_core::model::{NodeId, Protocol};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::socket_listing::listening;
@@ -31,8 +31,10 @@ impl Listeners {
         {
             return missing.clone();
         }
-        let listen_addresses =
-            state.member(node).map(|member| doors(state, member)).unwrap_or_default();
+        let listen_addresses = state
+            .member(node)
+            .map(|member| required_listen_addresses(state, member))
+            .unwrap_or_default();
         let mut sockets: BTreeMap<Protocol, Option<Vec<SocketAddr>>> = BTreeMap::new();
         let mut missing = Vec::new();
         for address in listen_addresses {
@@ -40,7 +42,7 @@ impl Listeners {
                 .entry(address.protocol)
                 .or_insert_with(|| listening_addresses(address.protocol));
             let Some(sockets) = sockets else { continue };
-            if !sockets.iter().any(|socket| takes(*socket, address.at)) {
+            if !sockets.iter().any(|socket| socket_accepts(*socket, address.at)) {
                 missing.push(address);
             }
         }

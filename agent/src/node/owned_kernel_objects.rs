@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::Protocol;
 use lvsmesh_core::plan::{
-    Owned, Raised, ServiceKey, SyncDaemon, SyncRole, Sysctl, Timeout, forwarding,
+    Owned, ServiceKey, SettingChange, SyncDaemon, SyncRole, Sysctl, Timeout, forwarding,
 };
 use serde::{Deserialize, Serialize};
 
@@ -273,12 +273,14 @@ impl From<&Owned> for Record {
             sysctls: owned
                 .sysctls
                 .iter()
-                .map(|(name, &Raised { before, ours })| (name.0.clone(), Value { before, ours }))
+                .map(|(name, &SettingChange { before, ours })| {
+                    (name.0.clone(), Value { before, ours })
+                })
                 .collect(),
             timeouts: owned
                 .timeouts
                 .iter()
-                .map(|(timeout, &Raised { before, ours })| {
+                .map(|(timeout, &SettingChange { before, ours })| {
                     let kind = match timeout {
                         Timeout::Tcp => TimeoutKind::Tcp,
                         Timeout::TcpFin => TimeoutKind::TcpFin,
@@ -326,7 +328,9 @@ impl From<Record> for Owned {
             sysctls: record
                 .sysctls
                 .into_iter()
-                .map(|(name, Value { before, ours })| (Sysctl(name), Raised { before, ours }))
+                .map(|(name, Value { before, ours })| {
+                    (Sysctl(name), SettingChange { before, ours })
+                })
                 .collect(),
             timeouts: record
                 .timeouts
@@ -337,12 +341,12 @@ impl From<Record> for Owned {
                         TimeoutKind::TcpFin => Timeout::TcpFin,
                         TimeoutKind::Udp => Timeout::Udp,
                     };
-                    (timeout, Raised { before, ours })
+                    (timeout, SettingChange { before, ours })
                 })
                 .collect(),
             daemons: record.daemons.into_iter().map(SyncDaemon::from).collect(),
             marks: record.marks,
-            paths: forwarding::Ours {
+            paths: forwarding::OwnedPaths {
                 tunnels: record.tunnels,
                 ports: record
                     .gue_ports
@@ -456,9 +460,9 @@ mod tests {
             addresses: BTreeSet::from([("lo".to_owned(), "192.168.3.100".parse().unwrap())]),
             sysctls: BTreeMap::from([(
                 Sysctl("net/ipv4/conf/all/arp_ignore".to_owned()),
-                Raised { before: 0, ours: 1 },
+                SettingChange { before: 0, ours: 1 },
             )]),
-            timeouts: BTreeMap::from([(Timeout::TcpFin, Raised { before: 120, ours: 60 })]),
+            timeouts: BTreeMap::from([(Timeout::TcpFin, SettingChange { before: 120, ours: 60 })]),
             daemons: BTreeSet::from([SyncDaemon {
                 role: SyncRole::Backup,
                 interface: "eth0".to_owned(),
@@ -469,7 +473,7 @@ mod tests {
                 ttl: 1,
             }]),
             marks: true,
-            paths: forwarding::Ours {
+            paths: forwarding::OwnedPaths {
                 tunnels: BTreeSet::from(["lvs-ipip".to_owned()]),
                 ports: BTreeSet::from([forwarding::GuePort { ipv6: true, port: 6080 }]),
                 rules: BTreeSet::from([forwarding::Rule {

@@ -65,7 +65,7 @@ pub enum Sink {
     /// It reads lines from the named pipe there; an empty path: there is none.
     Fifo(PathBuf),
     /// The script runner starts those of these scripts that are for the news. Once the flag is set the agent is stopping, and as under
-    /// keepalived they hear nothing but `STOP`.
+    /// keepalived they hear nothing but `STOP_TIMEOUT`.
     Scripts(BTreeMap<String, NotifyScript>, watch::Receiver<bool>),
 }
 
@@ -105,7 +105,7 @@ impl Subscriber {
     }
 }
 
-/// Runs until `shutdown` is cancelled, and sends `STOP` then.
+/// Runs until `shutdown` is cancelled, and sends `STOP_TIMEOUT` then.
 pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
     if let Subscriber { way: Sink::Scripts(_, stopping), pools: false, .. } = subscriber {
         return groups::run(hooks, stopping, shutdown).await;
@@ -154,7 +154,9 @@ impl Caller {
             } else if self.subscriber.real_servers
                 && let Some(standing) = backlog
                     .get_or_insert_with(|| {
-                        real_servers.news(self.hooks.read(kernel_planner::standings)).into_iter()
+                        real_servers
+                            .news(self.hooks.read(kernel_planner::real_server_availability))
+                            .into_iter()
                     })
                     .next()
             {

@@ -47,7 +47,7 @@ pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed 
             let text =
                 format!("{}: skipped because an earlier operation failed: {cause}", op.action);
             out.failures.push(Failure { text, uncertain: false, finding: None });
-            failed.note(&op.action);
+            failed.record(&op.action);
         }
         let outcomes = send(kernel, &ready).await;
         for (op, outcome) in ready.into_iter().zip(outcomes) {
@@ -58,7 +58,7 @@ pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed 
                     let uncertain = error.is_uncertain();
                     let (text, finding) = (explain(&error), Some(refusal(&error)));
                     out.failures.push(Failure { text, uncertain, finding });
-                    failed.note(&op.action);
+                    failed.record(&op.action);
                 }
             }
         }

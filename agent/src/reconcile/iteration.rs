@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::kernel_planner::{Change, Interfaces, Placer, needs_table};
+use lvsmesh_core::kernel_planner::{Change, IncrementalPlanner, Interfaces, needs_table};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
-use lvsmesh_core::plan::hash_schedulers::Resting;
+use lvsmesh_core::plan::hash_schedulers::RestingWeights;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, HostAction, NodePlan, Observed, Op, Owned, Plan, ServiceKey,
     Sysctl, TableAction, arp_fault, diff_within, real_server_fault,
@@ -42,8 +42,8 @@ pub(super) struct Rounds<K> {
     memory: TableCache,
     /// The kernel may have services that only a holder may have.
     borrowed: bool,
-    placer: Placer,
-    resting: Resting,
+    placer: IncrementalPlanner,
+    resting: RestingWeights,
     /// How the plan has changed since the last round that could read the kernel.
     pending: Change,
     last: Option<Last>,
@@ -97,8 +97,8 @@ impl<K: Kernel> Rounds<K> {
             owned,
             memory,
             borrowed: false,
-            placer: Placer::new(own),
-            resting: Resting::default(),
+            placer: IncrementalPlanner::new(own),
+            resting: RestingWeights::default(),
             pending: Change::none(),
             last: None,
             report,
@@ -199,9 +199,9 @@ impl<K: Kernel> Rounds<K> {
             Extent::All => plan.table.keys().collect(),
             Extent::Only(keys) => keys.iter().collect(),
         };
-        let due = keys
-            .into_iter()
-            .flat_map(|key| self.resting.due(*key, table.get(key), plan.table.get(key)));
+        let due = keys.into_iter().flat_map(|key| {
+            self.resting.take_due_actions(*key, table.get(key), plan.table.get(key))
+        });
         due.map(Into::into).collect()
     }
 
@@ -223,7 +223,7 @@ impl<K: Kernel> Rounds<K> {
     /// Brings the plan up to date, and remembers what of it is new to the kernel.
     fn place(&mut self, applied: &Applied, holding: bool) {
         let change = self.placer.update(&applied.state, holding);
-        self.pending.and(change);
+        self.pending.merge(change);
     }
 
     /// Whether the kernel still has what only a holder may have.

@@ -149,7 +149,7 @@ async fn a_machine_is_brought_to_its_plan_and_reports_it() {
     assert_eq!(report.real_server_fault, None);
     assert_eq!(report.ineligible.as_deref(), Some("this node is not a director"));
     let side =
-        lvsmesh_core::kernel_planner::place(&real_server.fleet.state, WEB_1, false).real_server;
+        lvsmesh_core::kernel_planner::plan_node(&real_server.fleet.state, WEB_1, false).real_server;
     assert_eq!(report.digest, side.digest());
     let performed = real_server.performed();
     assert_eq!(performed.last().map(String::as_str), Some("add address 192.168.3.100 to lo"));

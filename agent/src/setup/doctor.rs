@@ -57,7 +57,8 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
     let mut runs = false;
     match recover::last_state(&config) {
         Ok((own, state)) => {
-            purpose.plan = Some(config.interfaces.plan(kernel_planner::place(&state, own, true)));
+            purpose.plan =
+                Some(config.interfaces.plan(kernel_planner::plan_node(&state, own, true)));
         }
         // In no fleet yet, or it has heard nothing of it.
         Err(RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Empty) => {}

@@ -47,7 +47,7 @@ fn status_from_routes(
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
             ipvs_services: services
-                .flat_map(|it| kernel_planner::listened(it, vip))
+                .flat_map(|it| kernel_planner::service_keys(it, vip))
                 .map(|key| format_service_key(&key))
                 .collect(),
             sync: document.fleet.ipvs.sync.is_some(),

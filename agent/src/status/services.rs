@@ -19,7 +19,7 @@ pub(super) fn service_status(view: &ServiceView, facts: &Facts) -> v1::ServiceSt
         scheduler: view.scheduler.to_owned(),
         ready: count(view.ready()),
         total: count(view.real_servers.len()),
-        real_servers: real_server_statuses(&view.real_servers, view.stand_in().is_none()),
+        real_servers: real_server_statuses(&view.real_servers, view.active_sorry_pool().is_none()),
         sorry: view
             .sorry
             .iter()

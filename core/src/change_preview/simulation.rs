@@ -1,39 +1,43 @@
-//! A fleet that is only thought of: who would hold the VIPs, and who would get traffic.
+//! Simulates a fleet with failed machines to predict the holder and which real servers get traffic.
 //!
-//! *In*: a document, machines, and which of them are dead. *Out*: what the fleet would make of it once everybody has noticed. Everything else is well.
+//! The inputs are a document, the machines and the names of the dead ones. The result is the steady state after all
+//! failures are detected. All other machines are assumed healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
 use crate::failover::{FleetView, Hold, NodeView};
-use crate::kernel_planner::{ServiceView, explain, place};
+use crate::kernel_planner::{ServiceView, explain, plan_node};
 use crate::membership::voters;
 use crate::model::{Document, Member, Unserved, Vip};
 use crate::state::State;
 
-/// What checks would say of a dead machine.
-const DEAD: &str = "its machine is dead";
+/// The health check failure reported for a dead machine.
+const DEAD_MACHINE_FAULT: &str = "its machine is dead";
 
-/// What would be.
+/// The predicted state of a simulated fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Simulation {
-    /// Name of the director that would hold the VIPs; `None`: nobody could.
+    /// Name of the director that would hold the VIPs, or `None` if no director could.
     pub holder: Option<String>,
-    /// How many nodes vote.
+    /// Number of voters.
     pub voters: usize,
-    /// How many of those live.
+    /// Number of voters that are alive.
     pub living: usize,
     /// Every service, with its real servers.
     pub services: Vec<ServiceView>,
-    /// `192.0.2.3:80 of pool web`: dead, and nobody would notice, because the pool has no check.
+    /// Dead real servers that go undetected because their pool has no health check, formatted as
+    /// `192.0.2.3:80 of pool web`.
     pub unnoticed: Vec<String>,
-    /// By routed VIP group: the directors that would carry its traffic. They are ready with a quorum, and spare without one.
+    /// For each routed VIP group, the directors that would carry its traffic. Their routes are ready if the fleet has a
+    /// quorum, and spare otherwise.
     pub routed: BTreeMap<String, Vec<String>>,
     /// Whether there are VIP groups and none needs a holder.
     pub all_routed: bool,
 }
 
-/// Works it out. The first machine has to be there; the order is that in which they joined.
+/// Simulates a fleet in which the machines named in `dead` have failed. `first` creates the fleet, and `others` join in
+/// order.
 #[must_use]
 pub fn simulate(
     document: Document,
@@ -51,23 +55,24 @@ pub fn simulate(
     let apply = Apply { document, expected_revision, author, message, unix_ms: 0 };
     run(&mut state, Command::Apply(apply));
     let report = |member: &Member| {
-        let digest = place(&state, member.id, false).real_server.digest();
+        let digest = plan_node(&state, member.id, false).real_server.digest();
         Readiness { node: member.id, digest, fault: None, items: None }
     };
     let reports = state.members().filter(|member| member.is_real_server()).map(report).collect();
     run(&mut state, Command::Reports(reports));
 
     let lost = |member: &&Member| dead.contains(&member.name);
-    let gone: BTreeSet<_> =
+    let dead_addresses: BTreeSet<_> =
         state.members().filter(lost).flat_map(|member| member.addresses.clone()).collect();
     let (mut down, mut unnoticed) = (Vec::new(), Vec::new());
     for pool in &state.document().pools {
-        let lost = state.real_servers(pool).iter().filter(|real| gone.contains(&real.address));
+        let lost =
+            state.real_servers(pool).iter().filter(|real| dead_addresses.contains(&real.address));
         for real_server in lost.map(|real| real.socket_addr()) {
             if pool.checks.is_empty() {
                 unnoticed.push(format!("{real_server} of pool {}", pool.name));
             } else {
-                let (pool, fault) = (pool.name.clone(), Some(DEAD.into()));
+                let (pool, fault) = (pool.name.clone(), Some(DEAD_MACHINE_FAULT.into()));
                 down.push(HealthChange { pool, real_server, fault });
             }
         }
@@ -75,9 +80,10 @@ pub fn simulate(
     run(&mut state, Command::Health(down));
 
     let voters = voters(state.members());
-    let lives = |member: &&Member| !dead.contains(&member.name);
-    let living = state.members().filter(lives).filter(|member| voters.contains(&member.id)).count();
-    let nodes = state.members().filter(lives).map(|member| (member.id, NodeView::default()));
+    let is_alive = |member: &&Member| !dead.contains(&member.name);
+    let living =
+        state.members().filter(is_alive).filter(|member| voters.contains(&member.id)).count();
+    let nodes = state.members().filter(is_alive).map(|member| (member.id, NodeView::default()));
     let mut view = FleetView::new(&state, &voters, nodes.collect());
     if let Some(preferred) = view.directors.first().and_then(|id| view.nodes.get_mut(id)) {
         preferred.hold = Hold::Leased;
@@ -85,17 +91,19 @@ pub fn simulate(
     let holder =
         view.next_holder().and_then(|id| state.member(id)).map(|member| member.name.clone());
     let services = explain(&state);
-    let carriers = |vip: &Vip| {
+    let announcing_directors = |vip: &Vip| {
         let serves = |view: &ServiceView| {
-            view.vip == vip.name && (view.ready() > 0 || view.stand_in().is_some())
+            view.vip == vip.name && (view.ready() > 0 || view.active_sorry_pool().is_some())
         };
         let announced = vip.routed.unserved == Unserved::Announce || services.iter().any(serves);
         let directors =
-            state.members().filter(lives).filter(|it| announced && vip.routed.includes(it));
+            state.members().filter(is_alive).filter(|it| announced && vip.routed.includes(it));
         (vip.name.clone(), directors.map(|it| it.name.clone()).collect())
     };
-    let (routed, all_routed) =
-        (state.document().routed().map(carriers).collect(), state.document().is_all_routed());
+    let (routed, all_routed) = (
+        state.document().routed().map(announcing_directors).collect(),
+        state.document().is_all_routed(),
+    );
     Simulation { holder, voters: voters.len(), living, services, unnoticed, routed, all_routed }
 }
 
@@ -105,7 +113,7 @@ mod tests {
     use crate::model::{Check, CheckKind, Fleet, Pool, RealServer, Role, Service, Vip};
 
     #[test]
-    fn the_dead_hold_nothing_and_get_no_traffic_where_anybody_looks() {
+    fn dead_machines_lose_vips_and_leave_pools_with_health_checks() {
         let candidate = |name: &str, last: u8, role| Candidate {
             name: name.into(),
             roles: [role].into(),
@@ -113,10 +121,10 @@ mod tests {
             grpc: ([192, 0, 2, last], 7400).into(),
             lease: ([192, 0, 2, last], 7401).into(),
         };
-        let real = |last: u8| RealServer::new([192, 0, 2, last].into(), 80, 1);
+        let real_server = |last: u8| RealServer::new([192, 0, 2, last].into(), 80, 1);
         let checked = Pool {
             checks: vec![Check::new(CheckKind::Tcp)],
-            ..Pool::new("web", vec![real(11), real(12)])
+            ..Pool::new("web", vec![real_server(11), real_server(12)])
         };
         let vip = Vip {
             preference: vec!["lvs-2".into()],
@@ -125,7 +133,7 @@ mod tests {
         let document = Document {
             fleet: Fleet { name: "blue".into(), ..Fleet::default() },
             vips: vec![vip],
-            pools: vec![checked, Pool::new("bare", vec![real(11)])],
+            pools: vec![checked, Pool::new("bare", vec![real_server(11)])],
             services: vec![Service::new("web", "web", 80, "web")],
         };
         let run = |dead: &[&str]| {
@@ -136,15 +144,21 @@ mod tests {
             ];
             let dead = dead.iter().map(|&name| name.to_owned()).collect();
             let first = candidate("lvs-1", 1, Role::Director);
-            let made = simulate(document.clone(), first, others, &dead);
-            let unnoticed = made.unnoticed.len();
-            (made.holder, made.living, made.voters, made.services[0].ready(), unnoticed)
+            let simulation = simulate(document.clone(), first, others, &dead);
+            let unnoticed = simulation.unnoticed.len();
+            (
+                simulation.holder,
+                simulation.living,
+                simulation.voters,
+                simulation.services[0].ready(),
+                unnoticed,
+            )
         };
-        let held = |name: &str| Some(name.to_owned());
-        assert_eq!(run(&[]), (held("lvs-2"), 3, 3, 2, 0));
-        assert_eq!(run(&["lvs-2"]), (held("lvs-1"), 2, 3, 2, 0));
-        assert_eq!(run(&["rs-1"]), (held("lvs-2"), 2, 3, 1, 1));
+        let held_by = |name: &str| Some(name.to_owned());
+        assert_eq!(run(&[]), (held_by("lvs-2"), 3, 3, 2, 0));
+        assert_eq!(run(&["lvs-2"]), (held_by("lvs-1"), 2, 3, 2, 0));
+        assert_eq!(run(&["rs-1"]), (held_by("lvs-2"), 2, 3, 1, 1));
         assert_eq!(run(&["lvs-2", "rs-1"]), (None, 1, 3, 1, 1));
-        assert_eq!(run(&["rs-2"]), (held("lvs-2"), 3, 3, 1, 0), "it has no vote");
+        assert_eq!(run(&["rs-2"]), (held_by("lvs-2"), 3, 3, 1, 0), "it has no vote");
     }
 }

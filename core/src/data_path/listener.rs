@@ -106,7 +106,7 @@ pub fn listeners(state: &State) -> Vec<Listener> {
     let mut all = Vec::new();
     for (service, view) in document.services.iter().zip(explain(state)) {
         let pool = pools
-            .get(view.stand_in().map_or(&view.pool, |sorry| &sorry.pool))
+            .get(view.active_sorry_pool().map_or(&view.pool, |sorry| &sorry.pool))
             .copied()
             .unwrap_or_default();
         for vip in document.vip(&service.vip).into_iter().flat_map(|group| service.served(group)) {
@@ -126,7 +126,7 @@ fn listener(
     view: &ServiceView,
     behind: &BTreeMap<SocketAddr, &RealServer>,
 ) -> Listener {
-    let views = view.stand_in().map_or(&view.real_servers, |sorry| &sorry.real_servers);
+    let views = view.active_sorry_pool().map_or(&view.real_servers, |sorry| &sorry.real_servers);
     let servers = views.iter().filter(|it| it.is_ready()).filter_map(|it| {
         let forwarding = service.forwarding_to(behind.get(&it.address)?);
         Some(Server { address: it.address, forwarding, node: it.node.clone() })
@@ -135,7 +135,7 @@ fn listener(
         service: service.clone(),
         vip,
         servers: servers.collect(),
-        stranded: behind.is_empty() && view.ready() > 0 && view.stand_in().is_none(),
+        stranded: behind.is_empty() && view.ready() > 0 && view.active_sorry_pool().is_none(),
         draining: view.real_servers.iter().any(|it| it.serving && it.weight == 0),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::director_ranking::{Criterion, Deficit, Fitness, Programs, rank};
-use crate::kernel_planner::standing;
+use crate::kernel_planner::election_rank;
 use crate::model::NodeId;
 use crate::state::State;
 use crate::version::Feature;
@@ -111,7 +111,7 @@ impl FleetView {
         nodes: BTreeMap<NodeId, NodeView>,
     ) -> Self {
         let mut directors: Vec<NodeId> = voting_directors(state, voters).collect();
-        directors.sort_by_cached_key(|id| standing(state, *id).0);
+        directors.sort_by_cached_key(|id| election_rank(state, *id).0);
         let held = || state.document().held();
         Self {
             nodes,

@@ -1,109 +1,123 @@
-//! What a director needs of its machine beside the table.
+//! A director's kernel settings other than the IPVS table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::ipvs_table::key;
+use super::ipvs_table::service_key;
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
 use crate::model::{Attach, Connections, Document, Listen, PortRange, Vip};
 use crate::plan::firewall_marks::{MarkRule, Marks};
 use crate::plan::ipvs_settings::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
-use crate::plan::{DirectorSide, RealServerSide, Sysctl, Want, arp_sysctls};
+use crate::plan::{DirectorSettings, RealServerConfig, Sysctl, Want, arp_sysctls};
 use crate::state::State;
 
-/// The router may move a connection to another director at any packet, and sends its ICMP errors to any of them.
+/// IPVS sysctls for routed VIPs. The router may move a connection to another director at any packet, and may send ICMP
+/// errors to any director.
 const ROUTED_SYSCTLS: [(&str, i64); 3] =
     [("sloppy_tcp", 1), ("sloppy_sctp", 1), ("schedule_icmp", 1)];
 
-/// Each connection is synchronized at once, and again every 10 s while it has traffic. `backup_only` would stop a director that runs both daemons.
+/// Connection sync sysctls for routed VIPs: sync each connection immediately, then every 10 s while it has traffic.
+/// `backup_only` would stop forwarding on a director that runs both sync daemons.
 const ROUTED_SYNC_SYSCTLS: [(&str, i64); 4] =
     [("sync_threshold", 0), ("sync_period", 0), ("sync_refresh_period", 10), ("backup_only", 0)];
 
-/// Switches of IPVS that are turned on so that clients leave a dead real server, each with what else it does. A value in the document wins.
+/// Returns the IPVS sysctls that are enabled automatically to move clients off a dead real server, each with its
+/// purpose and side effect. Omits sysctls that the document sets.
 #[must_use]
 pub fn implied_sysctls(document: &Document) -> Vec<(&'static str, &'static str)> {
-    let drains =
+    let drains_on_failure =
         |pool: &str| document.pool(pool).is_some_and(|pool| pool.on_failure == OnFailure::Drain);
-    let udp = document.services.iter().any(|it| it.is_udp() && !it.one_packet);
-    let sticky =
-        document.services.iter().any(|it| !it.persistence.timeout.is_zero() && drains(&it.pool));
-    let all = [
+    let has_udp_service = document.services.iter().any(|it| it.is_udp() && !it.one_packet);
+    let has_persistent_drain = document
+        .services
+        .iter()
+        .any(|it| !it.persistence.timeout.is_zero() && drains_on_failure(&it.pool));
+    let candidates = [
         (
-            udp,
+            has_udp_service,
             "expire_nodest_conn",
             "so that UDP flows leave a dead real server; it also ends TCP connections to a removed real server at their next packet",
         ),
         (
-            sticky,
+            has_persistent_drain,
             "expire_quiescent_template",
             "so that persistent clients leave a failed real server; they also leave a drained one",
         ),
     ];
-    let given = document.fleet.ipvs.sysctls.effective();
-    all.into_iter()
-        .filter(|(needed, name, _)| *needed && !given.contains_key(name))
-        .map(|(_, name, why)| (name, why))
+    let configured = document.fleet.ipvs.sysctls.effective();
+    candidates
+        .into_iter()
+        .filter(|(needed, name, _)| *needed && !configured.contains_key(name))
+        .map(|(_, name, reason)| (name, reason))
         .collect()
 }
 
-/// What a director needs beside the table, whose own realserver side is `own`.
-pub(super) fn director_side(
+/// Computes a director's settings other than the IPVS table. `real_server_config` is the same node's configuration as a
+/// real server.
+pub(super) fn plan_director_settings(
     state: &State,
-    holding: bool,
-    own: &RealServerSide,
-    routing: &BTreeMap<Sysctl, Want>,
-) -> DirectorSide {
-    let mut director = of_document(state.document(), holding);
+    is_holder: bool,
+    real_server_config: &RealServerConfig,
+    nat_sysctls: &BTreeMap<Sysctl, Want>,
+) -> DirectorSettings {
+    let mut director = settings_from_document(state.document(), is_holder);
     for vip in state.document().routed() {
-        let addresses = vip.served().filter(|address| !own.addresses.contains(address));
+        let addresses =
+            vip.served().filter(|address| !real_server_config.addresses.contains(address));
         let mut table: BTreeMap<_, _> =
             addresses.map(|address| (address, BTreeSet::new())).collect();
         for service in state.document().services.iter().filter(|it| it.vip == vip.name) {
             for address in service.served(vip) {
-                table.entry(address).and_modify(|keys| _ = keys.insert(key(service, address)));
+                table
+                    .entry(address)
+                    .and_modify(|keys| _ = keys.insert(service_key(service, address)));
             }
         }
         director.routed.insert(vip.name.clone(), table);
     }
-    director.sysctls.extend(routing.iter().map(|(name, want)| (name.clone(), *want)));
-    if !holding {
-        // A way back through an address of one's own leads nowhere: such a node has it while it holds, when it needs no way back.
-        for route in &own.paths.routes {
+    director.sysctls.extend(nat_sysctls.iter().map(|(name, want)| (name.clone(), *want)));
+    if !is_holder {
+        // A return route through a local address does not work. The node therefore has the gateway address only while
+        // it is the holder, when it needs no return route.
+        for route in &real_server_config.paths.routes {
             director.addresses.remove(&route.gateway);
         }
     }
     director
 }
 
-/// After how many packets a connection is told first, unless the document names it; `None`: the kernel's own.
+/// Returns the default `sync_threshold` (the packet at which a connection is first synced), or `None` to keep the
+/// kernel's default.
 ///
-/// To keep connections, it is the second packet: that establishes a TCP connection, and at the first the kernel tells nothing (`ip_vs_sync_conn_needed`). The
-/// kernel wants the number to be below `sync_period` (`proc_do_sync_threshold`).
-fn sync_threshold(keeps: bool, sysctls: &BTreeMap<&'static str, i64>) -> Option<i64> {
-    let threshold = if keeps { 2 } else { default("sync_threshold") };
-    let period = sysctls.get("sync_period").copied().unwrap_or_else(|| default("sync_period"));
-    let lowered = if period == 0 { threshold } else { threshold.min(period - 1) };
-    (lowered != default("sync_threshold")).then_some(lowered)
+/// To keep connections, the threshold is 2: the second packet establishes a TCP connection, and the kernel does not
+/// sync at the first (`ip_vs_sync_conn_needed`). The kernel requires a value below `sync_period`
+/// (`proc_do_sync_threshold`).
+fn sync_threshold(keep_connections: bool, sysctls: &BTreeMap<&'static str, i64>) -> Option<i64> {
+    let threshold = if keep_connections { 2 } else { kernel_default("sync_threshold") };
+    let period =
+        sysctls.get("sync_period").copied().unwrap_or_else(|| kernel_default("sync_period"));
+    let clamped = if period == 0 { threshold } else { threshold.min(period - 1) };
+    (clamped != kernel_default("sync_threshold")).then_some(clamped)
 }
 
-/// What the kernel starts with.
-fn default(name: &str) -> i64 {
+fn kernel_default(name: &str) -> i64 {
     setting_named(name).map_or(0, |setting| setting.default)
 }
 
-/// The same, as far as the document alone says it. The daemon's role follows the holder: whoever holds tells, the others take in.
-fn of_document(document: &Document, holding: bool) -> DirectorSide {
+/// Computes the director settings that depend only on the document. The holder runs the master sync daemon and standbys
+/// run the backup daemon.
+fn settings_from_document(document: &Document, is_holder: bool) -> DirectorSettings {
     let ipvs = &document.fleet.ipvs;
-    let seconds = |span: Duration| u32::try_from(span.as_secs()).unwrap_or(u32::MAX);
+    let seconds = |duration: Duration| u32::try_from(duration.as_secs()).unwrap_or(u32::MAX);
     let timeouts = [
         (Timeout::Tcp, ipvs.timeouts.tcp),
         (Timeout::TcpFin, ipvs.timeouts.tcp_fin),
         (Timeout::Udp, ipvs.timeouts.udp),
     ];
     let daemon = ipvs.sync.as_ref().map(|sync| SyncDaemon {
-        role: if holding { SyncRole::Master } else { SyncRole::Backup },
+        role: if is_holder { SyncRole::Master } else { SyncRole::Backup },
         interface: sync.interface.clone(),
         sync_id: sync.id.into(),
         max_length: sync.maxlen.unwrap_or_default(),
@@ -112,51 +126,52 @@ fn of_document(document: &Document, holding: bool) -> DirectorSide {
         ttl: sync.ttl,
     });
     let mut sysctls = ipvs.sysctls.effective();
-    // What the operator names wins.
+    // Implied sysctls never override a value from the document.
     sysctls.extend(implied_sysctls(document).into_iter().map(|(name, _)| (name, 1)));
-    let routed = document.routed().next().is_some();
-    if routed {
+    let has_routed_vips = document.routed().next().is_some();
+    if has_routed_vips {
         for (name, value) in
             ROUTED_SYSCTLS.iter().chain(ipvs.sync.iter().flat_map(|_| &ROUTED_SYNC_SYSCTLS))
         {
             sysctls.insert(name, *ipvs.sysctls.values.get(name).unwrap_or(value));
         }
     }
-    let keeps = ipvs.connections == Connections::Keep;
-    if keeps && ipvs.sync.is_none() {
-        // A connection that began elsewhere is taken in the middle.
+    let keep_connections = ipvs.connections == Connections::Keep;
+    if keep_connections && ipvs.sync.is_none() {
+        // Without connection sync, accept connections that started on another director in mid-stream.
         for name in ["sloppy_tcp", "sloppy_sctp"] {
             sysctls.entry(name).or_insert(1);
         }
     }
-    if let Some(threshold) = sync_threshold(keeps && ipvs.sync.is_some(), &sysctls) {
+    if let Some(threshold) = sync_threshold(keep_connections && ipvs.sync.is_some(), &sysctls) {
         sysctls.entry("sync_threshold").or_insert(threshold);
     }
-    let answered = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
-    let addresses: BTreeSet<IpAddr> = answered.flat_map(Vip::served).collect();
+    let responder_groups = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
+    let addresses: BTreeSet<IpAddr> = responder_groups.flat_map(Vip::served).collect();
     let ipvs_sysctls = sysctls
         .into_iter()
         .map(|(name, value)| (Sysctl(format!("net/ipv4/vs/{name}")), Want::Exactly(value)));
-    let local = addresses.iter().copied().chain(document.routed().flat_map(Vip::served)).collect();
-    let quiet = arp_sysctls(&local).map(|(name, least)| (name, Want::AtLeast(least)));
-    DirectorSide {
+    let local_vips =
+        addresses.iter().copied().chain(document.routed().flat_map(Vip::served)).collect();
+    let arp_settings = arp_sysctls(&local_vips).map(|(name, min)| (name, Want::AtLeast(min)));
+    DirectorSettings {
         globals: WantedGlobals {
             timeouts: timeouts
                 .into_iter()
-                .filter_map(|(which, span)| Some((which, seconds(span?))))
+                .filter_map(|(kind, duration)| Some((kind, seconds(duration?))))
                 .collect(),
             daemon,
-            both_roles: routed,
+            both_roles: has_routed_vips,
         },
-        sysctls: ipvs_sysctls.chain(quiet).collect(),
-        marks: marks(document),
+        sysctls: ipvs_sysctls.chain(arp_settings).collect(),
+        marks: mark_rules(document),
         addresses,
         routed: BTreeMap::new(),
     }
 }
 
-/// A rule for each service that has its ports marked and each IP version of the addresses that it listens on.
-fn marks(document: &Document) -> Marks {
+/// Returns one mark rule per IP version for each service that marks its ports.
+fn mark_rules(document: &Document) -> Marks {
     let mut marks = Marks::new();
     for service in &document.services {
         let Listen::Mark { mark, marking: Some(marking) } = &service.listen else { continue };
@@ -165,7 +180,7 @@ fn marks(document: &Document) -> Marks {
             let addresses: BTreeSet<IpAddr> =
                 service.served(vip).filter(|address| address.is_ipv6() == ipv6).collect();
             if !addresses.is_empty() {
-                let ports = joined(&marking.ports);
+                let ports = merge_adjacent_ranges(&marking.ports);
                 marks.insert(MarkRule {
                     mark: *mark,
                     addresses,
@@ -178,15 +193,15 @@ fn marks(document: &Document) -> Marks {
     marks
 }
 
-/// The same ports in as few ranges as possible: nftables joins what touches, and is to be found as it was written.
-fn joined(ports: &[PortRange]) -> BTreeSet<PortRange> {
+/// Merges adjacent port ranges. nftables merges them too, and the observed rule must equal the desired rule.
+fn merge_adjacent_ranges(ports: &[PortRange]) -> BTreeSet<PortRange> {
     let sorted: BTreeSet<PortRange> = ports.iter().copied().collect();
-    let mut joined: Vec<PortRange> = Vec::new();
+    let mut merged: Vec<PortRange> = Vec::new();
     for range in sorted {
-        match joined.last_mut() {
+        match merged.last_mut() {
             Some(last) if last.last.checked_add(1) == Some(range.first) => last.last = range.last,
-            Some(_) | None => joined.push(range),
+            Some(_) | None => merged.push(range),
         }
     }
-    joined.into_iter().collect()
+    merged.into_iter().collect()
 }

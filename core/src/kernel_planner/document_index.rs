@@ -1,11 +1,11 @@
-//! VIP groups, pools and services of a document by name.
+//! Looks up a document's VIP groups, pools and services by name.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use crate::model::{Document, Pool, Service, Vip, tiers};
 
-/// What has a name that is unique in its list.
+/// An item whose name is unique in its list.
 pub(super) trait Named {
     fn name(&self) -> &str;
 }
@@ -28,7 +28,7 @@ impl Named for Service {
     }
 }
 
-/// A list by name. The index is made when it is first needed: whoever knows where a name probably stands may never need it.
+/// A list with lookup by name. The index is built lazily, because a caller with a correct position hint never needs it.
 pub(super) struct ByName<'a, T> {
     list: &'a [T],
     index: OnceCell<BTreeMap<&'a str, &'a T>>,
@@ -45,34 +45,41 @@ impl<'a, T: Named> ByName<'a, T> {
         index.get(name).copied()
     }
 
-    /// As [`Self::get`]; at once if it stands at `place`.
-    pub(super) fn near(&self, place: usize, name: &str) -> Option<&'a T> {
-        self.list.get(place).filter(|item| item.name() == name).or_else(|| self.get(name))
+    /// Looks up an item by name, checking the position `hint` before the index.
+    pub(super) fn get_with_hint(&self, hint: usize, name: &str) -> Option<&'a T> {
+        self.list.get(hint).filter(|item| item.name() == name).or_else(|| self.get(name))
     }
 }
 
-/// A document's VIP groups and pools by name.
-pub(super) struct Names<'a> {
+/// Index of a document's VIP groups and pools by name.
+pub(super) struct DocumentIndex<'a> {
     vips: ByName<'a, Vip>,
     pools: ByName<'a, Pool>,
 }
 
-impl<'a> Names<'a> {
-    pub(super) fn of(document: &'a Document) -> Self {
+impl<'a> DocumentIndex<'a> {
+    pub(super) fn new(document: &'a Document) -> Self {
         Self { vips: ByName::new(&document.vips), pools: ByName::new(&document.pools) }
     }
 
-    /// The VIP group and the pool of the document's service at `place`: documents often list a service and its pool at the same place.
-    pub(super) fn parts(&self, place: usize, service: &Service) -> Option<(&'a Vip, &'a Pool)> {
-        Some((self.vips.near(0, &service.vip)?, self.pools.near(place, &service.pool)?))
+    /// Returns the VIP group and pool of a service. `service_index` is a lookup hint, because documents often list a
+    /// service and its pool at the same position.
+    pub(super) fn vip_and_pool(
+        &self,
+        service_index: usize,
+        service: &Service,
+    ) -> Option<(&'a Vip, &'a Pool)> {
+        Some((
+            self.vips.get_with_hint(0, &service.vip)?,
+            self.pools.get_with_hint(service_index, &service.pool)?,
+        ))
     }
 
-    /// The VIP group of a service.
-    pub(super) fn group(&self, service: &Service) -> Option<&'a Vip> {
-        self.vips.near(0, &service.vip)
+    pub(super) fn vip_group(&self, service: &Service) -> Option<&'a Vip> {
+        self.vips.get_with_hint(0, &service.vip)
     }
 
-    /// That pool, and those that stand in for it, in their order.
+    /// Returns `pool` followed by its sorry pools, in fallback order.
     pub(super) fn tiers(&self, pool: &'a Pool) -> impl Iterator<Item = &'a Pool> {
         tiers(pool, |name| self.pools.get(name))
     }

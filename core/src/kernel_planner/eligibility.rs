@@ -1,203 +1,225 @@
-//! Which real servers of a pool get traffic, and why the others do not.
+//! Decides which real servers of a pool are eligible for traffic, and why the others are not.
 
 use std::net::IpAddr;
 
 use super::forwarding_setup;
-use super::lookup_cache::{Lookup, Reported};
+use super::lookup_cache::{LookupCache, ReportedConfig};
 use crate::command::{Drain, Override, Place, Verdict};
 use crate::document::routing_loop;
 use crate::health::Unhealthy;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Forwarding, Listen, Member, OnFailure, Pool, RealServer, Scheduler, Service};
-use crate::plan::RealServerSide;
+use crate::plan::RealServerConfig;
 
-/// Why a real server gets no traffic once its node was removed.
-const LEFT: &str =
+const NODE_REMOVED_REASON: &str =
     "its node was removed from the fleet; rejoin the node, or remove the real server from the pool";
 
-/// What is decided about one real server, for one VIP.
+/// The eligibility decision for one real server and one VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Assessment<'a> {
     pub(super) real_server: RealServer,
-    /// The node that it is; `None`: unmanaged.
+    /// The real server's node, or `None` if the real server is unmanaged.
     pub(super) node: Option<&'a Member>,
-    /// In the forwarding table, if its pool serves.
+    /// Whether the real server is in the IPVS table when its pool is active.
     pub(super) serving: bool,
-    /// Although its check fails, by `min_healthy`.
-    pub(super) kept: bool,
-    /// Why not, why in spite of what its check says, or why without new connections.
+    /// Whether the real server serves despite a failing health check.
+    pub(super) kept_by_min_healthy: bool,
+    /// Why the real server does not serve, serves despite its health check, or gets no new connections.
     pub(super) reason: Option<String>,
-    /// An operator has said what the reason names, so that there is nothing to warn of.
-    pub(super) meant: bool,
-    /// What that was decided by.
-    pub(super) grounds: Grounds<'a>,
+    /// Whether `reason` describes an operator's action, which needs no warning.
+    pub(super) is_intentional: bool,
+    pub(super) inputs: EligibilityInputs<'a>,
 }
 
-/// What was found about a real server, whether or not it made a difference.
+/// The inputs to a real server's eligibility decision, including those that did not affect the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Grounds<'a> {
-    /// The weight that the document or a source gives it.
-    pub(super) listed: u32,
+pub(super) struct EligibilityInputs<'a> {
+    /// The weight from the document or the discovery source.
+    pub(super) listed_weight: u32,
     pub(super) drain: Option<(&'a Place, &'a Drain)>,
-    /// What an operator says in place of the weight or the check.
-    pub(super) said: Option<&'a Override>,
-    /// Why its check holds it for down.
-    pub(super) fault: Option<&'a Unhealthy>,
-    /// Why packets would not be answered there.
+    /// An operator's override of the weight or the health check result.
+    pub(super) active_override: Option<&'a Override>,
+    pub(super) health_failure: Option<&'a Unhealthy>,
+    /// A setup problem that would stop the real server from handling packets.
     pub(super) obstacle: Option<Obstacle>,
 }
 
 impl Assessment<'_> {
-    /// Whether it could answer, as far as checks, operators and its agent say; whatever its weight.
+    /// Whether the real server is up according to health checks, overrides and its agent. Ignores the weight.
     pub(super) fn is_up(&self) -> bool {
-        let Grounds { said, fault, obstacle, .. } = &self.grounds;
-        let up = match said.map(|said| said.verdict) {
+        let EligibilityInputs { active_override, health_failure, obstacle, .. } = &self.inputs;
+        let up = match active_override.map(|active_override| active_override.verdict) {
             Some(Verdict::Up) => true,
             Some(Verdict::Down) => false,
-            Some(Verdict::Weight(_)) | None => fault.is_none(),
+            Some(Verdict::Weight(_)) | None => health_failure.is_none(),
         };
         up && obstacle.is_none()
     }
 }
 
-/// Why a real server could not answer.
+/// A setup problem that stops a real server from handling traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Obstacle {
-    /// In one line.
-    pub(super) what: String,
-    pub(super) cure: Remedy,
+    /// One-line description.
+    pub(super) description: String,
+    pub(super) remedy: Remedy,
 }
 
-/// Where an obstacle is removed.
+/// How an [`Obstacle`] is resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
-    /// In the document, or as the obstacle's own line says.
-    Document,
-    /// On the machine.
-    Machine,
-    /// It should go away by itself.
-    Time,
+    /// Change the document, or follow the advice in the obstacle's description.
+    EditDocument,
+    /// Fix the real server's machine.
+    FixMachine,
+    /// The obstacle should clear by itself.
+    Wait,
 }
 
 impl Remedy {
-    const fn of(self, what: String) -> Obstacle {
-        Obstacle { what, cure: self }
+    const fn into_obstacle(self, description: String) -> Obstacle {
+        Obstacle { description, remedy: self }
     }
 }
 
-/// Decides about every real server of a pool that can be behind that address, in the pool's order. One of the other IP version can through a
-/// tunnel only, and is if the pool has none of the address's own.
+/// Decides the eligibility of each real server of `pool` that can serve `vip`, in pool order. A real server of the
+/// other IP version is included only if it uses a tunnel and the pool has no real server of the VIP's version.
 ///
-/// A real server whose node has not confirmed its side is never in the table. One that fails its check is not either, or has weight 0 there if the pool
-/// drains such, except that `min_healthy` keeps as many of those as are missing, in the pool's order. Real servers of weight 0 count for nothing there: they
-/// get no new connections. One that was never probed is up. What an operator says of weight or health counts in place of document and check.
-pub(super) fn assess<'a>(
-    lookup: &mut Lookup<'a>,
+/// - A real server whose node has not confirmed its configuration is never in the IPVS table.
+/// - An unhealthy real server is left out, or gets weight 0 if the pool drains on failure.
+/// - `min_healthy` keeps enough unhealthy real servers to reach the minimum, in pool order. Real servers with weight 0
+///   do not count, because they get no new connections.
+/// - A real server that has never been checked is up.
+/// - Overrides take precedence over the document's weight and the health check.
+pub(super) fn assess_real_servers<'a>(
+    lookup: &mut LookupCache<'a>,
     service: &Service,
     pool: &'a Pool,
     vip: IpAddr,
 ) -> Vec<Assessment<'a>> {
     let mut failed: Vec<usize> = Vec::new();
-    let mut held: Vec<usize> = Vec::new();
-    let mut healthy = 0;
+    let mut forced_down: Vec<usize> = Vec::new();
+    let mut healthy_count = 0;
     let mut assessments = Vec::new();
     let state = lookup.state;
-    let all = state.real_servers(pool);
-    let mixed = allows_mixed_families(state.document(), all, vip);
-    let routed = lookup.names.group(service).filter(|group| group.is_routed());
-    for listed in all {
+    let real_servers = state.real_servers(pool);
+    let mixed = allows_mixed_families(state.document(), real_servers, vip);
+    let routed_group = lookup.document_index.vip_group(service).filter(|group| group.is_routed());
+    for listed in real_servers {
         let listed = state.dynamic_weights().apply_to(&pool.name, listed);
         let name = Some(service.name.as_str());
         let drained = state.drained(&listed, name);
-        let said = state.overridden(&listed);
+        let active_override = state.overridden(&listed);
         let real_server = RealServer { weight: state.weight_of(&listed, name), ..listed };
         let forwarding = service.forwarding_to(&real_server);
         if !can_serve_vip(service, &real_server, vip, mixed) {
             continue;
         }
         let index = assessments.len();
-        let node = lookup.manager(real_server.address);
-        let unroutable = routed.and_then(|group| {
+        let node = lookup.real_server_node_at(real_server.address);
+        let unroutable = routed_group.and_then(|group| {
             let director =
-                lookup.director(real_server.address).filter(|it| group.routed.includes(it));
+                lookup.director_at(real_server.address).filter(|it| group.routed.includes(it));
             let nat = (forwarding == Forwarding::Nat)
                 .then(|| "`nat` cannot be used with a routed VIP group".to_owned());
             director.map(|director| routing_loop(director, group)).or(nat)
         });
-        let unfit = unroutable
-            .or_else(|| unfit(service, forwarding, &real_server))
-            .map(|what| Remedy::Document.of(what));
-        let obstacle = unfit.or_else(|| match node {
-            Some(node) => unready(lookup, service, &real_server, node, vip),
+        let config_obstacle = unroutable
+            .or_else(|| service_incompatibility(service, forwarding, &real_server))
+            .map(|description| Remedy::EditDocument.into_obstacle(description));
+        let obstacle = config_obstacle.or_else(|| match node {
+            Some(node) => readiness_obstacle(lookup, service, &real_server, node, vip),
             None => {
-                let left = state.has_left(real_server.address);
-                left.then(|| Remedy::Document.of(LEFT.to_owned()))
+                let was_removed = state.has_left(real_server.address);
+                was_removed
+                    .then(|| Remedy::EditDocument.into_obstacle(NODE_REMOVED_REASON.to_owned()))
             }
         });
-        let at = real_server.socket_addr();
-        let fault =
-            state.fault(&pool.name, at).or_else(|| routed.and(state.local_failure(&pool.name, at)));
-        let verdict = said.map(|said| said.verdict);
-        let counts = fault.filter(|_| verdict != Some(Verdict::Up));
-        let down = said.filter(|_| verdict == Some(Verdict::Down));
-        let mut meant = false;
-        let reason = match (&obstacle, down, counts) {
-            (Some(obstacle), ..) => Some(obstacle.what.clone()),
-            (None, Some(down), _) => {
-                held.push(index);
-                meant = true;
-                Some(down.to_string())
+        let socket_addr = real_server.socket_addr();
+        let health_failure = state
+            .fault(&pool.name, socket_addr)
+            .or_else(|| routed_group.and(state.local_failure(&pool.name, socket_addr)));
+        let verdict = active_override.map(|active_override| active_override.verdict);
+        let effective_fault = health_failure.filter(|_| verdict != Some(Verdict::Up));
+        let down_override = active_override.filter(|_| verdict == Some(Verdict::Down));
+        let mut is_intentional = false;
+        let reason = match (&obstacle, down_override, effective_fault) {
+            (Some(obstacle), ..) => Some(obstacle.description.clone()),
+            (None, Some(down_override), _) => {
+                forced_down.push(index);
+                is_intentional = true;
+                Some(down_override.to_string())
             }
             (None, None, Some(fault)) => {
                 failed.push(index);
                 Some(fault.reason())
             }
             (None, None, None) => {
-                healthy += u32::from(real_server.weight > 0);
+                healthy_count += u32::from(real_server.weight > 0);
                 None
             }
         };
         let serving = reason.is_none();
-        meant |= serving;
+        is_intentional |= serving;
         let drain = drained.map(|(_, drain)| drain.to_string());
-        let wanted = || drain.or_else(|| said.map(ToString::to_string));
-        let reason = reason.or_else(wanted);
-        let grounds = Grounds { listed: listed.weight, drain: drained, said, fault, obstacle };
-        let kept = false;
-        assessments.push(Assessment { real_server, node, serving, kept, reason, meant, grounds });
+        let operator_reason = || drain.or_else(|| active_override.map(ToString::to_string));
+        let reason = reason.or_else(operator_reason);
+        let inputs = EligibilityInputs {
+            listed_weight: listed.weight,
+            drain: drained,
+            active_override,
+            health_failure,
+            obstacle,
+        };
+        let kept_by_min_healthy = false;
+        assessments.push(Assessment {
+            real_server,
+            node,
+            serving,
+            kept_by_min_healthy,
+            reason,
+            is_intentional,
+            inputs,
+        });
     }
 
-    let mut missing = pool.min_healthy.saturating_sub(healthy);
+    let mut missing = pool.min_healthy.saturating_sub(healthy_count);
     for index in failed {
         let assessment = &mut assessments[index];
-        // Removing it would change the order that the other directors hash by.
-        let keeps_place = routed.is_some()
+        // Removing the real server would make this director's hash order differ from the other directors'.
+        let keeps_hash_position = routed_group.is_some()
             && !service.is_udp()
             && state.is_checked_locally(&pool.name, assessment.real_server.socket_addr());
         if missing > 0 && assessment.real_server.weight > 0 {
-            (assessment.serving, assessment.kept) = (true, true);
+            (assessment.serving, assessment.kept_by_min_healthy) = (true, true);
             missing -= 1;
-        } else if drains(pool, service) || keeps_place {
+        } else if drains_on_failure(pool, service) || keeps_hash_position {
             (assessment.serving, assessment.real_server.weight) = (true, 0);
         }
     }
-    if drains(pool, service) {
-        for index in held {
+    if drains_on_failure(pool, service) {
+        for index in forced_down {
             (assessments[index].serving, assessments[index].real_server.weight) = (true, 0);
         }
     }
     assessments
 }
 
-/// Whether real servers that fail their check stay for their open connections. The table of `dh` has weight 0 as well, and refuses the clients that fall on
-/// it. A UDP flow never ends, so it would stay with the dead server.
-pub(super) fn drains(pool: &Pool, service: &Service) -> bool {
+/// Whether unhealthy real servers stay in the table with weight 0 for their open connections. Never for `dh`, whose
+/// hash table includes weight 0 entries and refuses the clients that map to them. Never for UDP, because a flow does
+/// not end and would stay on the dead server.
+pub(super) fn drains_on_failure(pool: &Pool, service: &Service) -> bool {
     pool.on_failure == OnFailure::Drain && service.scheduler != Scheduler::Dh && !service.is_udp()
 }
 
-/// Why a real server that was found cannot be behind the service; of listed ones that is checked when the document is.
-fn unfit(service: &Service, forwarding: Forwarding, real_server: &RealServer) -> Option<String> {
-    if let Some(reason) = forwarding_setup::unreceivable(forwarding, real_server) {
+/// Returns why a discovered real server is incompatible with the service. Document validation covers statically listed
+/// real servers.
+fn service_incompatibility(
+    service: &Service,
+    forwarding: Forwarding,
+    real_server: &RealServer,
+) -> Option<String> {
+    if let Some(reason) = forwarding_setup::unsupported_forwarding_reason(forwarding, real_server) {
         return Some(reason);
     }
     let Listen::Port { port, .. } = service.listen else { return None };
@@ -210,28 +232,30 @@ fn unfit(service: &Service, forwarding: Forwarding, real_server: &RealServer) ->
     })
 }
 
-/// Why the node is not ready to answer for the VIP as that real server; `None`: it is.
+/// Returns why the node is not ready to serve `vip` as this real server, or `None` if it is ready.
 ///
-/// Only the items that this service needs count. A report without items that is about an earlier revision still vouches for what this revision asks for as well: what was in place stays in place.
-/// Without this, adding a VIP would empty every pool until each node has reported again.
-fn unready(
-    lookup: &mut Lookup<'_>,
+/// Only the items that this service needs are considered. A report without items for an earlier revision still confirms
+/// the settings that both revisions require. Otherwise, adding a VIP would empty every pool until each node has
+/// reported again.
+fn readiness_obstacle(
+    lookup: &mut LookupCache<'_>,
     service: &Service,
     real_server: &RealServer,
     node: &Member,
     vip: IpAddr,
 ) -> Option<Obstacle> {
     let name = &node.name;
-    let share = forwarding_setup::share(lookup.state.document(), service, vip, real_server, node);
-    if let Some(reason) = impossible(lookup, service, real_server, node, &share) {
-        return Some(Remedy::Document.of(reason));
+    let required =
+        forwarding_setup::required_config(lookup.state.document(), service, vip, real_server, node);
+    if let Some(reason) = node_incompatibility(lookup, service, real_server, node, &required) {
+        return Some(Remedy::EditDocument.into_obstacle(reason));
     }
     let Some(report) = lookup.state.readiness(node.id) else {
-        return Some(Remedy::Time.of(format!("{name}: no readiness report yet")));
+        return Some(Remedy::Wait.into_obstacle(format!("{name}: no readiness report yet")));
     };
-    let (fault, vouched) = match &report.items {
+    let (fault, is_confirmed) = match &report.items {
         Some(items) => {
-            let needed: Vec<_> = share.items().iter().map(|(key, _)| items.get(key)).collect();
+            let needed: Vec<_> = required.items().iter().map(|(key, _)| items.get(key)).collect();
             (
                 needed.iter().flatten().find_map(|fault| fault.as_ref()),
                 needed.iter().all(Option::is_some),
@@ -241,27 +265,29 @@ fn unready(
         None => (
             report.fault.as_ref(),
             report.fault.is_none()
-                && match lookup.reported(node, report.digest) {
-                    Reported::Current => true,
-                    Reported::Earlier(side) => side.covers(&share),
-                    Reported::Unknown => false,
+                && match lookup.reported_config(node, report.digest) {
+                    ReportedConfig::Current => true,
+                    ReportedConfig::Earlier(confirmed_config) => confirmed_config.covers(&required),
+                    ReportedConfig::Unknown => false,
                 },
         ),
     };
     if let Some(fault) = fault {
-        return Some(Remedy::Machine.of(format!("{name}: {fault}")));
+        return Some(Remedy::FixMachine.into_obstacle(format!("{name}: {fault}")));
     }
     let revision = lookup.state.revision();
-    (!vouched).then(|| Remedy::Time.of(format!("{name}: revision {revision} not confirmed yet")))
+    (!is_confirmed).then(|| {
+        Remedy::Wait.into_obstacle(format!("{name}: revision {revision} not confirmed yet"))
+    })
 }
 
-/// Why a node cannot be that real server, whatever it sets up; `None`: it can.
-fn impossible(
-    lookup: &mut Lookup<'_>,
+/// Returns why the node cannot be this real server with any local configuration, or `None` if it can.
+fn node_incompatibility(
+    lookup: &mut LookupCache<'_>,
     service: &Service,
     real_server: &RealServer,
     node: &Member,
-    share: &RealServerSide,
+    required: &RealServerConfig,
 ) -> Option<String> {
     let name = &node.name;
     if service.forwarding_to(real_server) == Forwarding::Nat
@@ -273,19 +299,20 @@ fn impossible(
             service.name
         ));
     }
-    // Only GRE can be asked for in two ways at once.
-    let mut tunnels = share.paths.tunnels.iter().filter(|(_, tunnel)| tunnel.is_gre()).peekable();
+    // Only GRE tunnels can have conflicting settings.
+    let mut tunnels =
+        required.paths.tunnels.iter().filter(|(_, tunnel)| tunnel.is_gre()).peekable();
     tunnels.peek()?;
-    let side = lookup.side(node);
-    tunnels.find_map(|(device, want)| {
-        let have = side.paths.tunnels.get(device)?;
-        (have.checksum != want.checksum).then(|| {
-            let with = |checksum| if checksum { "with" } else { "without" };
+    let node_config = lookup.real_server_config(node);
+    tunnels.find_map(|(device, desired)| {
+        let existing = node_config.paths.tunnels.get(device)?;
+        (existing.checksum != desired.checksum).then(|| {
+            let with_or_without = |checksum| if checksum { "with" } else { "without" };
             format!(
                 "{name}: another service sends it GRE {} checksums and this service {} them, but the kernel allows only one checksum setting for {}",
-                with(have.checksum),
-                with(want.checksum),
-                want.local
+                with_or_without(existing.checksum),
+                with_or_without(desired.checksum),
+                desired.local
             )
         })
     })

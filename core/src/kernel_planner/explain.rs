@@ -1,288 +1,295 @@
-//! The same decisions in words.
+//! Describes the planner's decisions for status output.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::eligibility::{self, Assessment};
-use super::ipvs_table::key;
-use super::lookup_cache::Lookup;
+use super::ipvs_table::service_key;
+use super::lookup_cache::LookupCache;
 use super::sorry_pools;
 use crate::model::{NodeName, Pool, Service, Vip};
 use crate::plan::ServiceKey;
 use crate::state::State;
 
-/// One service, as a status shows it.
+/// Status of one service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceView {
-    /// Name.
     pub name: String,
-    /// Name of its VIP group.
+    /// Name of the VIP group.
     pub vip: String,
-    /// Name of its own pool.
+    /// Name of the primary pool.
     pub pool: String,
-    /// One for each address that it listens on; for a firewall mark one for each IP version of these.
+    /// IPVS keys of the service: one per listen address, or one per IP version for a firewall mark.
     pub listens: Vec<ServiceKey>,
-    /// The scheduler's name.
     pub scheduler: &'static str,
-    /// All of the pool, in its order.
+    /// All real servers of the primary pool, in pool order.
     pub real_servers: Vec<RealServerView>,
-    /// How much of its own pool is up, if that serves below its quorum, on one address at least.
+    /// Describes the primary pool's available weight, if the pool serves below its quorum on at least one address.
     pub shortage: Option<String>,
-    /// The pools that stand in for it, in their order.
+    /// The sorry pools, in fallback order.
     pub sorry: Vec<SorryView>,
 }
 
-/// A pool that stands in for a service's own.
+/// Status of one sorry pool of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SorryView {
-    /// Its name.
+    /// Name of the sorry pool.
     pub pool: String,
-    /// Why it gets the service's new connections, on one address at least; `None`: it does not.
+    /// Why the sorry pool gets the service's new connections on at least one address, or `None` if it gets none.
     pub because: Option<String>,
-    /// All of it, in its order. One that does not serve and has no reason stands by.
+    /// All real servers of the sorry pool, in pool order. A real server that is not serving and has no `reason` is idle
+    /// in reserve.
     pub real_servers: Vec<RealServerView>,
 }
 
-/// One real server of a service.
+/// Status of one real server of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct RealServerView {
-    /// Where it answers.
     pub address: SocketAddr,
-    /// As asked for, or as an operator has said in place of that; 0 while it is drained, or while another pool stands in for its own.
+    /// The configured or overridden weight. 0 while the real server is drained or a sorry pool replaces its pool.
     pub weight: u32,
-    /// The node that it is; `None`: unmanaged.
+    /// The real server's node, or `None` if the real server is unmanaged.
     pub node: Option<NodeName>,
-    /// Its check fails.
+    /// Whether the health check fails.
     pub failing: bool,
-    /// In the forwarding table, for every address of the service that it can be behind.
+    /// Whether the real server is in the IPVS table for every service address that it can serve.
     pub serving: bool,
-    /// Why it does not serve, serves although its check fails, or gets no or fewer new connections, in one line; or what an operator says of it.
+    /// One line on why the real server does not serve, serves despite a failing health check, or gets fewer or no new
+    /// connections. Otherwise describes its override, if any.
     pub reason: Option<String>,
-    /// The reason is what an operator wants.
+    /// Whether the state is intentional: `reason`, if any, describes an operator's action and not a failure.
     pub meant: bool,
-    /// An operator has drained it.
     pub drained: bool,
 }
 
 impl ServiceView {
-    /// Real servers of its own pool that get new connections: in the table, with a weight.
+    /// Returns the number of real servers in the primary pool that get new connections.
     #[must_use]
     pub fn ready(&self) -> usize {
         self.real_servers.iter().filter(|view| view.is_ready()).count()
     }
 
-    /// The pool that stands in for its own, if one does.
+    /// Returns the sorry pool that serves in place of the primary pool, if any.
     #[must_use]
-    pub fn stand_in(&self) -> Option<&SorryView> {
+    pub fn active_sorry_pool(&self) -> Option<&SorryView> {
         self.sorry.iter().find(|view| view.because.is_some())
     }
 }
 
 impl RealServerView {
-    /// Whether it fails its check or cannot answer, and no operator has overruled that.
+    /// Whether the real server is unhealthy or cannot serve, and no operator has overridden that.
     #[must_use]
     pub const fn is_down(&self) -> bool {
         !self.meant && (self.failing || !self.serving)
     }
 
-    /// Whether it gets new connections.
+    /// Whether the real server gets new connections.
     #[must_use]
     pub const fn is_ready(&self) -> bool {
         self.serving && self.weight > 0
     }
 }
 
-/// For each service of the document in force, in its order: each real server, whether it serves, and why not.
+/// Returns the status of each service in document order, including whether each real server serves and why not.
 #[must_use]
 pub fn explain(state: &State) -> Vec<ServiceView> {
     let document = state.document();
-    let mut lookup = Lookup::new(state);
+    let mut lookup = LookupCache::new(state);
     let mut views = Vec::new();
     for (index, service) in document.services.iter().enumerate() {
-        let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
-        let pools: Vec<&Pool> = lookup.names.tiers(pool).collect();
-        let mut listings: Vec<(Listing, Option<String>)> =
-            pools.iter().map(|_| (Listing::default(), None)).collect();
-        let mut short = None;
+        let Some((vip, pool)) = lookup.document_index.vip_and_pool(index, service) else {
+            continue;
+        };
+        let pools: Vec<&Pool> = lookup.document_index.tiers(pool).collect();
+        let mut listings: Vec<(PoolViewBuilder, Option<String>)> =
+            pools.iter().map(|_| (PoolViewBuilder::default(), None)).collect();
+        let mut primary_shortage = None;
         for address in service.served(vip) {
-            let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
-            let shortage = tiers.first().map(sorry_pools::Tier::shortage);
-            if tiers.first().is_some_and(|own| own.serves && own.is_short()) {
-                short = short.or_else(|| shortage.clone());
+            let tiers = sorry_pools::assess_tiers(&mut lookup, service, pool, address);
+            let shortage = tiers.first().map(sorry_pools::Tier::shortage_reason);
+            if tiers.first().is_some_and(|primary| primary.is_active && primary.is_below_quorum()) {
+                primary_shortage = primary_shortage.or_else(|| shortage.clone());
             }
-            for (tier, (listing, because)) in tiers.into_iter().zip(&mut listings) {
-                if tier.serves && because.is_none() {
-                    because.clone_from(&shortage);
+            for (tier, (listing, active_reason)) in tiers.into_iter().zip(&mut listings) {
+                if tier.is_active && active_reason.is_none() {
+                    active_reason.clone_from(&shortage);
                 }
                 tier.assessments.into_iter().for_each(|assessment| listing.add(assessment));
             }
         }
-        let listed = pools.into_iter().zip(listings).map(|(pool, (listing, because))| SorryView {
-            pool: pool.name.clone(),
-            because,
-            real_servers: listing.finish(state, pool),
-        });
-        let mut listed = listed.collect::<Vec<_>>().into_iter();
-        let real_servers = listed.next().map(|own| own.real_servers).unwrap_or_default();
+        let pool_views =
+            pools.into_iter().zip(listings).map(|(pool, (listing, active_reason))| SorryView {
+                pool: pool.name.clone(),
+                because: active_reason,
+                real_servers: listing.finish(state, pool),
+            });
+        let mut pool_views = pool_views.collect::<Vec<_>>().into_iter();
+        let real_servers =
+            pool_views.next().map(|primary| primary.real_servers).unwrap_or_default();
         views.push(ServiceView {
             name: service.name.clone(),
             vip: vip.name.clone(),
             pool: pool.name.clone(),
-            listens: listened(service, vip),
+            listens: service_keys(service, vip),
             scheduler: service.scheduler.name(),
             real_servers,
-            shortage: short,
-            sorry: listed.collect(),
+            shortage: primary_shortage,
+            sorry: pool_views.collect(),
         });
     }
     views
 }
 
-/// Each service that has a sorry pool, and whether one serves in place of its own, on one address at least.
+/// Returns the name of each service that has a sorry pool, and whether a sorry pool is active on at least one address.
 #[must_use]
-pub fn on_sorry(state: &State) -> Vec<(&str, bool)> {
-    let mut lookup = Lookup::new(state);
-    let mut found = Vec::new();
+pub fn sorry_pool_activity(state: &State) -> Vec<(&str, bool)> {
+    let mut lookup = LookupCache::new(state);
+    let mut activity = Vec::new();
     for (index, service) in state.document().services.iter().enumerate() {
-        let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
+        let Some((vip, pool)) = lookup.document_index.vip_and_pool(index, service) else {
+            continue;
+        };
         if pool.sorry_pool().is_some() {
-            let elsewhere = service.served(vip).any(|address| {
-                let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
-                tiers.iter().skip(1).any(|tier| tier.serves)
+            let is_sorry_active = service.served(vip).any(|address| {
+                let tiers = sorry_pools::assess_tiers(&mut lookup, service, pool, address);
+                tiers.iter().skip(1).any(|tier| tier.is_active)
             });
-            found.push((service.name.as_str(), elsewhere));
+            activity.push((service.name.as_str(), is_sorry_active));
         }
     }
-    found
+    activity
 }
 
-/// Each service as directors have it, and whether its own pool has its quorum; without one, whether anything is up.
+/// Returns whether the primary pool of each IPVS service has its quorum. If no quorum is configured, any real server
+/// that is up suffices.
 #[must_use]
 pub fn quorums(state: &State) -> Vec<Quorum> {
-    let mut lookup = Lookup::new(state);
-    let mut found: BTreeMap<ServiceKey, bool> = BTreeMap::new();
+    let mut lookup = LookupCache::new(state);
+    let mut quorate_by_key: BTreeMap<ServiceKey, bool> = BTreeMap::new();
     for (index, service) in state.document().services.iter().enumerate() {
-        let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
+        let Some((vip, pool)) = lookup.document_index.vip_and_pool(index, service) else {
+            continue;
+        };
         for address in service.served(vip) {
-            let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
+            let tiers = sorry_pools::assess_tiers(&mut lookup, service, pool, address);
             let up = tiers.first().is_some_and(sorry_pools::Tier::is_quorate);
-            *found.entry(key(service, address)).or_default() |= up;
+            *quorate_by_key.entry(service_key(service, address)).or_default() |= up;
         }
     }
-    found.into_iter().map(|(service, up)| Quorum { service, up }).collect()
+    quorate_by_key.into_iter().map(|(service, up)| Quorum { service, up }).collect()
 }
 
-/// Each real server of each service's own pool as directors have them, and whether it is up.
+/// Returns whether each real server in the primary pool of each IPVS service is up.
 #[must_use]
-pub fn standings(state: &State) -> Vec<Standing> {
-    let mut lookup = Lookup::new(state);
-    let mut found = Vec::new();
+pub fn real_server_availability(state: &State) -> Vec<RealServerAvailability> {
+    let mut lookup = LookupCache::new(state);
+    let mut availability = Vec::new();
     for (index, service) in state.document().services.iter().enumerate() {
-        let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
+        let Some((vip, pool)) = lookup.document_index.vip_and_pool(index, service) else {
+            continue;
+        };
         for address in service.served(vip) {
-            let assessments = eligibility::assess(&mut lookup, service, pool, address);
-            found.extend(assessments.iter().map(|it| Standing {
-                service: key(service, address),
+            let assessments = eligibility::assess_real_servers(&mut lookup, service, pool, address);
+            availability.extend(assessments.iter().map(|it| RealServerAvailability {
+                service: service_key(service, address),
                 real_server: it.real_server.socket_addr(),
                 up: it.is_up(),
             }));
         }
     }
-    found
+    availability
 }
 
-/// The real servers of one pool, each once for all addresses of a service.
+/// Merges a pool's per-address assessments into one view per real server.
 #[derive(Default)]
-struct Listing {
+struct PoolViewBuilder {
     views: Vec<RealServerView>,
-    places: BTreeMap<SocketAddr, usize>,
+    index_by_address: BTreeMap<SocketAddr, usize>,
 }
 
-impl Listing {
-    /// Adds what is decided for one address; what is wrong with one counts for all.
+impl PoolViewBuilder {
+    /// Adds the assessment for one service address. A failure on one address marks the real server as not serving.
     fn add(&mut self, assessment: Assessment<'_>) {
-        let Assessment { real_server, node, serving, reason, meant, grounds, .. } = assessment;
-        let at = real_server.socket_addr();
-        let known = self.places.get(&at).and_then(|&place| self.views.get_mut(place));
-        if let Some(view) = known {
+        let Assessment { real_server, node, serving, reason, is_intentional, inputs, .. } =
+            assessment;
+        let socket_addr = real_server.socket_addr();
+        let existing =
+            self.index_by_address.get(&socket_addr).and_then(|&index| self.views.get_mut(index));
+        if let Some(view) = existing {
             if view.serving && !serving {
                 view.serving = false;
-                (view.reason, view.meant) = (reason, meant);
+                (view.reason, view.meant) = (reason, is_intentional);
             }
             return;
         }
-        self.places.insert(at, self.views.len());
+        self.index_by_address.insert(socket_addr, self.views.len());
         self.views.push(RealServerView {
-            address: at,
+            address: socket_addr,
             weight: real_server.weight,
             node: node.map(|node| node.name.clone()),
-            failing: grounds.fault.is_some(),
+            failing: inputs.health_failure.is_some(),
             serving,
             reason,
-            meant,
-            drained: grounds.drain.is_some(),
+            meant: is_intentional,
+            drained: inputs.drain.is_some(),
         });
     }
 
-    /// What no address can use is shown all the same.
+    /// Returns the views, including real servers that no service address can use.
     fn finish(mut self, state: &State, pool: &Pool) -> Vec<RealServerView> {
-        for (place, real_server) in state.real_servers(pool).iter().enumerate() {
-            let at = real_server.socket_addr();
-            if !self.places.contains_key(&at) {
+        for (index, real_server) in state.real_servers(pool).iter().enumerate() {
+            let socket_addr = real_server.socket_addr();
+            if !self.index_by_address.contains_key(&socket_addr) {
                 let view = RealServerView {
-                    address: at,
+                    address: socket_addr,
                     weight: real_server.weight,
                     node: None,
                     failing: false,
                     serving: false,
-                    reason: Some(stranded(at)),
+                    reason: Some(family_mismatch_reason(socket_addr)),
                     meant: false,
                     drained: false,
                 };
-                self.views.insert(place.min(self.views.len()), view);
+                self.views.insert(index.min(self.views.len()), view);
             }
         }
         self.views
     }
 }
 
-/// What a service is in the tables, one for each address that it listens on; for a firewall mark one for each IP version of these.
+/// Returns the IPVS keys of a service: one per listen address, or one per IP version for a firewall mark.
 #[must_use]
-pub fn listened(service: &Service, vip: &Vip) -> Vec<ServiceKey> {
-    let mut listens: Vec<ServiceKey> = Vec::new();
-    for key in service.served(vip).map(|address| key(service, address)) {
-        if !listens.contains(&key) {
-            listens.push(key);
+pub fn service_keys(service: &Service, vip: &Vip) -> Vec<ServiceKey> {
+    let mut keys: Vec<ServiceKey> = Vec::new();
+    for key in service.served(vip).map(|address| service_key(service, address)) {
+        if !keys.contains(&key) {
+            keys.push(key);
         }
     }
-    listens
+    keys
 }
 
-/// Why no address of a service can use a real server.
-pub(super) fn stranded(at: SocketAddr) -> String {
-    let version = if at.is_ipv6() { "IPv6" } else { "IPv4" };
+/// Returns the explanation for a real server whose IP version matches no address of the service.
+pub(super) fn family_mismatch_reason(address: SocketAddr) -> String {
+    let version = if address.is_ipv6() { "IPv6" } else { "IPv4" };
     format!(
         "it is {version}, but the service has no VIP of that address family; only tunnels without connection synchronization can mix address families"
     )
 }
 
-/// Whether the pool behind a service has its quorum.
+/// Whether the primary pool of an IPVS service has its quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorum {
-    /// The service on one address.
     pub service: ServiceKey,
-    /// It has.
+    /// Whether the pool has its quorum.
     pub up: bool,
 }
 
-/// Whether a real server is up for a service.
+/// Whether a real server is up for an IPVS service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Standing {
-    /// The service on one address.
+pub struct RealServerAvailability {
     pub service: ServiceKey,
-    /// Where it answers.
     pub real_server: SocketAddr,
-    /// It is up.
     pub up: bool,
 }

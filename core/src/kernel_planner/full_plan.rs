@@ -1,24 +1,29 @@
-//! The whole plan of a node, placed at once.
+//! Computes a node's complete plan from scratch.
 
-use super::director_settings::director_side;
+use super::director_settings::plan_director_settings;
 use super::forwarding_setup;
 use super::ipvs_table::virtual_services;
-use super::lookup_cache::Lookup;
-use super::real_server_setup::real_server_side;
+use super::lookup_cache::LookupCache;
+use super::real_server_setup::plan_real_server_config;
 use crate::model::{NodeId, Vip};
-use crate::plan::{NodePlan, RealServerSide, Table};
+use crate::plan::{NodePlan, RealServerConfig, Table};
 use crate::state::State;
 
-/// What that node's kernel should look like. `holding`: its tenure is being prepared or runs.
+/// Computes the desired kernel state of `node`. `is_holder` is true while its tenure is being prepared or is running.
 ///
-/// The plan of a node that is no member is empty. That is no reason to take anything down: a machine that was removed is cleaned by
-/// `lvs-agent leave`, and one whose log is still empty has nothing to compare with. Whoever places again and again asks a [`Placer`](super::Placer).
+/// The plan of a non-member is empty, but callers must not tear anything down because of that: `lvs-agent leave` cleans
+/// up a removed machine, and a node with an empty log has no desired state yet. For repeated planning, use
+/// [`IncrementalPlanner`](super::IncrementalPlanner).
 #[must_use]
-pub fn place(state: &State, node: NodeId, holding: bool) -> NodePlan {
-    place_all(&mut Lookup::new(state), node, holding)
+pub fn plan_node(state: &State, node: NodeId, is_holder: bool) -> NodePlan {
+    plan_from_scratch(&mut LookupCache::new(state), node, is_holder)
 }
 
-pub(super) fn place_all(lookup: &mut Lookup<'_>, node: NodeId, holding: bool) -> NodePlan {
+pub(super) fn plan_from_scratch(
+    lookup: &mut LookupCache<'_>,
+    node: NodeId,
+    is_holder: bool,
+) -> NodePlan {
     let state = lookup.state;
     let revision = state.revision();
     let Some(member) = state.member(node) else {
@@ -27,28 +32,30 @@ pub(super) fn place_all(lookup: &mut Lookup<'_>, node: NodeId, holding: bool) ->
     let document = state.document();
     if !member.is_director() {
         // Only a director needs the settings of all real servers.
-        let real_server = real_server_side(state, document, &lookup.names, member);
+        let real_server = plan_real_server_config(state, document, &lookup.document_index, member);
         return NodePlan { revision, real_server, ..NodePlan::default() };
     }
     let real_server = match member.is_real_server() {
-        true => lookup.side(member).clone(),
-        false => RealServerSide::default(),
+        true => lookup.real_server_config(member).clone(),
+        false => RealServerConfig::default(),
     };
 
     let mut table = Table::new();
     for (index, service) in document.services.iter().enumerate() {
-        let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
-        table.extend(virtual_services(lookup, service, vip, pool, holding, &real_server));
+        let Some((vip, pool)) = lookup.document_index.vip_and_pool(index, service) else {
+            continue;
+        };
+        table.extend(virtual_services(lookup, service, vip, pool, is_holder, &real_server));
     }
-    let routing = forwarding_setup::routing(state, &lookup.names);
-    let director = director_side(state, holding, &real_server, &routing);
+    let nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index);
+    let director = plan_director_settings(state, is_holder, &real_server, &nat_sysctls);
     NodePlan { revision, table, real_server, director, vips: document.held().cloned().collect() }
 }
 
-/// Whether directors need IPVS at all: there is a service with an address.
+/// Whether directors need IPVS, which is the case if any service has an address.
 #[must_use]
 pub fn needs_table(state: &State) -> bool {
     let document = state.document();
-    let serves = |vip: &Vip| vip.served().next().is_some();
-    document.services.iter().any(|service| document.vip(&service.vip).is_some_and(serves))
+    let has_address = |vip: &Vip| vip.served().next().is_some();
+    document.services.iter().any(|service| document.vip(&service.vip).is_some_and(has_address))
 }

@@ -1,23 +1,23 @@
-//! Who is to hold the VIPs rather than whom.
+//! Ranks nodes by their preference to hold the VIPs.
 
 use std::collections::BTreeSet;
 
 use crate::model::{Member, NodeId};
 use crate::state::State;
 
-/// How eagerly a node campaigns, and whether it only votes.
+/// Returns the node's election rank (lower is preferred) and whether the node is only a witness.
 ///
-/// Directors come first: those that the VIP groups prefer, in the groups' order, then the others by id. All VIP groups move together, so
-/// the first preference that names a node counts. Real servers that may vote (witnesses) come after every director, by id. A node that is
-/// no member is a witness of the last rank.
+/// Directors rank first: those in the VIP groups' `preference` lists, in group order, then the rest by ID. All VIP
+/// groups move together, so the first list that names a node decides its rank. Witnesses follow, by ID. A non-member is
+/// a witness with the last rank.
 #[must_use]
-pub fn standing(state: &State, node: NodeId) -> (u8, bool) {
+pub fn election_rank(state: &State, node: NodeId) -> (u8, bool) {
     let preferred = state.document().vips.iter().flat_map(|vip| &vip.preference);
     let preferred = preferred.filter_map(|name| state.member_by_name(name));
-    let mut listed: BTreeSet<NodeId> = BTreeSet::new();
+    let mut seen: BTreeSet<NodeId> = BTreeSet::new();
     let directors = preferred
         .chain(state.members())
-        .filter(|member| member.is_director() && listed.insert(member.id));
+        .filter(|member| member.is_director() && seen.insert(member.id));
     let witnesses = state.members().filter(|member| !member.is_director());
     let rank = directors.chain(witnesses).position(|member| member.id == node);
     (
@@ -26,27 +26,29 @@ pub fn standing(state: &State, node: NodeId) -> (u8, bool) {
     )
 }
 
-/// The directors that the VIP groups prefer to that node as their holder, the most preferred first: every group with a preference names them
-/// before it. Without a preference nobody is preferred to anybody; where groups disagree, to neither.
+/// Returns the directors that are preferred over `holder`, most preferred first. A director is preferred if every VIP
+/// group with a `preference` list ranks it before the holder. The result is empty if no group has a list.
 #[must_use]
-pub fn preferred(state: &State, holder: NodeId) -> Vec<&Member> {
+pub fn preferred_directors(state: &State, holder: NodeId) -> Vec<&Member> {
     let Some(holder) = state.member(holder) else { return vec![] };
-    let place = |preference: &[String], name: &str| {
-        preference.iter().position(|named| named == name).unwrap_or(usize::MAX)
+    let position_in = |preference: &[String], name: &str| {
+        preference.iter().position(|entry| entry == name).unwrap_or(usize::MAX)
     };
-    let lists: Vec<&[String]> = state
+    let preference_lists: Vec<&[String]> = state
         .document()
         .vips
         .iter()
         .map(|vip| vip.preference.as_slice())
         .filter(|preference| !preference.is_empty())
         .collect();
-    let before = |member: &&Member| {
-        !lists.is_empty()
-            && lists.iter().all(|list| place(list, &member.name) < place(list, &holder.name))
+    let outranks_holder = |member: &&Member| {
+        !preference_lists.is_empty()
+            && preference_lists
+                .iter()
+                .all(|list| position_in(list, &member.name) < position_in(list, &holder.name))
     };
     let mut preferred: Vec<&Member> =
-        state.members().filter(|member| member.is_director()).filter(before).collect();
-    preferred.sort_by_key(|member| standing(state, member.id).0);
+        state.members().filter(|member| member.is_director()).filter(outranks_holder).collect();
+    preferred.sort_by_key(|member| election_rank(state, member.id).0);
     preferred
 }

@@ -1,246 +1,285 @@
-//! Placing again: after a change, only what it can have touched is decided anew.
+//! Incremental planning: recomputes only the services that a change can affect.
 //!
-//! A service's part of the table follows from the service, its VIP group, its pool and those that stand in for it, what was discovered, probed and reported about the pool's
-//! real servers, and what their nodes must have in place, for which the whole document counts. So a service keeps its part while all of
-//! these are as they were; where nodes' sides may have changed, or members, VIP groups or the fleet's settings have, everything is placed anew.
+//! A service's IPVS entries depend on the service, its VIP group, its pool and sorry pools, and the discovery, health
+//! and readiness data of their real servers. They also depend on the configuration required of those real servers'
+//! nodes, which depends on the whole document. The entries are reused while these inputs are unchanged. The whole plan
+//! is recomputed if a node's required configuration may have changed, or if members, VIP groups or fleet settings
+//! changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::director_settings::director_side;
+use super::director_settings::plan_director_settings;
 use super::document_index::ByName;
 use super::forwarding_setup;
-use super::full_plan::place_all;
+use super::full_plan::plan_from_scratch;
 use super::interfaces::Interfaces;
-use super::ipvs_table::{key, virtual_services};
-use super::lookup_cache::Lookup;
-use super::real_server_setup::Sides;
+use super::ipvs_table::{service_key, virtual_services};
+use super::lookup_cache::LookupCache;
+use super::real_server_setup::RealServerConfigs;
 use crate::model::{Document, Forwarding, NodeId, Pool, RealServer, Service, tiers};
 use crate::plan::{Extent, NodePlan, ServiceKey, Sysctl, Table, Want};
 use crate::state::State;
 
-/// One node's plan, kept up to date: [`place`](super::place()) for whoever asks again and again.
+/// Keeps one node's plan up to date. The incremental equivalent of [`plan_node`](super::plan_node()).
 #[derive(Clone, Debug)]
-pub struct Placer {
-    own: NodeId,
+pub struct IncrementalPlanner {
+    node_id: NodeId,
     interfaces: Interfaces,
-    last: Option<Last>,
+    cached: Option<CachedPlan>,
 }
 
-/// What the last placing was made from, and what it gave.
+/// The most recent plan and the inputs it was computed from.
 #[derive(Clone, Debug)]
-struct Last {
+struct CachedPlan {
     interfaces: Interfaces,
     state: Arc<State>,
-    holding: bool,
+    is_holder: bool,
     plan: Arc<NodePlan>,
-    sides: Option<Sides>,
-    /// What translated services ask of a director.
-    routing: Routing,
-    /// Nodes whose report was about something else than their side: what that says of them depends on which revisions are remembered.
-    unconfirmed: BTreeSet<NodeId>,
+    real_server_configs: Option<RealServerConfigs>,
+    nat_sysctls: NatSysctls,
+    /// Nodes whose readiness report does not match their current configuration. Their eligibility depends on which
+    /// revisions are still in the history.
+    unconfirmed_nodes: BTreeSet<NodeId>,
 }
 
-type Routing = BTreeMap<Sysctl, Want>;
+type NatSysctls = BTreeMap<Sysctl, Want>;
 
-/// What a plan has that it did not have before.
+/// The difference between a plan and the previous plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Services that were added, changed or removed: all that differ, and no others unless there was no plan before.
+    /// Exactly the services that were added, changed or removed. All services if there was no previous plan.
     pub services: Extent,
-    /// Something beside the table and the revision differs.
+    /// Whether anything other than the IPVS table and the revision changed.
     pub others: bool,
-    /// It comes from another revision.
+    /// Whether the revision changed.
     pub revision: bool,
 }
 
 impl Change {
-    /// No change.
     #[must_use]
     pub const fn none() -> Self {
         Self { services: Extent::NONE, others: false, revision: false }
     }
 
-    /// Adds what changed after this.
-    pub fn and(&mut self, later: Self) {
+    /// Merges a later change into this change.
+    pub fn merge(&mut self, later: Self) {
         self.services.add(later.services);
         self.others |= later.others;
         self.revision |= later.revision;
     }
 
-    /// Whether the plan is the same.
+    /// Whether the plan is unchanged.
     #[must_use]
     pub fn is_none(&self) -> bool {
         self.services.is_empty() && !self.others && !self.revision
     }
 }
 
-impl Placer {
-    /// For that node; nothing is placed yet.
+impl IncrementalPlanner {
+    /// Creates a planner for the node. The plan is empty until the first update.
     #[must_use]
-    pub const fn new(own: NodeId) -> Self {
-        Self { own, interfaces: Interfaces(BTreeMap::new()), last: None }
+    pub const fn new(node_id: NodeId) -> Self {
+        Self { node_id, interfaces: Interfaces(BTreeMap::new()), cached: None }
     }
 
-    /// Makes plans with this machine's names for interfaces.
+    /// Sets the mapping from the document's interface names to this machine's.
     #[must_use]
     pub fn with_interfaces(self, interfaces: Interfaces) -> Self {
-        Self { interfaces, last: None, ..self }
+        Self { interfaces, cached: None, ..self }
     }
 
-    /// The plan as of the last [`Self::update`]; an empty one before the first. A caller that keeps it makes the next update copy it.
+    /// Returns the plan from the last [`Self::update`], or an empty plan before the first. Holding on to the `Arc`
+    /// forces the next update to clone the plan.
     #[must_use]
     pub fn plan(&self) -> Arc<NodePlan> {
-        self.last.as_ref().map(|last| Arc::clone(&last.plan)).unwrap_or_default()
+        self.cached.as_ref().map(|cached| Arc::clone(&cached.plan)).unwrap_or_default()
     }
 
-    /// Makes the plan what [`place`](super::place()) gives for that state, and says what differs.
-    pub fn update(&mut self, state: &Arc<State>, holding: bool) -> Change {
-        if let Some(last) = &mut self.last
-            && let Some(change) = last.follow(self.own, state, holding)
+    /// Updates the plan to match [`plan_node`](super::plan_node()) for `state`, and returns what changed.
+    pub fn update(&mut self, state: &Arc<State>, is_holder: bool) -> Change {
+        if let Some(cached) = &mut self.cached
+            && let Some(change) = cached.try_update(self.node_id, state, is_holder)
         {
             return change;
         }
-        let mut lookup = Lookup::new(state);
-        let plan = Arc::new(self.interfaces.plan(place_all(&mut lookup, self.own, holding)));
-        let routing = forwarding_setup::routing(state, &lookup.names);
-        let (sides, reported) = lookup.findings();
-        let unconfirmed = reported.into_iter().filter(|(_, current)| !current);
-        let unconfirmed = unconfirmed.map(|(node, _)| node).collect();
-        let change = self.last.as_ref().map_or(
+        let mut lookup = LookupCache::new(state);
+        let plan =
+            Arc::new(self.interfaces.plan(plan_from_scratch(&mut lookup, self.node_id, is_holder)));
+        let nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index);
+        let (real_server_configs, reported) = lookup.into_results();
+        let unconfirmed_nodes = reported.into_iter().filter(|(_, is_current)| !is_current);
+        let unconfirmed_nodes = unconfirmed_nodes.map(|(node, _)| node).collect();
+        let change = self.cached.as_ref().map_or(
             Change { services: Extent::All, others: true, revision: true },
-            |last| Change {
-                services: Extent::Only(difference(&last.plan.table, &plan.table)),
-                others: differ_beside_table(&last.plan, &plan),
-                revision: last.plan.revision != plan.revision,
+            |cached| Change {
+                services: Extent::Only(differing_service_keys(&cached.plan.table, &plan.table)),
+                others: differs_outside_table(&cached.plan, &plan),
+                revision: cached.plan.revision != plan.revision,
             },
         );
         let state = Arc::clone(state);
-        self.last = Some(Last {
+        self.cached = Some(CachedPlan {
             interfaces: self.interfaces.clone(),
             state,
-            holding,
+            is_holder,
             plan,
-            sides,
-            routing,
-            unconfirmed,
+            real_server_configs,
+            nat_sysctls,
+            unconfirmed_nodes,
         });
         change
     }
 }
 
-/// Keys of the services in which two tables differ.
-fn difference(one: &Table, other: &Table) -> BTreeSet<ServiceKey> {
-    let missing = one.keys().filter(|key| !other.contains_key(key));
-    let changed = other.iter().filter(|(key, service)| one.get(key) != Some(service));
+fn differing_service_keys(old: &Table, new: &Table) -> BTreeSet<ServiceKey> {
+    let missing = old.keys().filter(|key| !new.contains_key(key));
+    let changed = new.iter().filter(|(key, service)| old.get(key) != Some(service));
     missing.chain(changed.map(|(key, _)| key)).copied().collect()
 }
 
-fn differ_beside_table(one: &NodePlan, other: &NodePlan) -> bool {
-    let NodePlan { revision: _, table: _, real_server, director, vips } = one;
-    *real_server != other.real_server || *director != other.director || *vips != other.vips
+fn differs_outside_table(old: &NodePlan, new: &NodePlan) -> bool {
+    let NodePlan { revision: _, table: _, real_server, director, vips } = old;
+    *real_server != new.real_server || *director != new.director || *vips != new.vips
 }
 
-impl Last {
-    /// Follows a change that touches services one by one. `None`: it may touch more; then the plan is as it was, and has to be made anew.
-    fn follow(&mut self, own: NodeId, state: &Arc<State>, holding: bool) -> Option<Change> {
-        if holding == self.holding && Arc::ptr_eq(&self.state, state) {
+impl CachedPlan {
+    /// Applies a change that affects only individual services. Returns `None` if the change may affect more. The plan
+    /// is then unchanged and must be recomputed from scratch.
+    fn try_update(
+        &mut self,
+        node_id: NodeId,
+        state: &Arc<State>,
+        is_holder: bool,
+    ) -> Option<Change> {
+        if is_holder == self.is_holder && Arc::ptr_eq(&self.state, state) {
             return Some(Change::none());
         }
-        let before = Arc::clone(&self.state);
-        let (was, is) = (before.document(), state.document());
-        // On a node that forwards for what is on its own `lo`, holding counts for every service.
-        let same = (holding == self.holding || self.plan.real_server.addresses.is_empty())
-            && before.has_same_members(state)
-            && before.is_same_view(state)
-            && was.vips == is.vips
-            && was.fleet == is.fleet;
-        let director = state.member(own).filter(|_| same)?.is_director();
+        let old_state = Arc::clone(&self.state);
+        let (old_document, new_document) = (old_state.document(), state.document());
+        // On a director that is also a real server for a VIP, the holder role can affect every service.
+        let globals_unchanged = (is_holder == self.is_holder
+            || self.plan.real_server.addresses.is_empty())
+            && old_state.has_same_members(state)
+            && old_state.is_same_view(state)
+            && old_document.vips == new_document.vips
+            && old_document.fleet == new_document.fleet;
+        let is_director = state.member(node_id).filter(|_| globals_unchanged)?.is_director();
 
-        let known = is_followed(state, was);
-        let services = Services { was: ByName::new(&was.services), is: ByName::new(&is.services) };
-        let pools = Pools { was: ByName::new(&was.pools), is: ByName::new(&is.pools) };
-        let touched = self.touched_pools(&before, state, &pools, director);
-        let same_document = Arc::ptr_eq(was, is);
+        let known_changes = changed_names_since(state, old_document);
+        let services = ServiceIndexes {
+            old: ByName::new(&old_document.services),
+            new: ByName::new(&new_document.services),
+        };
+        let pools = PoolIndexes {
+            old: ByName::new(&old_document.pools),
+            new: ByName::new(&new_document.pools),
+        };
+        let touched = self.touched_pools(&old_state, state, &pools, is_director);
+        let same_document = Arc::ptr_eq(old_document, new_document);
         if same_document && touched.is_empty() {
-            return Some(self.conclude(state, holding, director, Table::new(), &BTreeSet::new()));
+            return Some(self.apply_update(
+                state,
+                is_holder,
+                is_director,
+                Table::new(),
+                &BTreeSet::new(),
+            ));
         }
-        // As they were, for the services; of the others the pool tells.
-        let unchanged = |old: Option<&Service>, service: &Service| match known {
+        // Compares only the service definition. `touched` covers changes to its pool.
+        let is_unchanged = |old: Option<&Service>, service: &Service| match known_changes {
             Some((_, changed)) => !changed.contains(&service.name),
             None => same_document || old == Some(service),
         };
 
-        // Real servers that are nodes: what they need in place is not one service's affair.
-        let mut lookup = Lookup::knowing(state, self.sides.take());
-        let managed = lookup.managed();
+        // Changes to managed real servers need a full plan, because a node's configuration depends on all services.
+        let mut lookup = LookupCache::with_configs(state, self.real_server_configs.take());
+        let managed_addresses = lookup.managed_addresses();
         let mut old_keys: BTreeSet<ServiceKey> = BTreeSet::new();
         let mut table = Table::new();
-        let mut suspects: Vec<(usize, &Service)> = Vec::new();
-        let mut translates = false;
-        for (index, service) in is.services.iter().enumerate() {
-            let old = services.was.near(index, &service.name);
-            if unchanged(old, service) && !touched.contains(service.pool.as_str()) {
+        let mut affected_services: Vec<(usize, &Service)> = Vec::new();
+        let mut affects_nat = false;
+        for (index, service) in new_document.services.iter().enumerate() {
+            let old = services.old.get_with_hint(index, &service.name);
+            if is_unchanged(old, service) && !touched.contains(service.pool.as_str()) {
                 continue;
             }
-            let behind = pools_of(&pools.is, index, service)?;
-            let bound = Bound::of(state, service, &behind, &managed);
-            translates |= forwarding_setup::translates(state, service, behind.into_iter());
+            let service_pools = pool_tiers(&pools.new, index, service)?;
+            let managed_servers =
+                ManagedRealServers::for_pools(state, service, &service_pools, &managed_addresses);
+            affects_nat |= forwarding_setup::uses_nat(state, service, service_pools.into_iter());
             match old {
                 Some(old) => {
-                    let behind = pools_of(&pools.was, index, old)?;
-                    let was_bound = Bound::of(&before, old, &behind, &managed);
-                    translates |= forwarding_setup::translates(&before, old, behind.into_iter());
-                    let unbound = bound.is_none() && was_bound.is_none();
-                    if !unbound && (old != service || bound != was_bound) {
+                    let service_pools = pool_tiers(&pools.old, index, old)?;
+                    let old_managed_servers = ManagedRealServers::for_pools(
+                        &old_state,
+                        old,
+                        &service_pools,
+                        &managed_addresses,
+                    );
+                    affects_nat |=
+                        forwarding_setup::uses_nat(&old_state, old, service_pools.into_iter());
+                    let all_unmanaged = managed_servers.is_none() && old_managed_servers.is_none();
+                    if !all_unmanaged && (old != service || managed_servers != old_managed_servers)
+                    {
                         return None;
                     }
-                    old_keys.extend(keys(&before, old));
+                    old_keys.extend(ipvs_keys(&old_state, old));
                 }
-                None if bound.is_some() => return None,
+                None if managed_servers.is_some() => return None,
                 None => {}
             }
-            suspects.push((index, service));
+            affected_services.push((index, service));
         }
-        for (index, old) in was.services.iter().enumerate() {
-            if same_document || services.is.near(index, &old.name).is_some() {
+        for (index, old) in old_document.services.iter().enumerate() {
+            if same_document || services.new.get_with_hint(index, &old.name).is_some() {
                 continue;
             }
-            let behind = pools_of(&pools.was, index, old)?;
-            if Bound::of(&before, old, &behind, &managed).is_some() {
+            let service_pools = pool_tiers(&pools.old, index, old)?;
+            if ManagedRealServers::for_pools(&old_state, old, &service_pools, &managed_addresses)
+                .is_some()
+            {
                 return None;
             }
-            translates |= forwarding_setup::translates(&before, old, behind.into_iter());
-            old_keys.extend(keys(&before, old));
+            affects_nat |= forwarding_setup::uses_nat(&old_state, old, service_pools.into_iter());
+            old_keys.extend(ipvs_keys(&old_state, old));
         }
 
-        if director {
-            let side = &self.plan.real_server;
-            for (index, service) in suspects {
-                let (vip, pool) = lookup.names.parts(index, service)?;
-                table.extend(virtual_services(&mut lookup, service, vip, pool, holding, side));
+        if is_director {
+            let real_server_config = &self.plan.real_server;
+            for (index, service) in affected_services {
+                let (vip, pool) = lookup.document_index.vip_and_pool(index, service)?;
+                table.extend(virtual_services(
+                    &mut lookup,
+                    service,
+                    vip,
+                    pool,
+                    is_holder,
+                    real_server_config,
+                ));
             }
         }
-        if translates {
-            self.routing = forwarding_setup::routing(state, &lookup.names);
+        if affects_nat {
+            self.nat_sysctls = forwarding_setup::nat_sysctls(state, &lookup.document_index);
         }
-        let (sides, reported) = lookup.findings();
-        self.sides = sides;
-        for (node, current) in reported {
-            match current {
-                true => self.unconfirmed.remove(&node),
-                false => self.unconfirmed.insert(node),
+        let (real_server_configs, reported) = lookup.into_results();
+        self.real_server_configs = real_server_configs;
+        for (node, is_current) in reported {
+            match is_current {
+                true => self.unconfirmed_nodes.remove(&node),
+                false => self.unconfirmed_nodes.insert(node),
             };
         }
-        Some(self.conclude(state, holding, director, table, &old_keys))
+        Some(self.apply_update(state, is_holder, is_director, table, &old_keys))
     }
 
-    /// Puts new parts in the place of old ones.
-    fn conclude(
+    /// Replaces the services in `old_keys` with those in `table`, updates the director settings and returns what
+    /// changed.
+    fn apply_update(
         &mut self,
         state: &Arc<State>,
-        holding: bool,
+        is_holder: bool,
         director: bool,
         table: Table,
         old_keys: &BTreeSet<ServiceKey>,
@@ -258,165 +297,180 @@ impl Last {
                 plan.table.insert(key, service);
             }
         }
-        let mut others = false;
-        let revision = plan.revision != state.revision();
+        let mut others_changed = false;
+        let revision_changed = plan.revision != state.revision();
         plan.revision = state.revision();
         if director {
-            let director = director_side(state, holding, &plan.real_server, &self.routing);
-            let director = self.interfaces.director(director);
-            others |= plan.director != director;
+            let director =
+                plan_director_settings(state, is_holder, &plan.real_server, &self.nat_sysctls);
+            let director = self.interfaces.localize_director(director);
+            others_changed |= plan.director != director;
             plan.director = director;
         }
         self.state = Arc::clone(state);
-        self.holding = holding;
-        Change { services: Extent::Only(changed), others, revision }
+        self.is_holder = is_holder;
+        Change {
+            services: Extent::Only(changed),
+            others: others_changed,
+            revision: revision_changed,
+        }
     }
 
-    /// Names of the pools about whose real servers anything may be another than before.
+    /// Returns the names of the pools in which any real server's inputs may have changed.
     fn touched_pools<'a>(
         &self,
-        before: &'a State,
+        old_state: &'a State,
         state: &'a State,
-        pools: &Pools<'a>,
-        director: bool,
+        pools: &PoolIndexes<'a>,
+        is_director: bool,
     ) -> BTreeSet<&'a str> {
-        let (was, is) = (before.document(), state.document());
+        let (old_document, new_document) = (old_state.document(), state.document());
         let mut touched = BTreeSet::new();
-        if !Arc::ptr_eq(was, is) {
-            match is_followed(state, was) {
+        if !Arc::ptr_eq(old_document, new_document) {
+            match changed_names_since(state, old_document) {
                 Some((changed, _)) => touched.extend(changed.iter().map(String::as_str)),
                 None => {
-                    let changed = is.pools.iter().enumerate().filter(|(index, pool)| {
-                        pools.was.near(*index, &pool.name).is_none_or(|old| old != *pool)
+                    let changed = new_document.pools.iter().enumerate().filter(|(index, pool)| {
+                        pools.old.get_with_hint(*index, &pool.name).is_none_or(|old| old != *pool)
                     });
                     touched.extend(changed.map(|(_, pool)| pool.name.as_str()));
                 }
             }
         }
-        for (one, other) in [(before, state), (state, before)] {
-            let discovered = one.discoveries().filter(|(pool, found)| {
-                other.discovered(pool).is_none_or(|it| {
-                    (&it.real_servers, &it.unhealthy) != (&found.real_servers, &found.unhealthy)
+        for (left, right) in [(old_state, state), (state, old_state)] {
+            let discovered = left.discoveries().filter(|(pool, discovery)| {
+                right.discovered(pool).is_none_or(|it| {
+                    (&it.real_servers, &it.unhealthy)
+                        != (&discovery.real_servers, &discovery.unhealthy)
                 })
             });
             touched.extend(discovered.map(|(pool, _)| pool));
-            let faults = one.faults().filter(|(pool, real_server, fault)| {
-                other.health_fault(pool, *real_server) != Some(fault)
+            let faults = left.faults().filter(|(pool, real_server, fault)| {
+                right.health_fault(pool, *real_server) != Some(fault)
             });
             touched.extend(faults.map(|(pool, ..)| pool));
-            touched.extend(one.dynamic_weights().changed_pools(other.dynamic_weights()));
+            touched.extend(left.dynamic_weights().changed_pools(right.dynamic_weights()));
         }
-        let shares = |state: &State| state.slow_starts().collect::<Vec<_>>();
-        let (had, has) = (shares(before), shares(state));
-        if had != has {
-            let eased =
-                had.iter().chain(&has).filter_map(|share| state.document().pool(&share.pool));
-            touched.extend(eased.map(|pool| pool.name.as_str()));
+        let collect_shares = |state: &State| state.slow_starts().collect::<Vec<_>>();
+        let (old_shares, new_shares) = (collect_shares(old_state), collect_shares(state));
+        if old_shares != new_shares {
+            let slow_start_pools = old_shares
+                .iter()
+                .chain(&new_shares)
+                .filter_map(|share| state.document().pool(&share.pool));
+            touched.extend(slow_start_pools.map(|pool| pool.name.as_str()));
         }
-        let mut nodes = self.unconfirmed.clone();
-        // Readiness decides the table, which only directors have.
-        if director {
-            nodes.extend(before.all_readiness().changed_nodes(state.all_readiness()));
+        let mut nodes = self.unconfirmed_nodes.clone();
+        // Readiness affects only the IPVS table, which only directors have.
+        if is_director {
+            nodes.extend(old_state.all_readiness().changed_nodes(state.all_readiness()));
         }
         let mut addresses: BTreeSet<IpAddr> = nodes
             .iter()
             .filter_map(|node| state.member(*node))
             .flat_map(|member| member.addresses.iter().copied())
             .collect();
-        if !before.drains().eq(state.drains()) {
-            addresses.extend(before.drains().chain(state.drains()).map(|(place, _)| place.address));
+        if !old_state.drains().eq(state.drains()) {
+            addresses
+                .extend(old_state.drains().chain(state.drains()).map(|(place, _)| place.address));
         }
-        if !before.overrides().eq(state.overrides()) {
-            let overrides = before.overrides().chain(state.overrides());
+        if !old_state.overrides().eq(state.overrides()) {
+            let overrides = old_state.overrides().chain(state.overrides());
             addresses.extend(overrides.map(|(place, _)| place.address));
         }
         if !addresses.is_empty() {
-            let with = is.pools.iter().filter(|pool| {
-                state.real_servers(pool).iter().any(|real| addresses.contains(&real.address))
+            let pools_with_address = new_document.pools.iter().filter(|pool| {
+                state.real_servers(pool).iter().any(|server| addresses.contains(&server.address))
             });
-            touched.extend(with.map(|pool| pool.name.as_str()));
+            touched.extend(pools_with_address.map(|pool| pool.name.as_str()));
         }
         let has_sorry = |pool: &&Pool| pool.sorry.is_some();
-        let backed = || is.pools.iter().filter(has_sorry);
-        // A memory of its own, beside what it was made from.
-        let weighed =
-            backed().filter(|pool| before.required_weight(pool) != state.required_weight(pool));
-        touched.extend(weighed.map(|pool| pool.name.as_str()));
+        let pools_with_sorry = || new_document.pools.iter().filter(has_sorry);
+        // The required quorum weight depends on earlier states (hysteresis), so it is compared separately.
+        let quorum_changed = pools_with_sorry()
+            .filter(|pool| old_state.required_weight(pool) != state.required_weight(pool));
+        touched.extend(quorum_changed.map(|pool| pool.name.as_str()));
         if !touched.is_empty() {
-            // What touches a pool touches those that it stands in for.
-            let named = |name: &str| pools.is.get(name);
-            let fronts = backed().filter(|pool| {
-                tiers(pool, named).any(|behind| touched.contains(behind.name.as_str()))
+            // A change to a sorry pool also affects the pools that fall back to it.
+            let pool_by_name = |name: &str| pools.new.get(name);
+            let dependent_pools = pools_with_sorry().filter(|pool| {
+                tiers(pool, pool_by_name).any(|tier| touched.contains(tier.name.as_str()))
             });
-            let fronts: Vec<&str> = fronts.map(|pool| pool.name.as_str()).collect();
-            touched.extend(fronts);
+            let dependent_pools: Vec<&str> =
+                dependent_pools.map(|pool| pool.name.as_str()).collect();
+            touched.extend(dependent_pools);
         }
         touched
     }
 }
 
-/// Names of the pools and services that the document in force changed, if that is known of the one before.
-fn is_followed<'a>(
+/// Returns the names of the pools and of the services that changed since `old_document`, if the state recorded that
+/// step.
+fn changed_names_since<'a>(
     state: &'a State,
-    was: &Arc<Document>,
+    old_document: &Arc<Document>,
 ) -> Option<(&'a BTreeSet<String>, &'a BTreeSet<String>)> {
-    state.document_diff().since(was)
+    state.document_diff().since(old_document)
 }
 
-struct Services<'a> {
-    was: ByName<'a, Service>,
-    is: ByName<'a, Service>,
+struct ServiceIndexes<'a> {
+    old: ByName<'a, Service>,
+    new: ByName<'a, Service>,
 }
 
-struct Pools<'a> {
-    was: ByName<'a, Pool>,
-    is: ByName<'a, Pool>,
+struct PoolIndexes<'a> {
+    old: ByName<'a, Pool>,
+    new: ByName<'a, Pool>,
 }
 
-/// The pool of a service, which is probably at that place, and those that stand in for it.
-fn pools_of<'a>(
+/// Returns a service's pool followed by its sorry pools. `hint` is the pool's probable position in the list.
+fn pool_tiers<'a>(
     pools: &ByName<'a, Pool>,
-    place: usize,
+    hint: usize,
     service: &Service,
 ) -> Option<Vec<&'a Pool>> {
-    let first = pools.near(place, &service.pool)?;
-    Some(tiers(first, |name| pools.get(name)).collect())
+    let primary = pools.get_with_hint(hint, &service.pool)?;
+    Some(tiers(primary, |name| pools.get(name)).collect())
 }
 
-/// What a service's real servers that are nodes are asked to have in place follows from this, its VIP group and its own settings. One for each
-/// pool behind the service.
+/// The managed real servers of one pool of a service. Together with the service and its VIP group, they determine the
+/// configuration required of their nodes.
 #[derive(PartialEq, Eq)]
-struct Bound {
-    real_servers: Vec<(RealServerPlace, Forwarding)>,
-    /// Whether the pool has real servers of IPv4, of IPv6: those of the other version are behind an address only if it has none of its own.
-    versions: [bool; 2],
+struct ManagedRealServers {
+    real_servers: Vec<(RealServerEndpoint, Forwarding)>,
+    /// Whether the pool has IPv4 and IPv6 real servers. A VIP uses real servers of the other version only if the pool
+    /// has none of the VIP's version.
+    has_ip_version: [bool; 2],
 }
 
-type RealServerPlace = (IpAddr, u16);
+type RealServerEndpoint = (IpAddr, u16);
 
-impl Bound {
-    /// `None`: none of them is a node.
-    fn of(
+impl ManagedRealServers {
+    /// Returns one entry per pool, or `None` if no pool has a managed real server.
+    fn for_pools(
         state: &State,
         service: &Service,
         pools: &[&Pool],
         managed: &BTreeSet<IpAddr>,
     ) -> Option<Vec<Self>> {
-        let bound = |real: &&RealServer| managed.contains(&real.address);
-        let place = |real: &RealServer| ((real.address, real.port), service.forwarding_to(real));
-        let of_pool = |pool: &&Pool| {
-            let all = state.real_servers(pool);
-            let has = |ipv6| all.iter().any(|real| real.address.is_ipv6() == ipv6);
-            let real_servers = all.iter().filter(bound).map(place).collect();
-            Self { real_servers, versions: [has(false), has(true)] }
+        let is_managed = |real_server: &&RealServer| managed.contains(&real_server.address);
+        let to_entry = |real_server: &RealServer| {
+            ((real_server.address, real_server.port), service.forwarding_to(real_server))
         };
-        let each: Vec<Self> = pools.iter().map(of_pool).collect();
-        each.iter().any(|bound| !bound.real_servers.is_empty()).then_some(each)
+        let for_pool = |pool: &&Pool| {
+            let all = state.real_servers(pool);
+            let has_version =
+                |ipv6| all.iter().any(|real_server| real_server.address.is_ipv6() == ipv6);
+            let real_servers = all.iter().filter(is_managed).map(to_entry).collect();
+            Self { real_servers, has_ip_version: [has_version(false), has_version(true)] }
+        };
+        let per_pool: Vec<Self> = pools.iter().map(for_pool).collect();
+        per_pool.iter().any(|is_managed| !is_managed.real_servers.is_empty()).then_some(per_pool)
     }
 }
 
-fn keys(state: &State, service: &Service) -> Vec<ServiceKey> {
+fn ipvs_keys(state: &State, service: &Service) -> Vec<ServiceKey> {
     let vip = state.document().vip(&service.vip);
-    vip.map(|vip| service.served(vip).map(|address| key(service, address)).collect())
+    vip.map(|vip| service.served(vip).map(|address| service_key(service, address)).collect())
         .unwrap_or_default()
 }

@@ -1,25 +1,25 @@
-//! One machine's own names for the interfaces that the document names.
+//! Maps the document's interface names to a machine's local names.
 
 use std::collections::BTreeMap;
 
 use crate::model::Vip;
-use crate::plan::{DirectorSide, NodePlan, Sysctl};
+use crate::plan::{DirectorSettings, NodePlan, Sysctl};
 
-/// By the name in the document, the name on this machine. Other names are the same.
+/// Maps interface names in the document to names on this machine. Unlisted names map to themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Interfaces(pub BTreeMap<String, String>);
 
 impl Interfaces {
-    /// This machine's name for an interface of the document.
+    /// Returns the local name of an interface that the document names.
     #[must_use]
     pub fn local<'a>(&'a self, name: &'a str) -> &'a str {
         self.0.get(name).map_or(name, String::as_str)
     }
 
-    /// The VIP groups with this machine's names.
+    /// Returns copies of the VIP groups with local interface names.
     #[must_use]
     pub fn vips(&self, vips: &[Vip]) -> Vec<Vip> {
-        let localised = |vip: &Vip| {
+        let localize = |vip: &Vip| {
             let mut vip = vip.clone();
             let routes = vip.routes.iter_mut().flat_map(|route| &mut route.interface);
             let rules = vip.rules.iter_mut().flat_map(|rule| &mut rule.interface);
@@ -28,25 +28,32 @@ impl Interfaces {
             }
             vip
         };
-        vips.iter().map(localised).collect()
+        vips.iter().map(localize).collect()
     }
 
-    /// A plan with this machine's names.
+    /// Returns the plan with local interface names.
     #[must_use]
     pub fn plan(&self, plan: NodePlan) -> NodePlan {
-        NodePlan { vips: self.vips(&plan.vips), director: self.director(plan.director), ..plan }
+        NodePlan {
+            vips: self.vips(&plan.vips),
+            director: self.localize_director(plan.director),
+            ..plan
+        }
     }
 
-    pub(super) fn director(&self, mut side: DirectorSide) -> DirectorSide {
-        if let Some(daemon) = &mut side.globals.daemon {
+    pub(super) fn localize_director(&self, mut settings: DirectorSettings) -> DirectorSettings {
+        if let Some(daemon) = &mut settings.globals.daemon {
             daemon.interface = self.local(&daemon.interface).to_owned();
         }
-        side.sysctls =
-            side.sysctls.into_iter().map(|(name, want)| (self.sysctl(name), want)).collect();
-        side
+        settings.sysctls = settings
+            .sysctls
+            .into_iter()
+            .map(|(name, want)| (self.localize_sysctl(name), want))
+            .collect();
+        settings
     }
 
-    fn sysctl(&self, name: Sysctl) -> Sysctl {
+    fn localize_sysctl(&self, name: Sysctl) -> Sysctl {
         match name.0.split('/').collect::<Vec<_>>()[..] {
             ["net", family, "conf", interface, key] => {
                 Sysctl(format!("net/{family}/conf/{}/{key}", self.local(interface)))

@@ -1,58 +1,70 @@
-//! Services as directors have them in their IPVS tables.
+//! Builds the IPVS table entries of a service.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use super::lookup_cache::Lookup;
+use super::lookup_cache::LookupCache;
 use super::sorry_pools;
-use super::weights::Weights;
+use super::weights::WeightScaler;
 use crate::model::{Connections, Forwarding, Listen, Pool, Scheduler, SchedulerFlag, Service, Vip};
-use crate::plan::{Destination, Method, RealServerSide, ServiceKey, ServiceSpec, VirtualService};
+use crate::plan::{Destination, Method, RealServerConfig, ServiceKey, ServiceSpec, VirtualService};
 
-/// What a service is in the tables of directors, on one whose own realserver side is `own`.
+/// Returns a director's IPVS entries for a service. `real_server_config` is the same node's configuration as a real
+/// server.
 pub(super) fn virtual_services<'a>(
-    lookup: &mut Lookup<'a>,
+    lookup: &mut LookupCache<'a>,
     service: &Service,
     vip: &Vip,
     pool: &'a Pool,
-    holding: bool,
-    own: &RealServerSide,
+    is_holder: bool,
+    real_server_config: &RealServerConfig,
 ) -> Vec<(ServiceKey, VirtualService)> {
-    // Forwarding for a VIP that is also on one's own `lo` sends packets round in circles, unless one holds it.
-    let holding = holding && !vip.is_routed();
-    let keeps =
+    // Only the holder may forward a VIP that it also serves as a real server on `lo`. On other directors packets would
+    // loop.
+    let is_holder = is_holder && !vip.is_routed();
+    let keep_connections =
         vip.is_routed() || lookup.state.document().fleet.ipvs.connections == Connections::Keep;
-    let served = service.served(vip).filter(|address| holding || !own.addresses.contains(address));
+    let served = service
+        .served(vip)
+        .filter(|address| is_holder || !real_server_config.addresses.contains(address));
     let virtual_service = |address| {
-        let (destinations, resting) = destinations(lookup, service, pool, address);
-        let idle = destinations.values().any(|destination| destination.weight == 0);
-        let spec = spec(service, address, keeps, idle);
-        (key(service, address), VirtualService { spec, destinations, resting })
+        let (destinations, resting) = plan_destinations(lookup, service, pool, address);
+        let has_zero_weight = destinations.values().any(|destination| destination.weight == 0);
+        let spec = service_spec(service, address, keep_connections, has_zero_weight);
+        (service_key(service, address), VirtualService { spec, destinations, resting })
     };
     served.map(virtual_service).collect()
 }
 
-/// What a service is in the kernel, for one address of its VIP group. Those of a firewall mark are the same for all addresses of a family.
-pub(super) fn key(service: &Service, address: IpAddr) -> ServiceKey {
+/// Returns the IPVS key of a service for one address. A firewall mark service has one key for all addresses of a
+/// family.
+pub(super) fn service_key(service: &Service, address: IpAddr) -> ServiceKey {
     match service.listen {
         Listen::Port { protocol, port } => ServiceKey::Address { protocol, address, port },
         Listen::Mark { mark, .. } => ServiceKey::Mark { ipv6: address.is_ipv6(), mark },
     }
 }
 
-/// `keeps`: connections are to survive a failover and a drain. `idle`: a real server has weight 0.
-fn spec(service: &Service, address: IpAddr, keeps: bool, idle: bool) -> ServiceSpec {
+/// `keep_connections` is true if connections must survive a failover or drain. `has_zero_weight` is true if any real
+/// server has weight 0.
+fn service_spec(
+    service: &Service,
+    address: IpAddr,
+    keep_connections: bool,
+    has_zero_weight: bool,
+) -> ServiceSpec {
     let persistence = &service.persistence;
     let timeout = u32::try_from(persistence.timeout.as_secs()).unwrap_or(u32::MAX);
     let mut flags = service.flags.iter().fold(0, |flags, flag| flags | flag.bit());
     if timeout != 0 {
         flags |= ServiceSpec::PERSISTENT;
     }
-    // A real server of weight 0 keeps its part of a hash's table. Without this its new clients would be refused for as long as it drains.
-    if (keeps || idle) && service.scheduler == Scheduler::Mh {
+    // A real server with weight 0 keeps its hash table slots. Without the fallback flag, new clients that hash to it
+    // are refused while it drains.
+    if (keep_connections || has_zero_weight) && service.scheduler == Scheduler::Mh {
         flags |= SchedulerFlag::MhFallback.bit();
     }
-    if idle && service.scheduler == Scheduler::Sh {
+    if has_zero_weight && service.scheduler == Scheduler::Sh {
         flags |= SchedulerFlag::ShFallback.bit();
     }
     if service.one_packet {
@@ -70,31 +82,33 @@ fn spec(service: &Service, address: IpAddr, keeps: bool, idle: bool) -> ServiceS
     }
 }
 
-/// The real servers of the pool that serves, and with weight 0 those of another and failing ones that have open connections; and their resting weights.
-fn destinations<'a>(
-    lookup: &mut Lookup<'a>,
+/// Returns the IPVS destinations and their resting weights. Real servers of inactive pools and unhealthy real servers
+/// have weight 0 if they stay for their open connections.
+fn plan_destinations<'a>(
+    lookup: &mut LookupCache<'a>,
     service: &Service,
     pool: &'a Pool,
     vip: IpAddr,
 ) -> (BTreeMap<SocketAddr, Destination>, BTreeMap<SocketAddr, u32>) {
     let (mut destinations, mut resting) = (BTreeMap::new(), BTreeMap::new());
-    let tiers = sorry_pools::assess(lookup, service, pool, vip);
-    let (serving, others): (Vec<_>, Vec<_>) = tiers.into_iter().partition(|tier| tier.serves);
-    for tier in serving.into_iter().chain(others) {
-        let weights = Weights::of(lookup.state, service, &tier);
+    let tiers = sorry_pools::assess_tiers(lookup, service, pool, vip);
+    let (active_tiers, inactive_tiers): (Vec<_>, Vec<_>) =
+        tiers.into_iter().partition(|tier| tier.is_active);
+    for tier in active_tiers.into_iter().chain(inactive_tiers) {
+        let weights = WeightScaler::new(lookup.state, service, &tier);
         for assessment in tier.assessments.iter().filter(|assessment| assessment.serving) {
             let real_server = &assessment.real_server;
-            // One that is in both pools does what the pool that serves says.
+            // If a real server is in several pools, the active pool's settings apply.
             destinations.entry(real_server.socket_addr()).or_insert_with(|| {
                 if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
                     resting.insert(
                         real_server.socket_addr(),
-                        weights.resting(assessment.grounds.listed),
+                        weights.resting_weight(assessment.inputs.listed_weight),
                     );
                 }
                 Destination {
-                    weight: weights.weight(real_server),
-                    method: method(service.forwarding_to(real_server)),
+                    weight: weights.ipvs_weight(real_server),
+                    method: ipvs_method(service.forwarding_to(real_server)),
                     upper: real_server.upper_threshold,
                     lower: real_server.lower_threshold,
                 }
@@ -104,7 +118,7 @@ fn destinations<'a>(
     (destinations, resting)
 }
 
-const fn method(forwarding: Forwarding) -> Method {
+const fn ipvs_method(forwarding: Forwarding) -> Method {
     match forwarding {
         Forwarding::Dr => Method::Route,
         Forwarding::Nat => Method::Masq,

@@ -1,70 +1,80 @@
-//! On which addresses and ports a machine's programs must listen to answer as its real servers.
+//! The addresses and ports on which a real server's applications must listen.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::document_index::Names;
+use super::document_index::DocumentIndex;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Listen, Member, Protocol};
 use crate::state::State;
 
-/// Where clients' packets arrive on a machine.
+/// An address at which client packets arrive on a real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenAddress {
-    /// Of the service.
     pub protocol: Protocol,
-    /// The VIP, or the machine's own address where it is translated.
+    /// The destination of the packets: the VIP, or the real server's own address with NAT.
     pub at: SocketAddr,
 }
 
-/// Every door of that member. Services of all ports or of firewall marks do not say which they use.
+/// Returns the addresses on which `member` must listen. Skips all-ports and firewall mark services, whose ports are
+/// unknown.
 #[must_use]
-pub fn doors(state: &State, member: &Member) -> BTreeSet<ListenAddress> {
+pub fn required_listen_addresses(state: &State, member: &Member) -> BTreeSet<ListenAddress> {
     let document = state.document();
-    let names = Names::of(document);
-    let mut doors = BTreeSet::new();
+    let document_index = DocumentIndex::new(document);
+    let mut addresses = BTreeSet::new();
     for (index, service) in document.services.iter().enumerate().filter(|_| member.is_real_server())
     {
         let Listen::Port { protocol, port: 1.. } = service.listen else { continue };
-        let Some((vip, pool)) = names.parts(index, service) else { continue };
-        for pool in names.tiers(pool) {
-            let all = state.real_servers(pool);
-            for own in all.iter().filter(|own| member.addresses.contains(&own.address)) {
-                let keeps = service.forwarding_to(own).keeps_ports();
+        let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
+        for pool in document_index.tiers(pool) {
+            let real_servers = state.real_servers(pool);
+            for real_server in real_servers
+                .iter()
+                .filter(|real_server| member.addresses.contains(&real_server.address))
+            {
+                let keeps_destination = service.forwarding_to(real_server).keeps_ports();
                 let served = service.served(vip);
-                let behind = served.filter(|vip| {
-                    can_serve_vip(service, own, *vip, allows_mixed_families(document, all, *vip))
+                let usable_vips = served.filter(|vip| {
+                    can_serve_vip(
+                        service,
+                        real_server,
+                        *vip,
+                        allows_mixed_families(document, real_servers, *vip),
+                    )
                 });
-                doors.extend(behind.map(|vip| {
-                    let address = if keeps { vip } else { own.address };
-                    ListenAddress { protocol, at: SocketAddr::new(address, own.port) }
+                addresses.extend(usable_vips.map(|vip| {
+                    let address = if keeps_destination { vip } else { real_server.address };
+                    ListenAddress { protocol, at: SocketAddr::new(address, real_server.port) }
                 }));
             }
         }
     }
-    doors
+    addresses
 }
 
-/// Whether a socket that is bound there takes what arrives at a door. One of all IPv6 addresses takes IPv4 as well, unless its program has said otherwise.
+/// Whether a socket bound to `socket` receives packets sent to `destination`. Assumes that a socket bound to `::` also
+/// receives IPv4, which is true unless the application opts out.
 #[must_use]
-pub fn takes(socket: SocketAddr, door: SocketAddr) -> bool {
+pub fn socket_accepts(socket: SocketAddr, destination: SocketAddr) -> bool {
     let bound = socket.ip().to_canonical();
-    let any = match bound {
-        IpAddr::V4(address) => address.is_unspecified() && door.is_ipv4(),
+    let is_wildcard_match = match bound {
+        IpAddr::V4(address) => address.is_unspecified() && destination.is_ipv4(),
         IpAddr::V6(address) => address.is_unspecified(),
     };
-    socket.port() == door.port() && (any || bound == door.ip())
+    socket.port() == destination.port() && (is_wildcard_match || bound == destination.ip())
 }
 
-/// The local address and the kernel's state number in a line of `/proc/net/tcp`, `udp`, `tcp6` or `udp6`.
+/// Parses the local address and the socket state number from a line of `/proc/net/tcp`, `udp`, `tcp6` or `udp6`.
 #[must_use]
 pub fn parse_socket(line: &str) -> Option<(SocketAddr, u8)> {
     let mut fields = line.split_whitespace();
     let (local, state) = (fields.nth(1)?, fields.nth(1)?);
     let (address, port) = local.split_once(':')?;
     // Each 32 bits are in host byte order.
-    let word =
-        |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let word = |offset: usize| {
+        Some(u32::from_str_radix(address.get(offset..offset + 8)?, 16).ok()?.to_ne_bytes())
+    };
     let address: IpAddr = match address.len() {
         8 => word(0)?.into(),
         32 => {

@@ -1,118 +1,133 @@
-//! What placing looks up again and again, by name and by address: a table of thousands of services is placed in one pass and not in one
-//! pass for each of them.
+//! Caches the planner's lookups by name and address, so that planning thousands of services takes one pass instead of
+//! one pass per service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::document_index::Names;
-use super::real_server_setup::{Sides, real_server_side, real_server_sides};
+use super::document_index::DocumentIndex;
+use super::real_server_setup::{
+    RealServerConfigs, plan_real_server_config, plan_real_server_configs,
+};
 use crate::model::{Member, NodeId};
-use crate::plan::RealServerSide;
+use crate::plan::RealServerConfig;
 use crate::state::{Revision, State};
 
-/// The state in force, for one placing.
-pub(super) struct Lookup<'a> {
+/// The replicated state and cached lookups for one planning pass.
+pub(super) struct LookupCache<'a> {
     pub(super) state: &'a State,
-    pub(super) names: Names<'a>,
-    managers: BTreeMap<IpAddr, &'a Member>,
+    pub(super) document_index: DocumentIndex<'a>,
+    real_server_nodes: BTreeMap<IpAddr, &'a Member>,
     directors: BTreeMap<IpAddr, &'a Member>,
-    /// By node, once it was asked for.
-    reported: BTreeMap<NodeId, Reported>,
-    /// Of all nodes, once one was asked for.
-    sides: Option<Sides>,
-    /// The revision before the one in force, once it was asked for: most late reports are about that one.
-    before: Option<Option<Revision>>,
+    /// The configuration that each node's readiness report refers to. Filled lazily.
+    reported_configs: BTreeMap<NodeId, ReportedConfig>,
+    /// The required configuration of every real server node. Computed on first use.
+    real_server_configs: Option<RealServerConfigs>,
+    /// The previous revision, loaded on first use. Most outdated readiness reports refer to it.
+    previous_revision: Option<Option<Revision>>,
 }
 
-/// What a node's last report is about.
-pub(super) enum Reported {
-    /// The side that the document in force asks for.
+/// The configuration that a node's last readiness report refers to.
+pub(super) enum ReportedConfig {
+    /// The configuration that the current document requires.
     Current,
-    /// That of an earlier revision.
-    Earlier(RealServerSide),
-    /// Of no revision that is remembered.
+    /// The configuration that an earlier revision required.
+    Earlier(RealServerConfig),
+    /// The report matches no revision in the history.
     Unknown,
 }
 
-impl<'a> Lookup<'a> {
+impl<'a> LookupCache<'a> {
     pub(super) fn new(state: &'a State) -> Self {
-        Self::knowing(state, None)
+        Self::with_configs(state, None)
     }
 
-    /// With the sides that an earlier placing found, if they are still what the document asks for.
-    pub(super) fn knowing(state: &'a State, sides: Option<Sides>) -> Self {
-        let mut managers = BTreeMap::new();
+    /// Creates a cache that reuses configurations from an earlier pass. They must still be valid for the current
+    /// document.
+    pub(super) fn with_configs(
+        state: &'a State,
+        real_server_configs: Option<RealServerConfigs>,
+    ) -> Self {
+        let mut real_server_nodes = BTreeMap::new();
         for member in state.members().filter(|member| member.is_real_server()) {
             for &address in &member.addresses {
-                managers.entry(address).or_insert(member);
+                real_server_nodes.entry(address).or_insert(member);
             }
         }
-        let names = Names::of(state.document());
+        let document_index = DocumentIndex::new(state.document());
         let directors = state.members().filter(|member| member.is_director());
         let directors = directors
             .flat_map(|it| it.addresses.iter().map(move |address| (*address, it)))
             .collect();
-        Self { state, names, managers, directors, reported: BTreeMap::new(), sides, before: None }
+        Self {
+            state,
+            document_index,
+            real_server_nodes,
+            directors,
+            reported_configs: BTreeMap::new(),
+            real_server_configs,
+            previous_revision: None,
+        }
     }
 
-    /// The node whose address that is, if it may be a real server.
-    pub(super) fn manager(&self, address: IpAddr) -> Option<&'a Member> {
-        self.managers.get(&address).copied()
+    /// Returns the node with the real server role that owns `address`.
+    pub(super) fn real_server_node_at(&self, address: IpAddr) -> Option<&'a Member> {
+        self.real_server_nodes.get(&address).copied()
     }
 
-    /// The director whose address that is.
-    pub(super) fn director(&self, address: IpAddr) -> Option<&'a Member> {
+    pub(super) fn director_at(&self, address: IpAddr) -> Option<&'a Member> {
         self.directors.get(&address).copied()
     }
 
-    /// What the document in force asks of that node, which may be a real server.
-    pub(super) fn side(&mut self, node: &Member) -> &RealServerSide {
-        let (state, names) = (self.state, &self.names);
-        let sides = self.sides.get_or_insert_with(|| {
-            real_server_sides(state, state.document(), names, state.members())
+    /// Returns the real server configuration that the current document requires of `node`.
+    pub(super) fn real_server_config(&mut self, node: &Member) -> &RealServerConfig {
+        let (state, document_index) = (self.state, &self.document_index);
+        let configs = self.real_server_configs.get_or_insert_with(|| {
+            plan_real_server_configs(state, state.document(), document_index, state.members())
         });
-        sides.entry(node.id).or_default()
+        configs.entry(node.id).or_default()
     }
 
-    /// What a report of that node with that digest is about; of several earlier revisions the newest.
-    pub(super) fn reported(&mut self, node: &Member, digest: u64) -> &Reported {
-        if !self.reported.contains_key(&node.id) {
-            let reported = if self.side(node).digest() == digest {
-                Reported::Current
+    /// Returns the configuration of `node` that has `digest`. If several earlier revisions match, uses the newest.
+    pub(super) fn reported_config(&mut self, node: &Member, digest: u64) -> &ReportedConfig {
+        if !self.reported_configs.contains_key(&node.id) {
+            let reported = if self.real_server_config(node).digest() == digest {
+                ReportedConfig::Current
             } else {
-                self.earlier(node, digest).map_or(Reported::Unknown, Reported::Earlier)
+                self.find_earlier_config(node, digest)
+                    .map_or(ReportedConfig::Unknown, ReportedConfig::Earlier)
             };
-            self.reported.insert(node.id, reported);
+            self.reported_configs.insert(node.id, reported);
         }
-        &self.reported[&node.id]
+        &self.reported_configs[&node.id]
     }
 
-    /// What the next placing may go by: the sides, and of the nodes whose report was asked for whether it is about the side in force.
-    pub(super) fn findings(self) -> (Option<Sides>, BTreeMap<NodeId, bool>) {
+    /// Returns the results for reuse in the next pass: the real server configurations, and whether each readiness
+    /// report that was looked up is current.
+    pub(super) fn into_results(self) -> (Option<RealServerConfigs>, BTreeMap<NodeId, bool>) {
         let reported = self
-            .reported
+            .reported_configs
             .into_iter()
-            .map(|(node, reported)| (node, matches!(reported, Reported::Current)));
-        (self.sides, reported.collect())
+            .map(|(node, reported)| (node, matches!(reported, ReportedConfig::Current)));
+        (self.real_server_configs, reported.collect())
     }
 
-    /// Addresses of members that may be real servers.
-    pub(super) fn managed(&self) -> BTreeSet<IpAddr> {
-        self.managers.keys().copied().collect()
+    /// Returns the addresses of all members with the real server role.
+    pub(super) fn managed_addresses(&self) -> BTreeSet<IpAddr> {
+        self.real_server_nodes.keys().copied().collect()
     }
 
-    /// The side that an earlier revision asked of that node, if one has this digest.
-    fn earlier(&mut self, node: &Member, digest: u64) -> Option<RealServerSide> {
+    /// Returns the configuration with `digest` that an earlier revision required of `node`, if any.
+    fn find_earlier_config(&mut self, node: &Member, digest: u64) -> Option<RealServerConfig> {
         let state = self.state;
-        let of = |revision: &Revision| {
-            let names = Names::of(&revision.document);
-            let side = real_server_side(state, &revision.document, &names, node);
-            (side.digest() == digest).then_some(side)
+        let matching_config = |revision: &Revision| {
+            let document_index = DocumentIndex::new(&revision.document);
+            let config = plan_real_server_config(state, &revision.document, &document_index, node);
+            (config.digest() == digest).then_some(config)
         };
-        let before = self.before.get_or_insert_with(|| state.history().revisions().nth(1));
-        before
-            .as_ref()
-            .and_then(of)
-            .or_else(|| state.history().revisions().skip(2).find_map(|revision| of(&revision)))
+        let previous =
+            self.previous_revision.get_or_insert_with(|| state.history().revisions().nth(1));
+        previous.as_ref().and_then(matching_config).or_else(|| {
+            state.history().revisions().skip(2).find_map(|revision| matching_config(&revision))
+        })
     }
 }

@@ -1,62 +1,70 @@
-//! What each node must have in place in order to answer for the services of a document.
+//! Computes the network configuration that each real server node needs for a document's services.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::document_index::Names;
+use super::document_index::DocumentIndex;
 use super::forwarding_setup;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Document, Member, NodeId};
-use crate::plan::{RealServerSide, arp_sysctls};
+use crate::plan::{RealServerConfig, arp_sysctls};
 use crate::state::State;
 
-/// By node; of members that may be real servers.
-pub(super) type Sides = BTreeMap<NodeId, RealServerSide>;
+/// The required configuration of each member with the real server role.
+pub(super) type RealServerConfigs = BTreeMap<NodeId, RealServerConfig>;
 
-/// What that member needs in order to answer for the services of a document, with the pools that sources have filled so far.
-pub(super) fn real_server_side(
+/// Returns the configuration that `member` needs for the services of `document`, using the real servers discovered so
+/// far.
+pub(super) fn plan_real_server_config(
     state: &State,
     document: &Document,
-    names: &Names<'_>,
+    document_index: &DocumentIndex<'_>,
     member: &Member,
-) -> RealServerSide {
-    let mut sides = real_server_sides(state, document, names, std::iter::once(member));
-    sides.remove(&member.id).unwrap_or_default()
+) -> RealServerConfig {
+    let mut configs =
+        plan_real_server_configs(state, document, document_index, std::iter::once(member));
+    configs.remove(&member.id).unwrap_or_default()
 }
 
-/// The same of each of these members that may be a real server, in one pass.
-pub(super) fn real_server_sides<'a>(
+/// Computes in one pass the configuration of each of `members` that has the real server role.
+pub(super) fn plan_real_server_configs<'a>(
     state: &State,
     document: &Document,
-    names: &Names<'_>,
+    document_index: &DocumentIndex<'_>,
     members: impl Iterator<Item = &'a Member>,
-) -> Sides {
-    let mut sides = Sides::new();
+) -> RealServerConfigs {
+    let mut configs = RealServerConfigs::new();
     let mut owners: BTreeMap<IpAddr, Vec<&Member>> = BTreeMap::new();
     for member in members.filter(|member| member.is_real_server()) {
-        sides.insert(member.id, RealServerSide::default());
+        configs.insert(member.id, RealServerConfig::default());
         for address in &member.addresses {
             owners.entry(*address).or_default().push(member);
         }
     }
     for (index, service) in document.services.iter().enumerate() {
-        let Some((vip, pool)) = names.parts(index, service) else { continue };
-        // Those of a pool that stands in must be ready before it has to.
-        for pool in names.tiers(pool) {
-            let all = state.real_servers(pool);
-            for own in all {
-                let owners = owners.get(&own.address).into_iter().flatten();
+        let Some((vip, pool)) = document_index.vip_and_pool(index, service) else { continue };
+        // Real servers of a sorry pool must be ready before the pool becomes active.
+        for pool in document_index.tiers(pool) {
+            let real_servers = state.real_servers(pool);
+            for real_server in real_servers {
+                let owners = owners.get(&real_server.address).into_iter().flatten();
                 for member in owners.filter(|it| !(vip.is_routed() && vip.routed.includes(it))) {
-                    let side = sides.entry(member.id).or_default();
-                    if service.forwarding_to(own).keeps_ports() {
-                        side.addresses.extend(service.served(vip));
+                    let config = configs.entry(member.id).or_default();
+                    if service.forwarding_to(real_server).keeps_ports() {
+                        config.addresses.extend(service.served(vip));
                     }
                     for address in service.served(vip) {
-                        let mixed = allows_mixed_families(document, all, address);
-                        if can_serve_vip(service, own, address, mixed) {
-                            side.paths.merge(
-                                forwarding_setup::share(document, service, address, own, member)
-                                    .paths,
+                        let mixed = allows_mixed_families(document, real_servers, address);
+                        if can_serve_vip(service, real_server, address, mixed) {
+                            config.paths.merge(
+                                forwarding_setup::required_config(
+                                    document,
+                                    service,
+                                    address,
+                                    real_server,
+                                    member,
+                                )
+                                .paths,
                             );
                         }
                     }
@@ -64,8 +72,8 @@ pub(super) fn real_server_sides<'a>(
             }
         }
     }
-    for side in sides.values_mut() {
-        side.sysctls = arp_sysctls(&side.addresses).collect();
+    for config in configs.values_mut() {
+        config.sysctls = arp_sysctls(&config.addresses).collect();
     }
-    sides
+    configs
 }

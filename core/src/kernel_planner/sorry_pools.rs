@@ -1,140 +1,152 @@
-//! Which of the pools behind a service gets its new connections: its own, or one that stands in for it.
+//! Selects the pool that gets a service's new connections: the primary pool or a sorry pool.
 
 use std::net::IpAddr;
 
 use super::eligibility::{self, Assessment};
-use super::lookup_cache::Lookup;
+use super::lookup_cache::LookupCache;
 use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, Scheduler, Service};
 use crate::state::State;
 
-/// One of the pools behind a service, for one VIP.
+/// The state of a service's primary pool or one of its sorry pools, for one VIP.
 #[derive(Debug)]
 pub(super) struct Tier<'a> {
     pub(super) pool: &'a Pool,
-    /// It gets the new connections.
-    pub(super) serves: bool,
-    /// Its real servers as they are with that.
+    /// Whether this pool gets the new connections.
+    pub(super) is_active: bool,
+    /// The pool's real servers, adjusted for whether the pool is active.
     pub(super) assessments: Vec<Assessment<'a>>,
-    /// The weight that is up, of real servers that take new connections.
-    up: u64,
-    /// The weight that must be.
-    needed: u64,
+    /// Total weight of the real servers that are up and accept new connections.
+    available_weight: u64,
+    /// Weight required for the pool's quorum.
+    quorum_weight: u64,
 }
 
 /// How healthy a pool is, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PoolRank {
-    /// It has its quorum.
     Quorate,
-    /// Something is up.
-    Short,
-    /// Nothing is, but `min_healthy` keeps what fails its check.
-    Kept,
+    /// Some real servers are up, but too few.
+    BelowQuorum,
+    /// No real server is up, but `min_healthy` keeps unhealthy ones in service.
+    KeptByMinHealthy,
     Empty,
 }
 
-/// The service's own pool and those behind it, in their order; one serves.
+/// Assesses the primary pool and its sorry pools, in fallback order, and activates exactly one.
 ///
-/// That is the first that has its quorum. If none has, any that is up is better than none, and then what `min_healthy` keeps. Of pools before
-/// the one that serves, real servers that are up stay in the table with weight 0, so that open connections go on; those of pools behind it are not there.
-pub(super) fn assess<'a>(
-    lookup: &mut Lookup<'a>,
+/// The active pool is the first with its quorum, otherwise the first with a real server up, otherwise the first with
+/// real servers kept by `min_healthy`. In earlier pools, real servers that are up stay in the table with weight 0, so
+/// that open connections continue. Real servers of later pools are not in the table.
+pub(super) fn assess_tiers<'a>(
+    lookup: &mut LookupCache<'a>,
     service: &Service,
     pool: &'a Pool,
     vip: IpAddr,
 ) -> Vec<Tier<'a>> {
-    let pools: Vec<&Pool> = lookup.names.tiers(pool).collect();
+    let pools: Vec<&Pool> = lookup.document_index.tiers(pool).collect();
     let mut tiers: Vec<Tier<'_>> =
-        pools.into_iter().map(|pool| Tier::of(lookup, service, pool, vip)).collect();
-    // Of equals the first.
-    let best = tiers.iter().enumerate().min_by_key(|(_, tier)| tier.standing());
-    let best = best.map_or(0, |(place, _)| place);
-    for (place, tier) in tiers.iter_mut().enumerate() {
-        if place == best {
-            tier.serve(lookup.state);
+        pools.into_iter().map(|pool| Tier::new(lookup, service, pool, vip)).collect();
+    // `min_by_key` returns the first of equally ranked pools.
+    let best = tiers.iter().enumerate().min_by_key(|(_, tier)| tier.rank());
+    let best = best.map_or(0, |(index, _)| index);
+    for (index, tier) in tiers.iter_mut().enumerate() {
+        if index == best {
+            tier.activate(lookup.state);
         } else {
-            // The table of this scheduler has weight 0 as well, and refuses the clients that fall on it.
-            let drains = eligibility::drains(tier.pool, service);
-            tier.rest(place < best && service.scheduler != Scheduler::Dh, drains);
+            // The `dh` hash table includes weight 0 entries and refuses the clients that map to them.
+            let drains = eligibility::drains_on_failure(tier.pool, service);
+            tier.deactivate(index < best && service.scheduler != Scheduler::Dh, drains);
         }
     }
     tiers
 }
 
 impl<'a> Tier<'a> {
-    fn of(lookup: &mut Lookup<'a>, service: &Service, pool: &'a Pool, vip: IpAddr) -> Self {
-        let assessments = eligibility::assess(lookup, service, pool, vip);
-        let up = assessments.iter().filter(|it| it.serving && !it.kept);
-        let up = up.map(|it| u64::from(it.real_server.weight)).sum();
-        let needed = lookup.state.required_weight(pool);
-        Self { pool, serves: false, assessments, up, needed }
+    fn new(lookup: &mut LookupCache<'a>, service: &Service, pool: &'a Pool, vip: IpAddr) -> Self {
+        let assessments = eligibility::assess_real_servers(lookup, service, pool, vip);
+        let available_weight =
+            assessments.iter().filter(|it| it.serving && !it.kept_by_min_healthy);
+        let available_weight = available_weight.map(|it| u64::from(it.real_server.weight)).sum();
+        let quorum_weight = lookup.state.required_weight(pool);
+        Self { pool, is_active: false, assessments, available_weight, quorum_weight }
     }
 
-    fn standing(&self) -> PoolRank {
-        if self.up >= self.needed {
+    fn rank(&self) -> PoolRank {
+        if self.available_weight >= self.quorum_weight {
             PoolRank::Quorate
-        } else if self.up > 0 {
-            PoolRank::Short
-        } else if self.assessments.iter().any(|it| it.kept) {
-            PoolRank::Kept
+        } else if self.available_weight > 0 {
+            PoolRank::BelowQuorum
+        } else if self.assessments.iter().any(|it| it.kept_by_min_healthy) {
+            PoolRank::KeptByMinHealthy
         } else {
             PoolRank::Empty
         }
     }
 
     pub(super) fn is_quorate(&self) -> bool {
-        self.standing() == PoolRank::Quorate
+        self.rank() == PoolRank::Quorate
     }
 
-    /// Something is up, and too little.
-    pub(super) fn is_short(&self) -> bool {
-        self.standing() == PoolRank::Short
+    /// Whether some real servers are up, but too few for the quorum.
+    pub(super) fn is_below_quorum(&self) -> bool {
+        self.rank() == PoolRank::BelowQuorum
     }
 
-    /// Why the pool does not serve while another can.
-    pub(super) fn shortage(&self) -> String {
-        let Self { pool, up, needed, .. } = self;
+    /// Describes why the pool lacks its quorum.
+    pub(super) fn shortage_reason(&self) -> String {
+        let Self { pool, available_weight, quorum_weight, .. } = self;
         let name = &pool.name;
-        match up {
+        match available_weight {
             0 => format!("no real server of pool {name} accepts new connections"),
             _ => {
                 format!(
-                    "pool {name} has an available weight of {up}, but its quorum needs {needed}"
+                    "pool {name} has an available weight of {available_weight}, but its quorum needs {quorum_weight}"
                 )
             }
         }
     }
 
-    fn serve(&mut self, state: &State) {
-        self.serves = true;
-        for it in self.assessments.iter_mut().filter(|it| it.serving && it.real_server.weight > 0) {
-            let share = state.slow_start_tenths(&self.pool.name, it.real_server.socket_addr());
-            let told = |tenths| format!("slow start: {tenths}/{FULL_WEIGHT_TENTHS} of its weight");
-            it.reason = share.map(told).or(it.reason.take());
+    fn activate(&mut self, state: &State) {
+        self.is_active = true;
+        for assessment in self
+            .assessments
+            .iter_mut()
+            .filter(|assessment| assessment.serving && assessment.real_server.weight > 0)
+        {
+            let share =
+                state.slow_start_tenths(&self.pool.name, assessment.real_server.socket_addr());
+            let slow_start_reason =
+                |tenths| format!("slow start: {tenths}/{FULL_WEIGHT_TENTHS} of its weight");
+            assessment.reason = share.map(slow_start_reason).or(assessment.reason.take());
         }
-        let least = self.pool.min_healthy;
-        for kept in self.assessments.iter_mut().filter(|it| it.kept) {
+        let min_healthy = self.pool.min_healthy;
+        for kept in self.assessments.iter_mut().filter(|assessment| assessment.kept_by_min_healthy)
+        {
             let fault = kept.reason.take().unwrap_or_default();
-            kept.reason = Some(format!("kept by min_healthy {least}: {fault}"));
-            kept.meant = false;
+            kept.reason = Some(format!("kept by min_healthy {min_healthy}: {fault}"));
+            kept.is_intentional = false;
         }
     }
 
-    /// `lingers`: open connections may go on; `drains`: those of real servers that fail their check, too.
-    fn rest(&mut self, lingers: bool, drains: bool) {
-        let shortage = self.shortage();
-        for it in &mut self.assessments {
-            let well = it.serving && it.meant && it.real_server.weight > 0;
-            it.serving &= lingers && (!it.kept || drains);
-            if well && !it.serving {
-                // It stands by, whatever an operator says of its weight.
-                it.reason = None;
+    /// Stops new connections to the pool. With `keep_connections`, real servers stay in the table with weight 0.
+    /// `drains_on_failure` extends that to unhealthy ones.
+    fn deactivate(&mut self, keep_connections: bool, drains_on_failure: bool) {
+        let shortage = self.shortage_reason();
+        for assessment in &mut self.assessments {
+            let was_ready = assessment.serving
+                && assessment.is_intentional
+                && assessment.real_server.weight > 0;
+            assessment.serving &=
+                keep_connections && (!assessment.kept_by_min_healthy || drains_on_failure);
+            if was_ready && !assessment.serving {
+                // The real server is idle in reserve, so a weight override is not reported.
+                assessment.reason = None;
             }
-            if it.serving && it.real_server.weight > 0 {
-                it.real_server.weight = 0;
-                if !it.kept {
-                    it.reason = Some(format!("no new connections: {shortage}"));
+            if assessment.serving && assessment.real_server.weight > 0 {
+                assessment.real_server.weight = 0;
+                if !assessment.kept_by_min_healthy {
+                    assessment.reason = Some(format!("no new connections: {shortage}"));
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! The reference deployment: directors `lvs-1` (.101) and `lvs-2` (.102), real servers `lvs-2` and `web-1` (.3), VIP .100.
+//! Planner tests. The reference deployment has directors `lvs-1` (.101) and `lvs-2` (.102), real servers `lvs-2` and
+//! `web-1` (.3), and VIP .100.
 
 mod chain;
 mod checks;
@@ -28,17 +29,17 @@ const LVS_1: NodeId = NodeId(1);
 const LVS_2: NodeId = NodeId(2);
 const WEB_1: NodeId = NodeId(3);
 
-fn ip(last: u8) -> IpAddr {
-    IpAddr::from([192, 168, 3, last])
+fn ip(last_octet: u8) -> IpAddr {
+    IpAddr::from([192, 168, 3, last_octet])
 }
 
-fn candidate(name: &str, last: u8, roles: &[Role]) -> Candidate {
+fn candidate(name: &str, last_octet: u8, roles: &[Role]) -> Candidate {
     Candidate {
         name: name.into(),
         roles: roles.iter().copied().collect(),
-        addresses: vec![ip(last)],
-        grpc: SocketAddr::new(ip(last), 7400),
-        lease: SocketAddr::new(ip(last), 7401),
+        addresses: vec![ip(last_octet)],
+        grpc: SocketAddr::new(ip(last_octet), 7400),
+        lease: SocketAddr::new(ip(last_octet), 7401),
     }
 }
 
@@ -50,8 +51,8 @@ fn vip(name: &str, addresses: &[u8], preference: &[&str]) -> Vip {
     }
 }
 
-fn rs(last: u8, weight: u32) -> RealServer {
-    RealServer::new(ip(last), 80, weight)
+fn real_server_at(last_octet: u8, weight: u32) -> RealServer {
+    RealServer::new(ip(last_octet), 80, weight)
 }
 
 fn pool(name: &str, real_servers: &[RealServer]) -> Pool {
@@ -64,49 +65,53 @@ fn service(name: &str, vip: &str, pool: &str) -> Service {
     Service { persistence, ..Service::new(name, vip, 80, pool) }
 }
 
-fn reference() -> Document {
+fn reference_document() -> Document {
     Document {
         fleet: Fleet { name: "blue".into(), ..Fleet::default() },
         vips: vec![vip("web", &[100], &["lvs-1"])],
-        pools: vec![pool("web", &[rs(3, 3), rs(102, 3)])],
+        pools: vec![pool("web", &[real_server_at(3, 3), real_server_at(102, 3)])],
         services: vec![service("web", "web", "web")],
     }
 }
 
-/// Something that befalls a fleet.
-type Happen = fn(&mut Fleet3);
+/// A test step that modifies the fleet.
+type FleetAction = fn(&mut TestFleet);
 
-struct Fleet3 {
+struct TestFleet {
     state: State,
-    index: u64,
+    log_index: u64,
 }
 
-impl Fleet3 {
+impl TestFleet {
     fn new(document: Document) -> Self {
         let first = candidate("lvs-1", 101, &[Role::Director]);
-        let mut fleet = Self { state: State::init("blue", first), index: 0 };
-        fleet.run(Command::Admit(candidate("lvs-2", 102, &[Role::Director, Role::RealServer])));
-        fleet.run(Command::Admit(candidate("web-1", 3, &[Role::RealServer])));
-        fleet.apply(document);
+        let mut fleet = Self { state: State::init("blue", first), log_index: 0 };
+        fleet.run_command(Command::Admit(candidate(
+            "lvs-2",
+            102,
+            &[Role::Director, Role::RealServer],
+        )));
+        fleet.run_command(Command::Admit(candidate("web-1", 3, &[Role::RealServer])));
+        fleet.apply_document(document);
         fleet
     }
 
-    /// With every node having confirmed its side.
-    fn ready(document: Document) -> Self {
+    /// Creates a fleet in which every real server node has confirmed its configuration.
+    fn with_ready_nodes(document: Document) -> Self {
         let mut fleet = Self::new(document);
-        fleet.confirm(LVS_2, None);
-        fleet.confirm(WEB_1, None);
+        fleet.report_readiness(LVS_2, None);
+        fleet.report_readiness(WEB_1, None);
         fleet
     }
 
-    fn run(&mut self, command: Command) {
-        self.index += 1;
-        let outcome = self.state.apply(self.index, command);
+    fn run_command(&mut self, command: Command) {
+        self.log_index += 1;
+        let outcome = self.state.apply(self.log_index, command);
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
 
-    fn apply(&mut self, document: Document) {
-        self.run(Command::Apply(Apply {
+    fn apply_document(&mut self, document: Document) {
+        self.run_command(Command::Apply(Apply {
             document,
             expected_revision: None,
             author: "operator/ann".into(),
@@ -115,36 +120,36 @@ impl Fleet3 {
         }));
     }
 
-    fn drain(&mut self, last: u8, on: bool) {
-        self.drain_for(last, None, on);
+    fn set_drained(&mut self, last_octet: u8, drained: bool) {
+        self.set_drained_for_service(last_octet, None, drained);
     }
 
-    fn drain_for(&mut self, last: u8, service: Option<&str>, on: bool) {
+    fn set_drained_for_service(&mut self, last_octet: u8, service: Option<&str>, drained: bool) {
         let service = service.map(ToOwned::to_owned);
-        let places = vec![Place { service, ..Place::all_ports(ip(last)) }];
+        let places = vec![Place { service, ..Place::all_ports(ip(last_octet)) }];
         let message = "new kernel".to_owned();
         let author = "operator/ann".to_owned();
-        let drain = on.then_some(Drain { author, unix_ms: 0, message, for_reboot: false });
-        self.run(Command::Drain { places, drain });
+        let drain = drained.then_some(Drain { author, unix_ms: 0, message, for_reboot: false });
+        self.run_command(Command::Drain { places, drain });
     }
 
-    /// `None`: what was said is taken back.
-    fn overrule(&mut self, last: u8, verdict: Option<Verdict>) {
-        let said = verdict.map(|verdict| Override {
+    /// Overrides the real server, or clears its override if `verdict` is `None`.
+    fn set_override(&mut self, last_octet: u8, verdict: Option<Verdict>) {
+        let new_override = verdict.map(|verdict| Override {
             verdict,
             author: "operator/ann".into(),
             unix_ms: 0,
             message: "trial".into(),
             end_ms: Some(7_200_000),
         });
-        let places = vec![Place::all_ports(ip(last))];
-        self.run(Command::Override { places, said });
+        let places = vec![Place::all_ports(ip(last_octet))];
+        self.run_command(Command::Override { places, said: new_override });
     }
 
-    /// The node reports about the side that it has been given.
-    fn confirm(&mut self, node: NodeId, fault: Option<&str>) {
-        let digest = place(&self.state, node, false).real_server.digest();
-        self.run(Command::Ready(Readiness {
+    /// Submits a readiness report for the node's current configuration.
+    fn report_readiness(&mut self, node: NodeId, fault: Option<&str>) {
+        let digest = plan_node(&self.state, node, false).real_server.digest();
+        self.run_command(Command::Ready(Readiness {
             node,
             digest,
             fault: fault.map(Into::into),
@@ -152,33 +157,41 @@ impl Fleet3 {
         }));
     }
 
-    fn check(&mut self, last: u8, fault: Option<&str>) {
-        self.run(Command::Health(vec![HealthChange {
+    fn report_health(&mut self, last_octet: u8, fault: Option<&str>) {
+        self.run_command(Command::Health(vec![HealthChange {
             pool: "web".into(),
-            real_server: rs(last, 1).socket_addr(),
+            real_server: real_server_at(last_octet, 1).socket_addr(),
             fault: fault.map(Into::into),
         }]));
     }
 
-    /// Real servers in the table of `lvs-1`, by the last byte of service and real server.
+    /// Returns the IPVS table of `lvs-1` as `(VIP, [(real server, weight)])`. Addresses are reduced to their last
+    /// octet.
     fn table(&self) -> Vec<(u8, Vec<(u8, u32)>)> {
-        let last = |address: IpAddr| match address {
+        let last_octet = |address: IpAddr| match address {
             IpAddr::V4(address) => address.octets()[3],
             IpAddr::V6(address) => address.octets()[15],
         };
-        let plan = place(&self.state, LVS_1, false);
+        let plan = plan_node(&self.state, LVS_1, false);
         plan.table
             .iter()
             .map(|(key, service)| {
                 let ServiceKey::Address { address, .. } = key else { panic!("{key} is a mark") };
                 let destinations = service.destinations.iter();
-                (last(*address), destinations.map(|(at, to)| (last(at.ip()), to.weight)).collect())
+                (
+                    last_octet(*address),
+                    destinations
+                        .map(|(socket_addr, destination)| {
+                            (last_octet(socket_addr.ip()), destination.weight)
+                        })
+                        .collect(),
+                )
             })
             .collect()
     }
 
-    /// What a status says, one line a real server.
-    fn told(&self) -> Vec<String> {
+    /// Returns one status line per real server.
+    fn status_lines(&self) -> Vec<String> {
         explain(&self.state)
             .iter()
             .flat_map(|service| {
@@ -193,30 +206,30 @@ impl Fleet3 {
 }
 
 #[test]
-fn the_reference_deployment_gets_the_table_that_its_operators_expect() {
-    let fleet = Fleet3::ready(reference());
-    let plan = place(&fleet.state, LVS_1, false);
+fn reference_deployment_produces_expected_ipvs_table() {
+    let fleet = TestFleet::with_ready_nodes(reference_document());
+    let plan = plan_node(&fleet.state, LVS_1, false);
     let (key, service) = plan.table.first_key_value().unwrap();
     assert_eq!(key.to_string(), "tcp 192.168.3.100:80");
     assert_eq!(service.spec.to_string(), "wlc, persistent 50 s");
     assert_eq!((service.spec.flags, service.spec.netmask), (1, u32::MAX));
     assert_eq!(fleet.table(), [(100, vec![(3, 3), (102, 3)])]);
-    assert_eq!(plan.real_server, RealServerSide::default(), "a pure director");
+    assert_eq!(plan.real_server, RealServerConfig::default(), "a pure director");
     assert_eq!((plan.revision, plan.vips.len()), (1, 1));
 
-    let mut rotating = reference();
-    rotating.services[0].persistence.timeout = Duration::ZERO;
-    let fleet = Fleet3::ready(rotating);
-    let plan = place(&fleet.state, LVS_1, false);
+    let mut non_persistent = reference_document();
+    non_persistent.services[0].persistence.timeout = Duration::ZERO;
+    let fleet = TestFleet::with_ready_nodes(non_persistent);
+    let plan = plan_node(&fleet.state, LVS_1, false);
     let spec = &plan.table.first_key_value().unwrap().1.spec;
     assert_eq!((spec.flags, spec.timeout, spec.netmask), (0, 0, u32::MAX));
 }
 
 #[test]
-fn a_service_is_on_the_addresses_that_it_names() {
-    let mut document = reference();
+fn service_listens_only_on_its_listed_addresses() {
+    let mut document = reference_document();
     document.vips[0].addresses = vec![ip(100), ip(110), ip(120)];
-    document.pools.push(pool("other", &[rs(102, 1)]));
+    document.pools.push(pool("other", &[real_server_at(102, 1)]));
     document.services[0].addresses = vec![ip(100), ip(120)];
     document.services.push(Service { addresses: vec![ip(110)], ..service("b", "web", "other") });
     let marking =
@@ -228,7 +241,7 @@ fn a_service_is_on_the_addresses_that_it_names() {
         ..service("c", "web", "other")
     });
 
-    let fleet = Fleet3::ready(document);
+    let fleet = TestFleet::with_ready_nodes(document);
     let views = explain(&fleet.state);
     let listens: Vec<String> = views
         .iter()
@@ -238,19 +251,19 @@ fn a_service_is_on_the_addresses_that_it_names() {
         listens,
         ["tcp 192.168.3.100:80, tcp 192.168.3.120:80", "tcp 192.168.3.110:80", "fwmark 7"]
     );
-    let plan = place(&fleet.state, LVS_1, true);
+    let plan = plan_node(&fleet.state, LVS_1, true);
     assert_eq!(plan.table.len(), 4);
     let marked: Vec<_> = plan.director.marks.iter().flat_map(|rule| &rule.addresses).collect();
     assert_eq!(marked, [&ip(110)]);
-    let on_lo = |node| place(&fleet.state, node, false).real_server.addresses;
+    let on_lo = |node| plan_node(&fleet.state, node, false).real_server.addresses;
     assert_eq!(on_lo(WEB_1), BTreeSet::from([ip(100), ip(120)]), "it is behind one service");
     assert_eq!(on_lo(LVS_2).len(), 3);
 }
 
 #[test]
-fn a_real_server_gets_the_vip_on_lo_and_the_arp_sysctls() {
-    let fleet = Fleet3::ready(reference());
-    let plan = place(&fleet.state, WEB_1, false);
+fn real_server_gets_vip_on_lo_and_arp_sysctls() {
+    let fleet = TestFleet::with_ready_nodes(reference_document());
+    let plan = plan_node(&fleet.state, WEB_1, false);
     assert_eq!(plan.real_server.addresses, BTreeSet::from([ip(100)]));
     let sysctls: Vec<String> =
         plan.real_server.sysctls.iter().map(|(k, v)| format!("{k}={v}")).collect();
@@ -267,58 +280,58 @@ fn a_real_server_gets_the_vip_on_lo_and_the_arp_sysctls() {
 }
 
 #[test]
-fn a_dual_role_node_forwards_only_what_it_holds() {
-    let mut document = reference();
+fn dual_role_node_forwards_its_lo_vips_only_as_holder() {
+    let mut document = reference_document();
     document.vips.push(vip("mail", &[110], &[]));
-    document.pools.push(pool("mail", &[rs(3, 1)]));
+    document.pools.push(pool("mail", &[real_server_at(3, 1)]));
     document.services.push(service("mail", "mail", "mail"));
-    let fleet = Fleet3::ready(document);
+    let fleet = TestFleet::with_ready_nodes(document);
 
     let services = |holding| -> Vec<String> {
-        place(&fleet.state, LVS_2, holding).table.keys().map(ToString::to_string).collect()
+        plan_node(&fleet.state, LVS_2, holding).table.keys().map(ToString::to_string).collect()
     };
     assert_eq!(services(false), ["tcp 192.168.3.110:80"], "only the VIP that is not on its lo");
     assert_eq!(services(true), ["tcp 192.168.3.100:80", "tcp 192.168.3.110:80"]);
-    let standby = place(&fleet.state, LVS_2, false);
-    assert_eq!(standby.real_server, place(&fleet.state, LVS_2, true).real_server);
+    let standby = plan_node(&fleet.state, LVS_2, false);
+    assert_eq!(standby.real_server, plan_node(&fleet.state, LVS_2, true).real_server);
     assert_eq!(standby.vips.len(), 2, "it may claim both");
 }
 
 #[test]
-fn a_node_that_is_no_member_has_no_plan() {
-    let fleet = Fleet3::ready(reference());
-    let plan = place(&fleet.state, NodeId(9), true);
+fn non_member_has_empty_plan() {
+    let fleet = TestFleet::with_ready_nodes(reference_document());
+    let plan = plan_node(&fleet.state, NodeId(9), true);
     assert_eq!(plan, NodePlan { revision: 1, ..NodePlan::default() });
 }
 
 #[test]
-fn only_what_is_ready_and_well_is_in_the_table_and_the_status_says_why() {
-    let mut fleet = Fleet3::new(reference());
+fn unready_or_unhealthy_real_server_is_excluded_with_reason() {
+    let mut fleet = TestFleet::new(reference_document());
     assert_eq!(fleet.table(), [(100, vec![])]);
     assert_eq!(
-        fleet.told(),
+        fleet.status_lines(),
         [
             "web 192.168.3.3:80 web-1 false web-1: no readiness report yet",
             "web 192.168.3.102:80 lvs-2 false lvs-2: no readiness report yet",
         ]
     );
 
-    fleet.confirm(WEB_1, None);
-    fleet.confirm(LVS_2, Some("VIP 192.168.3.100 not on lo"));
+    fleet.report_readiness(WEB_1, None);
+    fleet.report_readiness(LVS_2, Some("VIP 192.168.3.100 not on lo"));
     assert_eq!(fleet.table(), [(100, vec![(3, 3)])]);
     assert_eq!(
-        fleet.told(),
+        fleet.status_lines(),
         [
             "web 192.168.3.3:80 web-1 true -",
             "web 192.168.3.102:80 lvs-2 false lvs-2: VIP 192.168.3.100 not on lo",
         ]
     );
 
-    fleet.confirm(LVS_2, None);
-    fleet.check(3, Some("connection refused"));
+    fleet.report_readiness(LVS_2, None);
+    fleet.report_health(3, Some("connection refused"));
     assert_eq!(fleet.table(), [(100, vec![(102, 3)])]);
     assert_eq!(
-        fleet.told(),
+        fleet.status_lines(),
         [
             "web 192.168.3.3:80 web-1 false health check failed: connection refused",
             "web 192.168.3.102:80 lvs-2 true -",
@@ -326,55 +339,57 @@ fn only_what_is_ready_and_well_is_in_the_table_and_the_status_says_why() {
     );
     assert_eq!(explain(&fleet.state)[0].ready(), 1);
 
-    fleet.check(3, None);
+    fleet.report_health(3, None);
     assert_eq!(fleet.table(), [(100, vec![(3, 3), (102, 3)])]);
 }
 
 #[test]
-fn a_drained_real_server_stays_in_the_table_and_gets_nothing_new() {
-    let mut fleet = Fleet3::ready(reference());
-    fleet.drain(3, true);
+fn drained_real_server_stays_in_table_with_weight_zero() {
+    let mut fleet = TestFleet::with_ready_nodes(reference_document());
+    fleet.set_drained(3, true);
     assert_eq!(fleet.table(), [(100, vec![(3, 0), (102, 3)])]);
     assert_eq!(
-        fleet.told(),
+        fleet.status_lines(),
         [
             "web 192.168.3.3:80 web-1 true drained by operator/ann: new kernel",
             "web 192.168.3.102:80 lvs-2 true -",
         ]
     );
     assert_eq!(explain(&fleet.state)[0].ready(), 1);
-    // Another weight in the document changes nothing.
-    let mut heavier = reference();
-    heavier.pools[0].source = PoolSource::Listed(vec![rs(3, 9), rs(102, 3)]);
-    fleet.apply(heavier);
+    // Changing the weight in the document does not end the drain.
+    let mut heavier = reference_document();
+    heavier.pools[0].source =
+        PoolSource::Listed(vec![real_server_at(3, 9), real_server_at(102, 3)]);
+    fleet.apply_document(heavier);
     assert_eq!(fleet.table(), [(100, vec![(3, 0), (102, 3)])]);
-    fleet.drain(3, false);
+    fleet.set_drained(3, false);
     assert_eq!(fleet.table(), [(100, vec![(3, 9), (102, 3)])]);
 }
 
 #[test]
-fn addresses_that_no_real_server_node_has_are_unmanaged() {
-    let mut document = reference();
-    // .9 belongs to nobody, .101 to a node that is a director only.
-    document.pools[0].source = PoolSource::Listed(vec![rs(9, 1), rs(101, 0)]);
-    let mut fleet = Fleet3::new(document);
+fn address_without_real_server_node_is_unmanaged() {
+    let mut document = reference_document();
+    // No node owns .9, and the node at .101 is only a director.
+    document.pools[0].source =
+        PoolSource::Listed(vec![real_server_at(9, 1), real_server_at(101, 0)]);
+    let mut fleet = TestFleet::new(document);
     assert_eq!(fleet.table(), [(100, vec![(9, 1), (101, 0)])]);
     assert_eq!(
-        fleet.told(),
+        fleet.status_lines(),
         ["web 192.168.3.9:80 unmanaged true -", "web 192.168.3.101:80 unmanaged true -"]
     );
     assert_eq!(explain(&fleet.state)[0].ready(), 1, "weight 0 gets no new connections");
-    fleet.check(9, Some("timed out"));
+    fleet.report_health(9, Some("timed out"));
     assert_eq!(fleet.table(), [(100, vec![(101, 0)])]);
 }
 
 #[test]
-fn connections_are_kept_while_a_real_server_drains_and_told_as_soon_as_they_stand() {
-    let mut document = reference();
+fn keep_connections_sets_mh_fallback_and_lowers_sync_threshold() {
+    let mut document = reference_document();
     document.services[0].scheduler = Scheduler::Mh;
     let spec = |document: &Document| {
-        let fleet = Fleet3::new(document.clone());
-        let plan = place(&fleet.state, LVS_1, false);
+        let fleet = TestFleet::new(document.clone());
+        let plan = plan_node(&fleet.state, LVS_1, false);
         plan.table.into_values().next().unwrap().spec
     };
     let before = spec(&document).flags;
@@ -398,74 +413,75 @@ fn connections_are_kept_while_a_real_server_drains_and_told_as_soon_as_they_stan
         (Connections::Keep,     Some(2),        Some(1)),
         (Connections::Keep,     Some(0),        Some(2)),
         (Connections::Drop,     None,           None),
-        // The kernel's own, 3, would be refused.
+        // The kernel would reject its own default of 3.
         (Connections::Drop,     Some(3),        Some(2)),
     ];
     for (connections, period, expected) in cases {
         let ipvs = &mut document.fleet.ipvs;
         ipvs.connections = connections;
         ipvs.sysctls.values = period.map(|period| ("sync_period", period)).into_iter().collect();
-        let fleet = Fleet3::new(document.clone());
-        let sysctls = place(&fleet.state, LVS_1, false).director.sysctls;
+        let fleet = TestFleet::new(document.clone());
+        let sysctls = plan_node(&fleet.state, LVS_1, false).director.sysctls;
         let threshold = sysctls.get(&Sysctl("net/ipv4/vs/sync_threshold".into()));
         assert_eq!(threshold, expected.map(Want::Exactly).as_ref(), "{connections:?} {period:?}");
     }
 }
 
 #[test]
-fn a_real_server_whose_agent_has_left_gets_no_traffic() {
-    let mut fleet = Fleet3::ready(reference());
+fn real_server_of_removed_node_gets_no_traffic() {
+    let mut fleet = TestFleet::with_ready_nodes(reference_document());
     assert_eq!(fleet.table(), [(100, vec![(3, 3), (102, 3)])]);
-    fleet.run(Command::Remove { name: "web-1".into(), vacates: true });
+    fleet.run_command(Command::Remove { name: "web-1".into(), vacates: true });
     assert_eq!(fleet.table(), [(100, vec![(102, 3)])]);
     assert_eq!(
-        fleet.told()[0],
+        fleet.status_lines()[0],
         "web 192.168.3.3:80 unmanaged false its node was removed from the fleet; rejoin the node, or remove the real server from the pool"
     );
 }
 
 #[test]
-fn a_revision_that_adds_a_vip_does_not_empty_the_pools_that_serve() {
-    let mut fleet = Fleet3::ready(reference());
-    let mut wider = reference();
-    wider.vips.push(vip("mail", &[110], &[]));
-    wider.services.push(service("mail", "mail", "web"));
-    fleet.apply(wider.clone());
+fn adding_vip_keeps_existing_services_populated() {
+    let mut fleet = TestFleet::with_ready_nodes(reference_document());
+    let mut with_mail_vip = reference_document();
+    with_mail_vip.vips.push(vip("mail", &[110], &[]));
+    with_mail_vip.services.push(service("mail", "mail", "web"));
+    fleet.apply_document(with_mail_vip.clone());
     assert_eq!(
         fleet.table(),
         [(100, vec![(3, 3), (102, 3)]), (110, vec![])],
         "what was confirmed serves on, what was not waits"
     );
     assert_eq!(
-        fleet.told()[2],
+        fleet.status_lines()[2],
         "mail 192.168.3.3:80 web-1 false web-1: revision 2 not confirmed yet"
     );
 
-    fleet.confirm(WEB_1, None);
+    fleet.report_readiness(WEB_1, None);
     assert_eq!(fleet.table(), [(100, vec![(3, 3), (102, 3)]), (110, vec![(3, 3)])]);
 
-    // A fault is a fault, whatever revision it was found for.
-    fleet.confirm(WEB_1, Some("net/ipv4/conf/all/arp_ignore is 0, must be at least 1"));
-    fleet.apply(reference());
+    // A reported fault also applies to later revisions.
+    fleet.report_readiness(WEB_1, Some("net/ipv4/conf/all/arp_ignore is 0, must be at least 1"));
+    fleet.apply_document(reference_document());
     assert_eq!(fleet.table(), [(100, vec![(102, 3)])]);
 }
 
 #[test]
-fn a_revision_that_leaves_a_side_unchanged_keeps_its_confirmation() {
-    let mut fleet = Fleet3::ready(reference());
-    let mut document = reference();
+fn readiness_survives_revision_with_same_real_server_config() {
+    let mut fleet = TestFleet::with_ready_nodes(reference_document());
+    let mut document = reference_document();
     document.services[0].scheduler = Scheduler::Rr;
-    document.pools[0].source = PoolSource::Listed(vec![rs(3, 7), rs(102, 3)]);
-    fleet.apply(document);
+    document.pools[0].source =
+        PoolSource::Listed(vec![real_server_at(3, 7), real_server_at(102, 3)]);
+    fleet.apply_document(document);
     assert_eq!(fleet.table(), [(100, vec![(3, 7), (102, 3)])]);
 }
 
 #[test]
-fn a_group_of_two_addresses_is_one_service_and_serves_when_both_are_in_place() {
-    let mut fleet = Fleet3::ready(reference());
-    let mut document = reference();
+fn real_server_is_ready_only_when_all_group_addresses_are_confirmed() {
+    let mut fleet = TestFleet::with_ready_nodes(reference_document());
+    let mut document = reference_document();
     document.vips[0].addresses.push(ip(104));
-    fleet.apply(document);
+    fleet.apply_document(document);
     assert_eq!(fleet.table(), [(100, vec![(3, 3), (102, 3)]), (104, vec![])]);
     let view = &explain(&fleet.state)[0];
     let listens: Vec<String> = view.listens.iter().map(ToString::to_string).collect();
@@ -474,19 +490,19 @@ fn a_group_of_two_addresses_is_one_service_and_serves_when_both_are_in_place() {
 }
 
 #[test]
-fn each_family_of_a_group_has_its_services_and_a_link_local_address_has_none() {
+fn each_address_family_gets_services_except_link_local_addresses() {
     let v6 = |last: u16| IpAddr::from([0xfd00, 3, 0, 0, 0, 0, 0, last]);
-    let mut document = reference();
+    let mut document = reference_document();
     document.vips[0].addresses.push(v6(0x100));
-    document.pools[0] = pool("web", &[rs(3, 3), RealServer::new(v6(4), 80, 2)]);
-    let mut fleet = Fleet3::ready(reference());
-    let both =
+    document.pools[0] = pool("web", &[real_server_at(3, 3), RealServer::new(v6(4), 80, 2)]);
+    let mut fleet = TestFleet::with_ready_nodes(reference_document());
+    let dual_stack_node =
         Candidate { addresses: vec![ip(4), v6(4)], ..candidate("web-2", 4, &[Role::RealServer]) };
-    fleet.run(Command::Admit(both));
-    fleet.apply(document.clone());
+    fleet.run_command(Command::Admit(dual_stack_node));
+    fleet.apply_document(document.clone());
     let web_2 = NodeId(4);
-    let table = |fleet: &Fleet3| -> Vec<(String, u32, Vec<String>)> {
-        let table = place(&fleet.state, LVS_1, true).table;
+    let table = |fleet: &TestFleet| -> Vec<(String, u32, Vec<String>)> {
+        let table = plan_node(&fleet.state, LVS_1, true).table;
         let row = |(key, service): (ServiceKey, VirtualService)| {
             let servers = service.destinations.keys().map(ToString::to_string).collect();
             (key.to_string(), service.spec.netmask, servers)
@@ -496,137 +512,141 @@ fn each_family_of_a_group_has_its_services_and_a_link_local_address_has_none() {
     let v4 = ("tcp 192.168.3.100:80".to_owned(), u32::MAX, vec!["192.168.3.3:80".to_owned()]);
     let mut v6_row = ("tcp [fd00:3::100]:80".to_owned(), 128, vec![]);
     assert_eq!(table(&fleet), [v4.clone(), v6_row.clone()], "web-2 has not confirmed its side");
-    fleet.confirm(web_2, None);
+    fleet.report_readiness(web_2, None);
     v6_row.2.push("[fd00:3::4]:80".to_owned());
     assert_eq!(table(&fleet), [v4, v6_row.clone()]);
-    let side = place(&fleet.state, web_2, false).real_server;
-    assert_eq!(side.addresses, [ip(100), v6(0x100)].into());
+    let config = plan_node(&fleet.state, web_2, false).real_server;
+    assert_eq!(config.addresses, [ip(100), v6(0x100)].into());
 
-    // Alone, with what RFC 9568 wants first in an advert.
+    // IPv6 only, with the link-local address that RFC 9568 requires first in an advert.
     document.vips[0].addresses = vec!["fe80::100".parse().unwrap(), v6(0x100)];
     document.vips[0].vrrp.version = VrrpVersion::V3;
-    fleet.apply(document);
-    fleet.confirm(web_2, None);
+    fleet.apply_document(document);
+    fleet.report_readiness(web_2, None);
     assert_eq!(table(&fleet), [v6_row]);
     assert_eq!(explain(&fleet.state)[0].listens.len(), 1);
-    let side = place(&fleet.state, web_2, false).real_server;
-    assert_eq!(side.addresses, [v6(0x100)].into());
-    assert!(side.sysctls.is_empty(), "nobody answers neighbour solicitations for `lo`");
-    let held = &place(&fleet.state, LVS_1, true).vips[0].addresses;
-    assert_eq!(held.len(), 2, "a holder attaches and announces both");
+    let config = plan_node(&fleet.state, web_2, false).real_server;
+    assert_eq!(config.addresses, [v6(0x100)].into());
+    assert!(config.sysctls.is_empty(), "nobody answers neighbour solicitations for `lo`");
+    let vip_addresses = &plan_node(&fleet.state, LVS_1, true).vips[0].addresses;
+    assert_eq!(vip_addresses.len(), 2, "a holder attaches and announces both");
 }
 
 #[test]
-fn a_discovered_pool_has_what_its_source_said_last() {
-    let mut document = reference();
+fn discovered_pool_uses_latest_discovery_result() {
+    let mut document = reference_document();
     let path = "/etc/web.json".to_owned();
     let file = FileSource { path, interval: Duration::from_secs(5) };
     document.pools[0].source = PoolSource::Discovery(Discovery::File(file));
-    let mut fleet = Fleet3::new(document);
+    let mut fleet = TestFleet::new(document);
     assert_eq!(fleet.table(), [(100, vec![])]);
-    assert_eq!(place(&fleet.state, WEB_1, false).real_server, RealServerSide::default());
+    assert_eq!(plan_node(&fleet.state, WEB_1, false).real_server, RealServerConfig::default());
 
     let pool = "web".to_owned();
-    let real_servers = vec![rs(3, 1), rs(9, 4)];
-    fleet.run(Command::Discovered(Discovered {
+    let real_servers = vec![real_server_at(3, 1), real_server_at(9, 4)];
+    fleet.run_command(Command::Discovered(Discovered {
         pool,
         status: SourceStatus::Synced,
         real_servers,
         unhealthy: [].into(),
     }));
     assert_eq!(fleet.table(), [(100, vec![(9, 4)])]);
-    fleet.confirm(WEB_1, None);
+    fleet.report_readiness(WEB_1, None);
     assert_eq!(fleet.table(), [(100, vec![(3, 1), (9, 4)])]);
 }
 
 #[test]
-fn directors_campaign_by_preference_then_id_and_witnesses_last() {
-    let mut document = reference();
+fn election_rank_orders_by_preference_then_id_with_witnesses_last() {
+    let mut document = reference_document();
     document.vips[0].preference = vec!["web-1".into(), "nobody".into(), "lvs-2".into()];
     #[rustfmt::skip]
     let cases = [
-        ("as listed",               reference(),    [(0, false), (1, false), (2, true)]),
+        ("as listed",               reference_document(),    [(0, false), (1, false), (2, true)]),
         ("a real server is no director, whatever is listed", document, [(1, false), (0, false), (2, true)]),
     ];
-    for (why, document, expected) in cases {
-        let fleet = Fleet3::new(document);
+    for (case, document, expected) in cases {
+        let fleet = TestFleet::new(document);
         assert_eq!(
-            [LVS_1, LVS_2, WEB_1].map(|node| standing(&fleet.state, node)),
+            [LVS_1, LVS_2, WEB_1].map(|node| election_rank(&fleet.state, node)),
             expected,
-            "{why}"
+            "{case}"
         );
     }
-    let fleet = Fleet3::new(reference());
-    assert_eq!(standing(&fleet.state, NodeId(9)), (u8::MAX, true));
+    let fleet = TestFleet::new(reference_document());
+    assert_eq!(election_rank(&fleet.state, NodeId(9)), (u8::MAX, true));
 }
 
 #[test]
-fn a_digest_never_changes_its_meaning() {
-    let fleet = Fleet3::new(reference());
-    let side = place(&fleet.state, WEB_1, false).real_server;
-    assert_eq!(format!("{:016x}", side.digest()), "41df73f257a2e0f3", "log entries hold it");
-    assert_eq!(format!("{:016x}", RealServerSide::default().digest()), "4d64bdb537c887d2");
+fn real_server_config_digest_is_stable_and_distinct() {
+    let fleet = TestFleet::new(reference_document());
+    let config = plan_node(&fleet.state, WEB_1, false).real_server;
+    assert_eq!(format!("{:016x}", config.digest()), "41df73f257a2e0f3", "log entries hold it");
+    assert_eq!(format!("{:016x}", RealServerConfig::default().digest()), "4d64bdb537c887d2");
 
-    let mut stricter = side.clone();
+    let mut stricter = config.clone();
     *stricter.sysctls.first_entry().unwrap().get_mut() += 1;
-    let v6 = RealServerSide { addresses: ["2001:db8::1".parse().unwrap()].into(), ..side.clone() };
-    let sides = [side, stricter, v6, RealServerSide::default()];
-    let digests: BTreeSet<u64> = sides.iter().map(RealServerSide::digest).collect();
-    assert_eq!(digests.len(), sides.len());
+    let v6 =
+        RealServerConfig { addresses: ["2001:db8::1".parse().unwrap()].into(), ..config.clone() };
+    let configs = [config, stricter, v6, RealServerConfig::default()];
+    let digests: BTreeSet<u64> = configs.iter().map(RealServerConfig::digest).collect();
+    assert_eq!(digests.len(), configs.len());
 }
 
-/// Every director has them on `lo` in both roles, real server or not; what a real server reports as ready stays what it was; the loop rule is
-/// about real servers still.
+/// This applies to holders and standbys, whether or not they are real servers. The real server configuration is
+/// unaffected, and loop prevention still applies only to real servers.
 #[test]
-fn where_agents_answer_every_director_has_the_vips_on_lo() {
-    let mut document = reference();
+fn responder_mode_puts_vips_on_lo_of_every_director() {
+    let mut document = reference_document();
     document.vips[0].attach = Attach::Responder;
     document.vips[0].addresses.push("fd00:3::64".parse().unwrap());
-    let (answered, attached) = (Fleet3::new(document.clone()), {
+    let (responder_fleet, address_fleet) = (TestFleet::new(document.clone()), {
         document.vips[0].attach = Attach::Address;
-        Fleet3::new(document)
+        TestFleet::new(document)
     });
-    let both = BTreeSet::from([ip(100), "fd00:3::64".parse().unwrap()]);
+    let both_vips = BTreeSet::from([ip(100), "fd00:3::64".parse().unwrap()]);
     for node in [LVS_1, LVS_2] {
         for holding in [false, true] {
-            let plan = place(&answered.state, node, holding);
-            assert_eq!(plan.director.addresses, both, "{node} {holding}");
-            for (name, least) in arp_sysctls(&[ip(100)].into()) {
+            let plan = plan_node(&responder_fleet.state, node, holding);
+            assert_eq!(plan.director.addresses, both_vips, "{node} {holding}");
+            for (name, min) in arp_sysctls(&[ip(100)].into()) {
                 let want = plan.director.sysctls.get(&name);
-                assert_eq!(want, Some(&Want::AtLeast(least)), "{node} {holding}: {name}");
+                assert_eq!(want, Some(&Want::AtLeast(min)), "{node} {holding}: {name}");
             }
-            let before = place(&attached.state, node, holding);
-            assert_eq!(before.director.addresses, BTreeSet::new());
-            assert_eq!(plan.real_server, before.real_server, "{node} {holding}");
-            assert_eq!(plan.table, before.table, "{node} {holding}");
+            let address_plan = plan_node(&address_fleet.state, node, holding);
+            assert_eq!(address_plan.director.addresses, BTreeSet::new());
+            assert_eq!(plan.real_server, address_plan.real_server, "{node} {holding}");
+            assert_eq!(plan.table, address_plan.table, "{node} {holding}");
             assert_eq!(plan.table.is_empty(), node == LVS_2 && !holding, "{node} {holding}");
         }
     }
-    assert_eq!(place(&answered.state, WEB_1, false).director, DirectorSide::default());
+    assert_eq!(
+        plan_node(&responder_fleet.state, WEB_1, false).director,
+        DirectorSettings::default()
+    );
 }
 
 #[test]
-fn a_link_local_vip_is_answered_for_and_is_on_no_lo() {
-    let mut document = reference();
+fn link_local_vip_in_responder_mode_is_not_added_to_lo() {
+    let mut document = reference_document();
     document.vips[0].attach = Attach::Responder;
     document.vips[0].addresses =
         ["fe80::64", "fd00:3::64"].map(|address| address.parse().unwrap()).into();
     document.vips[0].vrrp.version = VrrpVersion::V3;
-    let plan = place(&Fleet3::new(document).state, LVS_1, true);
+    let plan = plan_node(&TestFleet::new(document).state, LVS_1, true);
     assert_eq!(plan.director.addresses, BTreeSet::from(["fd00:3::64".parse().unwrap()]));
     assert_eq!(plan.director.sysctls, BTreeMap::new(), "IPv6 needs none");
     assert_eq!(plan.vips[0].addresses.len(), 2);
 }
 
-/// Three directors, a real server, and these VIP groups.
-fn directors(vips: Vec<Vip>) -> State {
+/// Builds a state with three directors, one real server and the given VIP groups.
+fn state_with_three_directors(vips: Vec<Vip>) -> State {
     let director = |number: u8| candidate(&format!("d-{number}"), number, &[Role::Director]);
-    let mut fleet = Fleet3 { state: State::init("blue", director(1)), index: 0 };
+    let mut fleet = TestFleet { state: State::init("blue", director(1)), log_index: 0 };
     for number in [2, 3] {
-        fleet.run(Command::Admit(director(number)));
+        fleet.run_command(Command::Admit(director(number)));
     }
-    fleet.run(Command::Admit(candidate("rs-4", 4, &[Role::RealServer])));
-    fleet.apply(Document {
+    fleet.run_command(Command::Admit(candidate("rs-4", 4, &[Role::RealServer])));
+    fleet.apply_document(Document {
         fleet: Fleet { name: "blue".into(), ..Fleet::default() },
         vips,
         ..Document::default()
@@ -635,15 +655,18 @@ fn directors(vips: Vec<Vip>) -> State {
 }
 
 #[test]
-fn who_is_preferred_to_a_holder() {
+fn preferred_directors_outrank_holder_in_every_preference_list() {
     type Case<'a> = (&'a str, &'a [&'a [&'a str]], u64, &'a [&'a str]);
-    let names = |preferences: &[&[&str]], holder: u64| -> Vec<String> {
+    let preferred_names = |preferences: &[&[&str]], holder: u64| -> Vec<String> {
         let vips = preferences.iter().enumerate();
         let vips = vips.map(|(index, preference)| {
             vip(&format!("g{index}"), &[100 + u8::try_from(index).unwrap()], preference)
         });
-        let state = directors(vips.collect());
-        preferred(&state, NodeId(holder)).into_iter().map(|member| member.name.clone()).collect()
+        let state = state_with_three_directors(vips.collect());
+        preferred_directors(&state, NodeId(holder))
+            .into_iter()
+            .map(|member| member.name.clone())
+            .collect()
     };
     #[rustfmt::skip]
     let cases: [Case<'_>; 8] = [
@@ -656,9 +679,9 @@ fn who_is_preferred_to_a_holder() {
         ("a group without an opinion",      &[&["d-2", "d-1"], &[]],             1, &["d-2"]),
         ("groups that disagree",            &[&["d-2", "d-1"], &["d-1", "d-2"]], 1, &[]),
     ];
-    for (why, preferences, holder, expected) in cases {
-        assert_eq!(names(preferences, holder), expected, "{why}");
+    for (case, preferences, holder, expected) in cases {
+        assert_eq!(preferred_names(preferences, holder), expected, "{case}");
     }
-    let state = directors(vec![vip("g", &[100], &["d-2", "rs-4", "d-1"])]);
-    assert_eq!(preferred(&state, NodeId(9)), [] as [&Member; 0], "a stranger");
+    let state = state_with_three_directors(vec![vip("g", &[100], &["d-2", "rs-4", "d-1"])]);
+    assert_eq!(preferred_directors(&state, NodeId(9)), [] as [&Member; 0], "a stranger");
 }

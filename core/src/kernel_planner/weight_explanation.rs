@@ -1,258 +1,298 @@
-//! The chain between the document and the weight that a real server has in the directors' tables, link by link.
+//! Explains step by step how a real server's IPVS weight follows from the document.
 //!
-//! *In*: what [`serving`](super::eligibility) and [`sorry_pools`] found and decided. *Out*: the same in words, with what to do. Nothing is decided here:
-//! a real server gets new connections exactly if no link holds them back.
+//! This module turns the decisions of [`eligibility`](super::eligibility) and [`sorry_pools`] into text with remedies,
+//! and decides nothing itself. A real server gets new connections if and only if no step blocks them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::eligibility::{Assessment, Obstacle, Remedy};
-use super::explain::{listened, stranded};
+use super::explain::{family_mismatch_reason, service_keys};
 use super::ipvs_table::virtual_services;
-use super::lookup_cache::Lookup;
+use super::lookup_cache::LookupCache;
 use super::sorry_pools::{self, Tier};
-use super::weights::Weights;
+use super::weights::WeightScaler;
 use crate::command::{Drain, FULL_WEIGHT_TENTHS, Override, SourceStatus, Verdict};
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::{By, Check, NodeId, NodeName, Pool, PoolSource, Service, text};
-use crate::plan::{RealServerSide, ServiceKey, Table};
+use crate::plan::{RealServerConfig, ServiceKey, Table};
 use crate::state::State;
 
-/// One of the pools behind a service: its own, which comes first, or one that stands in for it.
+/// Weight explanations for one pool of a service: the primary pool or a sorry pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PoolChains {
-    /// The pool's name.
+pub struct PoolExplanation {
     pub pool: String,
-    /// It gets the service's new connections.
+    /// Whether the pool gets the service's new connections.
     pub serves: bool,
-    /// Why it does not; or, if it stands in for another, why it does. May be empty.
+    /// Why the pool is inactive or, for an active sorry pool, why it is active. May be empty.
     pub reason: String,
-    /// All of it, in its order.
-    pub real_servers: Vec<Chain>,
+    /// One explanation per real server, in pool order.
+    pub real_servers: Vec<WeightExplanation>,
 }
 
-/// Why a real server has the weight that it has.
+/// Explains the IPVS weight of one real server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chain {
-    /// Where it answers.
+pub struct WeightExplanation {
     pub address: SocketAddr,
-    /// The node that it is; `None`: unmanaged.
+    /// The real server's node, or `None` if the real server is unmanaged.
     pub node: Option<NodeName>,
-    /// As the tables are to have it; `None`: they are not to have it.
+    /// The desired IPVS weight, or `None` if the real server should not be in the table.
     pub weight: Option<u32>,
-    /// From the document to the table.
-    pub links: Vec<Link>,
+    /// The steps that determine the weight, in order from the document to the IPVS table.
+    pub links: Vec<ExplanationStep>,
 }
 
-/// One thing that new connections depend on.
+/// One condition that a real server must meet to get new connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Link {
-    /// Which: `weight`, `drain`, `override`, `check`, `agent`, `pool` or `vip`.
+pub struct ExplanationStep {
+    /// The kind of step: `weight`, `drain`, `override`, `check`, `agent`, `pool` or `vip`.
     pub name: &'static str,
-    /// It keeps new connections away.
+    /// Whether this step blocks new connections.
     pub holds_back: bool,
-    /// What was found, in one line.
+    /// One-line description of the finding.
     pub what: String,
-    /// What to do about it; may be empty.
+    /// Advice for the operator. May be empty.
     pub remedy: String,
 }
 
-impl Link {
-    fn fine(name: &'static str, what: impl Into<String>) -> Self {
-        Self { name, holds_back: false, what: what.into(), remedy: String::new() }
+impl ExplanationStep {
+    fn passing(name: &'static str, description: impl Into<String>) -> Self {
+        Self { name, holds_back: false, what: description.into(), remedy: String::new() }
     }
 
-    fn holds(name: &'static str, what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { name, holds_back: true, what: what.into(), remedy: remedy.into() }
+    fn blocking(
+        name: &'static str,
+        description: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        Self { name, holds_back: true, what: description.into(), remedy: remedy.into() }
     }
 }
 
-/// For each pool behind that service each real server's chain; `None`: the document has no such service.
+/// Explains the weight of each real server in each pool of a service, primary pool first. Returns `None` if the service
+/// does not exist.
 #[must_use]
-pub fn chains(state: &State, service: &str) -> Option<Vec<PoolChains>> {
-    let mut lookup = Lookup::new(state);
-    let (index, service) = find(state, service)?;
-    let (vip, pool) = lookup.names.parts(index, service)?;
-    let pools: Vec<&Pool> = lookup.names.tiers(pool).collect();
-    let mut found: Vec<(PoolChains, BTreeMap<SocketAddr, Chain>)> = Vec::new();
+pub fn explain_weights(state: &State, service: &str) -> Option<Vec<PoolExplanation>> {
+    let mut lookup = LookupCache::new(state);
+    let (index, service) = find_service(state, service)?;
+    let (vip, pool) = lookup.document_index.vip_and_pool(index, service)?;
+    let pools: Vec<&Pool> = lookup.document_index.tiers(pool).collect();
+    let mut explanations: Vec<(PoolExplanation, BTreeMap<SocketAddr, WeightExplanation>)> =
+        Vec::new();
     for address in service.served(vip) {
-        let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
-        let best = tiers.iter().position(|tier| tier.serves).unwrap_or_default();
-        for (place, tier) in tiers.iter().enumerate() {
-            let reason = match place.cmp(&best) {
-                std::cmp::Ordering::Less => tier.shortage(),
-                std::cmp::Ordering::Equal if place == 0 => String::new(),
-                std::cmp::Ordering::Equal => tiers[0].shortage(),
-                std::cmp::Ordering::Greater => format!("pool {} is active", tiers[best].pool.name),
+        let tiers = sorry_pools::assess_tiers(&mut lookup, service, pool, address);
+        let active_index = tiers.iter().position(|tier| tier.is_active).unwrap_or_default();
+        for (position, tier) in tiers.iter().enumerate() {
+            let reason = match position.cmp(&active_index) {
+                std::cmp::Ordering::Less => tier.shortage_reason(),
+                std::cmp::Ordering::Equal if position == 0 => String::new(),
+                std::cmp::Ordering::Equal => tiers[0].shortage_reason(),
+                std::cmp::Ordering::Greater => {
+                    format!("pool {} is active", tiers[active_index].pool.name)
+                }
             };
-            if found.len() == place {
-                let (pool, serves) = (tier.pool.name.clone(), tier.serves);
-                let listed =
-                    PoolChains { pool, serves, reason: reason.clone(), real_servers: vec![] };
-                found.push((listed, BTreeMap::new()));
+            if explanations.len() == position {
+                let (pool, serves) = (tier.pool.name.clone(), tier.is_active);
+                let pool_explanation =
+                    PoolExplanation { pool, serves, reason: reason.clone(), real_servers: vec![] };
+                explanations.push((pool_explanation, BTreeMap::new()));
             }
-            let (listed, known) = &mut found[place];
-            if tier.serves && !listed.serves {
-                (listed.serves, listed.reason) = (true, reason.clone());
+            let (pool_explanation, by_address) = &mut explanations[position];
+            if tier.is_active && !pool_explanation.serves {
+                (pool_explanation.serves, pool_explanation.reason) = (true, reason.clone());
             }
-            let weights = Weights::of(state, service, tier);
+            let weights = WeightScaler::new(state, service, tier);
             for assessment in &tier.assessments {
-                let chain = chain(state, tier, &weights, &reason, assessment);
-                // What is wrong with one address counts for all.
-                let worse = known
-                    .get(&chain.address)
-                    .is_none_or(|known| known.weight.is_some() && chain.weight.is_none());
-                if worse {
-                    known.insert(chain.address, chain);
+                let explanation = explain_real_server(state, tier, &weights, &reason, assessment);
+                // A real server that is excluded for one address is reported as excluded.
+                let should_replace =
+                    by_address.get(&explanation.address).is_none_or(|by_address| {
+                        by_address.weight.is_some() && explanation.weight.is_none()
+                    });
+                if should_replace {
+                    by_address.insert(explanation.address, explanation);
                 }
             }
         }
     }
-    let finished = pools.into_iter().zip(found).map(|(pool, (mut listed, mut known))| {
-        let all = state.real_servers(pool).iter().map(|real| {
-            known.remove(&real.socket_addr()).unwrap_or_else(|| {
-                let at = real.socket_addr();
-                let links = vec![
-                    weight(state, pool, real.weight, at),
-                    Link::holds("vip", stranded(at), ""),
-                ];
-                Chain { address: at, node: None, weight: None, links }
-            })
-        });
-        listed.real_servers = all.collect();
-        listed
-    });
+    let finished = pools.into_iter().zip(explanations).map(
+        |(pool, (mut pool_explanation, mut by_address))| {
+            let in_pool_order = state.real_servers(pool).iter().map(|real_server| {
+                by_address.remove(&real_server.socket_addr()).unwrap_or_else(|| {
+                    let socket_addr = real_server.socket_addr();
+                    let links = vec![
+                        weight_step(state, pool, real_server.weight, socket_addr),
+                        ExplanationStep::blocking("vip", family_mismatch_reason(socket_addr), ""),
+                    ];
+                    WeightExplanation { address: socket_addr, node: None, weight: None, links }
+                })
+            });
+            pool_explanation.real_servers = in_pool_order.collect();
+            pool_explanation
+        },
+    );
     Some(finished.collect())
 }
 
-/// What a director's table is to have of that service: the part of its plan that [`place`](super::place()) makes of it.
+/// Returns the desired IPVS entries of one service on `director`, as [`plan_node`](super::plan_node()) computes them.
 #[must_use]
-pub fn wanted(state: &State, service: &str, director: NodeId, holding: bool) -> Table {
-    let mut lookup = Lookup::new(state);
-    let parts = find(state, service).and_then(|(index, service)| {
-        let (vip, pool) = lookup.names.parts(index, service)?;
+pub fn desired_service_table(
+    state: &State,
+    service: &str,
+    director: NodeId,
+    is_holder: bool,
+) -> Table {
+    let mut lookup = LookupCache::new(state);
+    let parts = find_service(state, service).and_then(|(index, service)| {
+        let (vip, pool) = lookup.document_index.vip_and_pool(index, service)?;
         Some((service, vip, pool, state.member(director)?))
     });
     let Some((service, vip, pool, member)) = parts else { return Table::new() };
-    let own = match member.is_real_server() {
-        true => lookup.side(member).clone(),
-        false => RealServerSide::default(),
+    let real_server_config = match member.is_real_server() {
+        true => lookup.real_server_config(member).clone(),
+        false => RealServerConfig::default(),
     };
-    virtual_services(&mut lookup, service, vip, pool, holding, &own).into_iter().collect()
+    virtual_services(&mut lookup, service, vip, pool, is_holder, &real_server_config)
+        .into_iter()
+        .collect()
 }
 
-/// As [`ServiceView::listens`](super::ServiceView); nothing if there is no such service.
+/// Returns the IPVS keys of the named service, like [`ServiceView::service_keys_by_name`](super::ServiceView). Empty if
+/// the service does not exist.
 #[must_use]
-pub fn listens(state: &State, service: &str) -> Vec<ServiceKey> {
-    let found = find(state, service)
+pub fn service_keys_by_name(state: &State, service: &str) -> Vec<ServiceKey> {
+    let found = find_service(state, service)
         .and_then(|(_, service)| Some((service, state.document().vip(&service.vip)?)));
-    found.map_or_else(Vec::new, |(service, vip)| listened(service, vip))
+    found.map_or_else(Vec::new, |(service, vip)| service_keys(service, vip))
 }
 
-/// Whose each entry of a director's table is: the service's name.
+/// Maps each IPVS key to the name of its service.
 #[must_use]
-pub fn named(state: &State) -> BTreeMap<ServiceKey, &str> {
+pub fn service_names_by_key(state: &State) -> BTreeMap<ServiceKey, &str> {
     let document = state.document();
     let vips: BTreeMap<&str, _> =
         document.vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();
-    let of =
-        |service: &'_ Service| vips.get(service.vip.as_str()).map(|vip| listened(service, vip));
+    let keys_of =
+        |service: &'_ Service| vips.get(service.vip.as_str()).map(|vip| service_keys(service, vip));
     let services = document.services.iter();
-    let keys = services.filter_map(|service| Some((service.name.as_str(), of(service)?)));
+    let keys = services.filter_map(|service| Some((service.name.as_str(), keys_of(service)?)));
     keys.flat_map(|(name, keys)| keys.into_iter().map(move |key| (key, name))).collect()
 }
 
-fn find<'a>(state: &'a State, name: &str) -> Option<(usize, &'a Service)> {
+fn find_service<'a>(state: &'a State, name: &str) -> Option<(usize, &'a Service)> {
     state.document().services.iter().enumerate().find(|(_, service)| service.name == name)
 }
 
-fn chain(
+fn explain_real_server(
     state: &State,
     tier: &Tier<'_>,
-    weights: &Weights<'_>,
+    weights: &WeightScaler<'_>,
     reason: &str,
     assessment: &Assessment<'_>,
-) -> Chain {
-    let Assessment { real_server, node, serving, kept, grounds, .. } = assessment;
-    let at = real_server.socket_addr();
-    let drain = match grounds.drain {
+) -> WeightExplanation {
+    let Assessment { real_server, node, serving, kept_by_min_healthy, inputs, .. } = assessment;
+    let socket_addr = real_server.socket_addr();
+    let drain = match inputs.drain {
         Some((place, drain)) => {
             let remedy = format!("undrain it with `lvsctl undrain {place}`");
-            Link::holds("drain", drained(drain, place.service.as_deref()), remedy)
+            ExplanationStep::blocking(
+                "drain",
+                describe_drain(drain, place.service.as_deref()),
+                remedy,
+            )
         }
-        None => Link::fine("drain", "not drained"),
+        None => ExplanationStep::passing("drain", "not drained"),
     };
-    let pool = match tier.serves {
-        true => Link::fine("pool", format!("{} serves", tier.pool.name)),
-        false => Link::holds("pool", format!("{} does not serve: {reason}", tier.pool.name), ""),
+    let pool = match tier.is_active {
+        true => ExplanationStep::passing("pool", format!("{} serves", tier.pool.name)),
+        false => ExplanationStep::blocking(
+            "pool",
+            format!("{} does not serve: {reason}", tier.pool.name),
+            "",
+        ),
     };
-    let verdict = grounds.said.map(|said| said.verdict);
+    let verdict = inputs.active_override.map(|active_override| active_override.verdict);
     let weight = match verdict {
-        Some(Verdict::Weight(_)) => {
-            Link::fine("weight", weight(state, tier.pool, grounds.listed, at).what)
+        Some(Verdict::Weight(_)) => ExplanationStep::passing(
+            "weight",
+            weight_step(state, tier.pool, inputs.listed_weight, socket_addr).what,
+        ),
+        Some(Verdict::Up | Verdict::Down) | None => {
+            weight_step(state, tier.pool, inputs.listed_weight, socket_addr)
         }
-        Some(Verdict::Up | Verdict::Down) | None => weight(state, tier.pool, grounds.listed, at),
     };
-    let said = grounds.said.zip(state.overridden_at(real_server));
+    let active_override = inputs.active_override.zip(state.overridden_at(real_server));
     let mut links = vec![weight, drain];
-    links.extend(said.map(|(said, place)| overridden(said, &place.to_string())));
-    links.push(check(state, tier, grounds.fault, *kept, verdict, (at, node.is_some())));
-    links.push(agent(state, grounds.obstacle.as_ref(), node.map(|node| &node.name)));
+    links.extend(
+        active_override
+            .map(|(active_override, place)| override_step(active_override, &place.to_string())),
+    );
+    links.push(health_check_step(
+        state,
+        tier,
+        inputs.health_failure,
+        *kept_by_min_healthy,
+        verdict,
+        (socket_addr, node.is_some()),
+    ));
+    links.push(agent_step(state, inputs.obstacle.as_ref(), node.map(|node| &node.name)));
     links.push(pool);
-    Chain {
-        address: at,
+    WeightExplanation {
+        address: socket_addr,
         node: node.map(|node| node.name.clone()),
-        weight: serving.then(|| weights.weight(real_server)),
+        weight: serving.then(|| weights.ipvs_weight(real_server)),
         links,
     }
 }
 
-/// `drained by operator/ann at 2026-03-01T12:00:00Z: new kernel`.
-fn drained(drain: &Drain, service: Option<&str>) -> String {
+/// Formats a drain, for example `drained by operator/ann at 2026-03-01T12:00:00Z: new kernel`.
+fn describe_drain(drain: &Drain, service: Option<&str>) -> String {
     let Drain { author, unix_ms, message, for_reboot: _ } = drain;
-    let alone = service.map_or_else(String::new, |service| format!(" only for service {service}"));
-    let why = if message.is_empty() { String::new() } else { format!(": {message}") };
-    format!("drained{alone} by {author} at {}{why}", text::time(*unix_ms))
+    let scope = service.map_or_else(String::new, |service| format!(" only for service {service}"));
+    let message_suffix = if message.is_empty() { String::new() } else { format!(": {message}") };
+    format!("drained{scope} by {author} at {}{message_suffix}", text::time(*unix_ms))
 }
 
-/// What an operator says in place of document and check.
-fn overridden(said: &Override, place: &str) -> Link {
-    match said.verdict {
+fn override_step(active_override: &Override, target: &str) -> ExplanationStep {
+    match active_override.verdict {
         Verdict::Weight(0) | Verdict::Down => {
-            let remedy = format!("clear it with `lvsctl override {place} --clear`");
-            Link::holds("override", said.to_string(), remedy)
+            let remedy = format!("clear it with `lvsctl override {target} --clear`");
+            ExplanationStep::blocking("override", active_override.to_string(), remedy)
         }
-        Verdict::Weight(_) | Verdict::Up => Link::fine("override", said.to_string()),
+        Verdict::Weight(_) | Verdict::Up => {
+            ExplanationStep::passing("override", active_override.to_string())
+        }
     }
 }
 
-/// Where the weight comes from.
-fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
-    let (by, remedy) = match &pool.source {
-        _ if state.dynamic_weights().get(&pool.name, at) == Some(weight) => (
+/// Returns the step that describes the source of the weight.
+fn weight_step(state: &State, pool: &Pool, weight: u32, address: SocketAddr) -> ExplanationStep {
+    let (origin, remedy) = match &pool.source {
+        _ if state.dynamic_weights().get(&pool.name, address) == Some(weight) => (
             "from the exit status of its health check".to_owned(),
-            format!("override it with `lvsctl override {at} --weight N`"),
+            format!("override it with `lvsctl override {address} --weight N`"),
         ),
         PoolSource::Listed(_) => (
             "from the document".to_owned(),
-            format!("change it with `lvsctl realserver set {at} --weight N`"),
+            format!("change it with `lvsctl realserver set {address} --weight N`"),
         ),
         PoolSource::Discovery(_) => {
-            let old = match state.discovered(&pool.name).map(|found| &found.status) {
-                Some(SourceStatus::Stale(why) | SourceStatus::Lost(why)) => {
-                    format!(", which is stale: {why}")
+            let stale_suffix = match state.discovered(&pool.name).map(|discovery| &discovery.status)
+            {
+                Some(SourceStatus::Stale(reason) | SourceStatus::Lost(reason)) => {
+                    format!(", which is stale: {reason}")
                 }
                 Some(SourceStatus::Synced) | None => String::new(),
             };
             (
-                format!("from the discovery source of pool {}{old}", pool.name),
+                format!("from the discovery source of pool {}{stale_suffix}", pool.name),
                 "change it in the discovery source. A real server removed there stays until its connections have ended"
                     .to_owned(),
             )
         }
     };
-    let slow = match (pool.slow_start, state.slow_start_tenths(&pool.name, at)) {
+    let slow_start_suffix = match (pool.slow_start, state.slow_start_tenths(&pool.name, address)) {
         (None, _) => String::new(),
         (Some(_), None) => format!("; multiplied by {FULL_WEIGHT_TENTHS} in IPVS for slow start"),
         (Some(_), Some(tenths)) => {
@@ -260,106 +300,131 @@ fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
         }
     };
     match weight {
-        0 => Link::holds("weight", format!("0, {by}"), remedy),
-        weight => Link::fine("weight", format!("{weight}, {by}{slow}")),
+        0 => ExplanationStep::blocking("weight", format!("0, {origin}"), remedy),
+        weight => {
+            ExplanationStep::passing("weight", format!("{weight}, {origin}{slow_start_suffix}"))
+        }
     }
 }
 
-/// `, since 2026-03-01T12:00:00Z`, if the events that are remembered have its beginning.
-fn since(state: &State, is_meant: impl Fn(&Event) -> bool) -> String {
+/// Formats the time of the latest matching `RealServerDown` event as `, since 2026-03-01T12:00:00Z`. Empty if no such
+/// event with a time is retained.
+fn down_since_suffix(state: &State, matches_event: impl Fn(&Event) -> bool) -> String {
     let mut events = state.events().all().rev();
-    let began = events.find(|event| event.kind == Kind::RealServerDown && is_meant(event));
-    let began = began.filter(|event| event.unix_ms > 0);
-    began.map_or_else(String::new, |event| format!(", since {}", text::time(event.unix_ms)))
+    let down_event =
+        events.find(|event| event.kind == Kind::RealServerDown && matches_event(event));
+    let down_event = down_event.filter(|event| event.unix_ms > 0);
+    down_event.map_or_else(String::new, |event| format!(", since {}", text::time(event.unix_ms)))
 }
 
-/// Who checks, if it is not the directors alone: `tcp by its agent`.
-fn asked(check: &Check, managed: bool) -> String {
-    let by = match check.by {
-        By::Agent if managed => " by its agent",
-        By::Both if managed => " by a director and its agent",
+/// Formats a health check's kind and, unless only directors run it, its runner: `tcp by its agent`.
+fn describe_check(check: &Check, has_agent: bool) -> String {
+    let runner = match check.by {
+        By::Agent if has_agent => " by its agent",
+        By::Both if has_agent => " by a director and its agent",
         By::Director | By::Agent | By::Both => "",
     };
-    format!("{}{by}", check.kind.name())
+    format!("{}{runner}", check.kind.name())
 }
 
-/// What the pool's check says. `kept`: it would be out but for `min_healthy`. `verdict`: an operator's, which may count in its place. `managed`: there is an agent on
-/// its machine.
-fn check(
+/// Returns the step for the pool's health checks. `verdict` is an operator's override, which may replace the result.
+fn health_check_step(
     state: &State,
     tier: &Tier<'_>,
     fault: Option<&Unhealthy>,
-    kept: bool,
+    kept_by_min_healthy: bool,
     verdict: Option<Verdict>,
-    (at, managed): (SocketAddr, bool),
-) -> Link {
+    (socket_addr, has_agent): (SocketAddr, bool),
+) -> ExplanationStep {
     let kinds: Vec<String> = tier
         .pool
         .checks
         .iter()
-        .filter(|check| check.is_for(at))
-        .map(|check| asked(check, managed))
+        .filter(|check| check.is_for(socket_addr))
+        .map(|check| describe_check(check, has_agent))
         .collect();
     if kinds.is_empty() {
         let scope = if tier.pool.checks.is_empty() { "" } else { " for this real server" };
-        return Link::fine("check", format!("pool {} has none{scope}", tier.pool.name));
+        return ExplanationStep::passing(
+            "check",
+            format!("pool {} has none{scope}", tier.pool.name),
+        );
     }
     let kind = kinds.join(", ");
-    let began = || {
-        let address = at.to_string();
-        since(state, |event| event.pool == tier.pool.name && event.real_server == address)
+    let format_since = || {
+        let address = socket_addr.to_string();
+        down_since_suffix(state, |event| {
+            event.pool == tier.pool.name && event.real_server == address
+        })
     };
-    let since = if fault.is_some() { began() } else { String::new() };
+    let since = if fault.is_some() { format_since() } else { String::new() };
     match fault {
-        None => Link::fine("check", format!("{kind}: passing")),
+        None => ExplanationStep::passing("check", format!("{kind}: passing")),
         Some(fault) if matches!(verdict, Some(Verdict::Up | Verdict::Down)) => {
-            Link::fine("check", format!("{kind}: {fault}{since}; overridden by an operator"))
+            ExplanationStep::passing(
+                "check",
+                format!("{kind}: {fault}{since}; overridden by an operator"),
+            )
         }
-        Some(fault) if kept && tier.serves => {
-            let least = tier.pool.min_healthy;
-            Link::fine("check", format!("{kind}: {fault}{since}; kept by min_healthy {least}"))
+        Some(fault) if kept_by_min_healthy && tier.is_active => {
+            let min_healthy = tier.pool.min_healthy;
+            ExplanationStep::passing(
+                "check",
+                format!("{kind}: {fault}{since}; kept by min_healthy {min_healthy}"),
+            )
         }
-        Some(fault @ Unhealthy::Unprobed) => Link::holds(
+        Some(fault @ Unhealthy::Unprobed) => ExplanationStep::blocking(
             "check",
             format!("{kind}: {fault}"),
             "wait for the first result of the health check",
         ),
         Some(fault) => {
             let on_agent = matches!(fault, Unhealthy::FailedOnAgent(_));
-            let whom = if on_agent { "its agent" } else { "the directors" };
+            let checker = if on_agent { "its agent" } else { "the directors" };
             let remedy = format!(
-                "check why {at} does not respond to {whom}; if the health check is wrong, run `lvsctl override {at} --up`"
+                "check why {socket_addr} does not respond to {checker}; if the health check is wrong, run `lvsctl override {socket_addr} --up`"
             );
-            Link::holds("check", format!("{kind}: {fault}{since}"), remedy)
+            ExplanationStep::blocking("check", format!("{kind}: {fault}{since}"), remedy)
         }
     }
 }
 
-/// Whether its machine is set up.
-fn agent(state: &State, obstacle: Option<&Obstacle>, node: Option<&NodeName>) -> Link {
+/// Returns the step that reports whether the real server's machine is set up.
+fn agent_step(
+    state: &State,
+    obstacle: Option<&Obstacle>,
+    node: Option<&NodeName>,
+) -> ExplanationStep {
     let is_adopted = |node: &str| {
         let report = state.member_by_name(node).and_then(|member| state.readiness(member.id));
         report.is_some_and(|report| report.is_adopted())
     };
-    let Some(Obstacle { what, cure }) = obstacle else {
+    let Some(Obstacle { description, remedy: remedy_kind }) = obstacle else {
         return match node {
-            Some(node) if is_adopted(node) => Link::fine(
+            Some(node) if is_adopted(node) => ExplanationStep::passing(
                 "agent",
                 format!(
                     "{node} has not reported readiness yet, and keeps the traffic that it had before it joined"
                 ),
             ),
-            Some(node) => Link::fine("agent", format!("{node} is ready")),
-            None => Link::fine("agent", "no agent on this machine; its VIP setup is not verified"),
+            Some(node) => ExplanationStep::passing("agent", format!("{node} is ready")),
+            None => ExplanationStep::passing(
+                "agent",
+                "no agent on this machine; its VIP setup is not verified",
+            ),
         };
     };
-    let examine = node.map(|node| format!("diagnose it with `lvsctl doctor {node}`"));
-    let remedy = match (cure, examine) {
-        (Remedy::Document, _) | (_, None) => String::new(),
-        (Remedy::Machine, Some(examine)) => examine,
-        (Remedy::Time, Some(examine)) => format!("wait a moment; otherwise {examine}"),
+    let doctor_hint = node.map(|node| format!("diagnose it with `lvsctl doctor {node}`"));
+    let remedy = match (remedy_kind, doctor_hint) {
+        (Remedy::EditDocument, _) | (_, None) => String::new(),
+        (Remedy::FixMachine, Some(doctor_hint)) => doctor_hint,
+        (Remedy::Wait, Some(doctor_hint)) => format!("wait a moment; otherwise {doctor_hint}"),
     };
-    let of_node = |event: &Event| event.pool.is_empty() && Some(&event.node) == node;
-    let since = if *cure == Remedy::Machine { since(state, of_node) } else { String::new() };
-    Link::holds("agent", format!("{what}{since}"), remedy)
+    let is_node_event = |event: &Event| event.pool.is_empty() && Some(&event.node) == node;
+    let since = if *remedy_kind == Remedy::FixMachine {
+        down_since_suffix(state, is_node_event)
+    } else {
+        String::new()
+    };
+    ExplanationStep::blocking("agent", format!("{description}{since}"), remedy)
 }

@@ -1,49 +1,54 @@
-//! Weights as the kernel gets them: in tenths for a slow start, and small enough for a hash table.
+//! Converts configured weights to IPVS weights: in tenths for slow start, and scaled down to fit a hash table.
 //!
-//! `sh` and `mh` deal out their slots in turns, as many to each real server as it weighs. Real servers whose turn comes when the table is full get no client.
+//! `sh` and `mh` assign hash slots round-robin, giving each real server as many as its weight. A real server whose turn
+//! comes after the table is full gets no clients.
 
 use super::sorry_pools::Tier;
 use crate::command::FULL_WEIGHT_TENTHS;
 use crate::model::{Pool, RealServer, Scheduler, Service};
 use crate::state::State;
 
-/// One pool's weights in one service.
-pub(super) struct Weights<'a> {
+/// Scales the weights of one pool in one service.
+pub(super) struct WeightScaler<'a> {
     state: &'a State,
     pool: &'a Pool,
-    /// Tenths of a weight are multiplied by the first and divided by the second.
+    /// Numerator and denominator applied to a weight in tenths.
     scale: (u64, u64),
-    heaviest: u32,
+    max_listed_weight: u32,
 }
 
-impl<'a> Weights<'a> {
-    pub(super) fn of(state: &'a State, service: &Service, tier: &Tier<'a>) -> Self {
-        let (pool, listed) = (tier.pool, || tier.assessments.iter().map(|it| it.grounds.listed));
-        let starting = || {
+impl<'a> WeightScaler<'a> {
+    pub(super) fn new(state: &'a State, service: &Service, tier: &Tier<'a>) -> Self {
+        let (pool, listed_weights) =
+            (tier.pool, || tier.assessments.iter().map(|it| it.inputs.listed_weight));
+        let has_slow_start_in_progress = || {
             tier.assessments.iter().any(|it| {
                 state.slow_start_tenths(&pool.name, it.real_server.socket_addr()).is_some()
             })
         };
-        let tenths = || {
-            listed().map(|weight| u64::from(weight) * u64::from(FULL_WEIGHT_TENTHS)).sum::<u64>()
+        let total_tenths = || {
+            listed_weights()
+                .map(|weight| u64::from(weight) * u64::from(FULL_WEIGHT_TENTHS))
+                .sum::<u64>()
         };
-        // A quarter of the table, so that the last, unfinished round hardly counts.
-        let fitting = |room: u64| (room, room.max(tenths()));
-        let scale =
-            if pool.slow_start.is_none() || (service.scheduler == Scheduler::Sh && !starting()) {
-                (1, FULL_WEIGHT_TENTHS.into())
-            } else if service.scheduler == Scheduler::Sh {
-                fitting(64)
-            } else if service.scheduler == Scheduler::Mh && starting() {
-                fitting(1024)
-            } else {
-                (1, 1)
-            };
-        Self { state, pool, scale, heaviest: listed().max().unwrap_or(0) }
+        // Use a quarter of the hash table, so that the last, incomplete round has little effect.
+        let scale_to_fit = |slots: u64| (slots, slots.max(total_tenths()));
+        let scale = if pool.slow_start.is_none()
+            || (service.scheduler == Scheduler::Sh && !has_slow_start_in_progress())
+        {
+            (1, FULL_WEIGHT_TENTHS.into())
+        } else if service.scheduler == Scheduler::Sh {
+            scale_to_fit(64)
+        } else if service.scheduler == Scheduler::Mh && has_slow_start_in_progress() {
+            scale_to_fit(1024)
+        } else {
+            (1, 1)
+        };
+        Self { state, pool, scale, max_listed_weight: listed_weights().max().unwrap_or(0) }
     }
 
-    /// What it weighs in the table, if its pool serves.
-    pub(super) fn weight(&self, real_server: &RealServer) -> u32 {
+    /// Returns the real server's IPVS weight for when its pool is active.
+    pub(super) fn ipvs_weight(&self, real_server: &RealServer) -> u32 {
         let share = self.state.slow_start_tenths(&self.pool.name, real_server.socket_addr());
         if real_server.weight == 0 {
             0
@@ -52,9 +57,13 @@ impl<'a> Weights<'a> {
         }
     }
 
-    /// What one of weight 0 is hashed by: as before it was drained, so that no other client moves. If its listed weight is 0, as the heaviest.
-    pub(super) fn resting(&self, listed: u32) -> u32 {
-        self.scaled(if listed == 0 { self.heaviest } else { listed }, FULL_WEIGHT_TENTHS)
+    /// Returns the weight that `mh` hashes with for a real server of weight 0. This is its weight before the drain, so
+    /// that no other client moves. If `listed_weight` is 0, uses the pool's highest weight.
+    pub(super) fn resting_weight(&self, listed_weight: u32) -> u32 {
+        self.scaled(
+            if listed_weight == 0 { self.max_listed_weight } else { listed_weight },
+            FULL_WEIGHT_TENTHS,
+        )
     }
 
     fn scaled(&self, weight: u32, tenths: u8) -> u32 {

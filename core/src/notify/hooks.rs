@@ -9,7 +9,7 @@ mod real_server;
 
 use std::collections::BTreeMap;
 
-pub use crate::kernel_planner::{Quorum, Standing};
+pub use crate::kernel_planner::{Quorum, RealServerAvailability};
 pub use group::{Action, GroupScripts, Observation, ScriptState, Trigger};
 pub use quorum::NotifiedQuorums;
 pub use real_server::NotifiedRealServers;
@@ -140,6 +140,9 @@ impl NotifiedGroups {
         Some(Notice { group: vip.name.clone(), part, priority: vip.vrrp.priority })
     }
 }
+
+#[doc(hidden)]
+pub use RealServerAvailability as Standing;
 
 #[cfg(test)]
 mod tests {

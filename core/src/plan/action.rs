@@ -1,4 +1,4 @@
-//! Every change that lvsmesh makes to a kernel, and how each is told.
+//! The changes that lvsmesh can make to a kernel, and their text form for logs and previews.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,27 +8,24 @@ use super::forwarding::{GuePort, Route, Rule, Tunnel};
 use super::ipvs_settings::{SyncDaemon, SyncRole, Timeout};
 use super::ipvs_table::{Destination, ServiceKey, ServiceSpec};
 
-/// One operation: what, and why.
+/// A kernel action together with the reason for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
-    /// What to do.
     pub action: Action,
-    /// Why, in one line.
+    /// One-line reason for the action.
     pub reason: String,
 }
 
 /// One change to the kernel.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
-    /// To the IPVS table.
     Table(TableAction),
-    /// To what belongs to IPVS as a whole.
+    /// Changes the IPVS timeouts or sync daemons.
     Globals(GlobalsAction),
-    /// To addresses and sysctls.
+    /// Changes addresses or sysctls.
     Host(HostAction),
-    /// To tunnels' ends and ways back.
+    /// Changes tunnel endpoints or NAT return routes.
     Path(PathAction),
-    /// To firewall marks.
     Marks(MarksAction),
 }
 
@@ -39,7 +36,7 @@ pub enum TableAction {
     AddService(ServiceKey, ServiceSpec),
     /// `IPVS_CMD_SET_SERVICE`.
     SetService(ServiceKey, ServiceSpec),
-    /// `IPVS_CMD_DEL_SERVICE`; takes its destinations with it.
+    /// `IPVS_CMD_DEL_SERVICE`. Also removes the service's destinations.
     RemoveService(ServiceKey),
     /// `IPVS_CMD_NEW_DEST`.
     AddDestination(ServiceKey, SocketAddr, Destination),
@@ -49,14 +46,14 @@ pub enum TableAction {
     RemoveDestination(ServiceKey, SocketAddr),
 }
 
-/// A change to what belongs to IPVS as a whole.
+/// A change to the global IPVS settings: timeouts and sync daemons.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GlobalsAction {
     /// `IPVS_CMD_SET_CONFIG`, for one of the timeouts.
     SetTimeout {
-        /// The connections that it is for.
+        /// The timeout to set.
         which: Timeout,
-        /// In seconds; never 0, with which the kernel leaves it as it is.
+        /// The new value. Never 0, which the kernel treats as "leave unchanged".
         seconds: u32,
     },
     /// `IPVS_CMD_NEW_DAEMON`.
@@ -68,63 +65,57 @@ pub enum GlobalsAction {
 /// A change to addresses or sysctls.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HostAction {
-    /// `RTM_NEWADDR`, /32 or /128, scope host on `lo`, with our protocol mark.
+    /// `RTM_NEWADDR` for a /32 or /128 address with lvsmesh's protocol mark. Uses host scope on `lo`.
     AddAddress {
-        /// In plans `lo`, for VIPs, or a tunnel device of ours.
+        /// In a plan, either `lo` (for VIPs) or one of lvsmesh's tunnel devices.
         interface: String,
-        /// Without a prefix length: it is a host's.
         address: IpAddr,
     },
     /// `RTM_DELADDR`.
     RemoveAddress {
-        /// Any: a holder's VIPs may be on the interface that its clients are on.
+        /// Can be any interface, because a holder may have VIPs on the client-facing interface.
         interface: String,
-        /// Without a prefix length: it is a host's.
         address: IpAddr,
     },
-    /// Write a sysctl.
     SetSysctl {
-        /// One that is there by then: those of a tunnel come with its device.
+        /// The sysctl, which must exist when the action runs. A tunnel's sysctls appear with its device.
         name: Sysctl,
-        /// As it is written into the file.
         value: i64,
     },
 }
 
-/// A change to tunnels' ends or ways back.
+/// A change to tunnel endpoints or NAT return routes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathAction {
-    /// Make a tunnel device with our mark, and switch it on.
+    /// Creates a tunnel device with lvsmesh's ownership mark and sets it up.
     AddTunnel(Tunnel),
-    /// Switch a tunnel device on.
+    /// Sets the named tunnel device up, like `ip link set up`.
     RaiseTunnel(String),
-    /// Delete a tunnel device, and with it its address and sysctls.
+    /// Deletes a tunnel device, including its address and sysctls.
     RemoveTunnel(String),
-    /// Receive GUE on a UDP port.
+    /// Starts receiving GUE on a UDP port.
     AddPort(GuePort),
-    /// Receive GUE on a UDP port no more.
+    /// Stops receiving GUE on a UDP port.
     RemovePort(GuePort),
-    /// Add a policy rule with our mark.
+    /// Adds a policy rule with lvsmesh's ownership mark.
     AddRule(Rule),
-    /// Delete a policy rule.
     RemoveRule(Rule),
-    /// Add a default route with our mark.
+    /// Adds a default route with lvsmesh's ownership mark.
     AddRoute(Route),
-    /// Delete a default route.
     RemoveRoute(Route),
 }
 
 /// A change to firewall marks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MarksAction {
-    /// Replace the nftables table of marks, in one transaction.
+    /// Replaces the nftables table of mark rules in one transaction.
     Set(Marks),
-    /// Delete the nftables table of marks.
+    /// Deletes the nftables table of mark rules.
     Clear,
 }
 
 impl Action {
-    /// The service that it is about, if it is about the table.
+    /// Returns the affected service if the action changes the IPVS table.
     #[must_use]
     pub const fn service(&self) -> Option<&ServiceKey> {
         match self {
@@ -133,7 +124,7 @@ impl Action {
         }
     }
 
-    /// What it does to what it is about: `add`, `set` or `remove`.
+    /// Returns the kind of change: `add`, `set` or `remove`.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -164,13 +155,13 @@ impl Action {
         }
     }
 
-    /// Whether it is about the table: a service or a real server of one.
+    /// Whether the action changes an IPVS service or one of its real servers.
     #[must_use]
     pub const fn is_about_table(&self) -> bool {
         matches!(self, Self::Table(_))
     }
 
-    /// Whether it goes to IPVS: about the table, or about IPVS as a whole.
+    /// Whether the action changes the IPVS table or the global IPVS settings.
     #[must_use]
     pub const fn is_about_ipvs(&self) -> bool {
         matches!(self, Self::Table(_) | Self::Globals(_))
@@ -178,7 +169,7 @@ impl Action {
 }
 
 impl TableAction {
-    /// The service that it is about.
+    /// Returns the affected service.
     #[must_use]
     pub const fn service(&self) -> &ServiceKey {
         match self {
@@ -223,7 +214,7 @@ impl From<MarksAction> for Action {
 }
 
 impl std::fmt::Display for Action {
-    /// As a line of a log or a preview: `add real server 192.0.2.3:80 to tcp 192.0.2.1:80 (weight 3, route)`.
+    /// Formats the action for a log or preview: `add real server 192.0.2.3:80 to tcp 192.0.2.1:80 (weight 3, route)`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Table(action) => action.fmt(f),

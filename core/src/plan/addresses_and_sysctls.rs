@@ -3,19 +3,17 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The interface that carries VIPs for which the kernel is to answer nobody.
+/// The interface that carries VIPs for which the kernel must not answer ARP or neighbour solicitations.
 pub const LOOPBACK: &str = "lo";
 
 /// One address on one interface.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
-    /// Interface name.
     pub interface: String,
-    /// The address.
     pub address: IpAddr,
     /// Prefix length.
     pub prefix: u8,
-    /// Whether it carries lvsmesh's protocol mark (`IFA_PROTO`, Linux 5.18 and later).
+    /// Whether the address has lvsmesh's protocol mark (`IFA_PROTO`, Linux 5.18 and later).
     pub marked: bool,
 }
 
@@ -29,26 +27,25 @@ impl std::fmt::Display for Sysctl {
     }
 }
 
-/// What a sysctl should be.
+/// The desired value of a sysctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Want {
-    /// This, or more: settings of which more is safer.
+    /// A lower bound, for settings where a higher value is safer.
     AtLeast(i64),
-    /// This and nothing else.
     Exactly(i64),
 }
 
 impl Want {
-    /// Whether a value will do.
+    /// Whether `value` satisfies the requirement.
     #[must_use]
     pub const fn accepts(self, value: i64) -> bool {
         match self {
-            Self::AtLeast(least) => value >= least,
-            Self::Exactly(wanted) => value == wanted,
+            Self::AtLeast(min) => value >= min,
+            Self::Exactly(desired) => value == desired,
         }
     }
 
-    /// What is written where it will not.
+    /// Returns the value to write if the current value is not accepted.
     #[must_use]
     pub const fn value(self) -> i64 {
         match self {
@@ -58,26 +55,25 @@ impl Want {
 }
 
 impl std::fmt::Display for Want {
-    /// `at least 1`, `1`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::AtLeast(least) => write!(f, "at least {least}"),
+            Self::AtLeast(min) => write!(f, "at least {min}"),
             Self::Exactly(value) => value.fmt(f),
         }
     }
 }
 
-/// What was done to a sysctl or a timeout.
+/// Records a sysctl or IPVS timeout that lvsmesh changed, so that the change can be undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Raised {
-    /// The value found there, to be given back.
+pub struct SettingChange {
+    /// The original value, restored when lvsmesh no longer needs the setting.
     pub before: i64,
-    /// The value written. If something else is there when the sysctl is given back, somebody wanted it so, and it stays.
+    /// The value that lvsmesh wrote. If another program has changed it since, the original value is not restored.
     pub ours: i64,
 }
 
-/// What keeps a VIP on `lo` from answering ARP, and the machine from asking with it as sender (`ip-sysctl.rst`, Linux 6.1). The kernel takes
-/// the highest of `all` and the interface's own.
+/// Sysctls that stop the kernel from answering ARP for a VIP on `lo` and from using the VIP as the sender of ARP
+/// requests (`ip-sysctl.rst`, Linux 6.1). The kernel uses the maximum of the `all` and per-interface values.
 const ARP_SYSCTLS: [(&str, i64); 4] = [
     ("net/ipv4/conf/all/arp_announce", 2),
     ("net/ipv4/conf/all/arp_ignore", 1),
@@ -85,14 +81,14 @@ const ARP_SYSCTLS: [(&str, i64); 4] = [
     ("net/ipv4/conf/lo/arp_ignore", 1),
 ];
 
-/// What these addresses need before they are on `lo`: a kernel that is quiet about those of IPv4. About those of IPv6 every kernel is: it answers
-/// solicitations for addresses of the interface that they come in by (`ndisc_recv_ns`, net/ipv6/ndisc.c).
+/// Returns the minimum sysctl values required before `addresses` are added to `lo`. IPv6 needs none, because the kernel
+/// answers neighbour solicitations only for addresses of the receiving interface (`ndisc_recv_ns`, net/ipv6/ndisc.c).
 pub(crate) fn arp_sysctls(addresses: &BTreeSet<IpAddr>) -> impl Iterator<Item = (Sysctl, i64)> {
     let needed = if addresses.iter().any(IpAddr::is_ipv4) { &ARP_SYSCTLS[..] } else { &[] };
-    needed.iter().map(|&(name, least)| (Sysctl(name.to_owned()), least))
+    needed.iter().map(|&(name, min)| (Sysctl(name.to_owned()), min))
 }
 
-/// Whether a sysctl keeps a VIP on `lo` from answering ARP.
-pub(super) fn guards_arp(name: &Sysctl) -> bool {
+/// Whether the sysctl suppresses ARP for a VIP on `lo`.
+pub(super) fn is_arp_sysctl(name: &Sysctl) -> bool {
     name.0.ends_with("/arp_ignore") || name.0.ends_with("/arp_announce")
 }

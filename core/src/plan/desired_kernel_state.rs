@@ -1,4 +1,5 @@
-//! What one node's kernel should look like: [`crate::kernel_planner`] works it out, and [`diff`](super::diff()) compares it with what is there.
+//! A node's desired kernel state. [`crate::kernel_planner`] computes it, and [`diff`](super::diff()) compares it with
+//! the observed state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,73 +11,76 @@ use super::ipvs_settings::WantedGlobals;
 use super::ipvs_table::{ServiceKey, Table};
 use crate::model::Vip;
 
-/// What one node's kernel should look like.
+/// The desired kernel state of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodePlan {
-    /// The revision it comes from.
+    /// The document revision that the plan was computed from.
     pub revision: u64,
-    /// The IPVS table, empty on a node that is no director. A dual-role node has services only of VIP groups that it holds.
+    /// The IPVS table. Empty unless the node is a director. A director that is also a real server for a VIP has that
+    /// VIP's services only while it is the holder.
     pub table: Table,
-    /// The realserver side.
-    pub real_server: RealServerSide,
-    /// What a director needs beside the table; nothing on a node that is none.
-    pub director: DirectorSide,
-    /// The VIP groups that this node would claim as holder: on a director all that are not routed, none elsewhere.
+    pub real_server: RealServerConfig,
+    /// Director settings other than the IPVS table. Empty unless the node is a director.
+    pub director: DirectorSettings,
+    /// The VIP groups that this node claims as holder: all non-routed groups on a director, none on other nodes.
     pub vips: Vec<Vip>,
 }
 
-/// What a node needs in order to answer as a real server.
+/// The network configuration that a node needs to serve as a real server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RealServerSide {
+pub struct RealServerConfig {
     /// VIPs that must be on `lo`.
     pub addresses: BTreeSet<IpAddr>,
-    /// Sysctls that must have at least this value, before any address is added (`arp_ignore` 1 and `arp_announce` 2, on `all` and `lo`).
-    /// Empty where no address is needed.
+    /// Minimum sysctl values, set before any address is added: `arp_ignore` 1 and `arp_announce` 2 on `all` and `lo`.
+    /// Empty if no IPv4 address is needed.
     pub sysctls: BTreeMap<Sysctl, i64>,
-    /// The ends of tunnels, and ways back through the director.
+    /// Tunnel endpoints and NAT return routes.
     pub paths: Paths,
 }
 
-/// What a director needs of its machine beside the table.
+/// A director's kernel settings other than the IPVS table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DirectorSide {
-    /// Timeouts and the synchronisation daemon.
+pub struct DirectorSettings {
+    /// IPVS timeouts and the sync daemon.
     pub globals: WantedGlobals,
-    /// Sysctls: those below `net/ipv4/vs/`, what lets translated connections pass, and what keeps the kernel quiet about [`addresses`](Self::addresses).
+    /// The `net/ipv4/vs/` sysctls, those that NAT needs, and those that suppress ARP for
+    /// [`addresses`](Self::addresses).
     pub sysctls: BTreeMap<Sysctl, Want>,
-    /// Firewall marks that it gives.
+    /// Firewall mark rules.
     pub marks: Marks,
-    /// VIPs that must be on `lo`, whether this node holds or not: those that an agent answers for instead of the kernel. One through which this node's
-    /// own answers go back as a real server's is among them only while it holds.
+    /// VIPs in responder mode, for which the agent answers ARP instead of the kernel. They must be on `lo` on holders
+    /// and standbys. The exception is a VIP that this node uses as its NAT gateway, which is included only while the
+    /// node is the holder.
     pub addresses: BTreeSet<IpAddr>,
-    /// By routed VIP group: the addresses that this node has a table for, each with its services.
+    /// For each routed VIP group, the addresses that this node forwards and the services on each.
     pub routed: BTreeMap<String, BTreeMap<IpAddr, BTreeSet<ServiceKey>>>,
 }
 
-impl DirectorSide {
-    /// The services of routed VIP groups.
+impl DirectorSettings {
+    /// Returns the services of all routed VIP groups.
     pub fn routed_services(&self) -> impl Iterator<Item = &ServiceKey> {
         self.routed.values().flat_map(BTreeMap::values).flatten()
     }
 }
 
-impl RealServerSide {
-    /// A number that two sides share if and only if (but for a chance of 2^-64) they are equal: FNV-1a over their canonical bytes. Part of
-    /// log entries, so it never changes its meaning.
+impl RealServerConfig {
+    /// Returns the 64-bit FNV-1a hash of the configuration's canonical encoding. Equal digests imply equal
+    /// configurations, except for a chance of 2^-64. Digests are stored in Raft log entries, so the encoding must never
+    /// change.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut hash = Fnv1a::new();
         hash.update(b"lvsmesh real server side 1");
         for address in &self.addresses {
-            hash.address(*address);
+            hash.update_address(*address);
         }
-        for (name, least) in &self.sysctls {
+        for (name, min) in &self.sysctls {
             hash.update(b"s");
             hash.update(name.0.as_bytes());
             hash.update(&[0]);
-            hash.update(&least.to_be_bytes());
+            hash.update(&min.to_be_bytes());
         }
-        // What came later adds nothing where it is empty: sides that need none of it keep the digest that they had.
+        // Empty `paths` add no bytes, so configurations without them have the same digest as in earlier releases.
         let Paths { tunnels, ports, rules, routes } = &self.paths;
         for (name, Tunnel { kind, local, number: _, checksum, ipv4, ipv6 }) in tunnels {
             hash.update(b"t");
@@ -84,7 +88,7 @@ impl RealServerSide {
             hash.update(&[0]);
             hash.update(kind.name().as_bytes());
             hash.update(&[0]);
-            hash.address(*local);
+            hash.update_address(*local);
             hash.update(&[u8::from(*checksum), u8::from(*ipv4), u8::from(*ipv6)]);
         }
         for GuePort { ipv6, port } in ports {
@@ -94,7 +98,7 @@ impl RealServerSide {
         }
         for Rule { source, protocol, first, last, table } in rules {
             hash.update(b"r");
-            hash.address(*source);
+            hash.update_address(*source);
             hash.update(&[protocol.number()]);
             hash.update(&first.to_be_bytes());
             hash.update(&last.to_be_bytes());
@@ -103,25 +107,26 @@ impl RealServerSide {
         for Route { table, gateway } in routes {
             hash.update(b"d");
             hash.update(&table.to_be_bytes());
-            hash.address(*gateway);
+            hash.update_address(*gateway);
         }
         hash.0
     }
 
-    /// The side's independent parts: each VIP, each IP version of a tunnel, each port, rule and route. A part comes with what else it needs, and with
-    /// a key that is the same in every side that has it. Keys are part of log entries.
+    /// Splits the configuration into independent items: each VIP, tunnel IP version, port, rule and route. Each item
+    /// includes its prerequisites and has a key that is the same in every configuration. Keys are stored in Raft log
+    /// entries.
     #[must_use]
     pub fn items(&self) -> Vec<(u64, Self)> {
-        let of = |paths: Paths| Self { paths, ..Self::default() };
+        let from_paths = |paths: Paths| Self { paths, ..Self::default() };
         let mut items = Vec::new();
-        let mut add = |bare: Self, complete: &dyn Fn(&mut Self)| {
+        let mut push_item = |bare: Self, add_prerequisites: &dyn Fn(&mut Self)| {
             let (key, mut item) = (bare.digest(), bare);
-            complete(&mut item);
+            add_prerequisites(&mut item);
             items.push((key, item));
         };
         for address in &self.addresses {
             let bare = Self { addresses: [*address].into(), ..Self::default() };
-            add(bare, &|item| {
+            push_item(bare, &|item| {
                 if address.is_ipv4() {
                     item.sysctls.clone_from(&self.sysctls);
                 }
@@ -130,35 +135,41 @@ impl RealServerSide {
         let Paths { tunnels, ports, rules, routes } = &self.paths;
         for (name, tunnel) in tunnels {
             let versions = [Tunnel { ipv6: false, ..*tunnel }, Tunnel { ipv4: false, ..*tunnel }];
-            for one in versions.into_iter().filter(|one| one.ipv4 || one.ipv6) {
-                add(
-                    of(Paths { tunnels: [(name.clone(), one)].into(), ..Paths::default() }),
+            for single_version in versions
+                .into_iter()
+                .filter(|single_version| single_version.ipv4 || single_version.ipv6)
+            {
+                push_item(
+                    from_paths(Paths {
+                        tunnels: [(name.clone(), single_version)].into(),
+                        ..Paths::default()
+                    }),
                     &|_| {},
                 );
             }
         }
         for port in ports {
-            add(of(Paths { ports: [*port].into(), ..Paths::default() }), &|_| {});
+            push_item(from_paths(Paths { ports: [*port].into(), ..Paths::default() }), &|_| {});
         }
         for rule in rules {
-            let leads = routes.iter().filter(|route| route.table == rule.table);
-            add(of(Paths { rules: [*rule].into(), ..Paths::default() }), &|item| {
-                item.paths.routes.extend(leads.clone());
+            let rule_routes = routes.iter().filter(|route| route.table == rule.table);
+            push_item(from_paths(Paths { rules: [*rule].into(), ..Paths::default() }), &|item| {
+                item.paths.routes.extend(rule_routes.clone());
             });
         }
         for route in routes {
-            add(of(Paths { routes: [*route].into(), ..Paths::default() }), &|_| {});
+            push_item(from_paths(Paths { routes: [*route].into(), ..Paths::default() }), &|_| {});
         }
         items
     }
 
-    /// Whether everything that `part` needs is in it, sysctls aside, which follow from the addresses.
+    /// Whether this configuration includes all of `part`. Ignores sysctls, which follow from the addresses.
     pub(crate) fn covers(&self, part: &Self) -> bool {
         self.addresses.is_superset(&part.addresses) && self.paths.covers(&part.paths)
     }
 }
 
-/// Fowler, Noll and Vo's hash 1a of 64 bits: no secret, the same on every machine and in every version.
+/// The 64-bit FNV-1a hash. It is unkeyed, and stable across machines and versions.
 pub(crate) struct Fnv1a(pub(crate) u64);
 
 impl Fnv1a {
@@ -166,7 +177,7 @@ impl Fnv1a {
         Self(0xcbf2_9ce4_8422_2325)
     }
 
-    fn address(&mut self, address: IpAddr) {
+    fn update_address(&mut self, address: IpAddr) {
         match address {
             IpAddr::V4(address) => {
                 self.update(&[4]);

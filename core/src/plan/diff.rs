@@ -1,4 +1,4 @@
-//! Compares what a kernel has with what it should have: the operations that make the one into the other.
+//! Compares the observed kernel state with the desired state and lists the operations that reconcile them.
 
 pub(crate) mod addresses_and_sysctls;
 pub(crate) mod firewall_marks;
@@ -16,22 +16,23 @@ pub use operation_order::{Failed, Plan, batches, blocks};
 
 use super::desired_kernel_state::NodePlan;
 use super::firewall_marks::Marks;
-use super::forwarding::{Ours, Paths};
+use super::forwarding::{OwnedPaths, Paths};
 use super::ipvs_settings::WantedGlobals;
 use super::ipvs_table::{Extent, Table};
 use super::observed_kernel_state::{Observed, Owned};
 
-/// Lists the operations that turn `observed` into what `plan` wants, touching only what is planned or ours.
+/// Lists the operations that turn `observed` into the state that `plan` describes. Changes only objects that are in the
+/// plan or in `owned`.
 ///
-/// What is already right is adopted: it enters the record and no operation names it. What is in the kernel and neither planned nor ours
-/// is left alone. Equal states give no operations.
+/// Objects that already match the plan are adopted: they are added to the ownership record without an operation. Equal
+/// states produce no operations.
 #[must_use]
 pub fn diff(observed: &Observed, plan: &NodePlan, owned: &Owned) -> Plan {
     diff_within(&Extent::All, observed, plan, owned)
 }
 
-/// The same, of the table only the services in `extent`: the others are known to be as planned and to be recorded if they are ours, so nothing
-/// is done about them and nothing said, [`Plan::foreign`] included.
+/// Like [`diff`], but compares only the IPVS services in `extent`. The caller guarantees that the other services match
+/// the plan and are recorded if owned. They produce no operations and are omitted from [`Plan::foreign`].
 #[must_use]
 pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned: &Owned) -> Plan {
     let source = format!("revision {}", plan.revision);
@@ -45,10 +46,11 @@ pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned:
     )
 }
 
-/// Lists the operations that undo everything of ours, for a node that leaves the fleet. Sysctls get their value back, unless somebody
-/// has changed it since.
+/// Lists the operations that undo all of lvsmesh's changes on a node that leaves the fleet. Restores each sysctl unless
+/// another program has changed it since.
 ///
-/// Unlike [`diff`] it also removes marked addresses from interfaces other than `lo`: nobody holds a lease on a node that has left.
+/// Unlike [`diff`], also removes marked addresses from interfaces other than `lo`, because a node that has left cannot
+/// have a lease.
 #[must_use]
 pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
     let source = "a removed node";
@@ -62,17 +64,18 @@ pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
     )
 }
 
-/// Lists what puts the paths in place and takes away those of ours that are not wanted any more.
+/// Lists the operations that create the desired tunnels and return routes and remove owned ones that are no longer
+/// needed.
 #[doc(hidden)]
 pub fn paths(
     observed: &Observed,
-    wanted: &Paths,
-    ours: &Ours,
+    desired: &Paths,
+    owned: &OwnedPaths,
     source: &str,
 ) -> forwarding::PathDiff {
     let mut out = forwarding::PathDiff::default();
-    tunnels::ports(&mut out, &observed.paths, wanted, ours, source);
-    tunnels::devices(&mut out, observed, wanted, ours, source);
-    return_routes::diff(&mut out, observed, wanted, ours, source);
+    tunnels::diff_gue_ports(&mut out, &observed.paths, desired, owned, source);
+    tunnels::diff_devices(&mut out, observed, desired, owned, source);
+    return_routes::diff(&mut out, observed, desired, owned, source);
     out
 }

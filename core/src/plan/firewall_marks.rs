@@ -1,53 +1,53 @@
-//! Firewall marks that directors set: packets to the ports of a VIP group get the mark of the service that takes them, so that IPVS holds one
-//! entry for all of them.
+//! Firewall mark rules on directors. Packets to a service's ports on a VIP group get the service's mark, so that one
+//! IPVS entry covers all those ports.
 //!
-//! The marks are rules in one nftables table of our own, `inet lvsmesh`, which is replaced as a whole, in one transaction. A table of that name
-//! that is not recorded is left alone, unless it is just what is wanted.
+//! The rules are in lvsmesh's own nftables table, `inet lvsmesh`, which is replaced as a whole in one transaction. A
+//! table with that name that is not in the ownership record is left alone, or adopted if it already has the desired
+//! rules.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::model::{PortRange, Protocol};
 
-/// The nftables table that is ours, of family `inet`.
+/// Name of lvsmesh's nftables table, in the `inet` family.
 pub const TABLE: &str = "lvsmesh";
 
-/// The rules of the table.
+/// The rules of lvsmesh's nftables table.
 pub type Marks = BTreeSet<MarkRule>;
 
-/// Packets to one of these addresses and one of these ports get the mark, in the hook `prerouting` at the priority of mangle (-150): before
-/// IPVS looks at them, which it does on their way in to the machine itself (`ip_vs_in_hook`).
+/// A rule that marks packets by destination address and port. It runs in the `prerouting` hook at mangle priority
+/// (-150), before IPVS sees the packets on local input (`ip_vs_in_hook`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MarkRule {
-    /// Not 0.
+    /// The firewall mark. Never 0.
     pub mark: u32,
-    /// All of one IP version; at least one.
+    /// Destination addresses: at least one, all of the same IP version.
     pub addresses: BTreeSet<IpAddr>,
-    /// Transport protocol.
     pub protocol: Protocol,
-    /// Destination ports; at least one, apart from one another.
+    /// Destination ports: at least one range. Ranges neither overlap nor touch.
     pub ports: BTreeSet<PortRange>,
 }
 
-/// What was read.
+/// The observed state of lvsmesh's nftables table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Seen {
-    /// Nobody asked.
+pub enum ObservedMarks {
+    /// The table was not queried.
     #[default]
     Unasked,
-    /// This machine cannot mark, and why, in one line.
+    /// This machine cannot mark packets. Contains a one-line reason.
     Unable(String),
-    /// There is no table of our name.
+    /// The table does not exist.
     Absent,
-    /// There is one.
+    /// The table exists.
     Present {
-        /// Its rules; `None` if it has anything that we do not write.
+        /// The table's rules, or `None` if it contains anything that lvsmesh does not write.
         rules: Option<Marks>,
     },
 }
 
 impl std::fmt::Display for MarkRule {
-    /// `mark 7 for tcp 80, 1000-1999 of 192.0.2.1`.
+    /// Formats the rule as `mark 7 for tcp 80, 1000-1999 of 192.0.2.1`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ports: Vec<_> = self.ports.iter().map(ToString::to_string).collect();
         let addresses: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
@@ -61,3 +61,6 @@ impl std::fmt::Display for MarkRule {
         )
     }
 }
+
+#[doc(hidden)]
+pub use ObservedMarks as Seen;

@@ -1,12 +1,13 @@
-//! What packets of tunnelled and translated services need on a machine beside the IPVS table and the VIPs on `lo`: the ends of tunnels, the UDP
-//! ports of GUE, and the way back through the director.
+//! Kernel objects that tunnel and NAT services need on a real server: tunnel endpoints, GUE ports and return routes
+//! through the director.
 //!
-//! - A real server behind a tunnel takes the packets out of the outer ones with a tunnel device whose `local` is its address and whose remote is
-//!   any. `local` keeps it apart from the module's own fallback device, which has neither. The device only receives: answers leave by
-//!   the machine's own routes, with the VIP as their source. Its MTU therefore says nothing; see [`Tunnel`].
-//! - A real server behind translation answers through the director or the client gets answers from a stranger. One policy rule for each
-//!   address, protocol and port of a service sends just these answers to a routing table of our own, whose default route is the
-//!   inside VIP. The machine's other traffic keeps its routes.
+//! - A tunnel real server decapsulates packets with a device whose `local` is its own address and whose remote is any.
+//!   `local` distinguishes the device from the module's fallback device, which has neither address. The device only
+//!   receives, so its MTU is irrelevant (see [`Tunnel`]). Replies use the machine's normal routes, with the VIP as
+//!   their source.
+//! - A NAT real server must reply through the director, or the client gets replies from the wrong address. One policy
+//!   rule per address, protocol and port of a service sends only these replies to a dedicated routing table, whose
+//!   default gateway is the inside VIP. Other traffic keeps its routes.
 
 mod return_routes;
 mod tunnels;
@@ -17,47 +18,47 @@ use std::net::IpAddr;
 pub use return_routes::{PRIORITY, Route, Rule, TABLES, redirect_sysctls};
 pub use tunnels::{DUMMY, GuePort, SeenTunnel, Tunnel, TunnelKind, link_sysctls};
 
-/// What should be there.
+/// The tunnel endpoints and NAT return routes that a real server needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Paths {
     /// Tunnel devices by name.
     pub tunnels: BTreeMap<String, Tunnel>,
     /// UDP ports on which GUE is received.
     pub ports: BTreeSet<GuePort>,
-    /// Policy rules of translated services.
+    /// Policy rules for the replies of NAT services.
     pub rules: BTreeSet<Rule>,
-    /// Where those rules lead.
+    /// Default routes of the tables that `rules` select.
     pub routes: BTreeSet<Route>,
 }
 
-/// What was read from the kernel.
+/// The tunnel devices, GUE ports, policy rules and routes observed in the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
-    /// Devices whose names could be ours ([`Tunnel::PREFIX`]), by name.
+pub struct ObservedPaths {
+    /// Devices whose names start with [`Tunnel::PREFIX`], by name.
     pub tunnels: BTreeMap<String, SeenTunnel>,
-    /// UDP ports of the kernel's Foo-over-UDP, each with whether it takes GUE; `None`: this kernel has no such thing, or it was not asked.
+    /// Foo-over-UDP ports, each with whether it receives GUE. `None` if the kernel lacks Foo-over-UDP or was not
+    /// queried.
     pub ports: Option<BTreeMap<GuePort, bool>>,
-    /// Rules of our form at our priority, each with whether it carries our mark.
+    /// Rules with the form and priority that lvsmesh uses, each with whether it has lvsmesh's ownership mark.
     pub rules: BTreeMap<Rule, bool>,
-    /// Default routes through a gateway in tables of [`TABLES`], each with whether it carries our mark.
+    /// Default routes via a gateway in [`TABLES`], each with whether it has lvsmesh's ownership mark.
     pub routes: BTreeMap<Route, bool>,
 }
 
-/// What is recorded as ours.
+/// The tunnel devices, GUE ports, policy rules and routes in the ownership record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ours {
-    /// Names of devices.
+pub struct OwnedPaths {
+    /// Names of tunnel devices.
     pub tunnels: BTreeSet<String>,
-    /// UDP ports on which GUE is received.
     pub ports: BTreeSet<GuePort>,
-    /// Policy rules, all of [`PRIORITY`].
+    /// Policy rules, all with priority [`PRIORITY`].
     pub rules: BTreeSet<Rule>,
-    /// Default routes of [`TABLES`].
+    /// Default routes in [`TABLES`].
     pub routes: BTreeSet<Route>,
 }
 
 impl Paths {
-    /// Where its IPv6 ways back begin and end: the addresses of real servers, and their gateways.
+    /// Returns the endpoints of the IPv6 return routes: real server addresses and gateways.
     #[must_use]
     pub fn ipv6_ends(&self) -> BTreeSet<IpAddr> {
         let sources = self.rules.iter().map(|rule| rule.source);
@@ -67,7 +68,6 @@ impl Paths {
             .collect()
     }
 
-    /// Whether there is nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tunnels.is_empty()
@@ -76,26 +76,27 @@ impl Paths {
             && self.routes.is_empty()
     }
 
-    /// Takes in what another one needs. Of two tunnels with the same name the first one's `checksum` stands; [`covers`](Self::covers) tells.
+    /// Adds everything in `other`. If two tunnels have the same name, the existing `checksum` setting wins.
+    /// [`covers`](Self::covers) detects that conflict.
     pub fn merge(&mut self, other: Self) {
         for (name, tunnel) in other.tunnels {
-            let have = self.tunnels.entry(name).or_insert(tunnel);
-            have.ipv4 |= tunnel.ipv4;
-            have.ipv6 |= tunnel.ipv6;
+            let existing = self.tunnels.entry(name).or_insert(tunnel);
+            existing.ipv4 |= tunnel.ipv4;
+            existing.ipv6 |= tunnel.ipv6;
         }
         self.ports.extend(other.ports);
         self.rules.extend(other.rules);
         self.routes.extend(other.routes);
     }
 
-    /// Whether everything that `part` needs is in it.
+    /// Whether `self` includes everything in `part`.
     #[must_use]
     pub fn covers(&self, part: &Self) -> bool {
-        let tunnels = part.tunnels.iter().all(|(name, want)| {
-            self.tunnels.get(name).is_some_and(|have| {
-                Tunnel { ipv4: want.ipv4, ipv6: want.ipv6, ..*have } == *want
-                    && have.ipv4 >= want.ipv4
-                    && have.ipv6 >= want.ipv6
+        let tunnels = part.tunnels.iter().all(|(name, required)| {
+            self.tunnels.get(name).is_some_and(|existing| {
+                Tunnel { ipv4: required.ipv4, ipv6: required.ipv6, ..*existing } == *required
+                    && existing.ipv4 >= required.ipv4
+                    && existing.ipv6 >= required.ipv6
             })
         });
         tunnels
@@ -105,10 +106,12 @@ impl Paths {
     }
 }
 
-impl Ours {
-    /// Whether nothing is.
+impl OwnedPaths {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
+
+#[doc(hidden)]
+pub use {ObservedPaths as Seen, OwnedPaths as Ours};

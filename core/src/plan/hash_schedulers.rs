@@ -1,7 +1,8 @@
-//! Services whose scheduler hashes: on directors whose tables are equal they choose equally.
+//! Support for hash schedulers, which pick the same real server on all directors whose tables are equal.
 //!
-//! Equal means the order of real servers, too: `sh` and `dh` follow it, and `mh` where two real servers want the same place in its table. The kernel puts a
-//! new real server before all others (`__ip_vs_update_dest` in `ip_vs_ctl.c`), so the order tells in which turn they came.
+//! Equality includes the order of real servers. `sh` and `dh` depend on it, and so does `mh` when two real servers
+//! compete for a slot. The kernel inserts a new real server at the head of the list (`__ip_vs_update_dest` in
+//! `ip_vs_ctl.c`), so the order depends on when each was added.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,14 +11,15 @@ use super::desired_kernel_state::Fnv1a;
 use super::ipvs_table::VirtualService;
 use super::{Destination, ServiceKey, TableAction};
 
-/// Schedulers that choose by a hash of the packet and nothing else that a director learns by itself (`ip_vs_mh.c`, `ip_vs_sh.c`, `ip_vs_dh.c`).
-const HASHING: [&str; 3] = ["mh", "sh", "dh"];
+/// Schedulers that choose only by a hash of the packet and use no director-local state (`ip_vs_mh.c`, `ip_vs_sh.c`,
+/// `ip_vs_dh.c`).
+const HASH_SCHEDULERS: [&str; 3] = ["mh", "sh", "dh"];
 
-/// A number that two directors share for a service if and only if (but for a chance of 2^-64) they have the same scheduler, flags, real servers
-/// and weights for it; `None` if its scheduler does not hash. The order of the real servers has [a number of its own](order_digest).
+/// Returns a hash of the service's scheduler, flags, real servers and weights for comparing directors, or `None` if the
+/// scheduler does not hash. The collision probability is 2^-64. [`order_digest`] covers the order of real servers.
 #[must_use]
 pub fn digest(service: &VirtualService) -> Option<u64> {
-    if !HASHING.contains(&service.spec.scheduler.as_str()) {
+    if !HASH_SCHEDULERS.contains(&service.spec.scheduler.as_str()) {
         return None;
     }
     let mut hash = Fnv1a::new();
@@ -32,7 +34,7 @@ pub fn digest(service: &VirtualService) -> Option<u64> {
     Some(hash.0)
 }
 
-/// A number that two directors share for a service if and only if (but for a chance of 2^-64) they have the same real servers in the same order.
+/// Returns a hash of the real servers and their order for comparing directors. The collision probability is 2^-64.
 #[must_use]
 pub fn order_digest(order: &[SocketAddr]) -> u64 {
     let mut hash = Fnv1a::new();
@@ -43,70 +45,81 @@ pub fn order_digest(order: &[SocketAddr]) -> u64 {
     hash.0
 }
 
-/// Which real servers to take out of the kernel and to put back, one after the other, so that those that both lists name are in the order of `wanted`. As
-/// few as it takes.
+/// Returns the shortest sequence of real servers to remove and re-add so that those in both lists end up in the order
+/// of `desired`.
 ///
 /// ```
-/// # use lvsmesh_core::plan::hash_schedulers::put_back;
+/// # use lvsmesh_core::plan::hash_schedulers::servers_to_reinsert;
 /// let [a, b, c] = [1, 2, 3].map(|last| ([10, 0, 0, last], 80).into());
-/// assert_eq!(put_back(&[c, a, b], &[a, b, c]), [b, a], "c stays: a and b come before it, a last");
-/// assert!(put_back(&[a, b, c], &[a, b, c]).is_empty());
+/// assert_eq!(servers_to_reinsert(&[c, a, b], &[a, b, c]), [b, a], "c stays, and a is re-added last");
+/// assert!(servers_to_reinsert(&[a, b, c], &[a, b, c]).is_empty());
 /// ```
 #[must_use]
-pub fn put_back(now: &[SocketAddr], wanted: &[SocketAddr]) -> Vec<SocketAddr> {
-    let places: BTreeMap<&SocketAddr, usize> = now.iter().zip(0..).collect();
-    // What stays is the longest end of `wanted` that is already in order.
-    let mut after = now.len();
-    let known = wanted.iter().rev().filter_map(|at| Some((at, *places.get(at)?)));
-    known
-        .skip_while(|(_, place)| {
-            let stays = *place < after;
-            after = *place;
-            stays
+pub fn servers_to_reinsert(current: &[SocketAddr], desired: &[SocketAddr]) -> Vec<SocketAddr> {
+    let positions: BTreeMap<&SocketAddr, usize> = current.iter().zip(0..).collect();
+    // Keep the longest suffix of `desired` that is already in order.
+    let mut next_position = current.len();
+    let common =
+        desired.iter().rev().filter_map(|address| Some((address, *positions.get(address)?)));
+    common
+        .skip_while(|(_, position)| {
+            let is_in_order = *position < next_position;
+            next_position = *position;
+            is_in_order
         })
-        .map(|(at, _)| *at)
+        .map(|(address, _)| *address)
         .collect()
 }
 
-/// The weights that `mh` hashes real servers of weight 0 by, as far as this agent has written them.
+/// Tracks the resting weights that this agent has written. A resting weight is the weight that `mh` hashes with for a
+/// real server of weight 0.
 ///
-/// The kernel goes by the last weight other than 0, which is none for a real server that was added with 0. Directors with different histories would hash
-/// differently.
+/// The kernel uses the last non-zero weight, and a real server that was added with weight 0 has none. Without resting
+/// weights, directors with different histories would hash differently.
 #[derive(Clone, Debug, Default)]
-pub struct Resting(BTreeMap<ServiceKey, BTreeMap<SocketAddr, u32>>);
+pub struct RestingWeights(BTreeMap<ServiceKey, BTreeMap<SocketAddr, u32>>);
 
-impl Resting {
-    /// What must follow the operations that turn `have` into `want`: each resting weight that the kernel may lack, and 0 again. Takes them for done.
-    pub fn due(
+impl RestingWeights {
+    /// Returns the actions to run after the operations that turn `observed` into `desired`: write each resting weight
+    /// that the kernel may lack, then 0 again. Records those weights as written.
+    pub fn take_due_actions(
         &mut self,
         key: ServiceKey,
-        have: Option<&VirtualService>,
-        want: Option<&VirtualService>,
+        observed: Option<&VirtualService>,
+        desired: Option<&VirtualService>,
     ) -> Vec<TableAction> {
-        let known = self.0.remove(&key).unwrap_or_default();
-        let Some(want) = want.filter(|want| !want.resting.is_empty()) else { return Vec::new() };
+        let written = self.0.remove(&key).unwrap_or_default();
+        let Some(desired) = desired.filter(|desired| !desired.resting.is_empty()) else {
+            return Vec::new();
+        };
         let mut actions = Vec::new();
-        for (at, &weight) in &want.resting {
-            let last = match have.and_then(|have| have.destinations.get(at)) {
-                Some(Destination { weight: 0, .. }) => known.get(at).copied(),
-                there => there.map(|it| it.weight),
-            };
-            if let Some(&idle) = want.destinations.get(at).filter(|_| last != Some(weight)) {
+        for (address, &weight) in &desired.resting {
+            let last_nonzero_weight =
+                match observed.and_then(|observed| observed.destinations.get(address)) {
+                    Some(Destination { weight: 0, .. }) => written.get(address).copied(),
+                    destination => destination.map(|it| it.weight),
+                };
+            if let Some(&zero_weight) =
+                desired.destinations.get(address).filter(|_| last_nonzero_weight != Some(weight))
+            {
                 actions.extend(
-                    [Destination { weight, ..idle }, idle]
-                        .map(|it| TableAction::SetDestination(key, *at, it)),
+                    [Destination { weight, ..zero_weight }, zero_weight]
+                        .map(|it| TableAction::SetDestination(key, *address, it)),
                 );
             }
         }
-        self.0.insert(key, want.resting.clone());
+        self.0.insert(key, desired.resting.clone());
         actions
     }
 
-    /// The kernel may not have what was written.
+    /// Clears the record, for when the kernel may have lost the written weights.
     pub fn forget(&mut self) {
         self.0.clear();
     }
 }
+
+#[doc(hidden)]
+pub use {RestingWeights as Resting, servers_to_reinsert as put_back};
 
 #[cfg(test)]
 mod tests {
@@ -115,7 +128,7 @@ mod tests {
     use super::*;
     use crate::plan::{Destination, Method, ServiceSpec};
 
-    fn service(scheduler: &str, servers: &[(u8, u32)]) -> VirtualService {
+    fn virtual_service(scheduler: &str, servers: &[(u8, u32)]) -> VirtualService {
         let spec = ServiceSpec {
             scheduler: scheduler.into(),
             flags: 0x10,
@@ -133,23 +146,31 @@ mod tests {
     }
 
     #[test]
-    fn equal_services_choose_equally_and_others_show() {
-        let one = digest(&service("mh", &[(1, 1), (2, 3)]));
-        assert!(one.is_some());
-        assert_eq!(one, digest(&service("mh", &[(2, 3), (1, 1)])), "in whatever order");
+    fn digest_matches_only_for_equal_hash_services() {
+        let reference = digest(&virtual_service("mh", &[(1, 1), (2, 3)]));
+        assert!(reference.is_some());
+        assert_eq!(
+            reference,
+            digest(&virtual_service("mh", &[(2, 3), (1, 1)])),
+            "in whatever order"
+        );
         for other in [
-            service("sh", &[(1, 1), (2, 3)]),
-            service("mh", &[(1, 1), (2, 2)]),
-            service("mh", &[(1, 1)]),
-            service("mh", &[(1, 1), (3, 3)]),
+            virtual_service("sh", &[(1, 1), (2, 3)]),
+            virtual_service("mh", &[(1, 1), (2, 2)]),
+            virtual_service("mh", &[(1, 1)]),
+            virtual_service("mh", &[(1, 1), (3, 3)]),
         ] {
-            assert_ne!(one, digest(&other), "{other:?}");
+            assert_ne!(reference, digest(&other), "{other:?}");
         }
-        assert_eq!(digest(&service("wlc", &[(1, 1)])), None, "what it chooses it learns by itself");
+        assert_eq!(
+            digest(&virtual_service("wlc", &[(1, 1)])),
+            None,
+            "what it chooses it learns by itself"
+        );
     }
 
-    /// Some of ten real servers, in any order.
-    fn order() -> impl Strategy<Value = Vec<SocketAddr>> {
+    /// Generates a random subset of ten real servers in random order.
+    fn arb_order() -> impl Strategy<Value = Vec<SocketAddr>> {
         let all: Vec<SocketAddr> = (0..10).map(|last| ([10, 0, 0, last], 80).into()).collect();
         (Just(all).prop_shuffle(), 0..=10_usize)
             .prop_map(|(all, count)| all.into_iter().take(count).collect())
@@ -157,18 +178,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_put_back_brings_the_kernel_into_the_wanted_order(now in order(), wanted in order()) {
-            let mut kernel = now.clone();
-            for at in put_back(&now, &wanted) {
-                kernel.retain(|other| *other != at);
-                kernel.insert(0, at);
+        fn reinserting_servers_produces_desired_order(current in arb_order(), desired in arb_order()) {
+            let mut kernel = current.clone();
+            for address in servers_to_reinsert(&current, &desired) {
+                kernel.retain(|other| *other != address);
+                kernel.insert(0, address);
             }
             let common = |list: &[SocketAddr], other: &[SocketAddr]| -> Vec<SocketAddr> {
-                list.iter().filter(|at| other.contains(at)).copied().collect()
+                list.iter().filter(|address| other.contains(address)).copied().collect()
             };
-            prop_assert_eq!(common(&kernel, &wanted), common(&wanted, &now));
-            prop_assert!(put_back(&kernel, &wanted).is_empty());
-            prop_assert_eq!(order_digest(&now) == order_digest(&wanted), now == wanted);
+            prop_assert_eq!(common(&kernel, &desired), common(&desired, &current));
+            prop_assert!(servers_to_reinsert(&kernel, &desired).is_empty());
+            prop_assert_eq!(order_digest(&current) == order_digest(&desired), current == desired);
         }
     }
 }

@@ -1,24 +1,23 @@
-//! What belongs to IPVS as a whole: timeouts and the synchronisation daemon.
+//! Global IPVS settings: connection timeouts and the sync daemon.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Which connections a timeout is for (`IPVS_CMD_ATTR_TIMEOUT_*`).
+/// Identifies an IPVS connection timeout (`IPVS_CMD_ATTR_TIMEOUT_*`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timeout {
-    /// Established TCP connections. The kernel starts with 900 s.
+    /// Established TCP connections. The kernel's default is 900 s.
     Tcp,
-    /// TCP connections closed by one side. The kernel starts with 120 s.
+    /// TCP connections closed by one side. The kernel's default is 120 s.
     TcpFin,
-    /// UDP. The kernel starts with 300 s.
+    /// UDP flows. The kernel's default is 300 s.
     Udp,
 }
 
 impl Timeout {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Tcp, Self::TcpFin, Self::Udp];
 
-    /// The document's word.
+    /// Returns the timeout's key in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -29,19 +28,17 @@ impl Timeout {
     }
 }
 
-/// How long an idle connection is remembered, in seconds: at most `INT_MAX / HZ`, which is 2147483 where the kernel ticks 1000 times a second.
+/// Idle timeouts of IPVS connections, in seconds. The maximum is `INT_MAX / HZ`, or 2147483 at 1000 Hz.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timeouts {
     /// An established TCP connection.
     pub tcp: u32,
     /// A TCP connection that was closed by one side.
     pub tcp_fin: u32,
-    /// UDP.
     pub udp: u32,
 }
 
 impl Timeouts {
-    /// One of them.
     #[must_use]
     pub const fn get(&self, which: Timeout) -> u32 {
         match which {
@@ -51,7 +48,6 @@ impl Timeouts {
         }
     }
 
-    /// One of them, to be changed.
     pub const fn get_mut(&mut self, which: Timeout) -> &mut u32 {
         match which {
             Timeout::Tcp => &mut self.tcp,
@@ -61,12 +57,12 @@ impl Timeouts {
     }
 }
 
-/// `IP_VS_STATE_*`: which half of the synchronisation a daemon does. One of each may run in a network namespace.
+/// The role of a connection sync daemon (`IP_VS_STATE_*`). A network namespace can run one daemon of each role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SyncRole {
-    /// 1: tells others of this kernel's connections.
+    /// Sends this kernel's connections to other directors (kernel value 1).
     Master,
-    /// 2: takes in what a master tells.
+    /// Receives connections from a master (kernel value 2).
     Backup,
 }
 
@@ -79,36 +75,39 @@ impl std::fmt::Display for SyncRole {
     }
 }
 
-/// A daemon that synchronises connections.
+/// The configuration of an IPVS connection sync daemon.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SyncDaemon {
-    /// Which half.
     pub role: SyncRole,
-    /// The interface whose multicast it uses; at most 15 bytes.
+    /// The multicast interface. At most 15 bytes.
     pub interface: String,
-    /// 0 to 255. A backup takes what comes with its own id, and everything if its own is 0.
+    /// The sync ID, 0 to 255. A backup accepts only messages with its own ID, or all messages if its ID is 0.
     pub sync_id: u32,
-    /// Bytes of one message. To start: 0 lets the kernel choose (1472 for a master on IPv4, for a backup by the interface's MTU), and what is
-    /// too little or too much it raises or lowers. As listed: what it chose; 0 from kernels before Linux 4.3, which do not say.
+    /// Maximum message size in bytes. When starting a daemon, 0 lets the kernel choose (1472 for an IPv4 master, based
+    /// on the MTU for a backup), and the kernel clamps other values. A listed daemon has the effective value, or 0
+    /// before Linux 4.3.
     pub max_length: u16,
-    /// The multicast group. To start: `None` is 224.0.0.81, and kernels before Linux 4.3 know no other. As listed: `None` only from those.
+    /// The multicast group. When starting a daemon, `None` selects 224.0.0.81, the only group before Linux 4.3. A
+    /// listed daemon has `None` only before Linux 4.3.
     pub group: Option<IpAddr>,
-    /// UDP port. To start: 0 is 8848. As listed: 0 only from kernels before Linux 4.3.
+    /// UDP port. When starting a daemon, 0 selects 8848. A listed daemon has 0 only before Linux 4.3.
     pub port: u16,
-    /// Hops. To start: 0 is 1. As listed: 0 only from kernels before Linux 4.3.
+    /// Multicast TTL. When starting a daemon, 0 selects 1. A listed daemon has 0 only before Linux 4.3.
     pub ttl: u8,
 }
 
 impl SyncDaemon {
-    /// Whether a running daemon does what this one is to do. The length is left out: the kernel fits it to the interface.
-    pub(super) fn is_served_by(&self, running: &Self) -> bool {
-        let same = |wanted: &Self| Self { max_length: running.max_length, ..wanted.clone() };
-        *running == same(self)
+    /// Whether the `running` daemon has this configuration. Ignores `max_length`, which the kernel adjusts to the
+    /// interface.
+    pub(super) fn matches_running(&self, running: &Self) -> bool {
+        let with_running_length =
+            |desired: &Self| Self { max_length: running.max_length, ..desired.clone() };
+        *running == with_running_length(self)
     }
 }
 
 impl std::fmt::Display for SyncDaemon {
-    /// `backup on eth0, id 7, 224.0.0.81 port 8848`.
+    /// Formats the daemon as `backup on eth0, id 7, 224.0.0.81 port 8848`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} on {}, id {}", self.role, self.interface, self.sync_id)?;
         if let Some(group) = self.group {
@@ -118,28 +117,29 @@ impl std::fmt::Display for SyncDaemon {
     }
 }
 
-/// What was read of IPVS as a whole.
+/// The global IPVS settings observed in the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Globals {
-    /// All three; 0 for those of a protocol that the kernel's IPVS was built without.
+    /// The current timeouts. A timeout is 0 if the kernel's IPVS was built without its protocol.
     pub timeouts: Timeouts,
     /// The running daemons, at most one of each role.
     pub daemons: Vec<SyncDaemon>,
 }
 
-/// What is wanted of IPVS as a whole.
+/// The desired global IPVS settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WantedGlobals {
-    /// Timeouts in seconds; what is not named stays as it is.
+    /// Timeouts in seconds. Unlisted timeouts are left as they are.
     pub timeouts: BTreeMap<Timeout, u32>,
-    /// The daemon that is to run; `None`: none of ours.
+    /// The sync daemon to run, or `None` if lvsmesh should run none.
     pub daemon: Option<SyncDaemon>,
-    /// It runs in both roles, because every director has connections of its own.
+    /// Whether to run the daemon as both master and backup. Routed VIPs need this, because every director then has its
+    /// own connections.
     pub both_roles: bool,
 }
 
 impl WantedGlobals {
-    /// The daemons that are to run.
+    /// Returns the daemons to run.
     pub(super) fn daemons(&self) -> Vec<SyncDaemon> {
         let Some(daemon) = &self.daemon else { return Vec::new() };
         let roles = [SyncRole::Master, SyncRole::Backup]

@@ -1,23 +1,21 @@
-//! An IPVS table as the kernel has it.
+//! The kernel's representation of an IPVS table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use crate::model::{Encapsulation, Protocol, TunnelChecksum};
 
-/// Services with their destinations.
+/// An IPVS table: services with their destinations.
 pub type Table = BTreeMap<ServiceKey, VirtualService>;
 
-/// What identifies a virtual service. Ordered as ipvsadm lists: by address first, marks last.
+/// Identifies a virtual service. Sorts like ipvsadm's listing: address services first, firewall marks last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ServiceKey {
     /// Protocol, address and port.
     Address {
-        /// Transport protocol.
         protocol: Protocol,
-        /// Virtual address.
         address: IpAddr,
-        /// Port; 0 means every port, with persistence only.
+        /// The port. 0 matches all ports and requires persistence.
         port: u16,
     },
     /// A firewall mark.
@@ -30,7 +28,7 @@ pub enum ServiceKey {
 }
 
 impl std::fmt::Display for ServiceKey {
-    /// `tcp 192.0.2.1:80`, `fwmark 7`, `fwmark 7 ipv6`.
+    /// Formats the key as `tcp 192.0.2.1:80`, `fwmark 7` or `fwmark 7 ipv6`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match *self {
             Self::Address { protocol, address, port } => {
@@ -50,13 +48,14 @@ impl std::fmt::Display for ServiceKey {
 /// Settings of a virtual service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServiceSpec {
-    /// Scheduler's name.
     pub scheduler: String,
-    /// `IP_VS_SVC_F_*` without `HASHED` (0x2): 0x1 persistent, 0x4 one packet, 0x8, 0x10, 0x20 the scheduler's.
+    /// `IP_VS_SVC_F_*` flags without `HASHED` (0x2): 0x1 is persistent, 0x4 is one-packet, and 0x8, 0x10 and 0x20 are
+    /// scheduler-specific.
     pub flags: u32,
     /// Persistence timeout in seconds; 0 without persistence.
     pub timeout: u32,
-    /// Persistence granularity: an IPv4 mask in host order (`0xffff_ffff`: each client by itself), or an IPv6 prefix length (128).
+    /// Persistence granularity: an IPv4 mask in host byte order or an IPv6 prefix length. `0xffff_ffff` and 128 mean
+    /// per client.
     pub netmask: u32,
     /// Persistence engine (`sip`).
     pub engine: Option<String>,
@@ -85,42 +84,41 @@ impl std::fmt::Display for ServiceSpec {
     }
 }
 
-/// A virtual service.
+/// An IPVS virtual service with its real servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VirtualService {
-    /// Its settings.
     pub spec: ServiceSpec,
-    /// Its real servers as the kernel has them.
     pub destinations: BTreeMap<SocketAddr, Destination>,
-    /// For real servers of weight 0 under `mh`: the weight that they are hashed by. No listing of the kernel shows it; see [`super::hash_schedulers::Resting`].
+    /// The weights that `mh` hashes with for real servers of weight 0. The kernel does not report them. See
+    /// [`super::hash_schedulers::RestingWeights`].
     pub resting: BTreeMap<SocketAddr, u32>,
 }
 
-/// A real server as the kernel has it.
+/// The IPVS settings of a real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Destination {
-    /// Weight; 0 gets no new connections.
+    /// The scheduling weight. A real server with weight 0 gets no new connections.
     pub weight: u32,
-    /// How packets reach it.
+    /// The forwarding method.
     pub method: Method,
-    /// No new connections above this many; 0: no limit.
+    /// Upper connection threshold, above which the real server gets no new connections. 0 means no limit.
     pub upper: u32,
-    /// New connections again below this many; 0: three quarters of `upper`.
+    /// Lower connection threshold, below which new connections resume. 0 means three quarters of `upper`.
     pub lower: u32,
 }
 
 /// `IP_VS_CONN_F_*` forwarding methods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Method {
-    /// 0: address translation; ipvsadm prints `Masq`.
+    /// NAT (0). ipvsadm prints `Masq`.
     Masq,
-    /// 1: this machine; `Local`.
+    /// Local delivery (1). ipvsadm prints `Local`.
     Local,
-    /// 2: `Tunnel`.
+    /// Tunnelling (2). ipvsadm prints `Tunnel`.
     Tunnel(Encapsulation),
-    /// 3: direct routing; `Route`.
+    /// Direct routing (3). ipvsadm prints `Route`.
     Route,
-    /// 4: `Bypass`.
+    /// Bypass (4). ipvsadm prints `Bypass`.
     Bypass,
 }
 
@@ -140,15 +138,15 @@ impl std::fmt::Display for Method {
             Self::Masq => "masq",
             Self::Local => "local",
             Self::Tunnel(Encapsulation::Ipip) => "tunnel",
-            Self::Tunnel(encapsulation) => return tunnel(f, *encapsulation),
+            Self::Tunnel(encapsulation) => return fmt_tunnel(f, *encapsulation),
             Self::Route => "route",
             Self::Bypass => "bypass",
         })
     }
 }
 
-/// `tunnel gue port 6080`, `tunnel gre csum`.
-fn tunnel(f: &mut std::fmt::Formatter<'_>, encapsulation: Encapsulation) -> std::fmt::Result {
+/// Formats a tunnel method, such as `tunnel gue port 6080` or `tunnel gre csum`.
+fn fmt_tunnel(f: &mut std::fmt::Formatter<'_>, encapsulation: Encapsulation) -> std::fmt::Result {
     write!(f, "tunnel {}", encapsulation.name())?;
     let checksum = match encapsulation {
         Encapsulation::Ipip => TunnelChecksum::None,
@@ -161,7 +159,7 @@ fn tunnel(f: &mut std::fmt::Formatter<'_>, encapsulation: Encapsulation) -> std:
     if checksum == TunnelChecksum::None { Ok(()) } else { write!(f, " {}", checksum.name()) }
 }
 
-/// What the kernel counts for a destination.
+/// The kernel's connection counters for a destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Connections in an active state.
@@ -174,20 +172,19 @@ pub struct Counters {
     pub connections: u64,
 }
 
-/// Which services of a table something is about.
+/// A selection of the services in an IPVS table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// All of them.
     All,
-    /// These; there need be none of that key.
+    /// Only the services with these keys. A key need not exist in the table.
     Only(BTreeSet<ServiceKey>),
 }
 
 impl Extent {
-    /// None of them.
+    /// The empty selection.
     pub const NONE: Self = Self::Only(BTreeSet::new());
 
-    /// Takes in another's.
+    /// Extends the selection to include `other`.
     pub fn add(&mut self, other: Self) {
         match (&mut *self, other) {
             (Self::All, _) => {}
@@ -196,7 +193,6 @@ impl Extent {
         }
     }
 
-    /// Whether it names none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::NONE

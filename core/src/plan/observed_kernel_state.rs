@@ -1,46 +1,45 @@
-//! What a machine's kernel has, and what of that is ours.
+//! The observed kernel state, and the record of which parts lvsmesh owns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::addresses_and_sysctls::{Address, Raised, Sysctl};
+use super::addresses_and_sysctls::{Address, SettingChange, Sysctl};
 use super::ipvs_settings::{Globals, SyncDaemon, Timeout};
 use super::ipvs_table::{ServiceKey, Table};
 use super::{firewall_marks, forwarding};
 
-/// What was read from one machine's kernel.
+/// The state read from one machine's kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// The IPVS table; `None` if this kernel has no IPVS, or it was not asked because the node is no director and the owner record
-    /// names no service.
+    /// The IPVS table. `None` if the kernel has no IPVS, or if the table was not read because the node is not a
+    /// director and owns no service.
     pub table: Option<Table>,
     /// Every IPv4 and IPv6 address, by interface.
     pub addresses: BTreeSet<Address>,
     /// Values of the sysctls that plans name.
     pub sysctls: BTreeMap<Sysctl, i64>,
-    /// What belongs to IPVS as a whole; `None` if there is no IPVS or it was not asked.
+    /// The global IPVS settings. `None` if the kernel has no IPVS or they were not read.
     pub globals: Option<Globals>,
-    /// Tunnels' ends and ways back.
-    pub paths: forwarding::Seen,
-    /// Firewall marks.
-    pub marks: firewall_marks::Seen,
+    /// Tunnel endpoints and NAT return routes.
+    pub paths: forwarding::ObservedPaths,
+    pub marks: firewall_marks::ObservedMarks,
 }
 
-/// What lvsmesh put into this machine's kernel, as recorded on its disk *before* it was put there.
+/// The ownership record: the kernel objects that lvsmesh manages. Each is recorded on disk *before* it is created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Owned {
-    /// Services, with all their destinations.
+    /// IPVS services, including all their destinations.
     pub services: BTreeSet<ServiceKey>,
-    /// Addresses: interface and address.
+    /// Pairs of interface name and address.
     pub addresses: BTreeSet<(String, IpAddr)>,
     /// Sysctls that were changed.
-    pub sysctls: BTreeMap<Sysctl, Raised>,
+    pub sysctls: BTreeMap<Sysctl, SettingChange>,
     /// IPVS timeouts that were changed, in seconds.
-    pub timeouts: BTreeMap<Timeout, Raised>,
-    /// Synchronisation daemons that were started, as they were asked for.
+    pub timeouts: BTreeMap<Timeout, SettingChange>,
+    /// Sync daemons that lvsmesh started, with the requested settings.
     pub daemons: BTreeSet<SyncDaemon>,
-    /// Tunnels' ends and ways back.
-    pub paths: forwarding::Ours,
-    /// The nftables table of marks.
+    /// Tunnel endpoints and NAT return routes.
+    pub paths: forwarding::OwnedPaths,
+    /// Whether lvsmesh owns the nftables table of firewall marks.
     pub marks: bool,
 }

@@ -1,31 +1,32 @@
-//! A saved IPVS table and the one that is there give operations that bring back what is missing.
+//! Computes the operations that restore missing entries from a saved IPVS table.
 
 use std::collections::BTreeSet;
 
 use super::action::TableAction;
 use super::ipvs_table::{ServiceKey, Table};
 
-/// What restoring has to do, and what it leaves as it is.
+/// The actions that restore a saved table, and a summary of the entries left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restoration {
-    /// What is missing, each service before its destinations.
+    /// Actions that add the missing entries, each service before its destinations.
     pub actions: Vec<TableAction>,
-    /// Services and destinations that stand exactly as they were saved.
+    /// Number of services and destinations that already match the saved table.
     pub standing: usize,
-    /// What is not restored, one line each: what stands with other settings, and lvsmesh's own services, which follow the desired state.
+    /// One line per entry that is not restored, because it exists with other settings or because lvsmesh manages the
+    /// service.
     pub kept: Vec<String>,
 }
 
-/// Lists the operations that add what `saved` has and `observed` lacks. Nothing is changed and nothing removed, and no service of `ours` is
-/// touched: what somebody else has put there since, or lvsmesh wants there, stands.
+/// Lists the actions that add the entries of `saved` that `observed` lacks. Never changes or removes an existing entry,
+/// and never touches a service in `owned`.
 #[must_use]
-pub fn restore(observed: &Table, saved: &Table, ours: &BTreeSet<ServiceKey>) -> Restoration {
+pub fn restore(observed: &Table, saved: &Table, owned: &BTreeSet<ServiceKey>) -> Restoration {
     let mut out = Restoration::default();
-    for (&key, wanted) in saved {
-        let found = observed.get(&key);
-        if ours.contains(&key) {
-            if found == Some(wanted) {
-                out.standing += 1 + wanted.destinations.len();
+    for (&key, saved_service) in saved {
+        let existing = observed.get(&key);
+        if owned.contains(&key) {
+            if existing == Some(saved_service) {
+                out.standing += 1 + saved_service.destinations.len();
             } else {
                 out.kept.push(format!(
                     "{key}: managed by lvsmesh, so it follows the document and was not restored"
@@ -33,20 +34,20 @@ pub fn restore(observed: &Table, saved: &Table, ours: &BTreeSet<ServiceKey>) -> 
             }
             continue;
         }
-        match found {
-            None => out.actions.push(TableAction::AddService(key, wanted.spec.clone())),
-            Some(found) if found.spec == wanted.spec => out.standing += 1,
-            Some(found) => out.kept.push(format!(
+        match existing {
+            None => out.actions.push(TableAction::AddService(key, saved_service.spec.clone())),
+            Some(existing) if existing.spec == saved_service.spec => out.standing += 1,
+            Some(existing) => out.kept.push(format!(
                 "{key}: the kernel has `{}`, but the file has `{}`",
-                found.spec, wanted.spec
+                existing.spec, saved_service.spec
             )),
         }
-        for (&real, settings) in &wanted.destinations {
-            match found.and_then(|found| found.destinations.get(&real)) {
-                None => out.actions.push(TableAction::AddDestination(key, real, *settings)),
-                Some(found) if found == settings => out.standing += 1,
-                Some(found) => out.kept.push(format!(
-                    "{real} of {key}: the kernel has `{found}`, but the file has `{settings}`"
+        for (&address, settings) in &saved_service.destinations {
+            match existing.and_then(|existing| existing.destinations.get(&address)) {
+                None => out.actions.push(TableAction::AddDestination(key, address, *settings)),
+                Some(existing) if existing == settings => out.standing += 1,
+                Some(existing) => out.kept.push(format!(
+                    "{address} of {key}: the kernel has `{existing}`, but the file has `{settings}`"
                 )),
             }
         }
@@ -63,20 +64,20 @@ mod tests {
     use crate::model::Protocol;
     use crate::plan::{Destination, Method, ServiceSpec, VirtualService};
 
-    fn key(port: u16) -> ServiceKey {
+    fn service_key(port: u16) -> ServiceKey {
         let address = "192.0.2.9".parse().unwrap();
         ServiceKey::Address { protocol: Protocol::Tcp, address, port }
     }
 
-    fn real(last: u8) -> SocketAddr {
+    fn real_server_addr(last: u8) -> SocketAddr {
         SocketAddr::new([198, 51, 100, last].into(), 80)
     }
 
-    fn routed(weight: u32) -> Destination {
+    fn dr_destination(weight: u32) -> Destination {
         Destination { weight, method: Method::Route, upper: 0, lower: 0 }
     }
 
-    fn service(scheduler: &str, reals: &[(u8, u32)]) -> VirtualService {
+    fn virtual_service(scheduler: &str, real_servers: &[(u8, u32)]) -> VirtualService {
         VirtualService {
             spec: ServiceSpec {
                 scheduler: scheduler.into(),
@@ -85,26 +86,26 @@ mod tests {
                 netmask: u32::MAX,
                 engine: None,
             },
-            destinations: reals
+            destinations: real_servers
                 .iter()
-                .map(|&(last, weight)| (real(last), routed(weight)))
+                .map(|&(last, weight)| (real_server_addr(last), dr_destination(weight)))
                 .collect(),
             resting: [].into(),
         }
     }
 
     #[test]
-    fn what_is_missing_is_added_and_a_second_time_there_is_nothing_to_do() {
+    fn restore_adds_missing_entries_and_is_idempotent() {
         let saved = Table::from([
-            (key(80), service("rr", &[(1, 3), (2, 0)])),
-            (key(81), service("wlc", &[(1, 1)])),
+            (service_key(80), virtual_service("rr", &[(1, 3), (2, 0)])),
+            (service_key(81), virtual_service("wlc", &[(1, 1)])),
         ]);
-        let observed = Table::from([(key(80), service("rr", &[(1, 3), (7, 7)]))]);
+        let observed = Table::from([(service_key(80), virtual_service("rr", &[(1, 3), (7, 7)]))]);
         let restoration = restore(&observed, &saved, &BTreeSet::new());
         let expected = vec![
-            TableAction::AddDestination(key(80), real(2), routed(0)),
-            TableAction::AddService(key(81), service("wlc", &[]).spec),
-            TableAction::AddDestination(key(81), real(1), routed(1)),
+            TableAction::AddDestination(service_key(80), real_server_addr(2), dr_destination(0)),
+            TableAction::AddService(service_key(81), virtual_service("wlc", &[]).spec),
+            TableAction::AddDestination(service_key(81), real_server_addr(1), dr_destination(1)),
         ];
         assert_eq!(restoration, Restoration { actions: expected, standing: 2, kept: vec![] });
 
@@ -113,9 +114,9 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_otherwise_stays_and_is_told() {
-        let saved = Table::from([(key(80), service("rr", &[(1, 3)]))]);
-        let observed = Table::from([(key(80), service("wlc", &[(1, 5)]))]);
+    fn entries_with_other_settings_are_kept_and_reported() {
+        let saved = Table::from([(service_key(80), virtual_service("rr", &[(1, 3)]))]);
+        let observed = Table::from([(service_key(80), virtual_service("wlc", &[(1, 5)]))]);
         let restoration = restore(&observed, &saved, &BTreeSet::new());
         assert_eq!(restoration.actions, []);
         assert_eq!(
@@ -128,16 +129,20 @@ mod tests {
     }
 
     #[test]
-    fn lvsmeshs_own_services_are_never_touched() {
-        let saved =
-            Table::from([(key(80), service("rr", &[(1, 3)])), (key(81), service("rr", &[(1, 3)]))]);
-        let standing = BTreeMap::from([(key(81), service("rr", &[(1, 3)]))]);
-        for observed in [Table::new(), Table::from([(key(80), service("rr", &[]))])] {
-            let observed = observed.into_iter().chain(standing.clone()).collect();
-            let restoration = restore(&observed, &saved, &BTreeSet::from([key(80), key(81)]));
+    fn managed_services_are_never_restored() {
+        let saved = Table::from([
+            (service_key(80), virtual_service("rr", &[(1, 3)])),
+            (service_key(81), virtual_service("rr", &[(1, 3)])),
+        ]);
+        let matching = BTreeMap::from([(service_key(81), virtual_service("rr", &[(1, 3)]))]);
+        for observed in [Table::new(), Table::from([(service_key(80), virtual_service("rr", &[]))])]
+        {
+            let observed = observed.into_iter().chain(matching.clone()).collect();
+            let restoration =
+                restore(&observed, &saved, &BTreeSet::from([service_key(80), service_key(81)]));
             let kept = vec![format!(
                 "{}: managed by lvsmesh, so it follows the document and was not restored",
-                key(80)
+                service_key(80)
             )];
             let expected = Restoration { actions: vec![], standing: 2, kept };
             assert_eq!(restoration, expected, "{observed:?}");

@@ -4,10 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::auto_rollback::{Countdown, CountdownAction};
-use crate::command::{Command, ConfirmationUpdate, Outcome, Place, SlowStartStep};
+use crate::change_preview::ProjectedState;
+use crate::change_trace::Offset;
+use crate::command::{Command, ConfirmationUpdate, Outcome, Place, Rejection, SlowStartStep};
 use crate::director_ranking::{Criterion, Damping};
 use crate::failback::{Machine, Observation, Sample, Verdict};
 use crate::failover::{Posture, Rival};
+use crate::kernel_planner::{Change, ServiceView, SorryView};
 use crate::lease::{Span, Timing};
 use crate::model::ipvs::Setting;
 use crate::model::{
@@ -15,6 +18,8 @@ use crate::model::{
     Registry, Scheduler, SchedulerFlag, Sorry, Vip,
 };
 use crate::pki::join_tokens::JoinTokens;
+use crate::plan::hash_schedulers::RestingWeights;
+use crate::plan::{Action, Failed, ServiceKey, TableAction, VirtualService};
 use crate::state::{
     AuditLog, EarlierRevision, Events, History, IdempotencyCache, Inconsistent, Journal,
     PendingChange, RecordedRoute, ReportedState, Revision, Routes, State,
@@ -41,6 +46,20 @@ impl Countdown {
 impl CountdownAction {
     pub fn fate(self, author: String, unix_ms: u64) -> ConfirmationUpdate {
         self.into_update(author, unix_ms)
+    }
+}
+
+#[doc(hidden)]
+impl ProjectedState {
+    pub fn of(state: &State, command: Option<Command>) -> Result<Self, Rejection> {
+        Self::new(state, command)
+    }
+}
+
+#[doc(hidden)]
+impl Offset {
+    pub const fn is_known(self) -> bool {
+        self.is_significant()
     }
 }
 
@@ -112,6 +131,20 @@ impl Posture {
         voter_count: usize,
     ) -> TakeoverPolicy {
         self.takeover_policy(group, configured, has_arbiters, voter_count)
+    }
+}
+
+#[doc(hidden)]
+impl ServiceView {
+    pub fn stand_in(&self) -> Option<&SorryView> {
+        self.active_sorry_pool()
+    }
+}
+
+#[doc(hidden)]
+impl Change {
+    pub fn and(&mut self, later: Self) {
+        self.merge(later)
     }
 }
 
@@ -212,6 +245,25 @@ impl Registry {
 impl Vip {
     pub fn written(&self, address: IpAddr) -> String {
         self.format_address(address)
+    }
+}
+
+#[doc(hidden)]
+impl<'a> Failed<'a> {
+    pub fn note(&mut self, action: &'a Action) {
+        self.record(action)
+    }
+}
+
+#[doc(hidden)]
+impl RestingWeights {
+    pub fn due(
+        &mut self,
+        key: ServiceKey,
+        observed: Option<&VirtualService>,
+        desired: Option<&VirtualService>,
+    ) -> Vec<TableAction> {
+        self.take_due_actions(key, observed, desired)
     }
 }
 

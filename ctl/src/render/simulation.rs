@@ -31,7 +31,7 @@ pub(crate) fn table(made: &Simulation) -> String {
     }
     let mut rows: Vec<[String; 3]> = Vec::new();
     for service in services {
-        let instead = service.stand_in().map(|it| format!("on sorry pool {}", it.pool));
+        let instead = service.active_sorry_pool().map(|it| format!("on sorry pool {}", it.pool));
         let ready = format!("{}/{} ready", service.ready(), service.real_servers.len());
         rows.push([service.name.clone(), ready, instead.unwrap_or_default()]);
         rows.extend(service.real_servers.iter().map(|real| {

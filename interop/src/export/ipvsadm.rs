@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
-use lvsmesh_core::kernel_planner::place;
+use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{Document, Listen, NodeId, PoolSource, Role};
 use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
@@ -64,5 +64,5 @@ pub fn table(document: &Document) -> Table {
             unix_ms: 0,
         }),
     );
-    place(&state, NodeId(1), true).table
+    plan_node(&state, NodeId(1), true).table
 }

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
-use lvsmesh_core::kernel_planner::place;
+use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Encapsulation, Fleet, Forwarding, Listen, Marking, NodeId,
     Pool, PortRange, Protocol, RealServer, Role, Scheduler, Service, Vip, Vrrp, VrrpVersion,
@@ -320,7 +320,7 @@ impl Site {
     }
 
     fn plan(&self, number: usize, holding: bool) -> NodePlan {
-        place(&self.state, id(number), holding)
+        plan_node(&self.state, id(number), holding)
     }
 
     /// Does what an agent's rounds do: observe, plan, perform, read back, report; a second time if the first has made something possible.

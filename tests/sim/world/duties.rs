@@ -195,7 +195,7 @@ impl World {
         if is_down(&view) != down && local && (overdue || pending || !commits) {
             tasks.journal.push(&state, &mut view, 0, result(down));
         }
-        let table = kernel_planner::place(&view, id, true).table;
+        let table = kernel_planner::plan_node(&view, id, true).table;
         tasks.forwards = table.values().any(|service| service.destinations.contains_key(&CHECKED));
 
         let first = tasks.journal.first().map(|first| first.command.clone());

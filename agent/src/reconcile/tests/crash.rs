@@ -67,7 +67,7 @@ async fn whoever_starts_after_a_crash_anywhere_in_a_plan_finishes_it() {
 impl Machine {
     fn planned(&self, tenure: Tenure) -> std::collections::BTreeSet<ServiceKey> {
         let holding = tenure != Tenure::None;
-        let plan = lvsmesh_core::kernel_planner::place(&self.fleet.state, self.own, holding);
+        let plan = lvsmesh_core::kernel_planner::plan_node(&self.fleet.state, self.own, holding);
         plan.table.into_keys().collect()
     }
 }

@@ -1,143 +1,153 @@
-//! What is said to hold a real server back is what does.
+//! Tests that weight explanations match the planned IPVS table.
 
 use super::*;
 use crate::command::AuditRecord;
 use crate::health::Unhealthy;
 
-/// Chains say of each real server what the table of `lvs-1` has, and that table is the plan's.
+/// Asserts that the weight explanations match the planned IPVS table of `lvs-1`.
 #[track_caller]
-pub(super) fn agree(state: &State, holding: bool) {
-    let plan = place(state, LVS_1, holding);
-    let mut wanted = Table::new();
+pub(super) fn assert_explanations_match_plan(state: &State, is_holder: bool) {
+    let plan = plan_node(state, LVS_1, is_holder);
+    let mut desired = Table::new();
     for service in &state.document().services {
-        let table = super::wanted(state, &service.name, LVS_1, holding);
-        let pools = chains(state, &service.name).unwrap();
-        let of = |at: SocketAddr| {
-            let behind = table.values().map(move |service| service.destinations.get(&at));
-            behind.map(|destination| destination.map_or(0, |it| it.weight))
+        let table = desired_service_table(state, &service.name, LVS_1, is_holder);
+        let pools = explain_weights(state, &service.name).unwrap();
+        let weights_of = |address: SocketAddr| {
+            let destinations =
+                table.values().map(move |service| service.destinations.get(&address));
+            destinations.map(|destination| destination.map_or(0, |it| it.weight))
         };
         for chain in pools.iter().flat_map(|pool| &pool.real_servers) {
-            let held = chain.links.iter().any(|link| link.holds_back);
-            assert_eq!(chain.weight.unwrap_or(0) == 0, held, "{}: {chain:#?}", service.name);
+            let is_blocked = chain.links.iter().any(|link| link.holds_back);
+            assert_eq!(chain.weight.unwrap_or(0) == 0, is_blocked, "{}: {chain:#?}", service.name);
             let all = pools.iter().flat_map(|pool| &pool.real_servers);
-            let twice = all.filter(|other| other.address == chain.address).count() > 1;
-            let said = match held {
-                false => of(chain.address).any(|weight| weight > 0),
-                true => twice || of(chain.address).any(|weight| weight == 0) || table.is_empty(),
+            let is_in_several_pools =
+                all.filter(|other| other.address == chain.address).count() > 1;
+            let matches_table = match is_blocked {
+                false => weights_of(chain.address).any(|weight| weight > 0),
+                true => {
+                    is_in_several_pools
+                        || weights_of(chain.address).any(|weight| weight == 0)
+                        || table.is_empty()
+                }
             };
-            assert!(said, "{}: {chain:#?} and {table:#?}", service.name);
+            assert!(matches_table, "{}: {chain:#?} and {table:#?}", service.name);
         }
-        wanted.extend(table);
+        desired.extend(table);
     }
     if state.member(LVS_1).is_some() {
-        assert_eq!(wanted, plan.table);
+        assert_eq!(desired, plan.table);
     }
 }
 
-/// Links that hold each real server of `web` back, by the last byte of its address.
-fn held(fleet: &Fleet3) -> Vec<(u8, Vec<String>)> {
-    agree(&fleet.state, false);
-    let pools = chains(&fleet.state, "web").unwrap();
-    let last = |at: SocketAddr| match at.ip() {
+/// Returns the steps that block traffic to each real server of `web`, keyed by the last octet of its address.
+fn blocking_reasons(fleet: &TestFleet) -> Vec<(u8, Vec<String>)> {
+    assert_explanations_match_plan(&fleet.state, false);
+    let pools = explain_weights(&fleet.state, "web").unwrap();
+    let last_octet = |socket_addr: SocketAddr| match socket_addr.ip() {
         IpAddr::V4(address) => address.octets()[3],
-        IpAddr::V6(_) => panic!("{at} is IPv6"),
+        IpAddr::V6(_) => panic!("{socket_addr} is IPv6"),
     };
-    let told = |link: &Link| format!("{}: {}; {}", link.name, link.what, link.remedy);
-    let held = |chain: &Chain| {
+    let format_link =
+        |link: &ExplanationStep| format!("{}: {}; {}", link.name, link.what, link.remedy);
+    let to_entry = |chain: &WeightExplanation| {
         let links = chain.links.iter().filter(|link| link.holds_back);
-        (last(chain.address), links.map(told).collect())
+        (last_octet(chain.address), links.map(format_link).collect())
     };
-    pools.iter().flat_map(|pool| &pool.real_servers).map(held).collect()
+    pools.iter().flat_map(|pool| &pool.real_servers).map(to_entry).collect()
 }
 
 #[test]
-fn each_link_that_holds_traffic_back_is_named_with_what_to_do() {
-    let web_1 = |happen: fn(&mut Fleet3)| {
-        let mut fleet = Fleet3::ready(reference());
-        happen(&mut fleet);
-        let held = held(&fleet);
-        assert_eq!(held[1], (102, vec![]), "the other one serves");
-        held[0].1.join("\n")
+fn each_blocking_step_is_reported_with_its_remedy() {
+    let web_1_reasons_after = |action: fn(&mut TestFleet)| {
+        let mut fleet = TestFleet::with_ready_nodes(reference_document());
+        action(&mut fleet);
+        let reasons = blocking_reasons(&fleet);
+        assert_eq!(reasons[1], (102, vec![]), "the other one serves");
+        reasons[0].1.join("\n")
     };
     #[rustfmt::skip]
-    let cases: [(Happen, &str); 7] = [
+    let cases: [(FleetAction, &str); 7] = [
         (|_| {},                                "") ,
-        (|fleet| fleet.drain(3, true),          "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`"),
-        (|fleet| fleet.check(3, Some("refused")), "check: tcp: refused; check why 192.168.3.3:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
+        (|fleet| fleet.set_drained(3, true),          "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`"),
+        (|fleet| fleet.report_health(3, Some("refused")), "check: tcp: refused; check why 192.168.3.3:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
         (|fleet| {
-            let mut document = reference();
+            let mut document = reference_document();
             document.pools[0].checks[0].by = By::Agent;
-            fleet.apply(document);
+            fleet.apply_document(document);
             let fault = Some(Unhealthy::FailedOnAgent("its agent: refused".into()));
-            fleet.run(Command::Health(vec![HealthChange { pool: "web".into(), real_server: rs(3, 1).socket_addr(), fault }]));
+            fleet.run_command(Command::Health(vec![HealthChange { pool: "web".into(), real_server: real_server_at(3, 1).socket_addr(), fault }]));
         },                                      "check: tcp by its agent: its agent: refused; check why 192.168.3.3:80 does not respond to its agent; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
-        (|fleet| fleet.confirm(WEB_1, Some("VIP 192.168.3.100 not on lo")), "agent: web-1: VIP 192.168.3.100 not on lo; diagnose it with `lvsctl doctor web-1`"),
+        (|fleet| fleet.report_readiness(WEB_1, Some("VIP 192.168.3.100 not on lo")), "agent: web-1: VIP 192.168.3.100 not on lo; diagnose it with `lvsctl doctor web-1`"),
         (|fleet| {
-            let mut document = reference();
-            document.pools[0].source = PoolSource::Listed(vec![rs(3, 0), rs(102, 3)]);
-            fleet.apply(document);
+            let mut document = reference_document();
+            document.pools[0].source = PoolSource::Listed(vec![real_server_at(3, 0), real_server_at(102, 3)]);
+            fleet.apply_document(document);
         },                                      "weight: 0, from the document; change it with `lvsctl realserver set 192.168.3.3:80 --weight N`"),
         (|fleet| {
-            fleet.check(3, Some("refused"));
-            fleet.drain(3, true);
+            fleet.report_health(3, Some("refused"));
+            fleet.set_drained(3, true);
         },                                      "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`\ncheck: tcp: refused; check why 192.168.3.3:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
     ];
-    for (happen, expected) in cases {
-        assert_eq!(web_1(happen), expected);
+    for (action, expected) in cases {
+        assert_eq!(web_1_reasons_after(action), expected);
     }
-    assert_eq!(chains(&Fleet3::ready(reference()).state, "wbe"), None);
+    assert_eq!(
+        explain_weights(&TestFleet::with_ready_nodes(reference_document()).state, "wbe"),
+        None
+    );
 }
 
 #[test]
-fn a_pool_that_does_not_serve_says_why() {
-    let mut document = reference();
+fn inactive_pool_is_explained_with_reason() {
+    let mut document = reference_document();
     document.pools[0].sorry = Some(Sorry { quorum: 4, ..Sorry::new("spare") });
-    document.pools.push(pool("spare", &[rs(20, 1)]));
-    let mut fleet = Fleet3::ready(document);
+    document.pools.push(pool("spare", &[real_server_at(20, 1)]));
+    let mut fleet = TestFleet::with_ready_nodes(document);
     assert_eq!(
-        held(&fleet),
+        blocking_reasons(&fleet),
         [
             (3, vec![]),
             (102, vec![]),
             (20, vec!["pool: spare does not serve: pool web is active; ".into()])
         ]
     );
-    fleet.check(102, Some("refused"));
-    let short = "pool web has an available weight of 3, but its quorum needs 4";
-    let pool = format!("pool: web does not serve: {short}; ");
+    fleet.report_health(102, Some("refused"));
+    let shortage = "pool web has an available weight of 3, but its quorum needs 4";
+    let pool = format!("pool: web does not serve: {shortage}; ");
     let check = "check: tcp: refused; check why 192.168.3.102:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.102:80 --up`";
     assert_eq!(
-        held(&fleet),
+        blocking_reasons(&fleet),
         [(3, vec![pool.clone()]), (102, vec![check.into(), pool]), (20, vec![])]
     );
-    let pools = chains(&fleet.state, "web").unwrap();
+    let pools = explain_weights(&fleet.state, "web").unwrap();
     let serving: Vec<_> = pools.iter().map(|it| (it.serves, it.reason.as_str())).collect();
-    assert_eq!(serving, [(false, short), (true, short)]);
+    assert_eq!(serving, [(false, shortage), (true, shortage)]);
 }
 
 #[test]
-fn what_min_healthy_keeps_is_not_held_back() {
-    let mut document = reference();
+fn real_server_kept_by_min_healthy_is_not_blocked() {
+    let mut document = reference_document();
     document.pools[0].min_healthy = 2;
-    let mut fleet = Fleet3::ready(document);
-    fleet.check(3, Some("refused"));
-    assert_eq!(held(&fleet), [(3, vec![]), (102, vec![])]);
-    let pools = chains(&fleet.state, "web").unwrap();
+    let mut fleet = TestFleet::with_ready_nodes(document);
+    fleet.report_health(3, Some("refused"));
+    assert_eq!(blocking_reasons(&fleet), [(3, vec![]), (102, vec![])]);
+    let pools = explain_weights(&fleet.state, "web").unwrap();
     let check = &pools[0].real_servers[0].links[2];
     assert_eq!(check.what, "tcp: refused; kept by min_healthy 2");
 }
 
 #[test]
-fn a_fault_is_told_with_its_beginning() {
-    let mut fleet = Fleet3::ready(reference());
-    // From then on events are remembered.
+fn health_failure_is_reported_with_start_time() {
+    let mut fleet = TestFleet::with_ready_nodes(reference_document());
+    // This command raises the state version to one that records events.
     let (author, what) = ("operator/ann".to_owned(), "failover".to_owned());
     let act = AuditRecord { author, from: String::new(), unix_ms: 1, what, request: String::new() };
-    fleet.run(Command::Asked { act, command: None });
-    let (real_server, fault) = (rs(3, 3).socket_addr(), Some("refused".into()));
+    fleet.run_command(Command::Asked { act, command: None });
+    let (real_server, fault) = (real_server_at(3, 3).socket_addr(), Some("refused".into()));
     let down = Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault }]);
-    fleet.index += 1;
-    assert_eq!(fleet.state.apply_at(fleet.index, 7_200_000, down), Outcome::Noted);
-    let held = held(&fleet).remove(0).1.remove(0);
-    assert!(held.starts_with("check: tcp: refused, since 1970-01-01T02:00:00Z; "), "{held}");
+    fleet.log_index += 1;
+    assert_eq!(fleet.state.apply_at(fleet.log_index, 7_200_000, down), Outcome::Noted);
+    let reason = blocking_reasons(&fleet).remove(0).1.remove(0);
+    assert!(reason.starts_with("check: tcp: refused, since 1970-01-01T02:00:00Z; "), "{reason}");
 }

@@ -1,4 +1,4 @@
-//! Tunnels' ends, ways back, and machines that are director and real server.
+//! Tests for tunnel endpoints, NAT return routes, and machines that are both director and real server.
 
 use super::*;
 use crate::plan::forwarding::TunnelKind;
@@ -7,22 +7,21 @@ fn v6(last: u16) -> IpAddr {
     IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, last])
 }
 
-/// The reference deployment, forwarded in another way.
-fn forwarded(forwarding: Forwarding) -> Document {
-    let mut document = reference();
+fn document_with_forwarding(forwarding: Forwarding) -> Document {
+    let mut document = reference_document();
     document.services[0].forwarding = forwarding;
     document
 }
 
-/// Translated, with an inside VIP for the way back.
-fn translated() -> Document {
-    let mut document = forwarded(Forwarding::Nat);
+/// Builds a NAT document with an inside VIP as the gateway for replies.
+fn nat_document() -> Document {
+    let mut document = document_with_forwarding(Forwarding::Nat);
     document.vips.push(vip("inside", &[200], &[]));
     document.services[0].gateway = Some("inside".into());
     document.pools[0] = Pool {
         source: PoolSource::Listed(vec![
-            RealServer { port: 8080, ..rs(3, 3) },
-            RealServer { port: 8080, ..rs(102, 3) },
+            RealServer { port: 8080, ..real_server_at(3, 3) },
+            RealServer { port: 8080, ..real_server_at(102, 3) },
         ]),
         ..document.pools[0].clone()
     };
@@ -32,7 +31,7 @@ fn translated() -> Document {
 const GUE: Encapsulation = Encapsulation::Gue { port: 6080, checksum: TunnelChecksum::None };
 
 #[test]
-fn each_encapsulation_has_the_device_that_takes_it_out() {
+fn each_encapsulation_gets_matching_tunnel_device() {
     let gre = Encapsulation::Gre { checksum: TunnelChecksum::Csum };
     #[rustfmt::skip]
     let cases = [
@@ -45,56 +44,56 @@ fn each_encapsulation_has_the_device_that_takes_it_out() {
         (gre,                 ip(100), ip(3), TunnelKind::Gre,    "lvs-gre"),
         (gre,                 v6(100), v6(3), TunnelKind::Ip6gre, "lvs-ip6gre"),
     ];
-    for (encapsulation, vip, real, kind, name) in cases {
-        let mut document = forwarded(Forwarding::Tunnel(encapsulation));
+    for (encapsulation, vip, real_address, kind, name) in cases {
+        let mut document = document_with_forwarding(Forwarding::Tunnel(encapsulation));
         document.vips[0].addresses = vec![vip];
         document.pools[0].source =
-            PoolSource::Listed(vec![RealServer { address: real, ..rs(3, 3) }]);
-        let mut fleet = Fleet3::new(reference());
-        fleet.run(Command::Admit(Candidate {
+            PoolSource::Listed(vec![RealServer { address: real_address, ..real_server_at(3, 3) }]);
+        let mut fleet = TestFleet::new(reference_document());
+        fleet.run_command(Command::Admit(Candidate {
             addresses: vec![ip(3), v6(3)],
             ..candidate("web-1", 3, &[Role::RealServer])
         }));
-        fleet.apply(document);
+        fleet.apply_document(document);
         let web = fleet.state.member_by_name("web-1").unwrap().id;
-        let paths = place(&fleet.state, web, false).real_server.paths;
-        let why = format!("{encapsulation:?} of {vip} to {real}");
-        assert_eq!(paths.tunnels.keys().collect::<Vec<_>>(), [name], "{why}");
+        let paths = plan_node(&fleet.state, web, false).real_server.paths;
+        let case = format!("{encapsulation:?} of {vip} to {real_address}");
+        assert_eq!(paths.tunnels.keys().collect::<Vec<_>>(), [name], "{case}");
         let tunnel = paths.tunnels[name];
-        assert_eq!((tunnel.kind, tunnel.local), (kind, real), "{why}");
-        assert_eq!((tunnel.ipv4, tunnel.ipv6), (vip.is_ipv4(), vip.is_ipv6()), "{why}");
-        assert_eq!(tunnel.checksum, encapsulation == gre, "{why}");
-        assert_eq!(paths.ports.len(), usize::from(encapsulation == GUE), "{why}");
+        assert_eq!((tunnel.kind, tunnel.local), (kind, real_address), "{case}");
+        assert_eq!((tunnel.ipv4, tunnel.ipv6), (vip.is_ipv4(), vip.is_ipv6()), "{case}");
+        assert_eq!(tunnel.checksum, encapsulation == gre, "{case}");
+        assert_eq!(paths.ports.len(), usize::from(encapsulation == GUE), "{case}");
         assert!(name.len() <= 15);
     }
 }
 
 #[test]
-fn answers_of_a_translated_service_go_through_the_inside_vip() {
-    let fleet = Fleet3::ready(translated());
-    let side = place(&fleet.state, WEB_1, false).real_server;
-    assert_eq!(side.addresses, BTreeSet::new(), "no VIP on lo");
-    let rules: Vec<String> = side.paths.rules.iter().map(ToString::to_string).collect();
-    let routes: Vec<String> = side.paths.routes.iter().map(ToString::to_string).collect();
+fn nat_replies_are_routed_via_inside_vip() {
+    let fleet = TestFleet::with_ready_nodes(nat_document());
+    let config = plan_node(&fleet.state, WEB_1, false).real_server;
+    assert_eq!(config.addresses, BTreeSet::new(), "no VIP on lo");
+    let rules: Vec<String> = config.paths.rules.iter().map(ToString::to_string).collect();
+    let routes: Vec<String> = config.paths.routes.iter().map(ToString::to_string).collect();
     assert_eq!(rules, ["from 192.168.3.3 ipproto tcp sport 8080 lookup 7401"]);
     assert_eq!(routes, ["default via 192.168.3.200 table 7401"]);
 
-    let director = place(&fleet.state, LVS_1, false).director.sysctls;
+    let director = plan_node(&fleet.state, LVS_1, false).director.sysctls;
     let sysctls: Vec<String> =
         director.iter().map(|(name, want)| format!("{name}={want}")).collect();
-    for wanted in [
+    for expected in [
         "net/ipv4/ip_forward=1",
         "net/ipv4/conf/all/send_redirects=0",
         "net/ipv4/conf/eth0/send_redirects=0",
     ] {
-        assert!(sysctls.iter().any(|sysctl| sysctl == wanted), "{wanted}: {sysctls:?}");
+        assert!(sysctls.iter().any(|sysctl| sysctl == expected), "{expected}: {sysctls:?}");
     }
     assert!(!sysctls.iter().any(|sysctl| sysctl.contains("ipv6")), "no IPv6 VIP: {sysctls:?}");
-    let direct = Fleet3::ready(reference());
-    let director = place(&direct.state, LVS_1, false).director.sysctls;
+    let dr_fleet = TestFleet::with_ready_nodes(reference_document());
+    let director = plan_node(&dr_fleet.state, LVS_1, false).director.sysctls;
     assert!(!director.keys().any(|name| name.0.contains("forward")), "{director:?}");
 
-    let mut marked = translated();
+    let mut marked = nat_document();
     marked.services[0].listen = Listen::Mark {
         mark: 7,
         marking: Some(Marking {
@@ -102,113 +101,131 @@ fn answers_of_a_translated_service_go_through_the_inside_vip() {
             ports: vec![PortRange { first: 5000, last: 5099 }],
         }),
     };
-    marked.pools[0].source = PoolSource::Listed(vec![RealServer { port: 0, ..rs(3, 3) }]);
-    let fleet = Fleet3::ready(marked);
-    let rules = place(&fleet.state, WEB_1, false).real_server.paths.rules;
+    marked.pools[0].source =
+        PoolSource::Listed(vec![RealServer { port: 0, ..real_server_at(3, 3) }]);
+    let fleet = TestFleet::with_ready_nodes(marked);
+    let rules = plan_node(&fleet.state, WEB_1, false).real_server.paths.rules;
     let rules: Vec<String> = rules.iter().map(ToString::to_string).collect();
     assert_eq!(rules, ["from 192.168.3.3 ipproto udp sport 5000-5099 lookup 7401"]);
 }
 
 #[test]
-fn a_director_that_is_a_real_server_serves_translated_only_with_a_gateway() {
-    let fleet = Fleet3::ready(translated());
+fn dual_role_node_serves_nat_only_with_gateway() {
+    let fleet = TestFleet::with_ready_nodes(nat_document());
     assert_eq!(fleet.table()[0], (100, vec![(3, 3), (102, 3)]));
 
-    let mut without = translated();
-    without.services[0].gateway = None;
-    let fleet = Fleet3::ready(without);
+    let mut without_gateway = nat_document();
+    without_gateway.services[0].gateway = None;
+    let fleet = TestFleet::with_ready_nodes(without_gateway);
     assert_eq!(fleet.table()[0], (100, vec![(3, 3)]), "web-1's own routes are the operator's");
-    let told = fleet.told();
-    let reason = told.iter().find(|line| line.contains("192.168.3.102")).unwrap();
+    let lines = fleet.status_lines();
+    let reason = lines.iter().find(|line| line.contains("192.168.3.102")).unwrap();
     assert!(reason.contains("false") && reason.contains("`gateway`"), "{reason}");
 
-    // Behind a tunnel it serves, and is a standby without a table.
-    let fleet = Fleet3::ready(forwarded(Forwarding::Tunnel(Encapsulation::Ipip)));
+    // With tunnels, the dual-role node serves, and its IPVS table is empty while it is a standby.
+    let fleet = TestFleet::with_ready_nodes(document_with_forwarding(Forwarding::Tunnel(
+        Encapsulation::Ipip,
+    )));
     assert_eq!(fleet.table(), [(100, vec![(3, 3), (102, 3)])]);
     assert!(
-        place(&fleet.state, LVS_2, false).table.is_empty(),
+        plan_node(&fleet.state, LVS_2, false).table.is_empty(),
         "it would send them round in circles"
     );
-    assert!(!place(&fleet.state, LVS_2, true).table.is_empty());
+    assert!(!plan_node(&fleet.state, LVS_2, true).table.is_empty());
 }
 
 #[test]
-fn what_the_kernel_cannot_take_out_gets_no_traffic_and_says_why() {
+fn unsupported_tunnel_settings_exclude_real_server_with_reason() {
     let gre = |checksum| Forwarding::Tunnel(Encapsulation::Gre { checksum });
-    let mut both = forwarded(gre(TunnelChecksum::None));
-    both.services.push(Service {
+    let mut conflicting = document_with_forwarding(gre(TunnelChecksum::None));
+    conflicting.services.push(Service {
         forwarding: gre(TunnelChecksum::Csum),
         ..Service::new("other", "web", 443, "other")
     });
-    both.pools.push(pool("other", &[RealServer { port: 443, ..rs(3, 1) }]));
-    let fleet = Fleet3::ready(both);
-    let told = fleet.told();
-    let served: Vec<bool> = told
+    conflicting.pools.push(pool("other", &[RealServer { port: 443, ..real_server_at(3, 1) }]));
+    let fleet = TestFleet::with_ready_nodes(conflicting);
+    let lines = fleet.status_lines();
+    let served: Vec<bool> = lines
         .iter()
         .filter(|line| line.contains("192.168.3.3:"))
         .map(|line| line.contains("true"))
         .collect();
-    assert_eq!(served, [true, false], "{told:?}");
+    assert_eq!(served, [true, false], "{lines:?}");
     assert!(
-        told.iter()
+        lines
+            .iter()
             .any(|line| line.contains("GRE with checksums")
                 || line.contains("GRE without checksums")),
-        "{told:?}"
+        "{lines:?}"
     );
 
-    let mut bare = forwarded(Forwarding::Tunnel(GUE));
-    bare.vips[0].addresses = vec![v6(100)];
-    bare.pools[0].source = PoolSource::Listed(vec![RealServer { address: v6(3), ..rs(3, 3) }]);
-    let fleet = Fleet3::ready(bare);
-    assert!(fleet.told()[0].contains("checksum: csum"), "{:?}", fleet.told());
+    let mut gue_without_checksum = document_with_forwarding(Forwarding::Tunnel(GUE));
+    gue_without_checksum.vips[0].addresses = vec![v6(100)];
+    gue_without_checksum.pools[0].source =
+        PoolSource::Listed(vec![RealServer { address: v6(3), ..real_server_at(3, 3) }]);
+    let fleet = TestFleet::with_ready_nodes(gue_without_checksum);
+    assert!(fleet.status_lines()[0].contains("checksum: csum"), "{:?}", fleet.status_lines());
 }
 
 #[test]
-fn a_side_with_a_part_that_came_later_has_a_digest_of_its_own() {
+fn tunnel_and_nat_settings_change_config_digest() {
     let digests: BTreeSet<u64> = [
-        reference(),
-        forwarded(Forwarding::Tunnel(Encapsulation::Ipip)),
-        forwarded(Forwarding::Tunnel(GUE)),
-        forwarded(Forwarding::Tunnel(Encapsulation::Gre { checksum: TunnelChecksum::None })),
-        forwarded(Forwarding::Tunnel(Encapsulation::Gre { checksum: TunnelChecksum::Csum })),
-        translated(),
+        reference_document(),
+        document_with_forwarding(Forwarding::Tunnel(Encapsulation::Ipip)),
+        document_with_forwarding(Forwarding::Tunnel(GUE)),
+        document_with_forwarding(Forwarding::Tunnel(Encapsulation::Gre {
+            checksum: TunnelChecksum::None,
+        })),
+        document_with_forwarding(Forwarding::Tunnel(Encapsulation::Gre {
+            checksum: TunnelChecksum::Csum,
+        })),
+        nat_document(),
     ]
     .into_iter()
-    .map(|document| place(&Fleet3::new(document).state, WEB_1, false).real_server.digest())
+    .map(|document| plan_node(&TestFleet::new(document).state, WEB_1, false).real_server.digest())
     .collect();
     assert_eq!(digests.len(), 6);
 }
 
 #[test]
-fn a_report_about_an_earlier_tunnel_does_not_vouch_for_a_new_one() {
-    let mut fleet = Fleet3::ready(forwarded(Forwarding::Tunnel(Encapsulation::Ipip)));
+fn readiness_for_old_tunnel_does_not_confirm_new_tunnel() {
+    let mut fleet = TestFleet::with_ready_nodes(document_with_forwarding(Forwarding::Tunnel(
+        Encapsulation::Ipip,
+    )));
     let gre = Encapsulation::Gre { checksum: TunnelChecksum::None };
-    fleet.apply(forwarded(Forwarding::Tunnel(gre)));
-    assert_eq!(fleet.table()[0].1, [], "nobody takes GRE yet: {:?}", fleet.told());
-    fleet.confirm(WEB_1, None);
+    fleet.apply_document(document_with_forwarding(Forwarding::Tunnel(gre)));
+    assert_eq!(fleet.table()[0].1, [], "nobody takes GRE yet: {:?}", fleet.status_lines());
+    fleet.report_readiness(WEB_1, None);
     assert_eq!(fleet.table()[0].1, [(3, 3)]);
-    // Another service beside it leaves the first one's servers in.
-    let mut more = forwarded(Forwarding::Tunnel(gre));
-    more.services.push(Service::new("more", "web", 443, "more"));
-    more.pools.push(pool("more", &[RealServer { port: 443, ..rs(3, 1) }]));
-    fleet.apply(more);
+    // Adding another service keeps the first service's real servers in the table.
+    let mut with_second_service = document_with_forwarding(Forwarding::Tunnel(gre));
+    with_second_service.services.push(Service::new("more", "web", 443, "more"));
+    with_second_service
+        .pools
+        .push(pool("more", &[RealServer { port: 443, ..real_server_at(3, 1) }]));
+    fleet.apply_document(with_second_service);
     assert_eq!(fleet.table()[0].1, [(3, 3)]);
 }
 
-/// Such a node goes back through the inside VIP as the standby, and has it as the holder, but never both.
+/// A dual-role node uses the inside VIP as its gateway while it is a standby, and has it on `lo` only while it is the
+/// holder.
 #[test]
-fn a_standby_goes_back_through_a_vip_that_it_has_on_lo_only_while_it_holds() {
-    let mut document = translated();
+fn dual_role_node_has_gateway_vip_on_lo_only_as_holder() {
+    let mut document = nat_document();
     for vip in &mut document.vips {
         vip.attach = Attach::Responder;
     }
-    let fleet = Fleet3::new(document);
-    let on_lo = |node, holding| place(&fleet.state, node, holding).director.addresses;
+    let fleet = TestFleet::new(document);
+    let on_lo = |node, is_holder| plan_node(&fleet.state, node, is_holder).director.addresses;
     assert_eq!(on_lo(LVS_2, false), BTreeSet::from([ip(100)]));
     assert_eq!(on_lo(LVS_2, true), BTreeSet::from([ip(100), ip(200)]));
-    let side = |holding| place(&fleet.state, LVS_2, holding).real_server;
-    assert_eq!(side(true), side(false), "what it confirms as a real server is the same");
-    assert!(!side(false).paths.routes.is_empty());
-    // A pure director never goes back through it.
+    let real_server_config = |is_holder| plan_node(&fleet.state, LVS_2, is_holder).real_server;
+    assert_eq!(
+        real_server_config(true),
+        real_server_config(false),
+        "what it confirms as a real server is the same"
+    );
+    assert!(!real_server_config(false).paths.routes.is_empty());
+    // A node that is only a director never uses the inside VIP as its gateway.
     assert_eq!(on_lo(LVS_1, false), BTreeSet::from([ip(100), ip(200)]));
 }

@@ -1,28 +1,32 @@
-//! What a machine's programs must listen on, and what they do.
+//! Tests for required listen addresses and the sockets that match them.
 
 use super::*;
 
 #[test]
-fn packets_arrive_at_the_vip_or_where_they_are_translated_to() {
-    let mut document = reference();
+fn listen_address_is_vip_or_real_server_address_with_nat() {
+    let mut document = reference_document();
     let udp = Listen::Port { protocol: Protocol::Udp, port: 80 };
     document.services.push(Service { listen: udp, ..Service::new("dns", "web", 80, "web") });
     let nat = Service { forwarding: Forwarding::Nat, ..Service::new("app", "web", 8080, "web") };
     document.services.push(nat);
-    let all = Listen::Port { protocol: Protocol::Tcp, port: 0 };
-    document.services.push(Service { listen: all, ..service("all", "web", "web") });
-    let fleet = Fleet3::new(document);
-    let of = |node| {
-        let doors = doors(&fleet.state, fleet.state.member(node).unwrap());
-        let told = |door: ListenAddress| format!("{} {}", door.protocol.name(), door.at);
-        doors.into_iter().map(told).collect::<Vec<_>>()
+    let all_ports = Listen::Port { protocol: Protocol::Tcp, port: 0 };
+    document.services.push(Service { listen: all_ports, ..service("all", "web", "web") });
+    let fleet = TestFleet::new(document);
+    let addresses_of = |node| {
+        let addresses = required_listen_addresses(&fleet.state, fleet.state.member(node).unwrap());
+        let format_address =
+            |address: ListenAddress| format!("{} {}", address.protocol.name(), address.at);
+        addresses.into_iter().map(format_address).collect::<Vec<_>>()
     };
-    assert_eq!(of(WEB_1), ["tcp 192.168.3.3:80", "tcp 192.168.3.100:80", "udp 192.168.3.100:80"]);
-    assert_eq!(of(LVS_1), [""; 0], "it is no real server");
+    assert_eq!(
+        addresses_of(WEB_1),
+        ["tcp 192.168.3.3:80", "tcp 192.168.3.100:80", "udp 192.168.3.100:80"]
+    );
+    assert_eq!(addresses_of(LVS_1), [""; 0], "it is no real server");
 }
 
 #[test]
-fn a_socket_takes_what_arrives_at_its_address_or_at_any() {
+fn socket_matches_its_exact_address_or_wildcard() {
     #[rustfmt::skip]
     let cases = [
         ("0.0.0.0:80",              "192.0.2.1:80",     true),
@@ -35,11 +39,11 @@ fn a_socket_takes_what_arrives_at_its_address_or_at_any() {
         ("127.0.0.1:80",            "192.0.2.1:80",     false),
         ("0.0.0.0:81",              "192.0.2.1:80",     false),
     ];
-    for (socket, door, expected) in cases {
+    for (socket, destination, expected) in cases {
         assert_eq!(
-            takes(socket.parse().unwrap(), door.parse().unwrap()),
+            socket_accepts(socket.parse().unwrap(), destination.parse().unwrap()),
             expected,
-            "{socket} {door}"
+            "{socket} {destination}"
         );
     }
 }

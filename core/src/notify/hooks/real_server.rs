@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::quorum;
-use crate::kernel_planner::Standing;
+use crate::kernel_planner::RealServerAvailability;
 use crate::plan::ServiceKey;
 
-impl Standing {
+impl RealServerAvailability {
     /// The words of a line in keepalived's `lvs_notify_fifo`.
     #[must_use]
     pub fn arguments(&self) -> [String; 4] {
@@ -28,18 +28,19 @@ pub struct NotifiedRealServers(BTreeSet<(ServiceKey, SocketAddr)>);
 
 impl NotifiedRealServers {
     /// What is to be told; losses first. Of those that are up at first nobody needs to hear, nor of those that are gone.
-    pub fn news(&mut self, standings: Vec<Standing>) -> Vec<Standing> {
+    pub fn news(&mut self, standings: Vec<RealServerAvailability>) -> Vec<RealServerAvailability> {
         let there: BTreeSet<(ServiceKey, SocketAddr)> =
             standings.iter().map(|it| (it.service, it.real_server)).collect();
         self.0.retain(|known| there.contains(known));
-        let is_news = |it: &Standing| it.up == self.0.contains(&(it.service, it.real_server));
-        let mut news: Vec<Standing> = standings.into_iter().filter(is_news).collect();
+        let is_news =
+            |it: &RealServerAvailability| it.up == self.0.contains(&(it.service, it.real_server));
+        let mut news: Vec<RealServerAvailability> = standings.into_iter().filter(is_news).collect();
         news.sort_by_key(|it| it.up);
         news
     }
 
     /// From now on that counts as told.
-    pub fn told(&mut self, standing: &Standing) {
+    pub fn told(&mut self, standing: &RealServerAvailability) {
         let known = (standing.service, standing.real_server);
         match standing.up {
             true => self.0.remove(&known),
@@ -61,13 +62,13 @@ mod tests {
             port: 80,
         };
         let marked = ServiceKey::Mark { ipv6: false, mark: 8 };
-        let is = |service, last, up| Standing {
+        let is = |service, last, up| RealServerAvailability {
             service,
             real_server: ([10, 0, 0, last], 80).into(),
             up,
         };
         let mut told = NotifiedRealServers::default();
-        let steps: [(&[Standing], &[&str]); 5] = [
+        let steps: [(&[RealServerAvailability], &[&str]); 5] = [
             (
                 &[is(web, 3, true), is(web, 4, false)],
                 &["RS|[10.0.0.4]:tcp:80|[192.0.2.1]:tcp:80|DOWN"],

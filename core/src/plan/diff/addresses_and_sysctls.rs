@@ -1,137 +1,151 @@
-//! Addresses on `lo` and sysctls: what makes a machine a real server, or a director whose agent answers for its VIPs, and how it is undone.
+//! Diffs sysctls and the addresses on `lo`, which real servers and directors in responder mode need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::{return_routes, tunnels};
 use crate::plan::action::{Action, HostAction, Op};
-use crate::plan::addresses_and_sysctls::{Address, LOOPBACK, Raised, Sysctl, Want, guards_arp};
-use crate::plan::desired_kernel_state::{DirectorSide, RealServerSide};
+use crate::plan::addresses_and_sysctls::{
+    Address, LOOPBACK, SettingChange, Sysctl, Want, is_arp_sysctl,
+};
+use crate::plan::desired_kernel_state::{DirectorSettings, RealServerConfig};
 use crate::plan::forwarding::redirect_sysctls;
 use crate::plan::observed_kernel_state::{Observed, Owned};
 
-/// What has to be done to addresses and sysctls.
+/// Operations and ownership changes for addresses and sysctls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct HostDiff {
+    /// Sysctl writes that set the desired values.
     pub raises: Vec<Op>,
-    /// Addresses added; only once every raise has succeeded, or the machine answers ARP for a VIP that it does not hold.
+    /// Address additions. They run only after `raises` has succeeded, or the machine would answer ARP for a VIP that it
+    /// does not hold.
     pub additions: Vec<Op>,
     pub removals: Vec<Op>,
-    /// Sysctls given back; only once every removal has succeeded, for the same reason.
+    /// Sysctl writes that restore original values. They run only after `removals` has succeeded, so that ARP stays
+    /// suppressed while a VIP is on `lo`.
     pub restores: Vec<Op>,
-    /// Addresses that are ours before the first operation.
+    /// Addresses to record as owned before the first operation.
     pub record_addresses: BTreeSet<(String, IpAddr)>,
-    /// Addresses that are ours after the last one.
+    /// Addresses owned after the last operation.
     pub settled_addresses: BTreeSet<(String, IpAddr)>,
-    /// Sysctls that are ours before the first operation.
-    pub record_sysctls: BTreeMap<Sysctl, Raised>,
-    /// Sysctls that are ours after the last one.
-    pub settled_sysctls: BTreeMap<Sysctl, Raised>,
-    /// What is wanted and must wait, each with the reason.
+    /// Sysctls to record as owned before the first operation.
+    pub record_sysctls: BTreeMap<Sysctl, SettingChange>,
+    /// Sysctls owned after the last operation.
+    pub settled_sysctls: BTreeMap<Sysctl, SettingChange>,
+    /// Desired changes that cannot be made yet, each with the reason.
     pub withheld: Vec<String>,
 }
 
-/// Lists what puts the realserver side and the director's in place and takes away what they no longer need.
+/// Lists the operations that set the addresses and sysctls for the real server and director roles, and undo those that
+/// are no longer needed.
 ///
-/// Addresses on interfaces other than `lo` are the lease's business: they stay, and stay in the record.
+/// Addresses on interfaces other than `lo` are managed by the lease. They stay in the kernel and in the ownership
+/// record.
 #[must_use]
 #[doc(hidden)]
 pub fn diff(
     observed: &Observed,
-    side: &RealServerSide,
-    director: &DirectorSide,
+    real_server: &RealServerConfig,
+    director: &DirectorSettings,
     owned: &Owned,
     source: &str,
 ) -> HostDiff {
     let mut out = HostDiff::default();
-    let others = &director.sysctls;
-    let raised = side.sysctls.iter().map(|(name, least)| (name.clone(), Want::AtLeast(*least)));
-    let wanted = raised.chain(others.iter().map(|(name, want)| (name.clone(), *want)));
-    // Only this machine knows its interfaces, so these are not in the plan, nor in its digest.
-    let redirects = redirect_sysctls(&side.paths.ipv6_ends(), &observed.addresses);
-    let wanted: BTreeMap<Sysctl, Want> =
-        wanted.chain(redirects.into_iter().map(|name| (name, Want::Exactly(0)))).collect();
-    sysctls(&mut out, observed, &wanted, owned, source);
-    // Without IPVS none of its settings exist, which is said elsewhere.
-    for name in others.keys().filter(|name| !observed.sysctls.contains_key(name)) {
+    let director_sysctls = &director.sysctls;
+    let real_server_sysctls =
+        real_server.sysctls.iter().map(|(name, min)| (name.clone(), Want::AtLeast(*min)));
+    let desired = real_server_sysctls
+        .chain(director_sysctls.iter().map(|(name, want)| (name.clone(), *want)));
+    // These sysctls depend on the machine's interfaces, so they are not part of the plan or its digest.
+    let redirects = redirect_sysctls(&real_server.paths.ipv6_ends(), &observed.addresses);
+    let desired: BTreeMap<Sysctl, Want> =
+        desired.chain(redirects.into_iter().map(|name| (name, Want::Exactly(0)))).collect();
+    diff_sysctls(&mut out, observed, &desired, owned, source);
+    // If IPVS is unavailable, none of its sysctls exist. That is reported elsewhere.
+    for name in director_sysctls.keys().filter(|name| !observed.sysctls.contains_key(name)) {
         if observed.table.is_some() || !name.0.starts_with("net/ipv4/vs/") {
             out.withheld.push(format!("{name} is not set: this kernel has no such setting"));
         }
     }
     let mut needed: BTreeMap<IpAddr, &str> = BTreeMap::new();
     needed.extend(director.addresses.iter().map(|vip| (*vip, "this director may hold")));
-    needed.extend(side.addresses.iter().map(|vip| (*vip, "this real server serves")));
-    add_addresses(&mut out, observed, &needed, &wanted, owned, source);
+    needed.extend(real_server.addresses.iter().map(|vip| (*vip, "this real server serves")));
+    add_addresses(&mut out, observed, &needed, &desired, owned, source);
     for address in &observed.addresses {
-        let kept = address.interface == LOOPBACK && needed.contains_key(&address.address);
-        if address.interface == LOOPBACK && !kept && is_ours(address, owned) {
+        let is_needed = address.interface == LOOPBACK && needed.contains_key(&address.address);
+        if address.interface == LOOPBACK && !is_needed && is_owned(address, owned) {
             remove_address(&mut out, address, source);
         }
     }
-    let elsewhere = owned.addresses.iter().filter(|(interface, _)| interface != LOOPBACK);
-    for entry in elsewhere {
+    let non_loopback = owned.addresses.iter().filter(|(interface, _)| interface != LOOPBACK);
+    for entry in non_loopback {
         out.record_addresses.insert(entry.clone());
         out.settled_addresses.insert(entry.clone());
     }
     out
 }
 
-/// Lists what undoes everything of ours.
+/// Lists the operations that remove all owned addresses and restore all changed sysctls.
 #[must_use]
 #[doc(hidden)]
 pub fn teardown(observed: &Observed, owned: &Owned, source: &str) -> HostDiff {
     let mut out = HostDiff::default();
-    sysctls(&mut out, observed, &BTreeMap::new(), owned, source);
-    for address in observed.addresses.iter().filter(|address| is_ours(address, owned)) {
+    diff_sysctls(&mut out, observed, &BTreeMap::new(), owned, source);
+    for address in observed.addresses.iter().filter(|address| is_owned(address, owned)) {
         remove_address(&mut out, address, source);
     }
     out
 }
 
-/// Why the realserver side is not in place, in one line; `None`: it is.
+/// Returns a one-line reason why the real server configuration is not in place, or `None` if it is.
 #[must_use]
-pub fn real_server_fault(observed: &Observed, side: &RealServerSide) -> Option<String> {
-    for (name, &least) in &side.sysctls {
+pub fn real_server_fault(observed: &Observed, config: &RealServerConfig) -> Option<String> {
+    for (name, &min) in &config.sysctls {
         match observed.sysctls.get(name) {
             None => return Some(format!("{name} cannot be read")),
-            Some(&value) if value < least => {
-                return Some(format!("{name} is {value}, must be at least {least}"));
+            Some(&value) if value < min => {
+                return Some(format!("{name} is {value}, must be at least {min}"));
             }
             Some(_) => {}
         }
     }
-    let missing = side.addresses.iter().find(|vip| !on_loopback(observed, **vip));
+    let missing = config.addresses.iter().find(|vip| !is_on_loopback(observed, **vip));
     missing
         .map(|vip| format!("VIP {vip} not on {LOOPBACK}"))
-        .or_else(|| tunnels::fault(observed, &side.paths))
-        .or_else(|| return_routes::fault(observed, &side.paths))
+        .or_else(|| tunnels::tunnel_fault(observed, &config.paths))
+        .or_else(|| return_routes::return_route_fault(observed, &config.paths))
 }
 
-/// Why a director whose agent answers for its VIPs could not hold one, in one line; `None`: it could.
+/// Returns a one-line reason why a director in responder mode cannot hold a VIP, or `None` if it can.
 ///
-/// What is answered for and is not on `lo` would come in and be dropped, or sent on to where it came from; and a kernel that is not quiet answers
-/// with no regard to any lease.
+/// If a VIP is not on `lo`, its packets are dropped or routed back to where they came from. If ARP is not suppressed,
+/// the kernel answers regardless of the lease.
 #[must_use]
-pub fn director_fault(observed: &Observed, side: &DirectorSide) -> Option<String> {
-    arp_fault(observed, side)
-        .or_else(|| side.addresses.iter().find_map(|vip| address_fault(observed, side, *vip)))
+pub fn director_fault(observed: &Observed, settings: &DirectorSettings) -> Option<String> {
+    arp_fault(observed, settings).or_else(|| {
+        settings.addresses.iter().find_map(|vip| address_fault(observed, settings, *vip))
+    })
 }
 
-/// The part of [`director_fault`] that affects only that address.
+/// The part of [`director_fault`] that affects only `vip`.
 #[must_use]
-pub fn address_fault(observed: &Observed, side: &DirectorSide, vip: IpAddr) -> Option<String> {
-    (side.addresses.contains(&vip) && !on_loopback(observed, vip))
+pub fn address_fault(
+    observed: &Observed,
+    settings: &DirectorSettings,
+    vip: IpAddr,
+) -> Option<String> {
+    (settings.addresses.contains(&vip) && !is_on_loopback(observed, vip))
         .then(|| format!("VIP {vip} not on {LOOPBACK}"))
 }
 
 /// The part of [`director_fault`] that affects the whole director.
 #[must_use]
-pub fn arp_fault(observed: &Observed, side: &DirectorSide) -> Option<String> {
-    if side.addresses.is_empty() {
+pub fn arp_fault(observed: &Observed, settings: &DirectorSettings) -> Option<String> {
+    if settings.addresses.is_empty() {
         return None;
     }
-    for (name, want) in side.sysctls.iter().filter(|(name, _)| guards_arp(name)) {
+    for (name, want) in settings.sysctls.iter().filter(|(name, _)| is_arp_sysctl(name)) {
         match observed.sysctls.get(name) {
             None => return Some(format!("{name} cannot be read")),
             Some(&value) if !want.accepts(value) => {
@@ -143,14 +157,14 @@ pub fn arp_fault(observed: &Observed, side: &DirectorSide) -> Option<String> {
     None
 }
 
-fn sysctls(
+fn diff_sysctls(
     out: &mut HostDiff,
     observed: &Observed,
-    wanted: &BTreeMap<Sysctl, Want>,
+    desired: &BTreeMap<Sysctl, Want>,
     owned: &Owned,
     source: &str,
 ) {
-    for (name, &want) in wanted {
+    for (name, &want) in desired {
         let recorded = owned.sysctls.get(name).copied();
         let record = match observed.sysctls.get(name).copied() {
             Some(value) if !want.accepts(value) => {
@@ -159,9 +173,9 @@ fn sysctls(
                         .into(),
                     reason: format!("is {value}, {source} needs {want}"),
                 });
-                // The first value found is the one to give back, however often it has to be set again.
-                let before = recorded.map_or(value, |raised| raised.before);
-                Some(Raised { before, ours: want.value() })
+                // Keep the first observed value for restoring, however often the sysctl is set again.
+                let before = recorded.map_or(value, |change| change.before);
+                Some(SettingChange { before, ours: want.value() })
             }
             Some(_) | None => recorded,
         };
@@ -170,46 +184,47 @@ fn sysctls(
             out.settled_sysctls.insert(name.clone(), record);
         }
     }
-    for (name, &raised) in owned.sysctls.iter().filter(|(name, _)| !wanted.contains_key(name)) {
+    for (name, &change) in owned.sysctls.iter().filter(|(name, _)| !desired.contains_key(name)) {
         match observed.sysctls.get(name) {
-            Some(&value) if value == raised.ours && value != raised.before => {
-                out.record_sysctls.insert(name.clone(), raised);
+            Some(&value) if value == change.ours && value != change.before => {
+                out.record_sysctls.insert(name.clone(), change);
                 out.restores.push(Op {
-                    action: HostAction::SetSysctl { name: name.clone(), value: raised.before }
+                    action: HostAction::SetSysctl { name: name.clone(), value: change.before }
                         .into(),
                     reason: format!(
                         "was {} before lvsmesh raised it, not needed by {source}",
-                        raised.before
+                        change.before
                     ),
                 });
             }
-            // Somebody chose another value since: it is theirs.
+            // Another program has changed the value since, so leave it.
             Some(_) => {}
             None => {
-                out.record_sysctls.insert(name.clone(), raised);
-                out.settled_sysctls.insert(name.clone(), raised);
+                out.record_sysctls.insert(name.clone(), change);
+                out.settled_sysctls.insert(name.clone(), change);
             }
         }
     }
     for ops in [&mut out.raises, &mut out.restores] {
-        keep_below(ops, observed);
+        order_sync_sysctls(ops, observed);
     }
 }
 
-/// The kernel wants `sync_threshold` to be below `sync_period` after each of the two is set (`proc_do_sync_threshold`): if it is lowered, that comes first.
-fn keep_below(ops: &mut [Op], observed: &Observed) {
-    let set = |wanted: &str| {
-        ops.iter().enumerate().find_map(|(place, op)| {
+/// Moves a write that lowers `sync_threshold` before the write of `sync_period`. The kernel requires the threshold to
+/// be below the period after each write (`proc_do_sync_threshold`).
+fn order_sync_sysctls(ops: &mut [Op], observed: &Observed) {
+    let find_write = |sysctl_name: &str| {
+        ops.iter().enumerate().find_map(|(index, op)| {
             let Action::Host(HostAction::SetSysctl { name, value }) = &op.action else {
                 return None;
             };
-            let lowers = observed.sysctls.get(name).is_some_and(|now| value < now);
-            (name.0 == wanted).then_some((place, lowers))
+            let lowers = observed.sysctls.get(name).is_some_and(|current| value < current);
+            (name.0 == sysctl_name).then_some((index, lowers))
         })
     };
-    let period = set("net/ipv4/vs/sync_period");
+    let period = find_write("net/ipv4/vs/sync_period");
     if let (Some((period, _)), Some((threshold, true))) =
-        (period, set("net/ipv4/vs/sync_threshold"))
+        (period, find_write("net/ipv4/vs/sync_threshold"))
     {
         ops.swap(period, threshold);
     }
@@ -223,11 +238,11 @@ fn add_addresses(
     owned: &Owned,
     source: &str,
 ) {
-    let mut quiet = sysctls.keys().filter(|name| guards_arp(name));
-    let unreadable = quiet.find(|name| !observed.sysctls.contains_key(name));
-    for (&vip, why) in needed {
+    let mut arp_names = sysctls.keys().filter(|name| is_arp_sysctl(name));
+    let unreadable = arp_names.find(|name| !observed.sysctls.contains_key(name));
+    for (&vip, purpose) in needed {
         let entry = (LOOPBACK.to_owned(), vip);
-        if !on_loopback(observed, vip) {
+        if !is_on_loopback(observed, vip) {
             if let Some(name) = unreadable {
                 out.withheld
                     .push(format!("VIP {vip} is not added to {LOOPBACK}: {name} cannot be read"));
@@ -239,7 +254,7 @@ fn add_addresses(
                 reason: if owned.addresses.contains(&entry) {
                     "created by lvsmesh, but missing from the kernel".into()
                 } else {
-                    format!("a VIP that {why}, in {source}")
+                    format!("a VIP that {purpose}, in {source}")
                 },
             });
         }
@@ -260,20 +275,19 @@ fn remove_address(out: &mut HostDiff, address: &Address, source: &str) {
     });
 }
 
-/// Whether the address is one that we would have put there: a host address, marked or recorded.
-fn is_ours(address: &Address, owned: &Owned) -> bool {
-    is_host(address)
+/// Whether lvsmesh created the address: it is a host address that is marked or in the ownership record.
+fn is_owned(address: &Address, owned: &Owned) -> bool {
+    is_host_address(address)
         && (address.marked
             || owned.addresses.contains(&(address.interface.clone(), address.address)))
 }
 
-fn on_loopback(observed: &Observed, vip: IpAddr) -> bool {
-    observed
-        .addresses
-        .iter()
-        .any(|address| address.interface == LOOPBACK && address.address == vip && is_host(address))
+fn is_on_loopback(observed: &Observed, vip: IpAddr) -> bool {
+    observed.addresses.iter().any(|address| {
+        address.interface == LOOPBACK && address.address == vip && is_host_address(address)
+    })
 }
 
-fn is_host(address: &Address) -> bool {
+fn is_host_address(address: &Address) -> bool {
     address.prefix == if address.address.is_ipv4() { 32 } else { 128 }
 }

@@ -1,58 +1,60 @@
-//! The nftables table of marks, as it is and as it should be, gives operations.
+//! Diffs the nftables table of firewall mark rules.
 
 use crate::plan::action::{MarksAction, Op};
-use crate::plan::firewall_marks::{Marks, Seen, TABLE};
+use crate::plan::firewall_marks::{Marks, ObservedMarks, TABLE};
 
-/// What has to be done.
+/// Operations and ownership changes for the nftables table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct MarksDiff {
-    /// At most one.
+    /// At most one operation.
     pub ops: Vec<Op>,
-    /// Whether the table is ours before the operation.
+    /// Whether to record the table as owned before the operation.
     pub record: bool,
-    /// Whether it is after it.
+    /// Whether the table is owned after the operation.
     pub settled: bool,
-    /// What is wanted and cannot be, each with the reason.
+    /// Desired changes that cannot be made, each with the reason.
     pub withheld: Vec<String>,
 }
 
-/// Lists what makes the table as wanted.
+/// Returns the operation, if any, that makes the nftables table match `desired`.
 #[must_use]
 #[doc(hidden)]
-pub fn diff(seen: &Seen, wanted: &Marks, ours: bool, source: &str) -> MarksDiff {
-    let kept = MarksDiff { record: ours, settled: ours, ..MarksDiff::default() };
-    let set = |reason: String| MarksDiff {
-        ops: vec![Op { action: MarksAction::Set(wanted.clone()).into(), reason }],
+pub fn diff(observed: &ObservedMarks, desired: &Marks, is_owned: bool, source: &str) -> MarksDiff {
+    let unchanged = MarksDiff { record: is_owned, settled: is_owned, ..MarksDiff::default() };
+    let replace_table = |reason: String| MarksDiff {
+        ops: vec![Op { action: MarksAction::Set(desired.clone()).into(), reason }],
         record: true,
         settled: true,
         withheld: vec![],
     };
-    match seen {
-        Seen::Unasked => kept,
-        Seen::Unable(_) if wanted.is_empty() => kept,
-        Seen::Unable(why) => {
-            MarksDiff { withheld: vec![format!("packets are not marked: {why}")], ..kept }
+    match observed {
+        ObservedMarks::Unasked => unchanged,
+        ObservedMarks::Unable(_) if desired.is_empty() => unchanged,
+        ObservedMarks::Unable(cause) => {
+            MarksDiff { withheld: vec![format!("packets are not marked: {cause}")], ..unchanged }
         }
-        Seen::Absent if wanted.is_empty() => MarksDiff::default(),
-        Seen::Absent => set(format!("missing, but required by {source}")),
-        Seen::Present { .. } if wanted.is_empty() => {
-            if !ours {
-                return kept;
+        ObservedMarks::Absent if desired.is_empty() => MarksDiff::default(),
+        ObservedMarks::Absent => replace_table(format!("missing, but required by {source}")),
+        ObservedMarks::Present { .. } if desired.is_empty() => {
+            if !is_owned {
+                return unchanged;
             }
             let reason = format!("created by lvsmesh, and no service of {source} needs it");
             let ops = vec![Op { action: MarksAction::Clear.into(), reason }];
             MarksDiff { ops, record: true, ..MarksDiff::default() }
         }
-        Seen::Present { rules } if rules.as_ref() == Some(wanted) => {
+        ObservedMarks::Present { rules } if rules.as_ref() == Some(desired) => {
             MarksDiff { record: true, settled: true, ..MarksDiff::default() }
         }
-        Seen::Present { .. } if ours => set(format!("its rules differ from those of {source}")),
-        Seen::Present { .. } => MarksDiff {
+        ObservedMarks::Present { .. } if is_owned => {
+            replace_table(format!("its rules differ from those of {source}"))
+        }
+        ObservedMarks::Present { .. } => MarksDiff {
             withheld: vec![format!(
                 "packets are not marked: the nftables table inet {TABLE} exists but was not created by lvsmesh (if it is unused: `nft delete table inet {TABLE}`)"
             )],
-            ..kept
+            ..unchanged
         },
     }
 }
@@ -67,18 +69,18 @@ pub(super) mod tests {
     use crate::plan::action::Action;
     use crate::plan::firewall_marks::MarkRule;
 
-    pub(in crate::plan) fn marks() -> impl Strategy<Value = Marks> {
-        collection::btree_set((7..9_u32).prop_map(rule), 0..2)
+    pub(in crate::plan) fn arb_marks() -> impl Strategy<Value = Marks> {
+        collection::btree_set((7..9_u32).prop_map(mark_rule), 0..2)
     }
 
-    pub(in crate::plan) fn seen() -> impl Strategy<Value = Seen> {
+    pub(in crate::plan) fn arb_observed_marks() -> impl Strategy<Value = ObservedMarks> {
         prop_oneof![
-            Just(Seen::Absent),
-            option::of(marks()).prop_map(|rules| Seen::Present { rules }),
+            Just(ObservedMarks::Absent),
+            option::of(arb_marks()).prop_map(|rules| ObservedMarks::Present { rules }),
         ]
     }
 
-    fn rule(mark: u32) -> MarkRule {
+    fn mark_rule(mark: u32) -> MarkRule {
         MarkRule {
             mark,
             addresses: [[192, 0, 2, 1].into()].into(),
@@ -93,51 +95,60 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_table_is_made_mended_and_taken_away_if_it_is_ours() {
-        let wanted = Marks::from([rule(7)]);
-        let set = Action::Marks(MarksAction::Set(wanted.clone()));
-        let other = Seen::Present { rules: Some([rule(8)].into()) };
-        let odd = Seen::Present { rules: None };
-        for (seen, ours) in
-            [(&Seen::Absent, false), (&Seen::Absent, true), (&other, true), (&odd, true)]
-        {
-            let found = diff(seen, &wanted, ours, "revision 3");
-            assert_eq!(actions(&found), [&set], "{seen:?}");
-            assert!(found.record && found.settled && found.withheld.is_empty());
+    fn owned_table_is_created_repaired_and_removed() {
+        let desired = Marks::from([mark_rule(7)]);
+        let set = Action::Marks(MarksAction::Set(desired.clone()));
+        let other = ObservedMarks::Present { rules: Some([mark_rule(8)].into()) };
+        let unrecognized = ObservedMarks::Present { rules: None };
+        for (observed, is_owned) in [
+            (&ObservedMarks::Absent, false),
+            (&ObservedMarks::Absent, true),
+            (&other, true),
+            (&unrecognized, true),
+        ] {
+            let result = diff(observed, &desired, is_owned, "revision 3");
+            assert_eq!(actions(&result), [&set], "{observed:?}");
+            assert!(result.record && result.settled && result.withheld.is_empty());
         }
-        let gone = diff(&other, &Marks::new(), true, "revision 3");
-        assert_eq!(actions(&gone), [&Action::Marks(MarksAction::Clear)]);
-        assert_eq!((gone.record, gone.settled), (true, false));
+        let removal = diff(&other, &Marks::new(), true, "revision 3");
+        assert_eq!(actions(&removal), [&Action::Marks(MarksAction::Clear)]);
+        assert_eq!((removal.record, removal.settled), (true, false));
     }
 
     #[test]
-    fn what_is_right_is_adopted_and_what_is_anothers_is_left_alone() {
-        let wanted = Marks::from([rule(7)]);
-        let same = Seen::Present { rules: Some(wanted.clone()) };
-        let found = diff(&same, &wanted, false, "revision 3");
-        assert_eq!((found.ops.len(), found.record, found.settled), (0, true, true));
-        for rules in [None, Some(Marks::from([rule(8)]))] {
-            let found = diff(&Seen::Present { rules: rules.clone() }, &wanted, false, "revision 3");
-            assert_eq!((found.ops.len(), found.record), (0, false));
-            assert!(found.withheld[0].contains("nft delete table inet lvsmesh"), "{found:?}");
-            let unneeded = diff(&Seen::Present { rules }, &Marks::new(), false, "revision 3");
+    fn matching_table_is_adopted_and_foreign_table_is_left_alone() {
+        let desired = Marks::from([mark_rule(7)]);
+        let matching = ObservedMarks::Present { rules: Some(desired.clone()) };
+        let result = diff(&matching, &desired, false, "revision 3");
+        assert_eq!((result.ops.len(), result.record, result.settled), (0, true, true));
+        for rules in [None, Some(Marks::from([mark_rule(8)]))] {
+            let result = diff(
+                &ObservedMarks::Present { rules: rules.clone() },
+                &desired,
+                false,
+                "revision 3",
+            );
+            assert_eq!((result.ops.len(), result.record), (0, false));
+            assert!(result.withheld[0].contains("nft delete table inet lvsmesh"), "{result:?}");
+            let unneeded =
+                diff(&ObservedMarks::Present { rules }, &Marks::new(), false, "revision 3");
             assert_eq!(unneeded, MarksDiff::default());
         }
     }
 
     #[test]
-    fn a_machine_that_cannot_mark_says_so_only_if_it_should() {
-        let unable = Seen::Unable("there is no nft".into());
-        let found = diff(&unable, &[rule(7)].into(), false, "revision 3");
-        assert_eq!(found.withheld, ["packets are not marked: there is no nft"]);
+    fn missing_nft_is_reported_only_if_marks_are_needed() {
+        let unable = ObservedMarks::Unable("there is no nft".into());
+        let result = diff(&unable, &[mark_rule(7)].into(), false, "revision 3");
+        assert_eq!(result.withheld, ["packets are not marked: there is no nft"]);
         assert_eq!(diff(&unable, &Marks::new(), false, "revision 3"), MarksDiff::default());
-        // What was recorded stays so until somebody can look.
+        // The ownership record is kept until the table can be observed.
         assert!(diff(&unable, &Marks::new(), true, "revision 3").settled);
-        assert!(diff(&Seen::Unasked, &Marks::new(), true, "revision 3").record);
+        assert!(diff(&ObservedMarks::Unasked, &Marks::new(), true, "revision 3").record);
     }
 
     #[test]
-    fn a_rule_reads_as_one_line() {
-        insta::assert_snapshot!(rule(7), @"mark 7 for tcp 80, 1000-1999 of 192.0.2.1");
+    fn mark_rule_displays_on_one_line() {
+        insta::assert_snapshot!(mark_rule(7), @"mark 7 for tcp 80, 1000-1999 of 192.0.2.1");
     }
 }

@@ -1,32 +1,32 @@
-//! What tunnels and ways back need done, and the reasons that both give.
+//! The result type and reason texts shared by the tunnel and return route diffs.
 
 use crate::plan::action::{Op, PathAction};
-use crate::plan::forwarding::Ours;
+use crate::plan::forwarding::OwnedPaths;
 
-/// What has to be done.
+/// Operations and ownership changes for tunnels and NAT return routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct PathDiff {
-    /// What brings packets in and answers back, in order; before any VIP is added.
+    /// Setup operations, in order. They run before any VIP is added.
     pub prepare: Vec<Op>,
-    /// What is taken away, in order; after VIPs were removed.
+    /// Removal operations, in order. They run after VIPs are removed.
     pub clear: Vec<Op>,
-    /// Ours before the first operation.
-    pub record: Ours,
-    /// Ours after the last one.
-    pub settled: Ours,
-    /// What is wanted and cannot be, each with the reason.
+    /// Objects to record as owned before the first operation.
+    pub record: OwnedPaths,
+    /// Objects owned after the last operation.
+    pub settled: OwnedPaths,
+    /// Desired changes that cannot be made, each with the reason.
     pub withheld: Vec<String>,
 }
 
-pub(super) fn because(recorded: bool, source: &str) -> String {
-    if recorded {
+pub(super) fn creation_reason(is_recorded: bool, source: &str) -> String {
+    if is_recorded {
         "created by lvsmesh, but missing from the kernel".into()
     } else {
         format!("needed by {source}")
     }
 }
 
-pub(super) fn unneeded(action: PathAction, source: &str) -> Op {
+pub(super) fn removal_op(action: PathAction, source: &str) -> Op {
     Op { action: action.into(), reason: format!("created by lvsmesh, and not needed by {source}") }
 }

@@ -1,42 +1,42 @@
-//! Timeouts and the synchronisation daemon, as they are and as they should be, give operations.
+//! Diffs the IPVS timeouts and sync daemons.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::action::{GlobalsAction, Op};
-use crate::plan::addresses_and_sysctls::Raised;
+use crate::plan::addresses_and_sysctls::SettingChange;
 use crate::plan::ipvs_settings::{Globals, SyncDaemon, Timeout, Timeouts, WantedGlobals};
 use crate::plan::observed_kernel_state::Owned;
 
-/// What has to be done about IPVS as a whole.
+/// Operations and ownership changes for the global IPVS settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct GlobalsDiff {
-    /// Timeouts set or given back.
+    /// Operations that set or restore timeouts.
     pub timeouts: Vec<Op>,
-    /// Daemons stopped; only then others are started.
+    /// Operations that stop sync daemons. They run before `starts`.
     pub stops: Vec<Op>,
     pub starts: Vec<Op>,
-    /// Timeouts that are ours before the first operation.
-    pub record_timeouts: BTreeMap<Timeout, Raised>,
-    /// Timeouts that are ours after the last one.
-    pub settled_timeouts: BTreeMap<Timeout, Raised>,
-    /// Daemons that are ours before the first operation.
+    /// Timeouts to record as owned before the first operation.
+    pub record_timeouts: BTreeMap<Timeout, SettingChange>,
+    /// Timeouts owned after the last operation.
+    pub settled_timeouts: BTreeMap<Timeout, SettingChange>,
+    /// Daemons to record as owned before the first operation.
     pub record_daemons: BTreeSet<SyncDaemon>,
-    /// Daemons that are ours after the last one.
+    /// Daemons owned after the last operation.
     pub settled_daemons: BTreeSet<SyncDaemon>,
-    /// What is wanted and cannot be done, each with the reason.
+    /// Desired changes that cannot be made, each with the reason.
     pub withheld: Vec<String>,
 }
 
-/// Lists what makes timeouts and daemon as wanted, and gives back what is no longer wanted.
+/// Lists the operations that apply the desired timeouts and sync daemons, and undo settings that are no longer needed.
 ///
-/// A daemon that somebody else started is never stopped: it may be keepalived's. Without an observation nothing is done, and what is recorded
-/// stays so.
+/// Never stops a daemon that another program started, because it may be keepalived's. If `observed` is `None`, returns
+/// no operations and keeps the ownership record.
 #[must_use]
 #[doc(hidden)]
 pub fn diff(
     observed: Option<&Globals>,
-    wanted: &WantedGlobals,
+    desired: &WantedGlobals,
     owned: &Owned,
     source: &str,
 ) -> GlobalsDiff {
@@ -50,93 +50,99 @@ pub fn diff(
         };
     };
     let mut out = GlobalsDiff::default();
-    timeouts(&mut out, &observed.timeouts, &wanted.timeouts, owned, source);
-    daemons(&mut out, &observed.daemons, &wanted.daemons(), owned, source);
+    diff_timeouts(&mut out, &observed.timeouts, &desired.timeouts, owned, source);
+    diff_daemons(&mut out, &observed.daemons, &desired.daemons(), owned, source);
     out
 }
 
-fn timeouts(
+fn diff_timeouts(
     out: &mut GlobalsDiff,
     observed: &Timeouts,
-    wanted: &BTreeMap<Timeout, u32>,
+    desired: &BTreeMap<Timeout, u32>,
     owned: &Owned,
     source: &str,
 ) {
-    for (&which, &seconds) in wanted {
-        let have = observed.get(which);
-        if have == 0 {
-            out.withheld.push(absent(which));
+    for (&which, &seconds) in desired {
+        let current = observed.get(which);
+        if current == 0 {
+            out.withheld.push(unsupported_timeout_warning(which));
             continue;
         }
         let recorded = owned.timeouts.get(&which).copied();
-        let record = if have == seconds {
+        let record = if current == seconds {
             recorded
         } else {
             out.timeouts.push(Op {
                 action: GlobalsAction::SetTimeout { which, seconds }.into(),
-                reason: format!("is {have} s, {source} needs {seconds} s"),
+                reason: format!("is {current} s, {source} needs {seconds} s"),
             });
-            let before = recorded.map_or(i64::from(have), |raised| raised.before);
-            Some(Raised { before, ours: seconds.into() })
+            let before = recorded.map_or(i64::from(current), |change| change.before);
+            Some(SettingChange { before, ours: seconds.into() })
         };
         if let Some(record) = record {
             out.record_timeouts.insert(which, record);
             out.settled_timeouts.insert(which, record);
         }
     }
-    for (&which, &raised) in owned.timeouts.iter().filter(|(which, _)| !wanted.contains_key(which))
+    for (&which, &change) in owned.timeouts.iter().filter(|(which, _)| !desired.contains_key(which))
     {
-        let back = u32::try_from(raised.before).unwrap_or_default();
-        // If it is another by now, somebody chose it since. 0 leaves it as it is, and cannot be set.
-        if i64::from(observed.get(which)) == raised.ours && raised.before != raised.ours && back > 0
+        let original = u32::try_from(change.before).unwrap_or_default();
+        // Leave a value that another program has changed since. 0 cannot be restored, because the kernel treats it as
+        // "unchanged".
+        if i64::from(observed.get(which)) == change.ours
+            && change.before != change.ours
+            && original > 0
         {
-            out.record_timeouts.insert(which, raised);
+            out.record_timeouts.insert(which, change);
             out.timeouts.push(Op {
-                action: GlobalsAction::SetTimeout { which, seconds: back }.into(),
-                reason: format!("restoring the previous value of {back} s, because {source} does not set this timeout"),
+                action: GlobalsAction::SetTimeout { which, seconds: original }.into(),
+                reason: format!("restoring the previous value of {original} s, because {source} does not set this timeout"),
             });
         }
     }
 }
 
-/// A timeout is 0 only where the kernel has none. Setting it would change nothing.
-fn absent(which: Timeout) -> String {
-    let option = match which {
+/// Returns the warning for a timeout that reads as 0. The kernel then lacks the protocol, and setting the timeout has
+/// no effect.
+fn unsupported_timeout_warning(timeout: Timeout) -> String {
+    let option = match timeout {
         Timeout::Tcp | Timeout::TcpFin => "CONFIG_IP_VS_PROTO_TCP",
         Timeout::Udp => "CONFIG_IP_VS_PROTO_UDP",
     };
     format!(
         "the IPVS timeout `{}` is not set: this kernel was built without {option}",
-        which.name()
+        timeout.name()
     )
 }
 
-fn daemons(
+fn diff_daemons(
     out: &mut GlobalsDiff,
     running: &[SyncDaemon],
-    wanted: &[SyncDaemon],
+    desired: &[SyncDaemon],
     owned: &Owned,
     source: &str,
 ) {
-    let ours = |daemon: &SyncDaemon| owned.daemons.iter().any(|our| our.is_served_by(daemon));
+    let is_owned =
+        |daemon: &SyncDaemon| owned.daemons.iter().any(|recorded| recorded.matches_running(daemon));
     let mut foreign = None;
-    let mut standing = BTreeSet::new();
+    let mut satisfied_roles = BTreeSet::new();
     for daemon in running {
-        let fits = wanted.iter().any(|wanted| {
-            let length = wanted.max_length == 0
-                || wanted.max_length == daemon.max_length
-                || owned.daemons.contains(wanted);
-            length && wanted.is_served_by(daemon)
+        let matches_desired = desired.iter().any(|desired| {
+            let length_matches = desired.max_length == 0
+                || desired.max_length == daemon.max_length
+                || owned.daemons.contains(desired);
+            length_matches && desired.matches_running(daemon)
         });
-        if fits {
-            standing.insert(daemon.role);
-        } else if ours(daemon) {
-            out.record_daemons
-                .extend(owned.daemons.iter().filter(|our| our.is_served_by(daemon)).cloned());
+        if matches_desired {
+            satisfied_roles.insert(daemon.role);
+        } else if is_owned(daemon) {
+            out.record_daemons.extend(
+                owned.daemons.iter().filter(|recorded| recorded.matches_running(daemon)).cloned(),
+            );
             out.stops.push(Op {
                 action: GlobalsAction::StopDaemon(daemon.role).into(),
-                reason: match wanted.iter().find(|it| it.role == daemon.role).or(wanted.first()) {
-                    Some(wanted) => format!("it is {daemon}; {source} needs {wanted}"),
+                reason: match desired.iter().find(|it| it.role == daemon.role).or(desired.first()) {
+                    Some(desired) => format!("it is {daemon}; {source} needs {desired}"),
                     None => format!("{source} has no sync daemon"),
                 },
             });
@@ -144,21 +150,21 @@ fn daemons(
             foreign = Some(daemon);
         }
     }
-    for wanted in wanted {
-        let stands = standing.contains(&wanted.role);
-        if stands || foreign.is_none() {
-            out.record_daemons.insert(wanted.clone());
-            out.settled_daemons.insert(wanted.clone());
+    for desired in desired {
+        let is_running = satisfied_roles.contains(&desired.role);
+        if is_running || foreign.is_none() {
+            out.record_daemons.insert(desired.clone());
+            out.settled_daemons.insert(desired.clone());
         }
         if let Some(foreign) = foreign {
             out.withheld.push(format!(
-                "cannot start the sync daemon ({wanted}): one that lvsmesh did not start is running ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
+                "cannot start the sync daemon ({desired}): one that lvsmesh did not start is running ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
                 foreign.role
             ));
-        } else if !stands {
+        } else if !is_running {
             out.starts.push(Op {
-                action: GlobalsAction::StartDaemon(wanted.clone()).into(),
-                reason: if owned.daemons.contains(wanted) {
+                action: GlobalsAction::StartDaemon(desired.clone()).into(),
+                reason: if owned.daemons.contains(desired) {
                     "created by lvsmesh, but missing from the kernel".into()
                 } else {
                     format!("{source} needs it")

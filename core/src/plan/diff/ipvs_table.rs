@@ -1,4 +1,4 @@
-//! Services and destinations: the table as it is and as it should be give operations.
+//! Diffs the services and destinations of the IPVS table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,37 +8,38 @@ use crate::plan::ipvs_table::{
     Destination, Extent, ServiceKey, ServiceSpec, Table, VirtualService,
 };
 
-/// What has to be done to the table.
+/// Operations and ownership changes for the IPVS table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct TableDiff {
-    /// Services added and changed.
+    /// Operations that add or change services.
     pub services: Vec<Op>,
-    /// Real servers added, and changed to what gets new connections.
+    /// Operations that add real servers or update them with a non-zero weight.
     pub additions: Vec<Op>,
-    /// Real servers changed to weight 0, and removed.
+    /// Operations that set real servers to weight 0 or remove them.
     pub reductions: Vec<Op>,
     pub removals: Vec<Op>,
-    /// Services that are ours before the first operation.
+    /// Services to record as owned before the first operation.
     pub record: BTreeSet<ServiceKey>,
-    /// Services that are ours after the last one.
+    /// Services owned after the last operation.
     pub settled: BTreeSet<ServiceKey>,
-    /// Services that are neither planned nor ours.
+    /// Services that are neither planned nor owned.
     pub foreign: BTreeSet<ServiceKey>,
 }
 
-/// Lists the operations that make the services of `wanted` stand as wanted and take away those of ours that it does not name.
+/// Lists the operations that make the services match `desired` and remove owned services that it lacks.
 ///
-/// A service that had a real server with a weight, and should have one, never stands without one on the way. `source` says where the
-/// wish comes from, for the reasons. Without a table (`None`) nothing is known: nothing is done, and what is recorded stays so.
+/// If a service has a real server with non-zero weight before and after, it has one at every step. `source` names the
+/// origin of the desired state in reason texts. If `observed` is `None`, returns no operations and keeps the ownership
+/// record.
 ///
-/// Services outside `extent` are left out: those that are recorded stay so, and nothing is said of what is foreign.
+/// Services outside `extent` are skipped: they keep their ownership and are not reported as foreign.
 #[must_use]
 #[doc(hidden)]
 pub fn diff(
     extent: &Extent,
     observed: Option<&Table>,
-    wanted: &Table,
+    desired: &Table,
     owned: &BTreeSet<ServiceKey>,
     source: &str,
 ) -> TableDiff {
@@ -47,9 +48,16 @@ pub fn diff(
     };
 
     let mut out = TableDiff::default();
-    let diff_one = |key: ServiceKey, out: &mut TableDiff| match wanted.get(&key) {
-        Some(want) => {
-            diff_service(key, observed.get(&key), want, owned.contains(&key), source, out);
+    let diff_one = |key: ServiceKey, out: &mut TableDiff| match desired.get(&key) {
+        Some(desired_service) => {
+            diff_service(
+                key,
+                observed.get(&key),
+                desired_service,
+                owned.contains(&key),
+                source,
+                out,
+            );
             out.record.insert(key);
             out.settled.insert(key);
         }
@@ -71,10 +79,10 @@ pub fn diff(
     };
     match extent {
         Extent::All => {
-            for key in wanted.keys() {
+            for key in desired.keys() {
                 diff_one(*key, &mut out);
             }
-            for key in observed.keys().filter(|key| !wanted.contains_key(key)) {
+            for key in observed.keys().filter(|key| !desired.contains_key(key)) {
                 diff_one(*key, &mut out);
             }
         }
@@ -90,57 +98,59 @@ pub fn diff(
 
 fn diff_service(
     key: ServiceKey,
-    have: Option<&VirtualService>,
-    want: &VirtualService,
-    owned: bool,
+    observed: Option<&VirtualService>,
+    desired: &VirtualService,
+    is_owned: bool,
     source: &str,
     out: &mut TableDiff,
 ) {
-    let none = BTreeMap::new();
-    let have_destinations = have.map_or(&none, |service| &service.destinations);
+    let empty = BTreeMap::new();
+    let observed_destinations = observed.map_or(&empty, |service| &service.destinations);
 
-    match have {
+    match observed {
         None => out.services.push(Op {
-            action: TableAction::AddService(key, want.spec.clone()).into(),
-            reason: if owned {
+            action: TableAction::AddService(key, desired.spec.clone()).into(),
+            reason: if is_owned {
                 "created by lvsmesh, but missing from the kernel".into()
             } else {
                 format!("in the table of {source}")
             },
         }),
-        Some(have) if have.spec != want.spec => {
-            let ops = if ends_fallback(&have.spec, &want.spec) {
+        Some(observed) if observed.spec != desired.spec => {
+            let ops = if only_disables_fallback(&observed.spec, &desired.spec) {
                 &mut out.removals
             } else {
                 &mut out.services
             };
             ops.push(Op {
-                action: TableAction::SetService(key, want.spec.clone()).into(),
-                reason: spec_difference(&have.spec, &want.spec),
+                action: TableAction::SetService(key, desired.spec.clone()).into(),
+                reason: spec_difference(&observed.spec, &desired.spec),
             });
         }
         Some(_) => {}
     }
 
-    for (&address, &destination) in &want.destinations {
-        match have_destinations.get(&address) {
+    for (&address, &destination) in &desired.destinations {
+        match observed_destinations.get(&address) {
             None => out.additions.push(Op {
                 action: TableAction::AddDestination(key, address, destination).into(),
                 reason: format!("in the table of {source}"),
             }),
-            Some(&have) if have != destination => {
-                // Weights that go up before weights that go to 0: a drain must not come before its replacement.
+            Some(&observed) if observed != destination => {
+                // Non-zero weights are set first, so that a real server is not drained before its replacement is
+                // active.
                 let ops =
                     if destination.weight > 0 { &mut out.additions } else { &mut out.reductions };
                 ops.push(Op {
                     action: TableAction::SetDestination(key, address, destination).into(),
-                    reason: destination_difference(have, destination),
+                    reason: destination_difference(observed, destination),
                 });
             }
             Some(_) => {}
         }
     }
-    for &address in have_destinations.keys().filter(|at| !want.destinations.contains_key(at)) {
+    for &address in observed_destinations.keys().filter(|at| !desired.destinations.contains_key(at))
+    {
         out.reductions.push(Op {
             action: TableAction::RemoveDestination(key, address).into(),
             reason: format!("not in the table of {source}"),
@@ -148,33 +158,46 @@ fn diff_service(
     }
 }
 
-/// Whether only a hash scheduler's fallback is turned off. That must wait until no real server has weight 0.
-fn ends_fallback(have: &ServiceSpec, want: &ServiceSpec) -> bool {
-    let flags = have.flags & !SchedulerFlag::ShFallback.bit();
-    ["sh", "mh"].contains(&want.scheduler.as_str())
-        && ServiceSpec { flags, ..have.clone() } == *want
+/// Whether the only change disables a hash scheduler's fallback flag. That change must wait until no real server has
+/// weight 0.
+fn only_disables_fallback(observed: &ServiceSpec, desired: &ServiceSpec) -> bool {
+    let flags = observed.flags & !SchedulerFlag::ShFallback.bit();
+    ["sh", "mh"].contains(&desired.scheduler.as_str())
+        && ServiceSpec { flags, ..observed.clone() } == *desired
 }
 
-fn spec_difference(have: &ServiceSpec, want: &ServiceSpec) -> String {
+fn spec_difference(observed: &ServiceSpec, desired: &ServiceSpec) -> String {
     let mut differences = Differences::default();
-    differences.note("scheduler", &have.scheduler, &want.scheduler);
-    differences.note("flags", &format!("{:#x}", have.flags), &format!("{:#x}", want.flags));
-    differences.note("timeout", &format!("{} s", have.timeout), &format!("{} s", want.timeout));
-    differences.note("netmask", &format!("{:#x}", have.netmask), &format!("{:#x}", want.netmask));
-    differences.note("engine", engine(have), engine(want));
+    differences.compare("scheduler", &observed.scheduler, &desired.scheduler);
+    differences.compare(
+        "flags",
+        &format!("{:#x}", observed.flags),
+        &format!("{:#x}", desired.flags),
+    );
+    differences.compare(
+        "timeout",
+        &format!("{} s", observed.timeout),
+        &format!("{} s", desired.timeout),
+    );
+    differences.compare(
+        "netmask",
+        &format!("{:#x}", observed.netmask),
+        &format!("{:#x}", desired.netmask),
+    );
+    differences.compare("engine", engine_name(observed), engine_name(desired));
     differences.0.join("; ")
 }
 
-fn engine(spec: &ServiceSpec) -> &str {
+fn engine_name(spec: &ServiceSpec) -> &str {
     spec.engine.as_deref().unwrap_or("none")
 }
 
-fn destination_difference(have: Destination, want: Destination) -> String {
+fn destination_difference(observed: Destination, desired: Destination) -> String {
     let mut differences = Differences::default();
-    differences.note("weight", &have.weight.to_string(), &want.weight.to_string());
-    differences.note("method", &have.method.to_string(), &want.method.to_string());
-    differences.note("upper threshold", &have.upper.to_string(), &want.upper.to_string());
-    differences.note("lower threshold", &have.lower.to_string(), &want.lower.to_string());
+    differences.compare("weight", &observed.weight.to_string(), &desired.weight.to_string());
+    differences.compare("method", &observed.method.to_string(), &desired.method.to_string());
+    differences.compare("upper threshold", &observed.upper.to_string(), &desired.upper.to_string());
+    differences.compare("lower threshold", &observed.lower.to_string(), &desired.lower.to_string());
     differences.0.join("; ")
 }
 
@@ -182,9 +205,9 @@ fn destination_difference(have: Destination, want: Destination) -> String {
 struct Differences(Vec<String>);
 
 impl Differences {
-    fn note(&mut self, what: &str, have: &str, want: &str) {
-        if have != want {
-            self.0.push(format!("{what} is {have}, should be {want}"));
+    fn compare(&mut self, field: &str, observed: &str, desired: &str) {
+        if observed != desired {
+            self.0.push(format!("{field} is {observed}, should be {desired}"));
         }
     }
 }

@@ -1,14 +1,16 @@
-//! Which operation must precede which.
+//! The order of kernel operations and the dependencies between them.
 //!
-//! 1. Sysctls up: a VIP on `lo` without them answers ARP for the whole segment. Then tunnels' ends and ways back: a real server that gets
-//!    packets must be able to take and to answer them.
-//! 2. The table: services added and changed, real servers added and changed, real servers drained and removed, services removed; each for
-//!    the whole table at once, because the operations of one kind do not depend on one another and can be on their way together. In the middle
-//!    the marks: a packet with a mark that no service takes is refused by the machine itself. Before the addresses, because a machine that forwards for a VIP that is also on its `lo` sends packets round in circles.
-//! 3. The synchronisation daemon: the one of the other role is stopped before one is started, because the kernel refuses it while a table
-//!    has real servers of another family than their service, and because never both run.
-//! 4. Addresses added, then addresses removed.
-//! 5. Ways back and tunnels' ends taken away; sysctls given back, when no VIP needs them any more.
+//! 1. Set sysctls, because without them a VIP on `lo` answers ARP on the whole segment. Then add tunnel endpoints and
+//!    return routes, so that a real server can receive and reply before it gets traffic.
+//! 2. Update the IPVS table: add and change services, add and change real servers, drain and remove real servers,
+//!    remove services. Each step covers the whole table, because operations of one kind are independent and can be
+//!    pipelined. Firewall marks are set between additions and removals, because the machine itself refuses a marked
+//!    packet that matches no service. The table precedes addresses, because forwarding a VIP that is also on `lo` makes
+//!    packets loop.
+//! 3. Stop the sync daemon of the old role, then start the new daemon, so that the two never overlap. This follows the
+//!    table, because the kernel refuses to start a daemon while a service has real servers of another address family.
+//! 4. Add addresses, then remove addresses.
+//! 5. Remove return routes and tunnel endpoints, and restore sysctls that no VIP needs any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,27 +20,29 @@ use super::forwarding::PathDiff;
 use super::ipvs_settings::GlobalsDiff;
 use super::ipvs_table::TableDiff;
 use crate::plan::action::{Action, GlobalsAction, HostAction, Op, PathAction, TableAction};
-use crate::plan::addresses_and_sysctls::{LOOPBACK, guards_arp};
+use crate::plan::addresses_and_sysctls::{LOOPBACK, is_arp_sysctl};
 use crate::plan::ipvs_table::{Destination, ServiceKey};
 use crate::plan::observed_kernel_state::Owned;
 
-/// Everything that one round has to do.
+/// The operations and ownership changes of one reconcile round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// In the order in which they may be performed.
+    /// The operations, in execution order.
     pub ops: Vec<Op>,
-    /// What must be in the owner record before the first operation (adoptions included): everything that is ours now or will be
-    /// on the way. A crash at any point leaves nothing of ours outside the record.
+    /// The ownership record to persist before the first operation. It covers every object that is owned at any point in
+    /// the round, including adopted ones, so a crash never leaves an owned object unrecorded.
     pub record: Owned,
-    /// What the owner record should be once every operation has succeeded. If one failed, `record` stands until the next round.
+    /// The ownership record to persist after all operations have succeeded. If any fails, `record` stays in effect
+    /// until the next round.
     pub settled: Owned,
-    /// What the plan wants and no operation does, each with the reason, in one line; an address waiting for an unreadable sysctl, say.
+    /// Desired changes that have no operation, each with a one-line reason. For example, an address is withheld while a
+    /// required sysctl is unreadable.
     pub withheld: Vec<String>,
-    /// Services in the kernel that are neither planned nor ours; left alone.
+    /// IPVS services in the kernel that are neither planned nor owned. They are left alone.
     pub foreign: BTreeSet<ServiceKey>,
 }
 
-/// Puts the operations of all parts into one order.
+/// Combines the partial diffs into one ordered plan.
 #[must_use]
 #[doc(hidden)]
 pub fn assemble(
@@ -89,13 +93,13 @@ pub fn assemble(
     }
 }
 
-/// Cuts a plan's operations into runs of which no operation [`blocks`] another: those of one run can be on their way to the kernel together,
-/// and each run waits for the one before it.
+/// Splits operations into batches in which no operation [`blocks`] another. The operations of a batch can be pipelined,
+/// but each batch must wait for the previous batch.
 pub fn batches(ops: &[Op]) -> impl Iterator<Item = &[Op]> {
-    ops.chunk_by(|one, other| stage(&one.action) == stage(&other.action))
+    ops.chunk_by(|previous, next| stage(&previous.action) == stage(&next.action))
 }
 
-/// What an action is a step of; no action [`blocks`] another of its own stage.
+/// The batch that an action belongs to. No action [`blocks`] another action of the same stage.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Sysctls,
@@ -148,40 +152,40 @@ const fn stage(action: &Action) -> Stage {
     }
 }
 
-/// What has failed so far, to be asked about what comes next; the answer does not take longer the more services there are.
+/// The actions that have failed in this round, indexed so that a lookup takes no longer with more services.
 #[derive(Debug, Default)]
 pub struct Failed<'a> {
-    /// What blocks nothing but the same service's own.
-    of_service: BTreeMap<ServiceKey, Vec<&'a Action>>,
+    /// Failed actions that can block only actions on the same service.
+    by_service: BTreeMap<ServiceKey, Vec<&'a Action>>,
     others: Vec<&'a Action>,
 }
 
 impl<'a> Failed<'a> {
-    /// Takes note of an action that failed, or was not done because of one that had.
-    pub fn note(&mut self, action: &'a Action) {
-        match service_of(action) {
-            Some(key) => self.of_service.entry(*key).or_default().push(action),
+    /// Records an action that failed, or was skipped because of an earlier failure.
+    pub fn record(&mut self, action: &'a Action) {
+        match dependency_scope(action) {
+            Some(key) => self.by_service.entry(*key).or_default().push(action),
             None => self.others.push(action),
         }
     }
 
-    /// The first of those that [`blocks`] this one.
+    /// Returns the first recorded action that [`blocks`] `next`.
     #[must_use]
     pub fn cause(&self, next: &Action) -> Option<&'a Action> {
-        let own = service_of(next).and_then(|key| self.of_service.get(key));
-        let own = own.into_iter().flatten();
-        own.chain(&self.others).copied().find(|failed| blocks(failed, next))
+        let same_service = dependency_scope(next).and_then(|key| self.by_service.get(key));
+        let same_service = same_service.into_iter().flatten();
+        same_service.chain(&self.others).copied().find(|failed| blocks(failed, next))
     }
 }
 
-/// The service that an action is about, if all that it can block, and be blocked by, is about the same one. A removal is not such a one:
-/// it blocks an address.
-fn service_of(action: &Action) -> Option<&ServiceKey> {
-    let removes = matches!(action, Action::Table(TableAction::RemoveService(_)));
-    action.service().filter(|_| !removes)
+/// Returns the action's service if all of the action's dependencies stay within that service. Returns `None` for a
+/// service removal, which can block an address addition.
+fn dependency_scope(action: &Action) -> Option<&ServiceKey> {
+    let is_service_removal = matches!(action, Action::Table(TableAction::RemoveService(_)));
+    action.service().filter(|_| !is_service_removal)
 }
 
-/// Whether `next` must not be performed in this round because `failed`, which came before it, has failed.
+/// Whether `next` must be skipped in this round because the earlier action `failed` has failed.
 ///
 /// ```
 /// # use lvsmesh_core::plan::{Action, HostAction, Sysctl, blocks};
@@ -196,14 +200,14 @@ fn service_of(action: &Action) -> Option<&ServiceKey> {
 pub fn blocks(failed: &Action, next: &Action) -> bool {
     match failed {
         Action::Table(failed) => match failed {
-            TableAction::AddService(service, _) => real_server_of(next) == Some(service),
-            // A drain that failed replaces nothing.
+            TableAction::AddService(service, _) => destination_service(next) == Some(service),
+            // A failed drain is not a replacement for another real server, so it blocks nothing.
             TableAction::SetDestination(_, _, Destination { weight: 0, .. }) => false,
-            // Old real servers stay until their replacements stand.
+            // Old real servers stay until their replacements are in the table.
             TableAction::AddDestination(service, ..) | TableAction::SetDestination(service, ..) => {
-                takes_away(next) && real_server_of(next) == Some(service)
+                drains_or_removes(next) && destination_service(next) == Some(service)
             }
-            // Forwarding for a VIP on one's own `lo` is a loop.
+            // Forwarding a VIP that is also on the local `lo` makes packets loop.
             TableAction::RemoveService(ServiceKey::Address { address: served, .. }) => {
                 matches!(next, Action::Host(HostAction::AddAddress { address, .. }) if address == served)
             }
@@ -212,7 +216,7 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
             | TableAction::RemoveDestination(..) => false,
         },
         Action::Globals(failed) => match failed {
-            // Both never run.
+            // The old and new daemons must not overlap.
             GlobalsAction::StopDaemon(_) => {
                 matches!(next, Action::Globals(GlobalsAction::StartDaemon(_)))
             }
@@ -221,20 +225,18 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
         Action::Host(failed) => match failed {
             // A VIP on `lo` without the sysctls answers ARP.
             HostAction::SetSysctl { name, .. } => {
-                guards_arp(name)
+                is_arp_sysctl(name)
                     && matches!(next, Action::Host(HostAction::AddAddress { interface, .. }) if interface == LOOPBACK)
             }
             HostAction::RemoveAddress { interface, .. } => {
                 interface == LOOPBACK
-                    && matches!(next, Action::Host(HostAction::SetSysctl { name, .. }) if guards_arp(name))
+                    && matches!(next, Action::Host(HostAction::SetSysctl { name, .. }) if is_arp_sysctl(name))
             }
             HostAction::AddAddress { .. } => false,
         },
         Action::Path(failed) => match (failed, next) {
-            // Nothing can be done to a device that is not there, and none be made where an old one stands.
-            (PathAction::AddTunnel(tunnel), Action::Host(next)) => {
-                is_about_link(next, &tunnel.name())
-            }
+            // A missing device cannot be configured, and a device cannot be created while the old one exists.
+            (PathAction::AddTunnel(tunnel), Action::Host(next)) => needs_link(next, &tunnel.name()),
             (PathAction::RemoveTunnel(name), Action::Path(PathAction::AddTunnel(tunnel))) => {
                 tunnel.name() == *name
             }
@@ -248,8 +250,8 @@ pub fn blocks(failed: &Action, next: &Action) -> bool {
     }
 }
 
-/// Whether the action needs that device.
-fn is_about_link(action: &HostAction, link: &str) -> bool {
+/// Whether the action needs the network device `link`.
+fn needs_link(action: &HostAction, link: &str) -> bool {
     match action {
         HostAction::AddAddress { interface, .. } | HostAction::RemoveAddress { interface, .. } => {
             interface == link
@@ -258,8 +260,8 @@ fn is_about_link(action: &HostAction, link: &str) -> bool {
     }
 }
 
-/// The service of the real server that an action is about, if it is about one.
-const fn real_server_of(action: &Action) -> Option<&ServiceKey> {
+/// Returns the affected service if the action changes a destination.
+const fn destination_service(action: &Action) -> Option<&ServiceKey> {
     match action {
         Action::Table(
             TableAction::AddDestination(key, ..)
@@ -274,8 +276,8 @@ const fn real_server_of(action: &Action) -> Option<&ServiceKey> {
     }
 }
 
-/// Whether the action takes traffic from a real server.
-const fn takes_away(action: &Action) -> bool {
+/// Whether the action drains or removes a real server.
+const fn drains_or_removes(action: &Action) -> bool {
     matches!(
         action,
         Action::Table(

@@ -1,73 +1,75 @@
-//! Ways back through the director, as they are and as they should be, give operations.
+//! Diffs the rules and routes that send NAT replies back through the director.
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::forwarding::{PathDiff, because, unneeded};
+use super::forwarding::{PathDiff, creation_reason, removal_op};
 use crate::plan::action::{Op, PathAction};
-use crate::plan::forwarding::{Ours, Paths, Route, Rule};
+use crate::plan::forwarding::{OwnedPaths, Paths, Route, Rule};
 use crate::plan::observed_kernel_state::Observed;
 
-/// Whether answers need that way: not on the machine that holds the gateway itself, where they pass the director anyway. There the kernel would
-/// not even take the route, and one that is left from before would lead nowhere.
-fn applies(observed: &Observed, wanted: &Paths, ipv6: bool, table: u32) -> bool {
+/// Whether this machine needs the return route in `table`. It does not if the gateway address is local, because replies
+/// then pass through the director anyway. The kernel would also reject the route, and a leftover route would not work.
+fn needs_return_route(observed: &Observed, desired: &Paths, ipv6: bool, table: u32) -> bool {
     let route =
-        wanted.routes.iter().find(|route| (route.table, route.gateway.is_ipv6()) == (table, ipv6));
+        desired.routes.iter().find(|route| (route.table, route.gateway.is_ipv6()) == (table, ipv6));
     route.is_some_and(|route| !is_local(observed, route.gateway))
 }
 
 fn is_local(observed: &Observed, address: IpAddr) -> bool {
-    observed.addresses.iter().any(|seen| seen.address == address)
+    observed.addresses.iter().any(|local| local.address == address)
 }
 
 pub(super) fn diff(
     out: &mut PathDiff,
     observed: &Observed,
-    wanted: &Paths,
-    ours: &Ours,
+    desired: &Paths,
+    owned: &OwnedPaths,
     source: &str,
 ) {
-    let seen = &observed.paths;
-    let route_wanted =
-        |route: &Route| wanted.routes.contains(route) && !is_local(observed, route.gateway);
-    let rule_wanted = |rule: &Rule| {
-        wanted.rules.contains(rule) && applies(observed, wanted, rule.source.is_ipv6(), rule.table)
+    let observed_paths = &observed.paths;
+    let is_route_needed =
+        |route: &Route| desired.routes.contains(route) && !is_local(observed, route.gateway);
+    let is_rule_needed = |rule: &Rule| {
+        desired.rules.contains(rule)
+            && needs_return_route(observed, desired, rule.source.is_ipv6(), rule.table)
     };
     let mut removals = Vec::new();
-    // Rules go before the routes that they lead to, and come after them.
-    for (rule, marked) in seen.rules.iter().filter(|(rule, _)| !rule_wanted(rule)) {
-        if *marked || ours.rules.contains(rule) {
+    // Rules are removed before their routes and added after them.
+    for (rule, marked) in observed_paths.rules.iter().filter(|(rule, _)| !is_rule_needed(rule)) {
+        if *marked || owned.rules.contains(rule) {
             out.record.rules.insert(*rule);
-            removals.push(unneeded(PathAction::RemoveRule(*rule), source));
+            removals.push(removal_op(PathAction::RemoveRule(*rule), source));
         }
     }
-    for (route, marked) in seen.routes.iter().filter(|(route, _)| !route_wanted(route)) {
-        if *marked || ours.routes.contains(route) {
+    for (route, marked) in observed_paths.routes.iter().filter(|(route, _)| !is_route_needed(route))
+    {
+        if *marked || owned.routes.contains(route) {
             out.record.routes.insert(*route);
-            let op = unneeded(PathAction::RemoveRoute(*route), source);
-            // Another gateway in the same table has to make room first.
-            let replaced = wanted.routes.iter().any(|other| {
+            let op = removal_op(PathAction::RemoveRoute(*route), source);
+            // A route via another gateway in the same table must be removed first.
+            let replaced = desired.routes.iter().any(|other| {
                 other.table == route.table
                     && other.gateway.is_ipv6() == route.gateway.is_ipv6()
-                    && route_wanted(other)
+                    && is_route_needed(other)
             });
             if replaced { out.prepare.push(op) } else { removals.push(op) }
         }
     }
-    for route in wanted.routes.iter().filter(|route| route_wanted(route)) {
-        if !seen.routes.contains_key(route) {
+    for route in desired.routes.iter().filter(|route| is_route_needed(route)) {
+        if !observed_paths.routes.contains_key(route) {
             out.prepare.push(Op {
                 action: PathAction::AddRoute(*route).into(),
-                reason: because(ours.routes.contains(route), source),
+                reason: creation_reason(owned.routes.contains(route), source),
             });
         }
         out.record.routes.insert(*route);
         out.settled.routes.insert(*route);
     }
-    for rule in wanted.rules.iter().filter(|rule| rule_wanted(rule)) {
-        if !seen.rules.contains_key(rule) {
+    for rule in desired.rules.iter().filter(|rule| is_rule_needed(rule)) {
+        if !observed_paths.rules.contains_key(rule) {
             out.prepare.push(Op {
                 action: PathAction::AddRule(*rule).into(),
-                reason: because(ours.rules.contains(rule), source),
+                reason: creation_reason(owned.rules.contains(rule), source),
             });
         }
         out.record.rules.insert(*rule);
@@ -76,21 +78,22 @@ pub(super) fn diff(
     out.clear.splice(0..0, removals);
 }
 
-/// Why answers would not go back through the director, in one line.
-pub(crate) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
-    let applies = |ipv6, table| applies(observed, wanted, ipv6, table);
-    for route in &wanted.routes {
-        if applies(route.gateway.is_ipv6(), route.table)
+/// Returns a one-line reason why replies would not return through the director, if any.
+pub(crate) fn return_route_fault(observed: &Observed, desired: &Paths) -> Option<String> {
+    let is_needed = |ipv6, table| needs_return_route(observed, desired, ipv6, table);
+    for route in &desired.routes {
+        if is_needed(route.gateway.is_ipv6(), route.table)
             && !observed.paths.routes.contains_key(route)
         {
             return Some(format!("no return route through the director: route {route} is missing"));
         }
     }
-    for rule in &wanted.rules {
-        if applies(rule.source.is_ipv6(), rule.table) && !observed.paths.rules.contains_key(rule) {
-            let at = SocketAddr::new(rule.source, rule.first);
+    for rule in &desired.rules {
+        if is_needed(rule.source.is_ipv6(), rule.table) && !observed.paths.rules.contains_key(rule)
+        {
+            let reply_source = SocketAddr::new(rule.source, rule.first);
             return Some(format!(
-                "replies from {at} do not return through the director: rule {rule} is missing"
+                "replies from {reply_source} do not return through the director: rule {rule} is missing"
             ));
         }
     }

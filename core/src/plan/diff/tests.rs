@@ -1,4 +1,4 @@
-//! The promises of a plan, on random kernels and on the cases that operators meet.
+//! Tests the invariants of a diff on random kernel states and on common operational cases.
 
 mod foresight;
 mod host;
@@ -16,29 +16,29 @@ use crate::model::Protocol;
 use crate::plan::ipvs_settings::WantedGlobals;
 use crate::plan::*;
 
-const IGNORE: &str = "net/ipv4/conf/all/arp_ignore";
-const ANNOUNCE: &str = "net/ipv4/conf/all/arp_announce";
-const SLOPPY: &str = "net/ipv4/vs/sloppy_tcp";
+const ARP_IGNORE: &str = "net/ipv4/conf/all/arp_ignore";
+const ARP_ANNOUNCE: &str = "net/ipv4/conf/all/arp_announce";
+const SLOPPY_TCP: &str = "net/ipv4/vs/sloppy_tcp";
 
-/// The plainest kernel that gives the errors of the real one.
-pub(super) fn perform(kernel: &mut Observed, action: &Action) -> Result<(), &'static str> {
+/// Applies an action to a minimal kernel model that returns the real kernel's errors.
+pub(super) fn apply_action(kernel: &mut Observed, action: &Action) -> Result<(), &'static str> {
     match action {
-        Action::Table(action) => change_table(kernel, action),
-        Action::Globals(action) => change_globals(kernel, action),
-        Action::Host(action) => change_host(kernel, action),
-        Action::Path(action) => paths::perform(kernel, action),
+        Action::Table(action) => apply_table_action(kernel, action),
+        Action::Globals(action) => apply_globals_action(kernel, action),
+        Action::Host(action) => apply_host_action(kernel, action),
+        Action::Path(action) => paths::apply_path_action(kernel, action),
         Action::Marks(MarksAction::Set(rules)) => {
-            kernel.marks = firewall_marks::Seen::Present { rules: Some(rules.clone()) };
+            kernel.marks = firewall_marks::ObservedMarks::Present { rules: Some(rules.clone()) };
             Ok(())
         }
         Action::Marks(MarksAction::Clear) => {
-            kernel.marks = firewall_marks::Seen::Absent;
+            kernel.marks = firewall_marks::ObservedMarks::Absent;
             Ok(())
         }
     }
 }
 
-fn change_table(kernel: &mut Observed, action: &TableAction) -> Result<(), &'static str> {
+fn apply_table_action(kernel: &mut Observed, action: &TableAction) -> Result<(), &'static str> {
     match action {
         TableAction::AddService(key, spec) => {
             let table = kernel.table.as_mut().ok_or("ENOENT: no IPVS")?;
@@ -52,40 +52,41 @@ fn change_table(kernel: &mut Observed, action: &TableAction) -> Result<(), &'sta
             };
             table.insert(*key, service);
         }
-        TableAction::SetService(key, spec) => service(kernel, key)?.spec = spec.clone(),
+        TableAction::SetService(key, spec) => service_mut(kernel, key)?.spec = spec.clone(),
         TableAction::RemoveService(key) => {
             let table = kernel.table.as_mut().ok_or("ENOENT: no IPVS")?;
             table.remove(key).ok_or("ESRCH")?;
         }
         TableAction::AddDestination(key, address, destination) => {
-            let destinations = &mut service(kernel, key)?.destinations;
+            let destinations = &mut service_mut(kernel, key)?.destinations;
             if destinations.insert(*address, *destination).is_some() {
                 return Err("EEXIST");
             }
         }
         TableAction::SetDestination(key, address, destination) => {
-            let have = service(kernel, key)?.destinations.get_mut(address).ok_or("ENOENT")?;
-            if have == destination {
+            let current =
+                service_mut(kernel, key)?.destinations.get_mut(address).ok_or("ENOENT")?;
+            if current == destination {
                 return Err("nothing to set");
             }
-            *have = *destination;
+            *current = *destination;
         }
         TableAction::RemoveDestination(key, address) => {
-            service(kernel, key)?.destinations.remove(address).ok_or("ENOENT")?;
+            service_mut(kernel, key)?.destinations.remove(address).ok_or("ENOENT")?;
         }
     }
     Ok(())
 }
 
-fn change_globals(kernel: &mut Observed, action: &GlobalsAction) -> Result<(), &'static str> {
+fn apply_globals_action(kernel: &mut Observed, action: &GlobalsAction) -> Result<(), &'static str> {
     match action {
         GlobalsAction::SetTimeout { which, seconds } => {
             let globals = kernel.globals.as_mut().ok_or("ENOENT: no IPVS")?;
-            let have = globals.timeouts.get_mut(*which);
-            if *seconds == 0 || have == seconds {
+            let current = globals.timeouts.get_mut(*which);
+            if *seconds == 0 || current == seconds {
                 return Err("nothing to set");
             }
-            *have = *seconds;
+            *current = *seconds;
         }
         GlobalsAction::StartDaemon(daemon) => {
             let globals = kernel.globals.as_mut().ok_or("ENOENT: no IPVS")?;
@@ -106,7 +107,7 @@ fn change_globals(kernel: &mut Observed, action: &GlobalsAction) -> Result<(), &
     Ok(())
 }
 
-fn change_host(kernel: &mut Observed, action: &HostAction) -> Result<(), &'static str> {
+fn apply_host_action(kernel: &mut Observed, action: &HostAction) -> Result<(), &'static str> {
     match action {
         HostAction::AddAddress { interface, address } => {
             let fresh = host_address(interface, *address, true);
@@ -124,17 +125,17 @@ fn change_host(kernel: &mut Observed, action: &HostAction) -> Result<(), &'stati
             }
         }
         HostAction::SetSysctl { name, value } => {
-            let have = kernel.sysctls.get_mut(name).ok_or("ENOENT")?;
-            if have == value {
+            let current = kernel.sysctls.get_mut(name).ok_or("ENOENT")?;
+            if current == value {
                 return Err("nothing to set");
             }
-            *have = *value;
+            *current = *value;
         }
     }
     Ok(())
 }
 
-fn service<'a>(
+fn service_mut<'a>(
     kernel: &'a mut Observed,
     key: &ServiceKey,
 ) -> Result<&'a mut VirtualService, &'static str> {
@@ -150,14 +151,14 @@ fn ip(last: u8) -> IpAddr {
     Ipv4Addr::new(192, 0, 2, last).into()
 }
 
-fn key(last: u8) -> ServiceKey {
+fn service_key(last: u8) -> ServiceKey {
     match last {
         9 => ServiceKey::Mark { ipv6: false, mark: 9 },
         _ => ServiceKey::Address { protocol: Protocol::Tcp, address: ip(last), port: 80 },
     }
 }
 
-fn at(last: u8) -> SocketAddr {
+fn real_server_addr(last: u8) -> SocketAddr {
     SocketAddr::new(ip(last), 80)
 }
 
@@ -175,33 +176,33 @@ fn spec(scheduler: &str) -> ServiceSpec {
     }
 }
 
-fn keys() -> impl Strategy<Value = ServiceKey> {
-    prop_oneof![Just(key(100)), Just(key(101)), Just(key(9))]
+fn arb_service_key() -> impl Strategy<Value = ServiceKey> {
+    prop_oneof![Just(service_key(100)), Just(service_key(101)), Just(service_key(9))]
 }
 
-fn table() -> impl Strategy<Value = Table> {
+fn arb_table() -> impl Strategy<Value = Table> {
     let destination = (0u32..3, prop_oneof![Just(Method::Route), Just(Method::Masq)]);
     let destination =
         destination.prop_map(|(weight, method)| Destination { weight, method, upper: 0, lower: 0 });
-    let destinations = btree_map((1u8..5).prop_map(at), destination, 0..4);
+    let destinations = btree_map((1u8..5).prop_map(real_server_addr), destination, 0..4);
     let service =
         (prop_oneof![Just("wlc"), Just("rr")], destinations).prop_map(|(name, destinations)| {
             VirtualService { spec: spec(name), destinations, resting: [].into() }
         });
-    btree_map(keys(), service, 0..4)
+    btree_map(arb_service_key(), service, 0..4)
 }
 
-fn sysctl() -> impl Strategy<Value = Sysctl> {
-    prop_oneof![Just(Sysctl(IGNORE.into())), Just(Sysctl(ANNOUNCE.into()))]
+fn arb_sysctl() -> impl Strategy<Value = Sysctl> {
+    prop_oneof![Just(Sysctl(ARP_IGNORE.into())), Just(Sysctl(ARP_ANNOUNCE.into()))]
 }
 
-fn interface() -> impl Strategy<Value = String> {
+fn arb_interface() -> impl Strategy<Value = String> {
     prop_oneof![Just("lo".to_owned()), Just("eth0".to_owned())]
 }
 
-/// One entry for each interface, address and prefix length, as in a kernel.
-fn addresses() -> impl Strategy<Value = BTreeSet<Address>> {
-    let entry = (interface(), (100u8..104).prop_map(ip), prop_oneof![Just(24u8), Just(32)]);
+/// Generates addresses that are unique by interface, address and prefix length, as in a kernel.
+fn arb_addresses() -> impl Strategy<Value = BTreeSet<Address>> {
+    let entry = (arb_interface(), (100u8..104).prop_map(ip), prop_oneof![Just(24u8), Just(32)]);
     btree_map(entry, any::<bool>(), 0..6).prop_map(|entries| {
         let entries = entries.into_iter();
         entries
@@ -215,28 +216,27 @@ fn addresses() -> impl Strategy<Value = BTreeSet<Address>> {
     })
 }
 
-fn observed() -> impl Strategy<Value = Observed> {
-    let tables = prop_oneof![9 => table().prop_map(Some), 1 => Just(None)];
+fn arb_observed() -> impl Strategy<Value = Observed> {
+    let tables = prop_oneof![9 => arb_table().prop_map(Some), 1 => Just(None)];
     let sysctls = prop_oneof![
         9 => (0i64..4, 0i64..4).prop_map(|(ignore, announce)| {
-            BTreeMap::from([(Sysctl(IGNORE.into()), ignore), (Sysctl(ANNOUNCE.into()), announce)])
+            BTreeMap::from([(Sysctl(ARP_IGNORE.into()), ignore), (Sysctl(ARP_ANNOUNCE.into()), announce)])
         }),
-        1 => btree_map(sysctl(), 0i64..4, 0..2),
+        1 => btree_map(arb_sysctl(), 0i64..4, 0..2),
     ];
-    (tables, addresses(), sysctls, globals(), 0i64..2, marks_of::seen()).prop_map(
-        |(table, addresses, mut sysctls, globals, sloppy, marks)| {
+    (tables, arb_addresses(), sysctls, arb_globals(), 0i64..2, marks_of::arb_observed_marks())
+        .prop_map(|(table, addresses, mut sysctls, globals, sloppy, marks)| {
             let globals = table.as_ref().map(|_| globals);
             if table.is_some() {
-                sysctls.insert(Sysctl(SLOPPY.into()), sloppy);
+                sysctls.insert(Sysctl(SLOPPY_TCP.into()), sloppy);
             }
             Observed { table, addresses, sysctls, globals, marks, ..Observed::default() }
-        },
-    )
+        })
 }
 
-fn globals() -> impl Strategy<Value = Globals> {
+fn arb_globals() -> impl Strategy<Value = Globals> {
     let timeouts = (1u32..4, 1u32..4, 1u32..4);
-    (timeouts, option::of(daemon())).prop_map(|((tcp, tcp_fin, udp), daemon)| Globals {
+    (timeouts, option::of(arb_daemon())).prop_map(|((tcp, tcp_fin, udp), daemon)| Globals {
         timeouts: globals::Timeouts { tcp, tcp_fin, udp },
         daemons: daemon
             .map(|daemon| SyncDaemon { max_length: 1472, ..daemon })
@@ -245,7 +245,7 @@ fn globals() -> impl Strategy<Value = Globals> {
     })
 }
 
-fn daemon() -> impl Strategy<Value = SyncDaemon> {
+fn arb_daemon() -> impl Strategy<Value = SyncDaemon> {
     let role = prop_oneof![Just(SyncRole::Master), Just(SyncRole::Backup)];
     (role, 0u32..2).prop_map(|(role, sync_id)| SyncDaemon {
         role,
@@ -258,26 +258,29 @@ fn daemon() -> impl Strategy<Value = SyncDaemon> {
     })
 }
 
-fn timeout() -> impl Strategy<Value = Timeout> {
+fn arb_timeout() -> impl Strategy<Value = Timeout> {
     prop_oneof![Just(Timeout::Tcp), Just(Timeout::TcpFin), Just(Timeout::Udp)]
 }
 
-/// What has to be so before an address is on `lo`.
-fn quiet(addresses: &BTreeSet<IpAddr>) -> BTreeMap<Sysctl, i64> {
-    let needed = [(Sysctl(IGNORE.into()), 1), (Sysctl(ANNOUNCE.into()), 2)];
+/// Returns the minimum ARP sysctl values required before `addresses` are added to `lo`.
+fn required_arp_sysctls(addresses: &BTreeSet<IpAddr>) -> BTreeMap<Sysctl, i64> {
+    let needed = [(Sysctl(ARP_IGNORE.into()), 1), (Sysctl(ARP_ANNOUNCE.into()), 2)];
     if addresses.is_empty() { BTreeMap::new() } else { needed.into() }
 }
 
-fn director() -> impl Strategy<Value = DirectorSide> {
-    let timeouts = btree_map(timeout(), 1u32..4, 0..3);
+fn arb_director_settings() -> impl Strategy<Value = DirectorSettings> {
+    let timeouts = btree_map(arb_timeout(), 1u32..4, 0..3);
     let addresses = btree_set((102u8..106).prop_map(ip), 0..3);
-    let parts = (timeouts, option::of(daemon()), option::of(0i64..2), addresses, marks_of::marks());
+    let parts =
+        (timeouts, option::of(arb_daemon()), option::of(0i64..2), addresses, marks_of::arb_marks());
     parts.prop_map(|(timeouts, daemon, sloppy, addresses, marks)| {
-        let quiet = quiet(&addresses).into_iter().map(|(name, least)| (name, Want::AtLeast(least)));
-        let sloppy = sloppy.map(|value| (Sysctl(SLOPPY.into()), Want::Exactly(value)));
-        DirectorSide {
+        let arp_settings = required_arp_sysctls(&addresses)
+            .into_iter()
+            .map(|(name, min)| (name, Want::AtLeast(min)));
+        let sloppy = sloppy.map(|value| (Sysctl(SLOPPY_TCP.into()), Want::Exactly(value)));
+        DirectorSettings {
             globals: WantedGlobals { timeouts, daemon, both_roles: false },
-            sysctls: sloppy.into_iter().chain(quiet).collect(),
+            sysctls: sloppy.into_iter().chain(arp_settings).collect(),
             marks,
             addresses,
             routed: Default::default(),
@@ -285,23 +288,23 @@ fn director() -> impl Strategy<Value = DirectorSide> {
     })
 }
 
-fn node_plan() -> impl Strategy<Value = NodePlan> {
+fn arb_node_plan() -> impl Strategy<Value = NodePlan> {
     let vips = btree_set((100u8..104).prop_map(ip), 0..4);
-    (table(), vips, director()).prop_map(|(table, addresses, director)| {
-        let sysctls = quiet(&addresses);
-        let real_server = RealServerSide { addresses, sysctls, ..RealServerSide::default() };
+    (arb_table(), vips, arb_director_settings()).prop_map(|(table, addresses, director)| {
+        let sysctls = required_arp_sysctls(&addresses);
+        let real_server = RealServerConfig { addresses, sysctls, ..RealServerConfig::default() };
         NodePlan { revision: 7, table, real_server, director, vips: vec![] }
     })
 }
 
-fn owned() -> impl Strategy<Value = Owned> {
-    let raised = (0i64..2, 1i64..3).prop_map(|(before, ours)| Raised { before, ours });
+fn arb_owned() -> impl Strategy<Value = Owned> {
+    let change = (0i64..2, 1i64..3).prop_map(|(before, ours)| SettingChange { before, ours });
     (
-        btree_set(keys(), 0..4),
-        btree_set((interface(), (100u8..104).prop_map(ip)), 0..4),
-        btree_map(sysctl(), raised.clone(), 0..3),
-        btree_map(timeout(), raised, 0..3),
-        option::of(daemon()),
+        btree_set(arb_service_key(), 0..4),
+        btree_set((arb_interface(), (100u8..104).prop_map(ip)), 0..4),
+        btree_map(arb_sysctl(), change.clone(), 0..3),
+        btree_map(arb_timeout(), change, 0..3),
+        option::of(arb_daemon()),
         any::<bool>(),
     )
         .prop_map(|(services, addresses, sysctls, timeouts, daemon, marks)| Owned {
@@ -315,40 +318,41 @@ fn owned() -> impl Strategy<Value = Owned> {
         })
 }
 
-fn usable(table: Option<&Table>, key: &ServiceKey) -> bool {
+fn has_weighted_real_server(table: Option<&Table>, key: &ServiceKey) -> bool {
     table.and_then(|table| table.get(key)).is_some_and(|service| {
         service.destinations.values().any(|destination| destination.weight > 0)
     })
 }
 
-/// What both roles need of sysctls.
-fn needed(plan: &NodePlan) -> BTreeMap<Sysctl, i64> {
+/// Returns the ARP sysctls that the real server and director roles need together.
+fn plan_arp_sysctls(plan: &NodePlan) -> BTreeMap<Sysctl, i64> {
     let NodePlan { real_server, director, .. } = plan;
-    quiet(&real_server.addresses.union(&director.addresses).copied().collect())
+    required_arp_sysctls(&real_server.addresses.union(&director.addresses).copied().collect())
 }
 
-fn satisfied(kernel: &Observed, plan: &NodePlan) -> bool {
-    let needed = needed(plan);
-    needed.iter().all(|(name, least)| kernel.sysctls.get(name).is_some_and(|v| v >= least))
+fn are_arp_sysctls_set(kernel: &Observed, plan: &NodePlan) -> bool {
+    let needed = plan_arp_sysctls(plan);
+    needed.iter().all(|(name, min)| kernel.sysctls.get(name).is_some_and(|v| v >= min))
 }
 
-/// Whether it is on `lo` and has to be.
+/// Whether the address is on `lo` and the plan requires it there.
 fn is_planned(address: &Address, plan: &NodePlan) -> bool {
     let NodePlan { real_server, director, .. } = plan;
     let mut all = real_server.addresses.union(&director.addresses);
     address.interface == "lo" && all.any(|planned| *planned == address.address)
 }
 
-/// Whatever has to hold for an address that is in neither the plan nor the record.
+/// Whether the diff must leave the address alone, because it is neither a planned nor an owned host address.
 fn is_foreign(address: &Address, plan: &NodePlan, owned: &Owned) -> bool {
     let entry = (address.interface.clone(), address.address);
-    let host = address.prefix == 32;
+    let is_host = address.prefix == 32;
     let planned = is_planned(address, plan);
-    let ours = address.interface == "lo" && (address.marked || owned.addresses.contains(&entry));
-    !(host && (planned || ours))
+    let is_owned =
+        address.interface == "lo" && (address.marked || owned.addresses.contains(&entry));
+    !(is_host && (planned || is_owned))
 }
 
-fn in_record(action: &Action, record: &Owned) -> bool {
+fn is_recorded(action: &Action, record: &Owned) -> bool {
     match action {
         Action::Table(action) => record.services.contains(action.service()),
         Action::Globals(action) => match action {
@@ -365,7 +369,7 @@ fn in_record(action: &Action, record: &Owned) -> bool {
             }
             HostAction::SetSysctl { name, .. } => record.sysctls.contains_key(name),
         },
-        Action::Path(action) => paths::in_record(action, &record.paths),
+        Action::Path(action) => paths::is_recorded(action, &record.paths),
         Action::Marks(_) => record.marks,
     }
 }
@@ -374,23 +378,23 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn ops_are_legal_reach_the_plan_touch_nothing_foreign_and_then_stop(
-        before in observed(), plan in node_plan(), owned in owned(),
+    fn ops_are_valid_converge_and_leave_foreign_objects_alone(
+        before in arb_observed(), plan in arb_node_plan(), owned in arb_owned(),
     ) {
-        let found = diff(&before, &plan, &owned);
+        let result = diff(&before, &plan, &owned);
         let mut kernel = before.clone();
-        for op in &found.ops {
-            prop_assert!(in_record(&op.action, &found.record), "{} is not in the record", op.action);
+        for op in &result.ops {
+            prop_assert!(is_recorded(&op.action, &result.record), "{} is not in the record", op.action);
             prop_assert!(!op.reason.is_empty());
             if matches!(op.action, Action::Host(HostAction::AddAddress { .. })) {
-                prop_assert!(satisfied(&kernel, &plan), "{} before its sysctls", op.action);
+                prop_assert!(are_arp_sysctls_set(&kernel, &plan), "{} before its sysctls", op.action);
             }
-            if let Err(error) = perform(&mut kernel, &op.action) {
+            if let Err(error) = apply_action(&mut kernel, &op.action) {
                 prop_assert!(false, "{}: {error}", op.action);
             }
             for key in plan.table.keys() {
-                if usable(before.table.as_ref(), key) && usable(Some(&plan.table), key) {
-                    prop_assert!(usable(kernel.table.as_ref(), key), "{} left {key} bare", op.action);
+                if has_weighted_real_server(before.table.as_ref(), key) && has_weighted_real_server(Some(&plan.table), key) {
+                    prop_assert!(has_weighted_real_server(kernel.table.as_ref(), key), "{} left {key} bare", op.action);
                 }
             }
         }
@@ -401,198 +405,201 @@ proptest! {
                 .filter(|(key, _)| !plan.table.contains_key(key) && !owned.services.contains(key));
             expected.extend(foreign.clone().map(|(key, service)| (*key, service.clone())));
             prop_assert_eq!(after, &expected);
-            prop_assert_eq!(&found.foreign, &foreign.map(|(key, _)| *key).collect());
+            prop_assert_eq!(&result.foreign, &foreign.map(|(key, _)| *key).collect());
         }
         for address in before.addresses.iter().filter(|address| is_foreign(address, &plan, &owned)) {
             prop_assert!(kernel.addresses.contains(address), "{address:?} is foreign and gone");
         }
-        let unread = |name: &Sysctl| !before.sysctls.contains_key(name);
-        let needed = needed(&plan);
-        let unreadable = needed.keys().any(unread);
+        let is_unreadable = |name: &Sysctl| !before.sysctls.contains_key(name);
+        let needed = plan_arp_sysctls(&plan);
+        let unreadable = needed.keys().any(is_unreadable);
         let (server, director) = (&plan.real_server, &plan.director);
-        let all_read = |addresses| !quiet(addresses).keys().any(unread);
-        // Sysctls of the one role that cannot be read keep the other's addresses away too.
-        if !unreadable || !all_read(&server.addresses) {
-            prop_assert_eq!(real_server_fault(&kernel, server).is_none(), all_read(&server.addresses));
+        let all_readable = |addresses| !required_arp_sysctls(addresses).keys().any(is_unreadable);
+        // An unreadable sysctl of one role also withholds the other role's addresses.
+        if !unreadable || !all_readable(&server.addresses) {
+            prop_assert_eq!(real_server_fault(&kernel, server).is_none(), all_readable(&server.addresses));
         }
-        if !unreadable || !all_read(&director.addresses) {
-            prop_assert_eq!(director_fault(&kernel, director).is_none(), all_read(&director.addresses));
+        if !unreadable || !all_readable(&director.addresses) {
+            prop_assert_eq!(director_fault(&kernel, director).is_none(), all_readable(&director.addresses));
         }
         let (daemons, others): (Vec<_>, Vec<_>) =
-            found.withheld.iter().partition(|line| line.contains("sync daemon"));
+            result.withheld.iter().partition(|line| line.contains("sync daemon"));
         let marks = |line: &&&String| line.contains("nft delete table");
-        let anothers = !owned.marks && before.marks != firewall_marks::Seen::Absent;
+        let is_foreign_table = !owned.marks && before.marks != firewall_marks::ObservedMarks::Absent;
         prop_assert!(unreadable || others.iter().filter(marks).count() == others.len());
-        prop_assert!(anothers || others.iter().filter(marks).count() == 0);
+        prop_assert!(is_foreign_table || others.iter().filter(marks).count() == 0);
         if let (Some(before), Some(after)) = (&before.globals, &kernel.globals) {
             let running = |daemon: &SyncDaemon| SyncDaemon { max_length: 1472, ..daemon.clone() };
-            let wanted = plan.director.globals.daemon.as_ref().map(running);
-            let ours = |daemon: &SyncDaemon| owned.daemons.iter().any(|our| running(our) == *daemon);
+            let desired = plan.director.globals.daemon.as_ref().map(running);
+            let is_owned = |daemon: &SyncDaemon| owned.daemons.iter().any(|recorded| running(recorded) == *daemon);
             let foreign: Vec<_> = before.daemons.iter()
-                .filter(|daemon| Some(*daemon) != wanted.as_ref() && !ours(daemon)).collect();
+                .filter(|daemon| Some(*daemon) != desired.as_ref() && !is_owned(daemon)).collect();
             prop_assert!(foreign.iter().all(|daemon| after.daemons.contains(daemon)), "a foreign daemon was stopped");
-            prop_assert_eq!(daemons.is_empty(), foreign.is_empty() || wanted.is_none());
+            prop_assert_eq!(daemons.is_empty(), foreign.is_empty() || desired.is_none());
             if foreign.is_empty() {
-                prop_assert_eq!(&after.daemons, &wanted.into_iter().collect::<Vec<_>>());
+                prop_assert_eq!(&after.daemons, &desired.into_iter().collect::<Vec<_>>());
             }
             for (which, seconds) in &plan.director.globals.timeouts {
                 prop_assert_eq!(after.timeouts.get(*which), *seconds);
             }
         }
         if let (Some(want), Some(value)) =
-            (plan.director.sysctls.get(&Sysctl(SLOPPY.into())), kernel.sysctls.get(&Sysctl(SLOPPY.into())))
+            (plan.director.sysctls.get(&Sysctl(SLOPPY_TCP.into())), kernel.sysctls.get(&Sysctl(SLOPPY_TCP.into())))
         {
             prop_assert!(want.accepts(*value));
         }
-        for (name, value) in kernel.sysctls.iter().filter(|(name, _)| name.0 != SLOPPY) {
-            let kept = needed.get(name).copied().unwrap_or(i64::MIN);
-            let back = owned.sysctls.get(name).map(|raised| raised.before);
-            let was = before.sysctls[name];
-            prop_assert!(*value == was || *value == kept || Some(*value) == back);
-            prop_assert!(*value >= was || kept == i64::MIN, "{name} was lowered while it is needed");
+        for (name, value) in kernel.sysctls.iter().filter(|(name, _)| name.0 != SLOPPY_TCP) {
+            let required = needed.get(name).copied().unwrap_or(i64::MIN);
+            let restored = owned.sysctls.get(name).map(|raised| raised.before);
+            let original = before.sysctls[name];
+            prop_assert!(*value == original || *value == required || Some(*value) == restored);
+            prop_assert!(*value >= original || required == i64::MIN, "{name} was lowered while it is needed");
         }
 
-        let wanted = &plan.director.marks;
-        if !wanted.is_empty() && (owned.marks || before.marks == firewall_marks::Seen::Absent) {
-            prop_assert_eq!(&kernel.marks, &firewall_marks::Seen::Present { rules: Some(wanted.clone()) });
+        let desired = &plan.director.marks;
+        if !desired.is_empty() && (owned.marks || before.marks == firewall_marks::ObservedMarks::Absent) {
+            prop_assert_eq!(&kernel.marks, &firewall_marks::ObservedMarks::Present { rules: Some(desired.clone()) });
         } else if !owned.marks {
             prop_assert_eq!(&kernel.marks, &before.marks, "another's table");
         }
 
-        for record in [&found.settled, &found.record] {
+        for record in [&result.settled, &result.record] {
             let again = diff(&kernel, &plan, record);
             prop_assert_eq!(&again.ops, &vec![]);
-            prop_assert_eq!(&again.settled, &found.settled);
+            prop_assert_eq!(&again.settled, &result.settled);
         }
-        prop_assert_eq!(diff(&kernel, &plan, &found.settled).record, found.settled);
+        prop_assert_eq!(diff(&kernel, &plan, &result.settled).record, result.settled);
     }
 
     #[test]
-    fn after_a_settled_plan_a_look_at_what_differs_from_it_is_as_good_as_one_at_everything(
-        before in observed(), plan in node_plan(), next in node_plan(), owned in owned(), gone in any::<bool>(),
+    fn partial_diff_equals_full_diff_after_convergence(
+        before in arb_observed(), plan in arb_node_plan(), next in arb_node_plan(), owned in arb_owned(), externally_removed in any::<bool>(),
     ) {
         let first = diff(&before, &plan, &owned);
         let mut kernel = before;
         for op in &first.ops {
-            perform(&mut kernel, &op.action).unwrap();
+            apply_action(&mut kernel, &op.action).unwrap();
         }
         let keys = plan.table.keys().chain(next.table.keys()).copied();
         let keys: BTreeSet<_> = keys.filter(|key| plan.table.get(key) != next.table.get(key)).collect();
-        if let Some(table) = kernel.table.as_mut().filter(|_| gone) {
-            // Others took away what is about to change, and that is known.
+        if let Some(table) = kernel.table.as_mut().filter(|_| externally_removed) {
+            // Another program removed the services that are about to change, and the observation reflects that.
             table.retain(|key, _| !keys.contains(key));
         }
-        let all = diff(&kernel, &next, &first.settled);
-        let some = diff_within(&Extent::Only(keys.clone()), &kernel, &next, &first.settled);
-        prop_assert_eq!(&some.ops, &all.ops);
-        prop_assert_eq!((&some.record, &some.settled), (&all.record, &all.settled));
-        let foreign = first.foreign.difference(&keys).chain(&some.foreign).copied();
-        prop_assert_eq!(foreign.collect::<BTreeSet<_>>(), all.foreign);
+        let full = diff(&kernel, &next, &first.settled);
+        let partial = diff_within(&Extent::Only(keys.clone()), &kernel, &next, &first.settled);
+        prop_assert_eq!(&partial.ops, &full.ops);
+        prop_assert_eq!((&partial.record, &partial.settled), (&full.record, &full.settled));
+        let foreign = first.foreign.difference(&keys).chain(&partial.foreign).copied();
+        prop_assert_eq!(foreign.collect::<BTreeSet<_>>(), full.foreign);
     }
 
     #[test]
-    fn what_is_on_its_way_together_does_not_wait_for_each_other(
-        before in observed(), plan in node_plan(), owned in owned(),
+    fn ops_in_one_batch_do_not_block_each_other(
+        before in arb_observed(), plan in arb_node_plan(), owned in arb_owned(),
     ) {
-        let found = diff(&before, &plan, &owned);
-        let mut seen = 0;
-        for batch in batches(&found.ops) {
-            for (one, other) in batch.iter().flat_map(|one| batch.iter().map(move |other| (one, other))) {
-                prop_assert!(!blocks(&one.action, &other.action), "{} and {}", one.action, other.action);
+        let result = diff(&before, &plan, &owned);
+        let mut offset = 0;
+        for batch in batches(&result.ops) {
+            for (left, right) in batch.iter().flat_map(|left| batch.iter().map(move |right| (left, right))) {
+                prop_assert!(!blocks(&left.action, &right.action), "{} and {}", left.action, right.action);
             }
-            prop_assert_eq!(batch, &found.ops[seen..seen + batch.len()], "in the plan's order");
-            seen += batch.len();
+            prop_assert_eq!(batch, &result.ops[offset..offset + batch.len()], "in the plan's order");
+            offset += batch.len();
         }
-        prop_assert_eq!(seen, found.ops.len(), "none is left out");
+        prop_assert_eq!(offset, result.ops.len(), "none is left out");
     }
 
     #[test]
-    fn the_cause_is_found_without_looking_at_everything_that_failed(
-        before in observed(), plan in node_plan(), owned in owned(), bits in any::<u64>(),
+    fn indexed_failure_lookup_matches_linear_search(
+        before in arb_observed(), plan in arb_node_plan(), owned in arb_owned(), failure_bits in any::<u64>(),
     ) {
-        let found = diff(&before, &plan, &owned);
+        let result = diff(&before, &plan, &owned);
         let mut failed = Failed::default();
         let mut list: Vec<&Action> = vec![];
-        for (at, op) in found.ops.iter().enumerate() {
+        for (index, op) in result.ops.iter().enumerate() {
             let cause = list.iter().find(|failed| blocks(failed, &op.action));
             prop_assert_eq!(failed.cause(&op.action).is_some(), cause.is_some(), "{}", op.action);
-            if cause.is_some() || bits >> (at % 64) & 1 == 1 {
-                failed.note(&op.action);
+            if cause.is_some() || failure_bits >> (index % 64) & 1 == 1 {
+                failed.record(&op.action);
                 list.push(&op.action);
             }
         }
     }
 
     #[test]
-    fn a_crash_after_any_operation_loses_nothing(
-        before in observed(), plan in node_plan(), owned in owned(), crash in 0usize..20,
+    fn crash_after_any_op_converges_to_same_state(
+        before in arb_observed(), plan in arb_node_plan(), owned in arb_owned(), ops_before_crash in 0usize..20,
     ) {
-        let found = diff(&before, &plan, &owned);
-        let mut whole = before.clone();
-        for op in &found.ops {
-            perform(&mut whole, &op.action).unwrap();
+        let result = diff(&before, &plan, &owned);
+        let mut uninterrupted = before.clone();
+        for op in &result.ops {
+            apply_action(&mut uninterrupted, &op.action).unwrap();
         }
         let mut kernel = before;
-        for op in found.ops.iter().take(crash) {
-            perform(&mut kernel, &op.action).unwrap();
+        for op in result.ops.iter().take(ops_before_crash) {
+            apply_action(&mut kernel, &op.action).unwrap();
         }
-        for op in diff(&kernel, &plan, &found.record).ops {
-            perform(&mut kernel, &op.action).unwrap();
+        for op in diff(&kernel, &plan, &result.record).ops {
+            apply_action(&mut kernel, &op.action).unwrap();
         }
-        prop_assert_eq!(kernel, whole);
+        prop_assert_eq!(kernel, uninterrupted);
     }
 
     #[test]
-    fn leaving_undoes_what_arriving_did(before in observed(), plan in node_plan()) {
+    fn teardown_restores_original_kernel_state(before in arb_observed(), plan in arb_node_plan()) {
         // A machine that lvsmesh has never touched, and on which nothing has to be adopted.
         let mut before = before;
         before.addresses.retain(|address| !(address.marked || is_planned(address, &plan)));
         if let Some(table) = &mut before.table {
             table.retain(|key, _| !plan.table.contains_key(key));
         }
-        if let (Some(globals), Some(wanted)) = (&mut before.globals, &plan.director.globals.daemon) {
-            globals.daemons.retain(|daemon| daemon.role != wanted.role);
+        if let (Some(globals), Some(desired)) = (&mut before.globals, &plan.director.globals.daemon) {
+            globals.daemons.retain(|daemon| daemon.role != desired.role);
         }
-        if before.marks == (firewall_marks::Seen::Present { rules: Some(plan.director.marks.clone()) }) {
-            before.marks = firewall_marks::Seen::Absent;
+        if before.marks == (firewall_marks::ObservedMarks::Present { rules: Some(plan.director.marks.clone()) }) {
+            before.marks = firewall_marks::ObservedMarks::Absent;
         }
 
-        let arriving = diff(&before, &plan, &Owned::default());
+        let setup = diff(&before, &plan, &Owned::default());
         let mut kernel = before.clone();
-        for op in &arriving.ops {
-            perform(&mut kernel, &op.action).unwrap();
+        for op in &setup.ops {
+            apply_action(&mut kernel, &op.action).unwrap();
         }
-        let leaving = teardown(&kernel, &arriving.settled);
-        for op in &leaving.ops {
+        let cleanup = teardown(&kernel, &setup.settled);
+        for op in &cleanup.ops {
             let restores = matches!(op.action, Action::Host(HostAction::SetSysctl { .. }));
             let remains = kernel.addresses.iter().any(|address| address.marked);
             prop_assert!(!(restores && remains), "{} while a VIP is on lo", op.action);
-            perform(&mut kernel, &op.action).unwrap();
+            apply_action(&mut kernel, &op.action).unwrap();
         }
         prop_assert_eq!(&kernel, &before);
         if before.table.is_some() {
-            prop_assert_eq!(leaving.settled, Owned::default());
+            prop_assert_eq!(cleanup.settled, Owned::default());
         }
     }
 }
 
-fn script(plan: &Plan) -> String {
+fn format_ops(plan: &Plan) -> String {
     plan.ops.iter().map(|op| format!("{}: {}\n", op.action, op.reason)).collect()
 }
 
 #[test]
-fn the_table_says_what_it_changes_and_why() {
-    let wanted = |scheduler, destinations: &[(u8, u32)]| VirtualService {
+fn table_diff_lists_ops_with_reasons() {
+    let virtual_service = |scheduler, destinations: &[(u8, u32)]| VirtualService {
         spec: spec(scheduler),
-        destinations: destinations.iter().map(|&(last, weight)| (at(last), dest(weight))).collect(),
+        destinations: destinations
+            .iter()
+            .map(|&(last, weight)| (real_server_addr(last), dest(weight)))
+            .collect(),
         resting: [].into(),
     };
     let observed = Observed {
         table: Some(
             [
-                (key(100), wanted("rr", &[(1, 1), (2, 1), (3, 0)])),
-                (key(9), wanted("rr", &[(1, 1)])),
-                (key(102), wanted("wlc", &[])),
+                (service_key(100), virtual_service("rr", &[(1, 1), (2, 1), (3, 0)])),
+                (service_key(9), virtual_service("rr", &[(1, 1)])),
+                (service_key(102), virtual_service("wlc", &[])),
             ]
             .into(),
         ),
@@ -601,15 +608,15 @@ fn the_table_says_what_it_changes_and_why() {
     let plan = NodePlan {
         revision: 8,
         table: [
-            (key(100), wanted("wlc", &[(2, 0), (3, 3), (4, 3)])),
-            (key(101), wanted("wlc", &[])),
+            (service_key(100), virtual_service("wlc", &[(2, 0), (3, 3), (4, 3)])),
+            (service_key(101), virtual_service("wlc", &[])),
         ]
         .into(),
         ..NodePlan::default()
     };
-    let owned = Owned { services: [key(101), key(102)].into(), ..Owned::default() };
+    let owned = Owned { services: [service_key(101), service_key(102)].into(), ..Owned::default() };
     let plan = diff(&observed, &plan, &owned);
-    insta::assert_snapshot!(script(&plan), @r"
+    insta::assert_snapshot!(format_ops(&plan), @r"
     set service tcp 192.0.2.100:80 to wlc: scheduler is rr, should be wlc
     add service tcp 192.0.2.101:80 (wlc): created by lvsmesh, but missing from the kernel
     set real server 192.0.2.3:80 of tcp 192.0.2.100:80 to weight 3, route: weight is 0, should be 3
@@ -618,34 +625,37 @@ fn the_table_says_what_it_changes_and_why() {
     remove real server 192.0.2.1:80 from tcp 192.0.2.100:80: not in the table of revision 8
     remove service tcp 192.0.2.102:80: created by lvsmesh, and not in the table of revision 8
     ");
-    assert_eq!(plan.foreign, BTreeSet::from([key(9)]));
+    assert_eq!(plan.foreign, BTreeSet::from([service_key(9)]));
 }
 
 #[test]
-fn an_operation_that_failed_holds_back_what_depends_on_it() {
-    let raise = HostAction::SetSysctl { name: Sysctl(IGNORE.into()), value: 1 }.into();
-    let add = HostAction::AddAddress { interface: "lo".into(), address: ip(100) }.into();
-    let remove = HostAction::RemoveAddress { interface: "lo".into(), address: ip(100) }.into();
-    let new = TableAction::AddService(key(100), spec("rr")).into();
-    let gone = TableAction::RemoveService(key(100)).into();
-    let more = TableAction::AddDestination(key(100), at(1), dest(1)).into();
-    let drain = TableAction::SetDestination(key(100), at(2), dest(0)).into();
-    let less = TableAction::RemoveDestination(key(100), at(2)).into();
-    let other = TableAction::RemoveDestination(key(101), at(2)).into();
+fn failed_op_blocks_only_dependent_ops() {
+    let set_sysctl = HostAction::SetSysctl { name: Sysctl(ARP_IGNORE.into()), value: 1 }.into();
+    let add_vip = HostAction::AddAddress { interface: "lo".into(), address: ip(100) }.into();
+    let remove_vip = HostAction::RemoveAddress { interface: "lo".into(), address: ip(100) }.into();
+    let add_service = TableAction::AddService(service_key(100), spec("rr")).into();
+    let remove_service = TableAction::RemoveService(service_key(100)).into();
+    let add_server =
+        TableAction::AddDestination(service_key(100), real_server_addr(1), dest(1)).into();
+    let drain = TableAction::SetDestination(service_key(100), real_server_addr(2), dest(0)).into();
+    let remove_server =
+        TableAction::RemoveDestination(service_key(100), real_server_addr(2)).into();
+    let remove_unrelated =
+        TableAction::RemoveDestination(service_key(101), real_server_addr(2)).into();
     #[rustfmt::skip]
     let cases = [
-        ("a VIP without its sysctls answers ARP",   &raise,  &add,   true),
-        ("the same on the way out",                 &remove, &raise, true),
-        ("no service, no real server",              &new,    &more,  true),
-        ("the old one stays",                       &more,   &less,  true),
-        ("and keeps its weight",                    &more,   &drain, true),
-        ("a drain that failed replaces nothing",    &drain,  &less,  false),
-        ("another service goes on",                 &more,   &other, false),
-        ("one bad real server stops no other",      &more,   &more,  false),
-        ("a loop",                                  &gone,   &add,   true),
-        ("unrelated",                               &less,   &add,   false),
+        ("a VIP without its sysctls answers ARP",   &set_sysctl,  &add_vip,   true),
+        ("the same on the way out",                 &remove_vip, &set_sysctl, true),
+        ("no service, no real server",              &add_service,    &add_server,  true),
+        ("the old one stays",                       &add_server,   &remove_server,  true),
+        ("and keeps its weight",                    &add_server,   &drain, true),
+        ("a drain that failed replaces nothing",    &drain,  &remove_server,  false),
+        ("another service goes on",                 &add_server,   &remove_unrelated, false),
+        ("one bad real server stops no other",      &add_server,   &add_server,  false),
+        ("a loop",                                  &remove_service,   &add_vip,   true),
+        ("unrelated",                               &remove_server,   &add_vip,   false),
     ];
-    for (why, failed, next, blocked) in cases {
-        assert_eq!(blocks(failed, next), blocked, "{why}");
+    for (case, failed, next, blocked) in cases {
+        assert_eq!(blocks(failed, next), blocked, "{case}");
     }
 }

@@ -1,14 +1,20 @@
-//! Tunnels' ends and GUE ports, as they are and as they should be, give operations.
+//! Diffs tunnel devices and GUE ports.
 
-use super::forwarding::{PathDiff, because, unneeded};
+use super::forwarding::{PathDiff, creation_reason, removal_op};
 use crate::plan::action::{HostAction, Op, PathAction};
 use crate::plan::addresses_and_sysctls::Address;
-use crate::plan::forwarding::{DUMMY, Ours, Paths, Seen, link_sysctls};
+use crate::plan::forwarding::{DUMMY, ObservedPaths, OwnedPaths, Paths, link_sysctls};
 use crate::plan::observed_kernel_state::Observed;
 
-pub(super) fn ports(out: &mut PathDiff, seen: &Seen, wanted: &Paths, ours: &Ours, source: &str) {
-    for &port in &wanted.ports {
-        match seen.ports.as_ref().and_then(|ports| ports.get(&port)) {
+pub(super) fn diff_gue_ports(
+    out: &mut PathDiff,
+    observed: &ObservedPaths,
+    desired: &Paths,
+    owned: &OwnedPaths,
+    source: &str,
+) {
+    for &port in &desired.ports {
+        match observed.ports.as_ref().and_then(|ports| ports.get(&port)) {
             Some(true) => {}
             Some(false) => {
                 out.withheld.push(format!(
@@ -18,55 +24,56 @@ pub(super) fn ports(out: &mut PathDiff, seen: &Seen, wanted: &Paths, ours: &Ours
             }
             None => out.prepare.push(Op {
                 action: PathAction::AddPort(port).into(),
-                reason: because(ours.ports.contains(&port), source),
+                reason: creation_reason(owned.ports.contains(&port), source),
             }),
         }
         out.record.ports.insert(port);
         out.settled.ports.insert(port);
     }
-    for &port in ours.ports.iter().filter(|port| !wanted.ports.contains(port)) {
-        match &seen.ports {
+    for &port in owned.ports.iter().filter(|port| !desired.ports.contains(port)) {
+        match &observed.ports {
             None => {
                 out.record.ports.insert(port);
                 out.settled.ports.insert(port);
             }
             Some(ports) if ports.get(&port) == Some(&true) => {
                 out.record.ports.insert(port);
-                out.clear.push(unneeded(PathAction::RemovePort(port), source));
+                out.clear.push(removal_op(PathAction::RemovePort(port), source));
             }
             Some(_) => {}
         }
     }
 }
 
-pub(super) fn devices(
+pub(super) fn diff_devices(
     out: &mut PathDiff,
     observed: &Observed,
-    wanted: &Paths,
-    ours: &Ours,
+    desired: &Paths,
+    owned: &OwnedPaths,
     source: &str,
 ) {
-    let seen = &observed.paths.tunnels;
-    let is_ours = |name: &str| {
-        ours.tunnels.contains(name) || seen.get(name).is_some_and(|device| device.marked)
+    let observed_devices = &observed.paths.tunnels;
+    let is_owned = |name: &str| {
+        owned.tunnels.contains(name)
+            || observed_devices.get(name).is_some_and(|device| device.marked)
     };
-    let mut makes = Vec::new();
+    let mut device_ops = Vec::new();
     let mut addresses = Vec::new();
     let mut sysctls = Vec::new();
-    for (name, tunnel) in &wanted.tunnels {
-        let reason = || because(ours.tunnels.contains(name), source);
-        let want = (tunnel.kind, tunnel.local, tunnel.checksum);
-        let stands = match seen.get(name) {
-            Some(device) if device.tunnel == Some(want) => {
+    for (name, tunnel) in &desired.tunnels {
+        let reason = || creation_reason(owned.tunnels.contains(name), source);
+        let desired_params = (tunnel.kind, tunnel.local, tunnel.checksum);
+        let exists = match observed_devices.get(name) {
+            Some(device) if device.tunnel == Some(desired_params) => {
                 if !device.up {
-                    makes.push(Op {
+                    device_ops.push(Op {
                         action: PathAction::RaiseTunnel(name.clone()).into(),
                         reason: format!("is down, {source} needs it"),
                     });
                 }
                 true
             }
-            Some(_) if is_ours(name) => {
+            Some(_) if is_owned(name) => {
                 out.prepare.push(Op {
                     action: PathAction::RemoveTunnel(name.clone()).into(),
                     reason: format!("created by lvsmesh, but differs from what {source} needs"),
@@ -81,43 +88,43 @@ pub(super) fn devices(
             }
             None => false,
         };
-        if !stands {
-            makes.push(Op { action: PathAction::AddTunnel(*tunnel).into(), reason: reason() });
+        if !exists {
+            device_ops.push(Op { action: PathAction::AddTunnel(*tunnel).into(), reason: reason() });
         }
         out.record.tunnels.insert(name.clone());
         out.settled.tunnels.insert(name.clone());
-        if tunnel.ipv4 && !(stands && has_dummy(observed, name)) {
+        if tunnel.ipv4 && !(exists && has_dummy_address(observed, name)) {
             addresses.push(Op {
                 action: HostAction::AddAddress { interface: name.clone(), address: DUMMY }.into(),
                 reason: "reverse-path checks fail on a device without any address".into(),
             });
         }
         for (sysctl, value) in link_sysctls(tunnel) {
-            // A device that is about to be made has `default`'s value, whatever that is by then.
-            let have = observed.sysctls.get(&sysctl).copied().filter(|_| stands);
-            if have != Some(value) {
+            // A new device inherits its sysctls from `default`, whose values at that time are unknown.
+            let current = observed.sysctls.get(&sysctl).copied().filter(|_| exists);
+            if current != Some(value) {
                 sysctls.push(Op {
-                    reason: have.map_or_else(
+                    reason: current.map_or_else(
                         || format!("{source} needs {value}"),
-                        |have| format!("is {have}, {source} needs {value}"),
+                        |current| format!("is {current}, {source} needs {value}"),
                     ),
                     action: HostAction::SetSysctl { name: sysctl, value }.into(),
                 });
             }
         }
     }
-    out.prepare.extend(makes.into_iter().chain(addresses).chain(sysctls));
-    for name in seen.keys().filter(|name| !wanted.tunnels.contains_key(*name)) {
-        if is_ours(name) {
+    out.prepare.extend(device_ops.into_iter().chain(addresses).chain(sysctls));
+    for name in observed_devices.keys().filter(|name| !desired.tunnels.contains_key(*name)) {
+        if is_owned(name) {
             out.record.tunnels.insert(name.clone());
-            out.clear.push(unneeded(PathAction::RemoveTunnel(name.clone()), source));
+            out.clear.push(removal_op(PathAction::RemoveTunnel(name.clone()), source));
         }
     }
 }
 
-/// Why packets would not come out of the tunnels, in one line.
-pub(crate) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
-    for (name, tunnel) in &wanted.tunnels {
+/// Returns a one-line reason why the tunnels cannot receive packets, if any.
+pub(crate) fn tunnel_fault(observed: &Observed, desired: &Paths) -> Option<String> {
+    for (name, tunnel) in &desired.tunnels {
         let Some(device) = observed.paths.tunnels.get(name) else {
             return Some(format!("tunnel {tunnel} is missing"));
         };
@@ -127,7 +134,7 @@ pub(crate) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
         if !device.up {
             return Some(format!("tunnel {name} is down"));
         }
-        if tunnel.ipv4 && !has_dummy(observed, name) {
+        if tunnel.ipv4 && !has_dummy_address(observed, name) {
             return Some(format!(
                 "tunnel {name} has no address, so reverse-path checks fail on it"
             ));
@@ -135,21 +142,21 @@ pub(crate) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
         for (sysctl, value) in link_sysctls(tunnel) {
             match observed.sysctls.get(&sysctl) {
                 None => return Some(format!("{sysctl} cannot be read")),
-                Some(have) if *have != value => {
-                    return Some(format!("{sysctl} is {have}, must be {value}"));
+                Some(current) if *current != value => {
+                    return Some(format!("{sysctl} is {current}, must be {value}"));
                 }
                 Some(_) => {}
             }
         }
     }
-    let seen = |port| observed.paths.ports.as_ref().and_then(|ports| ports.get(port));
-    let missing = wanted.ports.iter().find(|port| seen(port) != Some(&true));
+    let observed_port = |port| observed.paths.ports.as_ref().and_then(|ports| ports.get(port));
+    let missing = desired.ports.iter().find(|port| observed_port(port) != Some(&true));
     missing.map(|port| format!("no GUE listener on {port}"))
 }
 
-fn has_dummy(observed: &Observed, interface: &str) -> bool {
-    let is = |address: &Address| {
+fn has_dummy_address(observed: &Observed, interface: &str) -> bool {
+    let is_dummy = |address: &Address| {
         address.interface == interface && address.address == DUMMY && address.prefix == 32
     };
-    observed.addresses.iter().any(is)
+    observed.addresses.iter().any(is_dummy)
 }

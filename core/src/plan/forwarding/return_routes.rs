@@ -1,4 +1,4 @@
-//! The way back of translated connections.
+//! Policy rules and routes that send NAT replies back through the director.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,38 +9,37 @@ use ipnet::IpNet;
 use crate::model::Protocol;
 use crate::plan::addresses_and_sysctls::{Address, LOOPBACK, Sysctl};
 
-/// Routing tables of our own: one for each VIP group that is a gateway.
+/// Routing table IDs that lvsmesh uses, one for each VIP group that is a gateway.
 pub const TABLES: RangeInclusive<u32> = 7400..=8399;
 
-/// Priority of our policy rules: after the table `local` (0), before `main` (32766).
+/// Priority of lvsmesh's policy rules: after the `local` table (0) and before `main` (32766).
 pub const PRIORITY: u32 = 7400;
 
-/// Answers of one service of one real server look up a table of ours.
+/// A policy rule that sends a real server's replies for one service to a return routing table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rule {
-    /// The real server's address: what answers come from.
+    /// The source address of the replies, which is the real server's address.
     pub source: IpAddr,
-    /// Transport protocol.
     pub protocol: Protocol,
-    /// The lowest port that answers come from.
+    /// The lowest source port of the replies.
     pub first: u16,
-    /// The highest.
+    /// The highest source port of the replies.
     pub last: u16,
-    /// Of [`TABLES`].
+    /// The routing table to look up, within [`TABLES`].
     pub table: u32,
 }
 
-/// The default route of a table of ours.
+/// The default route of a return routing table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Route {
-    /// Of [`TABLES`]. IPv4 and IPv6 have tables of their own.
+    /// The routing table, within [`TABLES`]. IPv4 and IPv6 tables are separate.
     pub table: u32,
     /// The inside VIP.
     pub gateway: IpAddr,
 }
 
 impl std::fmt::Display for Rule {
-    /// As `ip rule` has it: `from 192.0.2.3 ipproto tcp sport 80 lookup 7400`.
+    /// Formats the rule like `ip rule`: `from 192.0.2.3 ipproto tcp sport 80 lookup 7400`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "from {} ipproto {} sport {}", self.source, self.protocol.name(), self.first)?;
         if self.last != self.first {
@@ -51,30 +50,32 @@ impl std::fmt::Display for Rule {
 }
 
 impl std::fmt::Display for Route {
-    /// As `ip route` has it: `default via 192.0.2.1 table 7400`.
+    /// Formats the route like `ip route`: `default via 192.0.2.1 table 7400`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "default via {} table {}", self.gateway, self.table)
     }
 }
 
-/// The `accept_redirects` of each interface whose network has one of `ends`, the [two ends of IPv6 ways back](super::Paths::ipv6_ends). They must be 0.
+/// Returns the `accept_redirects` sysctls that must be 0: one for each interface whose network contains an [IPv6 return
+/// route endpoint](super::Paths::ipv6_ends).
 ///
-/// A director that forwards an answer by the interface that it came in by sends a redirect, and IPv6 cannot be told not to. Linux obeys one that
-/// quotes an open connection, whoever sent it (`tcp_v6_err`), and then answers that client past the director. The setting of `all` has no effect.
+/// A director sends a redirect when it forwards a reply out of the interface it arrived on, and IPv6 has no setting to
+/// prevent that. Linux accepts a redirect from any sender if it quotes an open connection (`tcp_v6_err`), and its
+/// replies then bypass the director. The `all` setting has no effect.
 #[must_use]
 pub fn redirect_sysctls(
-    ends: &BTreeSet<IpAddr>,
+    endpoints: &BTreeSet<IpAddr>,
     addresses: &BTreeSet<Address>,
 ) -> BTreeSet<Sysctl> {
-    let has_an_end = |own: &&Address| {
-        IpNet::new(own.address, own.prefix)
-            .is_ok_and(|network| ends.iter().any(|end| network.contains(end)))
+    let contains_endpoint = |local: &&Address| {
+        IpNet::new(local.address, local.prefix)
+            .is_ok_and(|network| endpoints.iter().any(|endpoint| network.contains(endpoint)))
     };
     addresses
         .iter()
-        .filter(|own| own.interface != LOOPBACK)
-        .filter(has_an_end)
-        .map(|own| Sysctl(format!("net/ipv6/conf/{}/accept_redirects", own.interface)))
+        .filter(|local| local.interface != LOOPBACK)
+        .filter(contains_endpoint)
+        .map(|local| Sysctl(format!("net/ipv6/conf/{}/accept_redirects", local.interface)))
         .collect()
 }
 
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_interfaces_on_the_way_back_ignore_redirects() {
+    fn only_return_route_interfaces_ignore_redirects() {
         let addresses = [
             ("lo", "fd00:1::200", 128),
             ("to-gateway", "fd00:1::3", 64),

@@ -1,47 +1,48 @@
-//! Ends of tunnels.
+//! Tunnel endpoints on real servers.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::plan::addresses_and_sysctls::Sysctl;
 
-/// One end of a tunnel, on a real server.
+/// A tunnel device on a real server.
 ///
-/// It takes whatever comes for `local`, from anywhere: every director may send, and the answers take another way. No MTU is set: the
-/// device never sends. What a tunnel costs is felt on the director's way out, where a packet that has grown by its outer headers must still fit;
-/// IPVS then tells the client (ICMP, `pmtu_disc`), because the client's packets are sized by the real server's own MSS.
+/// The device accepts packets for `local` from any source, because any director may send them. Replies take another
+/// path, so the device never sends and no MTU is set. The encapsulation overhead matters on the director, where a
+/// packet plus its outer headers must fit the outgoing MTU. Clients size packets by the real server's MSS, so IPVS
+/// sends them an ICMP error if a packet is too large (`pmtu_disc`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tunnel {
-    /// The kind of device.
     pub kind: TunnelKind,
-    /// The node's address that outer packets are for.
+    /// The node's address to which outer packets are sent.
     pub local: IpAddr,
-    /// Which of the node's addresses of that IP version it is, from 1; part of the name, because names have 15 bytes and addresses do not.
+    /// 1-based position of `local` among the node's addresses of that IP version. The device name uses this number
+    /// because an address does not fit in 15 bytes.
     pub number: u8,
-    /// GRE: packets must have a checksum. The kernel drops those that differ from the device in this (`__iptunnel` receive, net/ipv4/ip_tunnel.c).
+    /// Whether GRE packets must have a checksum. The kernel drops packets that do not match the device's setting
+    /// (`__iptunnel` receive, net/ipv4/ip_tunnel.c).
     pub checksum: bool,
-    /// IPv4 comes out of it.
+    /// Whether the tunnel carries IPv4.
     pub ipv4: bool,
-    /// IPv6 comes out of it.
+    /// Whether the tunnel carries IPv6.
     pub ipv6: bool,
 }
 
-/// Kinds of tunnel devices, by the kernel's names.
+/// The kind of a tunnel device, named as in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TunnelKind {
     /// IPv4 in IPv4.
     Ipip,
     /// IPv6 in IPv4.
     Sit,
-    /// Either in GRE in IPv4.
+    /// IPv4 or IPv6 in GRE over IPv4.
     Gre,
-    /// Either in IPv6.
+    /// IPv4 or IPv6 in IPv6.
     Ip6tnl,
-    /// Either in GRE in IPv6.
+    /// IPv4 or IPv6 in GRE over IPv6.
     Ip6gre,
 }
 
 impl TunnelKind {
-    /// All of them.
     pub const ALL: [Self; 5] = [Self::Ipip, Self::Sit, Self::Gre, Self::Ip6tnl, Self::Ip6gre];
 
     /// The kernel's name (`IFLA_INFO_KIND`).
@@ -57,12 +58,11 @@ impl TunnelKind {
     }
 }
 
-/// A UDP port on which the kernel takes GUE.
+/// A UDP port on which the kernel receives GUE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GuePort {
     /// Whether the outer packets are IPv6.
     pub ipv6: bool,
-    /// Port.
     pub port: u16,
 }
 
@@ -72,22 +72,22 @@ impl std::fmt::Display for GuePort {
     }
 }
 
-/// A device as it was read.
+/// A tunnel device as observed in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeenTunnel {
-    /// `None`: no tunnel, or one with a remote end, a key or anything else that ours do not have.
+    /// The kind, local address and checksum setting. `None` if the device is not a tunnel, or has a remote address, a
+    /// key or another option that lvsmesh never sets.
     pub tunnel: Option<(TunnelKind, IpAddr, bool)>,
     /// `IFF_UP`.
     pub up: bool,
-    /// Its alias is our mark.
+    /// Whether the device's alias is lvsmesh's ownership mark.
     pub marked: bool,
 }
 
 impl Tunnel {
-    /// What all names of our devices begin with.
+    /// Prefix of the names of lvsmesh's tunnel devices.
     pub const PREFIX: &str = "lvs-";
 
-    /// Whether it takes GRE.
     #[must_use]
     pub const fn is_gre(&self) -> bool {
         matches!(self.kind, TunnelKind::Gre | TunnelKind::Ip6gre)
@@ -112,14 +112,14 @@ impl std::fmt::Display for Tunnel {
     }
 }
 
-/// Sysctls of a tunnel device, and what they must be.
+/// Returns the required sysctls of a tunnel device.
 ///
-/// The kernel takes the higher `rp_filter` of `all` and the device's own (ip-sysctl.rst). 1 is wrong: clients do not live behind the tunnel.
-/// 0 is what is meant, but is not to be had where `all` is 1, which is not ours to lower. 2, the highest, is what counts whatever `all`
-/// says or will say: it asks for a route to the client by any interface, without which no answer would reach it anyway. It needs an
-/// address on the device, [`DUMMY`].
+/// The kernel uses the higher `rp_filter` of `all` and the device (ip-sysctl.rst). Strict mode (1) fails, because
+/// clients are not routed via the tunnel. 0 would be ideal, but has no effect if `all` is 1, and lvsmesh must not lower
+/// `all`. Loose mode (2) is the highest value, so it applies whatever `all` is. It requires a route to the client via
+/// any interface, which replies need anyway. It also requires an address on the device, [`DUMMY`].
 ///
-/// A device that IPv6 comes out of must have IPv6, whatever `default` says.
+/// A device that carries IPv6 must have IPv6 enabled, regardless of `default`.
 #[must_use]
 pub fn link_sysctls(tunnel: &Tunnel) -> Vec<(Sysctl, i64)> {
     let name = tunnel.name();
@@ -133,8 +133,9 @@ pub fn link_sysctls(tunnel: &Tunnel) -> Vec<(Sysctl, i64)> {
     sysctls
 }
 
-/// The address that a tunnel device for IPv4 gets: the dummy address of RFC 7600 §4.8, never on any wire.
+/// The address assigned to IPv4 tunnel devices: the dummy address of RFC 7600 §4.8. It is never sent on the wire.
 ///
-/// A device without any IPv4 address fails every reverse-path check, the loose one too (`__fib_validate_source`, net/ipv4/fib_frontend.c:
-/// `no_addr` with `rpf`), and the check is on wherever `net.ipv4.conf.all.rp_filter` is not 0.
+/// A device without an IPv4 address fails every reverse-path check, even in loose mode (`__fib_validate_source`,
+/// net/ipv4/fib_frontend.c: `no_addr` with `rpf`). The check is enabled whenever `net.ipv4.conf.all.rp_filter` is
+/// not 0.
 pub const DUMMY: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::kernel_planner::listened;
+use lvsmesh_core::kernel_planner::service_keys;
 use lvsmesh_core::model::{Document, PoolSource, RealServer, text, tiers};
 use lvsmesh_proto::v1::IpvsService;
 use tokio::time::sleep;
@@ -148,7 +148,8 @@ fn services(document: &Document, pool: &str) -> Vec<IpvsService> {
         first.is_some_and(|first| tiers(first, |it| document.pool(it)).any(|it| it.name == pool))
     };
     let services = document.services.iter().filter(|service| uses(&service.pool));
-    let keys = services.filter_map(|service| Some(listened(service, document.vip(&service.vip)?)));
+    let keys =
+        services.filter_map(|service| Some(service_keys(service, document.vip(&service.vip)?)));
     keys.flatten().map(|key| IpvsService::from(&key)).collect()
 }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::plan::action::Action;
 use crate::plan::ipvs_settings::SyncRole;
 
-fn daemon(role: SyncRole) -> SyncDaemon {
+fn sync_daemon(role: SyncRole) -> SyncDaemon {
     SyncDaemon {
         role,
         interface: "eth0".into(),
@@ -14,12 +14,12 @@ fn daemon(role: SyncRole) -> SyncDaemon {
     }
 }
 
-/// As the kernel lists it: with the length that it chose.
-fn running(role: SyncRole) -> SyncDaemon {
-    SyncDaemon { max_length: 1472, ..daemon(role) }
+/// Builds a daemon as the kernel lists it, with the `max_length` that the kernel chose.
+fn running_daemon(role: SyncRole) -> SyncDaemon {
+    SyncDaemon { max_length: 1472, ..sync_daemon(role) }
 }
 
-fn wanted(timeouts: &[(Timeout, u32)], daemon: Option<SyncDaemon>) -> WantedGlobals {
+fn desired_globals(timeouts: &[(Timeout, u32)], daemon: Option<SyncDaemon>) -> WantedGlobals {
     WantedGlobals { timeouts: timeouts.iter().copied().collect(), daemon, both_roles: false }
 }
 
@@ -32,8 +32,8 @@ fn actions(diff: &GlobalsDiff) -> Vec<GlobalsAction> {
     ops.map(action).collect()
 }
 
-/// What the kernel and the record are after the operations.
-fn perform(observed: &Globals, diff: &GlobalsDiff) -> (Globals, Owned) {
+/// Returns the kernel state and ownership record after the operations of `diff`.
+fn apply_diff(observed: &Globals, diff: &GlobalsDiff) -> (Globals, Owned) {
     let mut after = observed.clone();
     for action in actions(diff) {
         match action {
@@ -57,34 +57,38 @@ fn perform(observed: &Globals, diff: &GlobalsDiff) -> (Globals, Owned) {
 }
 
 #[test]
-fn timeouts_are_set_kept_and_given_back() {
+fn timeouts_are_set_kept_and_restored() {
     let kernel =
         Globals { timeouts: Timeouts { tcp: 900, tcp_fin: 120, udp: 300 }, daemons: vec![] };
-    let want = wanted(&[(Timeout::Tcp, 3600), (Timeout::Udp, 300)], None);
-    let first = diff(Some(&kernel), &want, &Owned::default(), "revision 1");
+    let desired = desired_globals(&[(Timeout::Tcp, 3600), (Timeout::Udp, 300)], None);
+    let first = diff(Some(&kernel), &desired, &Owned::default(), "revision 1");
     assert_eq!(actions(&first), [GlobalsAction::SetTimeout { which: Timeout::Tcp, seconds: 3600 }]);
     assert_eq!(first.timeouts[0].reason, "is 900 s, revision 1 needs 3600 s");
 
-    let (kernel, owned) = perform(&kernel, &first);
-    assert_eq!(actions(&diff(Some(&kernel), &want, &owned, "revision 1")), []);
-    // Another value, and what was there first is still what goes back.
-    let more = wanted(&[(Timeout::Tcp, 60)], None);
-    let (kernel, owned) = perform(&kernel, &diff(Some(&kernel), &more, &owned, "revision 2"));
-    let back = diff(Some(&kernel), &WantedGlobals::default(), &owned, "revision 3");
-    assert_eq!(actions(&back), [GlobalsAction::SetTimeout { which: Timeout::Tcp, seconds: 900 }]);
-    assert_eq!(back.record_timeouts, owned.timeouts, "ours until it is given back");
-    assert!(back.settled_timeouts.is_empty());
+    let (kernel, owned) = apply_diff(&kernel, &first);
+    assert_eq!(actions(&diff(Some(&kernel), &desired, &owned, "revision 1")), []);
+    // After a second change, the original value is still the one restored.
+    let changed = desired_globals(&[(Timeout::Tcp, 60)], None);
+    let (kernel, owned) = apply_diff(&kernel, &diff(Some(&kernel), &changed, &owned, "revision 2"));
+    let restore = diff(Some(&kernel), &WantedGlobals::default(), &owned, "revision 3");
+    assert_eq!(
+        actions(&restore),
+        [GlobalsAction::SetTimeout { which: Timeout::Tcp, seconds: 900 }]
+    );
+    assert_eq!(restore.record_timeouts, owned.timeouts, "ours until it is given back");
+    assert!(restore.settled_timeouts.is_empty());
 
-    let mut chosen = kernel;
-    chosen.timeouts.tcp = 77;
-    let left = diff(Some(&chosen), &WantedGlobals::default(), &owned, "revision 3");
-    assert_eq!(actions(&left), [], "somebody wanted it so since");
+    let mut externally_changed = kernel;
+    externally_changed.timeouts.tcp = 77;
+    let untouched =
+        diff(Some(&externally_changed), &WantedGlobals::default(), &owned, "revision 3");
+    assert_eq!(actions(&untouched), [], "somebody wanted it so since");
 }
 
 #[test]
-fn a_timeout_of_a_protocol_that_the_kernel_lacks_is_withheld() {
+fn timeout_for_unsupported_protocol_is_withheld() {
     let kernel = Globals { timeouts: Timeouts { tcp: 900, tcp_fin: 120, udp: 0 }, daemons: vec![] };
-    let want = wanted(&[(Timeout::Tcp, 900), (Timeout::Udp, 60)], None);
+    let want = desired_globals(&[(Timeout::Tcp, 900), (Timeout::Udp, 60)], None);
     let diff = diff(Some(&kernel), &want, &Owned::default(), "revision 1");
     assert_eq!(actions(&diff), [], "it would be set again in every round");
     assert_eq!(
@@ -95,48 +99,56 @@ fn a_timeout_of_a_protocol_that_the_kernel_lacks_is_withheld() {
 }
 
 #[test]
-fn the_daemons_role_follows_and_both_never_run() {
-    let want = |role| wanted(&[], Some(daemon(role)));
-    let first =
-        diff(Some(&Globals::default()), &want(SyncRole::Backup), &Owned::default(), "revision 1");
-    let (kernel, owned) = perform(&Globals::default(), &first);
-    assert_eq!(kernel.daemons, [running(SyncRole::Backup)]);
-    assert_eq!(actions(&diff(Some(&kernel), &want(SyncRole::Backup), &owned, "revision 1")), []);
-
-    let turn = diff(Some(&kernel), &want(SyncRole::Master), &owned, "revision 1");
+fn role_change_stops_old_sync_daemon_before_starting_new() {
+    let desired_role = |role| desired_globals(&[], Some(sync_daemon(role)));
+    let first = diff(
+        Some(&Globals::default()),
+        &desired_role(SyncRole::Backup),
+        &Owned::default(),
+        "revision 1",
+    );
+    let (kernel, owned) = apply_diff(&Globals::default(), &first);
+    assert_eq!(kernel.daemons, [running_daemon(SyncRole::Backup)]);
     assert_eq!(
-        actions(&turn),
+        actions(&diff(Some(&kernel), &desired_role(SyncRole::Backup), &owned, "revision 1")),
+        []
+    );
+
+    let role_change = diff(Some(&kernel), &desired_role(SyncRole::Master), &owned, "revision 1");
+    assert_eq!(
+        actions(&role_change),
         [
             GlobalsAction::StopDaemon(SyncRole::Backup),
-            GlobalsAction::StartDaemon(daemon(SyncRole::Master))
+            GlobalsAction::StartDaemon(sync_daemon(SyncRole::Master))
         ]
     );
-    assert_eq!(turn.record_daemons.len(), 2, "a crash on the way leaves neither unrecorded");
-    let (kernel, owned) = perform(&kernel, &turn);
+    assert_eq!(role_change.record_daemons.len(), 2, "a crash on the way leaves neither unrecorded");
+    let (kernel, owned) = apply_diff(&kernel, &role_change);
 
-    let gone = diff(Some(&kernel), &WantedGlobals::default(), &owned, "revision 2");
-    assert_eq!(actions(&gone), [GlobalsAction::StopDaemon(SyncRole::Master)]);
-    let (kernel, owned) = perform(&kernel, &gone);
+    let removal = diff(Some(&kernel), &WantedGlobals::default(), &owned, "revision 2");
+    assert_eq!(actions(&removal), [GlobalsAction::StopDaemon(SyncRole::Master)]);
+    let (kernel, owned) = apply_diff(&kernel, &removal);
     assert!(kernel.daemons.is_empty() && owned.daemons.is_empty());
 
-    let lost = Owned { daemons: [daemon(SyncRole::Backup)].into(), ..Owned::default() };
-    let again = diff(Some(&kernel), &want(SyncRole::Backup), &lost, "revision 2");
-    assert_eq!(again.starts[0].reason, "created by lvsmesh, but missing from the kernel");
+    let lost = Owned { daemons: [sync_daemon(SyncRole::Backup)].into(), ..Owned::default() };
+    let restart = diff(Some(&kernel), &desired_role(SyncRole::Backup), &lost, "revision 2");
+    assert_eq!(restart.starts[0].reason, "created by lvsmesh, but missing from the kernel");
 }
 
 #[test]
-fn another_setting_restarts_the_daemon_and_a_length_that_the_kernel_fitted_does_not() {
-    let owned = Owned { daemons: [daemon(SyncRole::Backup)].into(), ..Owned::default() };
-    let kernel = Globals { daemons: vec![running(SyncRole::Backup)], ..Globals::default() };
-    let other = SyncDaemon { port: 9000, ..daemon(SyncRole::Backup) };
-    let change = diff(Some(&kernel), &wanted(&[], Some(other.clone())), &owned, "revision 2");
+fn changed_setting_restarts_daemon_but_kernel_adjusted_length_does_not() {
+    let owned = Owned { daemons: [sync_daemon(SyncRole::Backup)].into(), ..Owned::default() };
+    let kernel = Globals { daemons: vec![running_daemon(SyncRole::Backup)], ..Globals::default() };
+    let other = SyncDaemon { port: 9000, ..sync_daemon(SyncRole::Backup) };
+    let change =
+        diff(Some(&kernel), &desired_globals(&[], Some(other.clone())), &owned, "revision 2");
     assert_eq!(
         actions(&change),
         [GlobalsAction::StopDaemon(SyncRole::Backup), GlobalsAction::StartDaemon(other)]
     );
 
-    let long = SyncDaemon { max_length: 9000, ..daemon(SyncRole::Backup) };
-    let want = wanted(&[], Some(long.clone()));
+    let long = SyncDaemon { max_length: 9000, ..sync_daemon(SyncRole::Backup) };
+    let want = desired_globals(&[], Some(long.clone()));
     let change = diff(Some(&kernel), &want, &owned, "revision 2");
     assert_eq!(actions(&change).last(), Some(&GlobalsAction::StartDaemon(long.clone())));
     let fitted = Owned { daemons: [long].into(), ..Owned::default() };
@@ -144,11 +156,11 @@ fn another_setting_restarts_the_daemon_and_a_length_that_the_kernel_fitted_does_
 }
 
 #[test]
-fn a_daemon_of_somebody_else_is_left_alone_and_told() {
+fn foreign_sync_daemon_is_left_running_and_reported() {
     for role in [SyncRole::Master, SyncRole::Backup] {
-        let theirs = SyncDaemon { sync_id: 51, ..running(role) };
-        let kernel = Globals { daemons: vec![theirs], ..Globals::default() };
-        let want = wanted(&[], Some(daemon(SyncRole::Backup)));
+        let foreign = SyncDaemon { sync_id: 51, ..running_daemon(role) };
+        let kernel = Globals { daemons: vec![foreign], ..Globals::default() };
+        let want = desired_globals(&[], Some(sync_daemon(SyncRole::Backup)));
         let change = diff(Some(&kernel), &want, &Owned::default(), "revision 1");
         assert_eq!(actions(&change), []);
         let [line] = &change.withheld[..] else { panic!("{change:?}") };
@@ -159,8 +171,8 @@ fn a_daemon_of_somebody_else_is_left_alone_and_told() {
 }
 
 #[test]
-fn without_an_observation_everything_stays() {
-    let owned = Owned { daemons: [daemon(SyncRole::Backup)].into(), ..Owned::default() };
-    let blind = diff(None, &WantedGlobals::default(), &owned, "revision 1");
-    assert_eq!((actions(&blind), blind.settled_daemons), (vec![], owned.daemons));
+fn missing_observation_yields_no_ops_and_keeps_ownership() {
+    let owned = Owned { daemons: [sync_daemon(SyncRole::Backup)].into(), ..Owned::default() };
+    let unobserved = diff(None, &WantedGlobals::default(), &owned, "revision 1");
+    assert_eq!((actions(&unobserved), unobserved.settled_daemons), (vec![], owned.daemons));
 }
