@@ -1,10 +1,10 @@
-//! The loop that makes this machine's kernel match its plan.
+//! The reconcile loop, which makes this machine's kernel match its plan.
 //!
-//! *In*: the applied state, the tenure, the kernel and its events. *Out*: operations on the kernel, the owner record, a report.
-//! [`lvsmesh_core::plan`] decides what to change; this module decides when to look.
+//! The loop watches the applied state, the tenure and kernel events. It changes the kernel, updates the ownership
+//! record and publishes a report. [`lvsmesh_core::plan`] decides what to change, and this module decides when.
 //!
-//! A round observes, plans, records, performs and reads back (`iteration.rs`). `table_cache.rs` says how much of the table it reads, `execute.rs` carries out the
-//! operations, and `interface_monitor.rs` follows the kernel's events.
+//! Each round observes, diffs, records ownership, executes and reads back (`iteration.rs`). `table_cache.rs` limits how
+//! much of the IPVS table is read, `execute.rs` runs the operations, and `interface_monitor.rs` watches kernel events.
 
 mod execute;
 mod interface_monitor;
@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use interface_monitor::{Links, monitor};
-pub use iteration::PutBack;
-use iteration::Rounds;
+pub use iteration::ReorderRequest;
+use iteration::RoundRunner;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::NodeId;
@@ -43,65 +43,65 @@ use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
 
-// Paths of earlier releases.
+// Aliases for paths from earlier releases.
 #[doc(hidden)]
 pub use crate::released_paths::seen;
 
-/// Depth of the channel of [`Reconciler::news`].
-pub const NEWS: usize = 256;
+/// Capacity of the [`Reconciler::news`] channel.
+pub const KERNEL_EVENT_CAPACITY: usize = 256;
 
 /// How long a round may delay a new state before the node is reported as not converged.
 const MAX_CONVERGENCE_DELAY: Duration = Duration::from_secs(2);
 
-/// What the loop works with.
+/// The inputs and outputs of the reconcile loop.
 #[derive(Debug)]
 pub struct Reconciler<K> {
-    /// This node.
+    /// This node's ID.
     pub own: NodeId,
-    /// Its names for the document's interfaces.
+    /// This machine's names for the document's interfaces.
     pub interfaces: Interfaces,
-    /// This machine's kernel.
     pub kernel: K,
-    /// The owner record: what of it is ours.
+    /// The on-disk record of the kernel objects that lvsmesh owns.
     pub record: OwnerRecord,
     /// The newest applied state.
     pub applied: watch::Receiver<Applied>,
     /// Links by name, from [`monitor()`].
     pub links: watch::Receiver<Links>,
-    /// Changes that the kernel reported, from [`monitor()`]. Depth [`NEWS`]: when it is full a round is due anyway, and a round reads all addresses.
+    /// Kernel address events from [`monitor()`], with capacity [`KERNEL_EVENT_CAPACITY`]. Dropping events is safe when
+    /// the channel is full, because a round is then due and reads all addresses.
     pub news: mpsc::Receiver<Event>,
-    /// What is out of another director's order. The sender waits for room.
-    pub out_of_order: mpsc::Receiver<PutBack>,
-    /// Whether this node holds, and the way to say that the table stands.
+    /// Requests to reorder real servers to match another director. The sender waits while the channel is full.
+    pub out_of_order: mpsc::Receiver<ReorderRequest>,
+    /// Provides this node's tenure, and is notified when the IPVS table is programmed.
     pub lease: LeaseHandle,
-    /// What went wrong with the routes and devices of VIP groups.
+    /// Failures to install the routes and devices of VIP groups.
     pub routing: watch::Receiver<routing::Faults>,
-    /// Told which services must not outlive this process.
+    /// The guard process, which removes the registered services if the agent dies.
     pub guard: Option<Guard>,
-    /// Where the report goes.
+    /// Publishes the report after each round.
     pub report: watch::Sender<NodeReport>,
-    /// Where the state of routed VIP groups goes.
+    /// Publishes the state of the routed VIP groups.
     pub routed: watch::Sender<Option<RoutedRound>>,
 }
 
-/// Reconciles until `shutdown` is cancelled. The lease thread must have ended by then: what a dual-role node programmed for a VIP that it held is
-/// removed in a last round.
+/// Reconciles until `shutdown` is cancelled. The lease thread must have stopped by then, because a final round removes
+/// the services that a dual-role node may have only as holder.
 ///
 /// # Errors
 ///
-/// If the owner record cannot be read: without it nothing may be touched.
+/// Fails if the ownership record cannot be read, because no kernel change is safe without it.
 pub async fn run<K: Kernel>(
     reconciler: Reconciler<K>,
     shutdown: CancellationToken,
 ) -> Result<(), OwnedError> {
     let Reconciler {
-        own,
+        own: node_id,
         interfaces,
         kernel,
         record,
         mut applied,
         mut links,
-        mut news,
+        news: mut kernel_events,
         mut out_of_order,
         mut lease,
         mut routing,
@@ -109,66 +109,66 @@ pub async fn run<K: Kernel>(
         report,
         routed,
     } = reconciler;
-    let mut rounds = Rounds::new(own, kernel, record, guard)?.with_interfaces(interfaces);
-    // So that the first round has the state that was there at the start.
+    let mut runner = RoundRunner::new(node_id, kernel, record, guard)?.with_interfaces(interfaces);
+    // Makes the first round use the initial state.
     applied.mark_changed();
-    let mut next = Instant::now();
+    let mut next_check_at = Instant::now();
     let mut previous = Applied::default();
     loop {
         let mut stopping = false;
-        let mut look = ReadDepth::Known;
-        let mut put_back = None;
+        let mut depth = ReadDepth::SkipTable;
+        let mut reorder_request = None;
         tokio::select! {
             biased;
             () = shutdown.cancelled() => stopping = true,
             Ok(()) = lease.tenure.changed() => {}
             Ok(()) = applied.changed() => {
-                // After a change of the desired state nothing is read first, so that it takes effect sooner.
-                look = ReadDepth::Change;
+                // Skip reading the kernel after a change of the desired state, so that the change takes effect sooner.
+                depth = ReadDepth::CacheOnly;
             }
             Ok(()) = links.changed() => {}
             Ok(()) = routing.changed() => {}
             Ok(()) = lease.outlook.changed() => {}
-            Some(event) = news.recv() => {
-                let mut wanted = heed(&mut rounds, &lease, &event);
-                while let Ok(event) = news.try_recv() {
-                    wanted = wanted.max(heed(&mut rounds, &lease, &event));
+            Some(event) = kernel_events.recv() => {
+                let mut needed_depth = handle_kernel_event(&mut runner, &lease, &event);
+                while let Ok(event) = kernel_events.try_recv() {
+                    needed_depth = needed_depth.max(handle_kernel_event(&mut runner, &lease, &event));
                 }
-                let Some(wanted) = wanted else { continue };
-                look = wanted;
+                let Some(needed_depth) = needed_depth else { continue };
+                depth = needed_depth;
             }
-            Some(servers) = out_of_order.recv() => put_back = Some(servers),
-            () = sleep_until(next) => look = ReadDepth::Part,
+            Some(servers) = out_of_order.recv() => reorder_request = Some(servers),
+            () = sleep_until(next_check_at) => depth = ReadDepth::PartialTable,
         }
-        if let Some(servers) = put_back {
-            // A holder's own order is the right one, and its real servers are in use.
-            let holds = *lease.tenure.borrow() != Tenure::None;
-            if !holds || rounds.is_routed(&servers.service) {
-                rounds.put_back(&servers).await;
+        if let Some(servers) = reorder_request {
+            // Never reorder a holder's non-routed services: its order is the reference and its real servers are in use.
+            let is_holder = *lease.tenure.borrow() != Tenure::None;
+            if !is_holder || runner.is_routed(&servers.service) {
+                runner.reorder_real_servers(&servers).await;
             }
             continue;
         }
-        // Frequent changes must not postpone the regular look.
-        if Instant::now() >= next {
-            look = look.max(ReadDepth::Part);
+        // Frequent changes must not postpone the periodic drift check.
+        if Instant::now() >= next_check_at {
+            depth = depth.max(ReadDepth::PartialTable);
         }
         let tenure = *lease.tenure.borrow_and_update();
         let state = applied.borrow_and_update().clone();
-        let seen = links.borrow_and_update().clone();
+        let current_links = links.borrow_and_update().clone();
         if stopping {
-            if rounds.must_clear(tenure) {
-                rounds.run(&state, tenure, &seen, ReadDepth::Part).await;
+            if runner.must_remove_holder_services(tenure) {
+                runner.run(&state, tenure, &current_links, ReadDepth::PartialTable).await;
             }
             return Ok(());
         }
         if let Tenure::Preparing { epoch } = tenure
-            && rounds.stands(&state)
+            && runner.is_holder_table_ready(&state)
         {
-            // A pure director has its table already, so the claim need not wait for another round.
+            // A director that is not a real server already has its table, so the claim need not wait for another round.
             lease.inputs.send(Input::TableReady { epoch });
         }
 
-        // A round that sees a new state joins its trace, whatever has started the round.
+        // A round that sees a new state joins that state's trace, whatever triggered the round.
         let is_new = !Arc::ptr_eq(&state.state, &previous.state);
         let cause = state.traceparent_since(&std::mem::replace(&mut previous, state.clone()));
         let span = if cause.is_empty() {
@@ -179,23 +179,23 @@ pub async fn run<K: Kernel>(
         set_parent(&span, cause);
         let observed = tokio::select! {
             biased;
-            observed = rounds.run(&state, tenure, &seen, look).instrument(span) => observed,
+            observed = runner.run(&state, tenure, &current_links, depth).instrument(span) => observed,
             never = report_overdue_round(is_new, applied.clone(), &report) => match never {},
         };
         if let (Tenure::Preparing { epoch }, true) = (tenure, observed) {
-            // Even if some operations failed: the other services work.
+            // Report readiness even if some operations failed, because the other services work.
             lease.inputs.send(Input::TableReady { epoch });
         }
-        let idle = rounds.routed().is_empty()
+        let has_no_routed_groups = runner.routed_tables().is_empty()
             && routed.borrow().as_ref().is_some_and(|last| last.tables.is_empty());
-        if observed && !idle {
+        if observed && !has_no_routed_groups {
             routed.send_replace(Some(RoutedRound {
                 state: state.state.clone(),
-                tables: rounds.routed().clone(),
+                tables: runner.routed_tables().clone(),
             }));
         }
-        let mut latest = rounds.report().clone();
-        latest.warnings.extend(outlook(&mut lease));
+        let mut latest = runner.report().clone();
+        latest.warnings.extend(lease_warnings(&mut lease));
         let groups: Vec<_> = state.state.document().held().collect();
         let mut unclaimable = lease.outlook.borrow().unclaimable.clone();
         let faults = routing.borrow_and_update().clone();
@@ -203,19 +203,20 @@ pub async fn run<K: Kernel>(
         latest.warnings.extend(faults.warnings);
         // The lease thread may not have the newest document yet.
         unclaimable.retain(|name, _| groups.iter().any(|vip| vip.name == *name));
-        latest.cannot_claim(unclaimable, groups.len());
+        latest.add_unclaimable(unclaimable, groups.len());
         let answering = lease.outlook.borrow().answering.clone();
-        let also = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));
-        let mut answered: Vec<_> = also.chain(latest.vips_attached.iter().copied()).collect();
-        answered.sort_unstable();
-        latest.vips_attached = answered;
+        let not_attached = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));
+        let mut all_vips: Vec<_> =
+            not_attached.chain(latest.vips_attached.iter().copied()).collect();
+        all_vips.sort_unstable();
+        latest.vips_attached = all_vips;
         report.send_if_modified(|report| {
             let changed = *report != latest;
             *report = latest;
             changed
         });
-        if look >= ReadDepth::Part || !observed {
-            next = Instant::now() + rounds.pause();
+        if depth >= ReadDepth::PartialTable || !observed {
+            next_check_at = Instant::now() + runner.check_interval();
         }
     }
 }
@@ -236,35 +237,38 @@ async fn report_overdue_round(
     std::future::pending().await
 }
 
-/// Whether an event of the kernel needs a round, and how much of the table that round has to read.
-fn heed<K: Kernel>(
-    rounds: &mut Rounds<K>,
+/// Handles a kernel event. Returns the read depth of the round that it requires, or `None` if it needs no round.
+fn handle_kernel_event<K: Kernel>(
+    runner: &mut RoundRunner<K>,
     lease: &LeaseHandle,
     event: &Event,
 ) -> Option<ReadDepth> {
-    let matters = match event {
+    let is_relevant = match event {
         Event::AddressGone { interface, address } => {
-            // The lease thread takes an address out of `attached` before it removes it, so this one was removed by someone else.
+            // The lease thread drops an address from `attached` before removing it, so another program removed this
+            // address.
             if interface != "lo" && lease.outlook.borrow().attached.contains(address) {
-                rounds.drift(format!("VIP {address} was removed from {interface}"));
+                runner.record_drift(format!("VIP {address} was removed from {interface}"));
                 lease.inputs.send_command(LeaseCommand::Refresh);
             }
-            rounds.concerns(*address)
+            runner.is_planned_address(*address)
         }
         // The lease thread refreshes its own addresses twice a second.
-        Event::Address { interface, address } => interface == "lo" && rounds.concerns(*address),
+        Event::Address { interface, address } => {
+            interface == "lo" && runner.is_planned_address(*address)
+        }
         // Links have their own channel.
         Event::Link(_) | Event::LinkGone { .. } => false,
-        // Events were lost, so everything is read.
-        Event::Resync => return Some(ReadDepth::Whole),
+        // Events were lost, so read everything.
+        Event::Resync => return Some(ReadDepth::FullTable),
     };
-    matters.then_some(ReadDepth::Known)
+    is_relevant.then_some(ReadDepth::SkipTable)
 }
 
-/// Warnings of the lease thread, one line each.
-fn outlook(lease: &mut LeaseHandle) -> Vec<String> {
-    let outlook = lease.outlook.borrow_and_update();
-    let foreign = outlook.foreign.iter().map(|foreign| {
+/// Returns the lease thread's warnings, one line each.
+fn lease_warnings(lease: &mut LeaseHandle) -> Vec<String> {
+    let status = lease.outlook.borrow_and_update();
+    let foreign = status.foreign.iter().map(|foreign| {
         format!(
             "vips/{}: an external VRRP master is active: {} with priority {}{}",
             foreign.vip,
@@ -273,5 +277,8 @@ fn outlook(lease: &mut LeaseHandle) -> Vec<String> {
             if foreign.yielding { "; yielding to it" } else { "" }
         )
     });
-    outlook.faults.iter().cloned().chain(foreign).collect()
+    status.faults.iter().cloned().chain(foreign).collect()
 }
+
+#[doc(hidden)]
+pub use {KERNEL_EVENT_CAPACITY as NEWS, ReorderRequest as PutBack};

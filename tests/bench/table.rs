@@ -27,7 +27,7 @@ use clap::Parser;
 use lvsmesh_agent::lease::{LeaseHandle, LeaseStatus, RealTimeHandle, Tenure, queue};
 use lvsmesh_agent::node::owned_kernel_objects::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
-use lvsmesh_agent::reconcile::{self, NEWS, NodeReport, Reconciler};
+use lvsmesh_agent::reconcile::{self, KERNEL_EVENT_CAPACITY, NodeReport, Reconciler};
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::kernel_planner::plan_node;
 use lvsmesh_core::model::{
@@ -409,7 +409,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
             let (_tenure_to, tenure) = watch::channel(Tenure::None);
             let (_outlook_to, outlook) = watch::channel(LeaseStatus::default());
             let (_links_to, links) = watch::channel(reconcile::Links::default());
-            let (_news_to, news) = mpsc::channel(NEWS);
+            let (_news_to, news) = mpsc::channel(KERNEL_EVENT_CAPACITY);
             let reconciler = Reconciler {
                 routing: watch::channel(reconcile::routing::Faults::default()).1,
                 interfaces: lvsmesh_core::kernel_planner::Interfaces::default(),

@@ -209,7 +209,7 @@ impl Wiring {
     ) -> watch::Receiver<reconcile::Links> {
         let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
         let (links_sender, links) = watch::channel(reconcile::Links::default());
-        let (kernel_events_tx, kernel_events) = mpsc::channel(reconcile::NEWS);
+        let (kernel_events_tx, kernel_events) = mpsc::channel(reconcile::KERNEL_EVENT_CAPACITY);
         let (reinsert_tx, reinsert_rx) = mpsc::channel(1);
         let served = fleet.serving.subscribe();
         let routed_results = self.local.observer.routed_results.subscribe();
@@ -241,7 +241,7 @@ impl Wiring {
             };
             spawn.task(
                 "VIP routes",
-                routing.run_reporting(self.groups_with_routes.clone(), self.shutdown_token()),
+                routing.run_with_progress(self.groups_with_routes.clone(), self.shutdown_token()),
             );
             let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),

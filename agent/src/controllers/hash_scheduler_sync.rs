@@ -24,7 +24,7 @@ use tonic::Code;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::lease::Tenure;
-use crate::reconcile::{NodeReport, PutBack, RoutedRound};
+use crate::reconcile::{NodeReport, ReorderRequest, RoutedRound};
 use crate::transport::channels::one_line;
 
 /// Interval between comparisons. The order changes when real servers are added or removed, and reading it costs the
@@ -54,16 +54,20 @@ pub(crate) struct Comparison {
 
 impl Comparison {
     /// Instructs the reconciler to copy the other director's order.
-    pub(crate) async fn adopt_order(self, reconciler: &mpsc::Sender<PutBack>) {
+    pub(crate) async fn adopt_order(self, reconciler: &mpsc::Sender<ReorderRequest>) {
         for (service, real_servers) in self.reinsertions {
             // The reconciler ends only with the agent.
-            drop(reconciler.send(PutBack { service, real_servers }).await);
+            drop(reconciler.send(ReorderRequest { service, real_servers }).await);
         }
     }
 }
 
 /// Periodically makes the reconciler reinsert real servers that are out of order, until `shutdown` is cancelled.
-pub async fn run(task: HashOrder, reconciler: mpsc::Sender<PutBack>, shutdown: CancellationToken) {
+pub async fn run(
+    task: HashOrder,
+    reconciler: mpsc::Sender<ReorderRequest>,
+    shutdown: CancellationToken,
+) {
     let follow = async {
         loop {
             sleep(COMPARE_INTERVAL).await;
@@ -78,7 +82,7 @@ pub async fn run(task: HashOrder, reconciler: mpsc::Sender<PutBack>, shutdown: C
 /// Compares this kernel's order with the holder's once, and adopts the holder's order.
 async fn sync_with_holder(
     task: &HashOrder,
-    reconciler: &mpsc::Sender<PutBack>,
+    reconciler: &mpsc::Sender<ReorderRequest>,
 ) -> Result<(), String> {
     if *task.fleet.lease.tenure.borrow() != Tenure::None {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Performs a plan's operations, batch after batch. Operations in one batch do not depend on each other.
+//! Executes a plan's operations in batches. Operations within a batch are independent.
 
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::plan::{
@@ -7,35 +7,34 @@ use lvsmesh_core::plan::{
 use lvsmesh_kernel::{Errno, Kernel, KernelError, chain};
 use tracing::field::Empty;
 
-/// What to do where there is nothing better to say.
-pub(super) const AGAIN: &str = "the agent retries every second; see `journalctl -u lvs-agent`";
+/// The remedy shown when an error has no specific hint.
+pub(super) const DEFAULT_REMEDY: &str =
+    "the agent retries every second; see `journalctl -u lvs-agent`";
 
-/// A batch of up to this many operations is logged and traced one by one, a greater one as a whole.
-const TOLD: usize = 32;
+/// Largest batch whose operations are logged and traced individually. Larger batches get a summary.
+const MAX_INDIVIDUALLY_LOGGED_OPS: usize = 32;
 
-/// An operation that failed, or was not tried because of one that had.
+/// An operation that failed, or was skipped because of an earlier failure.
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// Operation and reason, in one line.
+    /// One-line description of the operation and the error.
     pub(super) text: String,
-    /// It may have been performed nevertheless.
-    pub(super) uncertain: bool,
-    /// What the kernel has against it; `None` where that stands with another operation.
+    /// Whether the operation may have taken effect despite the error.
+    pub(super) is_uncertain: bool,
+    /// The kernel's error as a doctor finding. `None` for a skipped operation.
     pub(super) finding: Option<Finding>,
 }
 
-/// What became of a list of operations.
+/// The result of executing a list of operations.
 #[derive(Debug, Default)]
-pub(super) struct Performed {
-    /// How many succeeded.
-    pub(super) done: u64,
-    /// The others.
+pub(super) struct ExecutionResult {
+    pub(super) success_count: u64,
     pub(super) failures: Vec<Failure>,
 }
 
-/// Performs the operations in order. After a failure, only operations that depend on the failed one are left out.
-pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed {
-    let mut out = Performed::default();
+/// Executes the operations in order. After a failure, skips only the operations that depend on the failed operation.
+pub(super) async fn execute_ops<K: Kernel>(kernel: &mut K, ops: &[Op]) -> ExecutionResult {
+    let mut out = ExecutionResult::default();
     let mut failed = Failed::default();
     for batch in batches(ops) {
         let mut ready: Vec<&Op> = Vec::with_capacity(batch.len());
@@ -46,18 +45,18 @@ pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed 
             };
             let text =
                 format!("{}: skipped because an earlier operation failed: {cause}", op.action);
-            out.failures.push(Failure { text, uncertain: false, finding: None });
+            out.failures.push(Failure { text, is_uncertain: false, finding: None });
             failed.record(&op.action);
         }
-        let outcomes = send(kernel, &ready).await;
+        let outcomes = execute_batch(kernel, &ready).await;
         for (op, outcome) in ready.into_iter().zip(outcomes) {
             match outcome {
-                Ok(()) => out.done += 1,
-                Err(error) if is_gone(&op.action, &error) => {}
+                Ok(()) => out.success_count += 1,
+                Err(error) if is_already_removed(&op.action, &error) => {}
                 Err(error) => {
-                    let uncertain = error.is_uncertain();
-                    let (text, finding) = (explain(&error), Some(refusal(&error)));
-                    out.failures.push(Failure { text, uncertain, finding });
+                    let is_uncertain = error.is_uncertain();
+                    let (text, finding) = (describe_error(&error), Some(error_to_finding(&error)));
+                    out.failures.push(Failure { text, is_uncertain, finding });
                     failed.record(&op.action);
                 }
             }
@@ -66,20 +65,25 @@ pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed 
     out
 }
 
-/// Whether an address that was to be removed is gone already. A VIP that a dead agent left has a lifetime, which may end at any moment.
-fn is_gone(action: &Action, error: &KernelError) -> bool {
+/// Whether an address removal failed because the address no longer exists. A VIP left by a dead agent has a lifetime
+/// that can expire at any time.
+fn is_already_removed(action: &Action, error: &KernelError) -> bool {
     matches!(action, Action::Host(HostAction::RemoveAddress { .. }))
         && error.errno() == Some(Errno::EADDRNOTAVAIL)
 }
 
-/// Performs operations that do not depend on each other, and logs and traces their outcomes.
-async fn send<K: Kernel>(kernel: &mut K, ops: &[&Op]) -> Vec<Result<(), KernelError>> {
+/// Executes a batch of independent operations, and logs and traces the outcomes.
+async fn execute_batch<K: Kernel>(kernel: &mut K, ops: &[&Op]) -> Vec<Result<(), KernelError>> {
     let Some(first) = ops.first() else { return vec![] };
     let actions: Vec<&Action> = ops.iter().map(|op| &op.action).collect();
-    if ops.len() > TOLD {
+    if ops.len() > MAX_INDIVIDUALLY_LOGGED_OPS {
         let count = ops.len();
-        let span =
-            tracing::info_span!("kernel.perform", op = kind(&first.action), count, error = Empty);
+        let span = tracing::info_span!(
+            "kernel.perform",
+            op = action_label(&first.action),
+            count,
+            error = Empty
+        );
         let outcomes = kernel.perform_all(&actions).await;
         for (op, outcome) in ops.iter().zip(&outcomes) {
             if outcome.is_ok() {
@@ -99,7 +103,7 @@ async fn send<K: Kernel>(kernel: &mut K, ops: &[&Op]) -> Vec<Result<(), KernelEr
     }
     let spans: Vec<_> = ops
         .iter()
-        .map(|op| tracing::info_span!("kernel.perform", op = kind(&op.action), object = %op.action, error = Empty))
+        .map(|op| tracing::info_span!("kernel.perform", op = action_label(&op.action), object = %op.action, error = Empty))
         .collect();
     let outcomes = kernel.perform_all(&actions).await;
     for ((op, span), outcome) in ops.iter().zip(&spans).zip(&outcomes) {
@@ -110,15 +114,15 @@ async fn send<K: Kernel>(kernel: &mut K, ops: &[&Op]) -> Vec<Result<(), KernelEr
                 );
             }
             Err(error) => {
-                span.record("error", explain(error));
+                span.record("error", describe_error(error));
             }
         }
     }
     outcomes
 }
 
-/// A name of low cardinality for spans.
-fn kind(action: &Action) -> &'static str {
+/// Returns a low-cardinality name of the action for tracing spans.
+fn action_label(action: &Action) -> &'static str {
     match action {
         Action::Table(action) => match action {
             TableAction::AddService(..) => "add_service",
@@ -154,14 +158,14 @@ fn kind(action: &Action) -> &'static str {
     }
 }
 
-/// The error as one of the things that are wrong with this machine.
-pub(super) fn refusal(error: &KernelError) -> Finding {
-    let remedy = error.hint().unwrap_or_else(|| AGAIN.to_owned());
+/// Converts a kernel error into a doctor finding.
+pub(super) fn error_to_finding(error: &KernelError) -> Finding {
+    let remedy = error.hint().unwrap_or_else(|| DEFAULT_REMEDY.to_owned());
     Finding::fault(Check::Kernel, chain(error), remedy)
 }
 
-/// The error with its sources and what can be done, in one line.
-pub(super) fn explain(error: &KernelError) -> String {
+/// Formats the error, its sources and its hint on one line.
+pub(super) fn describe_error(error: &KernelError) -> String {
     match error.hint() {
         Some(hint) => format!("{} ({hint})", chain(error)),
         None => chain(error),

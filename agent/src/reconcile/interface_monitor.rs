@@ -1,4 +1,4 @@
-//! Follows the kernel's links and addresses.
+//! Watches the kernel's links and addresses over netlink.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,20 +12,20 @@ use tokio_util::sync::CancellationToken;
 /// Links by name.
 pub type Links = BTreeMap<String, Link>;
 
-/// After a failure, before the next try.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Delay before monitoring restarts after a failure.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// Follows the kernel's links and addresses until `shutdown` is cancelled.
+/// Publishes the kernel's links and forwards address events until `shutdown` is cancelled.
 pub async fn monitor(
     links: watch::Sender<Links>,
-    news: mpsc::Sender<Event>,
+    address_events: mpsc::Sender<Event>,
     shutdown: CancellationToken,
 ) {
     loop {
         let failure = tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
-            failure = follow(&links, &news) => failure,
+            failure = watch_netlink(&links, &address_events) => failure,
         };
         if let Err(error) = failure {
             tracing::warn!(error = %chain(&error), "netlink monitoring of links and addresses failed; restarting it");
@@ -33,41 +33,43 @@ pub async fn monitor(
         tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
-            () = sleep(AGAIN) => {}
+            () = sleep(RESTART_DELAY) => {}
         }
     }
 }
 
-async fn follow(
+async fn watch_netlink(
     links: &watch::Sender<Links>,
-    news: &mpsc::Sender<Event>,
+    address_events: &mpsc::Sender<Event>,
 ) -> Result<(), KernelError> {
-    // Subscribed before the first listing, so that no change is missed between them.
+    // Subscribe before the first listing, so that no change is missed in between.
     let mut events = Events::subscribe()?;
     let addresses = Addresses::open()?;
     let mut resync = true;
     loop {
         if std::mem::take(&mut resync) {
             let listed = addresses.links().await?;
-            publish(links, |links| *links = listed);
-            pass_on(news, Event::Resync);
+            update_links(links, |links| *links = listed);
+            forward_event(address_events, Event::Resync);
         }
         match events.next().await? {
-            Event::Link(link) => publish(links, |links| {
-                // A link that was renamed is there under its old name too.
+            Event::Link(link) => update_links(links, |links| {
+                // Remove a renamed link's entry under its old name.
                 links.retain(|_, other| other.index != link.index);
                 links.insert(link.name.clone(), link);
             }),
-            Event::LinkGone { interface } => publish(links, |links| {
+            Event::LinkGone { interface } => update_links(links, |links| {
                 links.remove(&interface);
             }),
             Event::Resync => resync = true,
-            event @ (Event::Address { .. } | Event::AddressGone { .. }) => pass_on(news, event),
+            event @ (Event::Address { .. } | Event::AddressGone { .. }) => {
+                forward_event(address_events, event)
+            }
         }
     }
 }
 
-fn publish(links: &watch::Sender<Links>, change: impl FnOnce(&mut Links)) {
+fn update_links(links: &watch::Sender<Links>, change: impl FnOnce(&mut Links)) {
     links.send_if_modified(|links| {
         let before = links.clone();
         change(links);
@@ -75,9 +77,9 @@ fn publish(links: &watch::Sender<Links>, change: impl FnOnce(&mut Links)) {
     });
 }
 
-/// Drops the event if the channel is full: then a round is due anyway, and it reads everything.
-fn pass_on(news: &mpsc::Sender<Event>, event: Event) {
-    if news.try_send(event).is_err() {
+/// Forwards an event, or drops it if the channel is full. A round is then due anyway and reads all addresses.
+fn forward_event(address_events: &mpsc::Sender<Event>, event: Event) {
+    if address_events.try_send(event).is_err() {
         tracing::debug!("netlink address notifications were lost; resynchronizing");
     }
 }

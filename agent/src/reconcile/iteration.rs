@@ -1,7 +1,8 @@
-//! One round: observe, plan, record, perform, read back.
+//! One reconcile round: observe, diff, record ownership, execute and read back.
 //!
-//! A round reads as little of the table as it can ([`ReadDepth`]), and compares only services that may differ. So the cost of changing one weight does not grow
-//! with the table. If the table turns out to be other than it was believed to be, the same round reads all of it.
+//! A round reads as little of the IPVS table as possible ([`ReadDepth`]) and compares only services that may differ, so
+//! the cost of a weight change does not grow with the table. If the cached table proves stale, the same round reads the
+//! whole table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,160 +19,165 @@ use lvsmesh_core::plan::{
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 
-use super::execute::{AGAIN, Failure, explain, perform};
+use super::execute::{DEFAULT_REMEDY, Failure, describe_error, execute_ops};
 use super::interface_monitor::Links;
-use super::report::{NodeReport, shortened};
+use super::report::{NodeReport, truncate_lines};
 use super::table_cache::{ReadDepth, TableCache};
 use crate::crash_guard::Guard;
 use crate::lease::Tenure;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 
-/// More of what the kernel refuses has the same reason.
-const OBSTACLES: usize = 16;
+/// Maximum number of findings in a report. Further kernel errors usually have the same cause.
+const MAX_OBSTACLES: usize = 16;
 
-/// What stays from round to round.
+/// Runs reconcile rounds and keeps the state shared between them.
 #[derive(Debug)]
-pub(super) struct Rounds<K> {
-    own: NodeId,
+pub(super) struct RoundRunner<K> {
+    node_id: NodeId,
     kernel: K,
     record: OwnerRecord,
     guard: Option<Guard>,
-    /// What the record on the disk says.
+    /// In-memory copy of the ownership record on disk.
     owned: Owned,
-    memory: TableCache,
-    /// The kernel may have services that only a holder may have.
-    borrowed: bool,
-    placer: IncrementalPlanner,
-    resting: RestingWeights,
-    /// How the plan has changed since the last round that could read the kernel.
-    pending: Change,
-    last: Option<Last>,
+    table_cache: TableCache,
+    /// Whether the kernel may contain services that a dual-role node may have only as holder.
+    has_holder_only_services: bool,
+    planner: IncrementalPlanner,
+    resting_weights: RestingWeights,
+    /// Plan changes since the last round that could read the kernel.
+    pending_change: Change,
+    last_round: Option<LastRound>,
     report: NodeReport,
-    routed: BTreeMap<String, GroupTable>,
+    routed_tables: BTreeMap<String, GroupTable>,
 }
 
-/// Real servers that stand in another order than on the director that this one follows.
+/// A request to remove and re-add real servers so that their order matches the reference director's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PutBack {
-    /// Of which service.
+pub struct ReorderRequest {
     pub service: ServiceKey,
-    /// In the order in which they are added again.
+    /// The real servers to re-add, in order.
     pub real_servers: Vec<SocketAddr>,
 }
 
-/// How the last round that could read the kernel ended.
+/// The outcome of the last round that could read the kernel.
 #[derive(Debug)]
-struct Last {
-    /// Operations that were still to do: they failed, or somebody undid them at once.
-    left: BTreeSet<Action>,
-    /// Failures that were logged.
+struct LastRound {
+    /// Actions that were still needed after the round, because they failed or were immediately undone.
+    remaining_actions: BTreeSet<Action>,
+    /// Failures that are already logged.
     failures: BTreeSet<String>,
 }
 
-/// The outcome of planning and performing once.
-struct Pass {
+/// The outcome of one diff-and-execute pass.
+struct PassOutcome {
     observed: Observed,
-    /// The services that `left` is about: the others are as planned.
+    /// The services that `remaining` covers. All others match the plan.
     extent: Extent,
-    left: Plan,
+    remaining: Plan,
     failures: Vec<Failure>,
-    /// Something failed that did not fail in the round before.
-    surprised: bool,
+    /// Whether an operation failed that did not fail in the previous round.
+    has_new_failure: bool,
 }
 
-impl<K: Kernel> Rounds<K> {
+impl<K: Kernel> RoundRunner<K> {
     pub(super) fn new(
-        own: NodeId,
+        node_id: NodeId,
         kernel: K,
         record: OwnerRecord,
         guard: Option<Guard>,
     ) -> Result<Self, OwnedError> {
         let owned = record.load()?;
-        let (memory, report) = (TableCache::default(), NodeReport::default());
+        let (table_cache, report) = (TableCache::default(), NodeReport::default());
         Ok(Self {
-            own,
+            node_id,
             kernel,
             record,
             guard,
             owned,
-            memory,
-            borrowed: false,
-            placer: IncrementalPlanner::new(own),
-            resting: RestingWeights::default(),
-            pending: Change::none(),
-            last: None,
+            table_cache,
+            has_holder_only_services: false,
+            planner: IncrementalPlanner::new(node_id),
+            resting_weights: RestingWeights::default(),
+            pending_change: Change::none(),
+            last_round: None,
             report,
-            routed: BTreeMap::new(),
+            routed_tables: BTreeMap::new(),
         })
     }
 
     pub(super) fn with_interfaces(self, interfaces: Interfaces) -> Self {
-        Self { placer: self.placer.with_interfaces(interfaces), ..self }
+        Self { planner: self.planner.with_interfaces(interfaces), ..self }
     }
 
     pub(super) fn report(&self) -> &NodeReport {
         &self.report
     }
 
-    /// How long to wait before the next regular look.
-    pub(super) fn pause(&self) -> Duration {
-        // A director that looks too seldom would count as behind the log.
-        let longest =
-            if self.routed.is_empty() { Duration::MAX } else { routed_vips::PATIENCE / 3 };
-        self.memory.pause().min(longest)
+    /// Returns the delay until the next periodic drift check.
+    pub(super) fn check_interval(&self) -> Duration {
+        // With routed VIPs, a director that checks too rarely would be considered behind the log.
+        let max_interval =
+            if self.routed_tables.is_empty() { Duration::MAX } else { routed_vips::PATIENCE / 3 };
+        self.table_cache.check_interval().min(max_interval)
     }
 
-    pub(super) const fn routed(&self) -> &BTreeMap<String, GroupTable> {
-        &self.routed
+    pub(super) const fn routed_tables(&self) -> &BTreeMap<String, GroupTable> {
+        &self.routed_tables
     }
 
     pub(super) fn is_routed(&self, service: &ServiceKey) -> bool {
-        self.routed.values().any(|table| table.services.contains(service))
+        self.routed_tables.values().any(|table| table.services.contains(service))
     }
 
-    /// Counts a change that others made to what is ours.
-    pub(super) fn drift(&mut self, what: String) {
-        tracing::warn!(drift = %what, "reverting an external change to the kernel state");
-        self.count_drift(1, &what);
+    /// Logs and counts one external change to an owned kernel object.
+    pub(super) fn record_drift(&mut self, description: String) {
+        tracing::warn!(drift = %description, "reverting an external change to the kernel state");
+        self.count_drift(1, &description);
     }
 
-    /// Whether the address is one that the plan is about.
-    pub(super) fn concerns(&self, address: IpAddr) -> bool {
-        let plan = self.placer.plan();
+    /// Whether `address` is one of the plan's VIPs.
+    pub(super) fn is_planned_address(&self, address: IpAddr) -> bool {
+        let plan = self.planner.plan();
         plan.real_server.addresses.contains(&address)
             || plan.vips.iter().any(|vip| vip.addresses.contains(&address))
     }
 
-    /// Whether the table that a holder needs was there when the kernel was last read.
-    pub(super) fn stands(&mut self, applied: &Applied) -> bool {
-        self.place(applied, true);
-        self.pending.services.is_empty()
-            && self.last.as_ref().is_some_and(|last| !last.left.iter().any(Action::is_about_table))
+    /// Replans as holder and returns whether that IPVS table was already in place when the kernel was last read.
+    pub(super) fn is_holder_table_ready(&mut self, applied: &Applied) -> bool {
+        self.update_plan(applied, true);
+        self.pending_change.services.is_empty()
+            && self
+                .last_round
+                .as_ref()
+                .is_some_and(|last| !last.remaining_actions.iter().any(Action::is_about_table))
     }
 
-    /// Takes real servers out of a service of ours and adds them again at once, which changes their order alone. If that fails, the next round reads
-    /// everything and adds what is missing.
-    pub(super) async fn put_back(&mut self, PutBack { service, real_servers }: &PutBack) {
-        let Some(known) = self.memory.service(service) else { return };
-        let plan = self.placer.plan();
+    /// Removes and immediately re-adds real servers of an owned service, which changes only their order. If that fails,
+    /// the next round reads the whole table and adds what is missing.
+    pub(super) async fn reorder_real_servers(
+        &mut self,
+        ReorderRequest { service, real_servers }: &ReorderRequest,
+    ) {
+        let Some(cached) = self.table_cache.service(service) else { return };
+        let plan = self.planner.plan();
         let mut actions: Vec<Action> = Vec::new();
-        for (&at, &settings) in
-            real_servers.iter().filter_map(|at| known.destinations.get_key_value(at))
+        for (&address, &settings) in
+            real_servers.iter().filter_map(|address| cached.destinations.get_key_value(address))
         {
             let resting = plan
                 .table
                 .get(service)
-                .and_then(|it| it.resting.get(&at).copied())
+                .and_then(|it| it.resting.get(&address).copied())
                 .filter(|_| settings.weight == 0);
-            let first = Destination { weight: resting.unwrap_or(settings.weight), ..settings };
-            actions.push(TableAction::RemoveDestination(*service, at).into());
-            actions.push(TableAction::AddDestination(*service, at, first).into());
+            let initial = Destination { weight: resting.unwrap_or(settings.weight), ..settings };
+            actions.push(TableAction::RemoveDestination(*service, address).into());
+            actions.push(TableAction::AddDestination(*service, address, initial).into());
             actions.extend(
-                resting.map(|_| TableAction::SetDestination(*service, at, settings).into()),
+                resting.map(|_| TableAction::SetDestination(*service, address, settings).into()),
             );
         }
-        // With this on, the kernel ends the connections of a real server that is removed for a moment.
+        // If this sysctl is on, the kernel drops a real server's connections even when it is removed only briefly.
         let name = Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
         let scope = Scope { sysctls: [name.clone()].into(), ..Scope::default() };
         let Ok(observed) = self.kernel.observe(&scope).await else { return };
@@ -183,12 +189,12 @@ impl<K: Kernel> Rounds<K> {
         let outcomes = self.kernel.perform_all(&actions.iter().collect::<Vec<_>>()).await;
         self.report.operations += outcomes.iter().flatten().count() as u64;
         if outcomes.iter().any(Result::is_err) {
-            self.resting.forget();
-            self.memory.forget();
+            self.resting_weights.forget();
+            self.table_cache.invalidate();
         }
     }
 
-    fn resting_due(
+    fn resting_weight_actions(
         &mut self,
         extent: &Extent,
         observed: &Observed,
@@ -200,13 +206,14 @@ impl<K: Kernel> Rounds<K> {
             Extent::Only(keys) => keys.iter().collect(),
         };
         let due = keys.into_iter().flat_map(|key| {
-            self.resting.take_due_actions(*key, table.get(key), plan.table.get(key))
+            self.resting_weights.take_due_actions(*key, table.get(key), plan.table.get(key))
         });
         due.map(Into::into).collect()
     }
 
-    /// Writes resting weights. They go to the kernel together, because a real server gets clients between its two.
-    async fn rest(&mut self, actions: &[Action]) {
+    /// Writes resting weights. The actions are sent together, because a real server gets clients between its two weight
+    /// updates.
+    async fn write_resting_weights(&mut self, actions: &[Action]) {
         if !actions.is_empty()
             && self
                 .kernel
@@ -215,29 +222,29 @@ impl<K: Kernel> Rounds<K> {
                 .iter()
                 .any(Result::is_err)
         {
-            self.resting.forget();
-            self.memory.forget();
+            self.resting_weights.forget();
+            self.table_cache.invalidate();
         }
     }
 
-    /// Brings the plan up to date, and remembers what of it is new to the kernel.
-    fn place(&mut self, applied: &Applied, holding: bool) {
-        let change = self.placer.update(&applied.state, holding);
-        self.pending.merge(change);
+    /// Updates the plan and adds the difference to `pending_change`.
+    fn update_plan(&mut self, applied: &Applied, is_holder: bool) {
+        let change = self.planner.update(&applied.state, is_holder);
+        self.pending_change.merge(change);
     }
 
-    /// Whether the kernel still has what only a holder may have.
-    pub(super) fn must_clear(&self, tenure: Tenure) -> bool {
-        tenure == Tenure::None && self.borrowed
+    /// Whether the node has no tenure but its kernel may still contain holder-only services.
+    pub(super) fn must_remove_holder_services(&self, tenure: Tenure) -> bool {
+        tenure == Tenure::None && self.has_holder_only_services
     }
 
-    /// Runs a round and leaves its findings in [`Self::report`]. Says whether the kernel could be read.
+    /// Runs one round and updates [`Self::report`]. Returns whether the kernel could be read.
     pub(super) async fn run(
         &mut self,
         applied: &Applied,
         tenure: Tenure,
         links: &Links,
-        look: ReadDepth,
+        depth: ReadDepth,
     ) -> bool {
         if let Some(guard) = &self.guard
             && let Err(error) = guard.restart_if_dead()
@@ -249,163 +256,198 @@ impl<K: Kernel> Rounds<K> {
         self.report.readiness = state.all_readiness().clone();
         self.report.warnings.clear();
         self.report.obstacles.clear();
-        let Some(member) = state.member(self.own) else {
+        let Some(member) = state.member(self.node_id) else {
             // An unknown or removed node leaves its kernel as it is; only `lvs-agent leave` clears it.
-            let why =
+            let reason =
                 "this node is not a fleet member according to its own copy of the replicated state";
             self.report.converged = false;
-            self.report.ineligible = Some(why.to_owned());
-            self.report.real_server_fault = Some(why.to_owned());
+            self.report.ineligible = Some(reason.to_owned());
+            self.report.real_server_fault = Some(reason.to_owned());
             self.report.items.clear();
             return false;
         };
-        self.place(applied, tenure != Tenure::None);
-        let plan = self.placer.plan();
-        let borrowed = member.is_director() && member.is_real_server() && tenure != Tenure::None;
-        self.borrowed |= borrowed;
-        match self.reconcile(member, &plan, look).await {
-            Ok(pass) => {
-                self.borrowed = borrowed;
+        self.update_plan(applied, tenure != Tenure::None);
+        let plan = self.planner.plan();
+        let is_dual_role_holder =
+            member.is_director() && member.is_real_server() && tenure != Tenure::None;
+        self.has_holder_only_services |= is_dual_role_holder;
+        match self.reconcile(member, &plan, depth).await {
+            Ok(outcome) => {
+                self.has_holder_only_services = is_dual_role_holder;
                 let needs_ipvs = member.is_director() && needs_table(state);
-                self.conclude(member, &plan, pass, needs_ipvs, links);
+                self.finish_round(member, &plan, outcome, needs_ipvs, links);
                 true
             }
             Err(fault) => {
-                // `ineligible` stays as it was: one failed reading is no reason to move the VIPs.
+                // Leave `ineligible` unchanged, because one failed read must not move the VIPs.
                 tracing::error!(error = %fault, "reconciliation failed, retrying");
                 self.report.converged = false;
-                self.report.obstacles.push(Finding::fault(Check::Kernel, fault.clone(), AGAIN));
+                self.report.obstacles.push(Finding::fault(
+                    Check::Kernel,
+                    fault.clone(),
+                    DEFAULT_REMEDY,
+                ));
                 self.report.warnings.push(fault);
                 false
             }
         }
     }
 
-    /// Plans and performs. After an unexpected failure the table may be other than it was believed to be: then all of it is read, and the rest is planned anew.
+    /// Runs one pass. A new failure may mean that the cached table is stale, so it triggers a second pass that reads
+    /// the whole table.
     async fn reconcile(
         &mut self,
         member: &Member,
         plan: &NodePlan,
-        look: ReadDepth,
-    ) -> Result<Pass, String> {
-        let scope = self.scope(member, plan);
-        let whole = look == ReadDepth::Whole || !scope.ipvs || self.memory.is_empty();
-        let pass = self.pass(member, plan, &scope, look).await?;
-        if whole || !pass.surprised {
-            return Ok(pass);
+        depth: ReadDepth,
+    ) -> Result<PassOutcome, String> {
+        let scope = self.observation_scope(member, plan);
+        let is_full_read =
+            depth == ReadDepth::FullTable || !scope.ipvs || self.table_cache.is_empty();
+        let outcome = self.run_pass(member, plan, &scope, depth).await?;
+        if is_full_read || !outcome.has_new_failure {
+            return Ok(outcome);
         }
-        self.pass(member, plan, &scope, ReadDepth::Whole).await
+        self.run_pass(member, plan, &scope, ReadDepth::FullTable).await
     }
 
-    /// Observes, plans, records, performs and reads back.
-    async fn pass(
+    /// Observes, diffs, records ownership, executes and reads back.
+    async fn run_pass(
         &mut self,
         member: &Member,
         plan: &NodePlan,
         scope: &Scope,
-        look: ReadDepth,
-    ) -> Result<Pass, String> {
-        let extent = match look {
-            ReadDepth::Change | ReadDepth::Known if scope.ipvs && !self.memory.is_empty() => {
-                self.unsettled()
+        depth: ReadDepth,
+    ) -> Result<PassOutcome, String> {
+        let extent = match depth {
+            ReadDepth::CacheOnly | ReadDepth::SkipTable
+                if scope.ipvs && !self.table_cache.is_empty() =>
+            {
+                self.dirty_services()
             }
-            ReadDepth::Change | ReadDepth::Known | ReadDepth::Part | ReadDepth::Whole => {
-                Extent::All
-            }
+            ReadDepth::CacheOnly
+            | ReadDepth::SkipTable
+            | ReadDepth::PartialTable
+            | ReadDepth::FullTable => Extent::All,
         };
-        // Something beside the table has changed, or was left to do.
-        let others =
-            self.last.as_ref().is_none_or(|last| !last.left.iter().all(Action::is_about_table));
-        let look = if self.pending.others || others { look.max(ReadDepth::Known) } else { look };
-        let observed =
-            self.memory.observe(&mut self.kernel, scope, look).await.map_err(|e| explain(&e))?;
-        let work = diff_within(&extent, &observed, plan, &self.owned);
-        self.keep(&work.record)?;
-        self.note_drift(&work.ops);
-
-        let borrowed = member.is_director() && member.is_real_server();
-        if let Some(guard) = &self.guard {
-            // Before the first operation. A pure director's table is meant to outlive its agent.
-            guard.set_services(&if borrowed { held(&work.record, plan) } else { BTreeSet::new() });
-        }
-        let resting = self.resting_due(&extent, &observed, plan);
-        if work.ops.is_empty() {
-            self.rest(&resting).await;
-            self.settle(&work.settled, borrowed)?;
-            return Ok(Pass { observed, extent, left: work, failures: vec![], surprised: false });
-        }
-        let performed = perform(&mut self.kernel, &work.ops).await;
-        self.report.operations += performed.done;
-        self.rest(&resting).await;
-        if performed.failures.is_empty() {
-            self.settle(&work.settled, borrowed)?;
-        }
-        let none = BTreeSet::new();
-        let known = self.last.as_ref().map_or(&none, |last| &last.failures);
-        let surprised = performed.failures.iter().any(|failure| !known.contains(&failure.text));
-        // The answer was lost, so only reading back shows whether it was performed.
-        let uncertain = performed.failures.iter().any(|failure| failure.uncertain);
-        let (observed, read) = self
-            .memory
-            .read_back(&mut self.kernel, scope, observed.table, &work.ops, uncertain)
+        // Non-table state must be read if its plan changed or operations on it remain.
+        let has_non_table_work = self
+            .last_round
+            .as_ref()
+            .is_none_or(|last| !last.remaining_actions.iter().all(Action::is_about_table));
+        let depth = if self.pending_change.others || has_non_table_work {
+            depth.max(ReadDepth::SkipTable)
+        } else {
+            depth
+        };
+        let observed = self
+            .table_cache
+            .observe(&mut self.kernel, scope, depth)
             .await
-            .map_err(|error| explain(&error))?;
+            .map_err(|e| describe_error(&e))?;
+        let work = diff_within(&extent, &observed, plan, &self.owned);
+        self.store_owned(&work.record)?;
+        self.detect_drift(&work.ops);
+
+        let is_dual_role = member.is_director() && member.is_real_server();
+        if let Some(guard) = &self.guard {
+            // Register before the first operation. The table of a director that is not a real server should outlive its
+            // agent.
+            guard.set_services(&if is_dual_role {
+                non_routed_services(&work.record, plan)
+            } else {
+                BTreeSet::new()
+            });
+        }
+        let resting_actions = self.resting_weight_actions(&extent, &observed, plan);
+        if work.ops.is_empty() {
+            self.write_resting_weights(&resting_actions).await;
+            self.commit_ownership(&work.settled, is_dual_role)?;
+            return Ok(PassOutcome {
+                observed,
+                extent,
+                remaining: work,
+                failures: vec![],
+                has_new_failure: false,
+            });
+        }
+        let result = execute_ops(&mut self.kernel, &work.ops).await;
+        self.report.operations += result.success_count;
+        self.write_resting_weights(&resting_actions).await;
+        if result.failures.is_empty() {
+            self.commit_ownership(&work.settled, is_dual_role)?;
+        }
+        let empty = BTreeSet::new();
+        let known_failures = self.last_round.as_ref().map_or(&empty, |last| &last.failures);
+        let has_new_failure =
+            result.failures.iter().any(|failure| !known_failures.contains(&failure.text));
+        // If a response was lost, only reading back shows whether the operation took effect.
+        let is_uncertain = result.failures.iter().any(|failure| failure.is_uncertain);
+        let (observed, read_extent) = self
+            .table_cache
+            .read_back(&mut self.kernel, scope, observed.table, &work.ops, is_uncertain)
+            .await
+            .map_err(|error| describe_error(&error))?;
         let mut extent = extent;
-        extent.add(read);
-        let left = diff_within(&extent, &observed, plan, &self.owned);
-        Ok(Pass { observed, extent, left, failures: performed.failures, surprised })
+        extent.add(read_extent);
+        let remaining = diff_within(&extent, &observed, plan, &self.owned);
+        Ok(PassOutcome { observed, extent, remaining, failures: result.failures, has_new_failure })
     }
 
-    /// The services that may differ from the plan, if nobody else has changed the kernel.
-    fn unsettled(&self) -> Extent {
-        let mut extent = self.pending.services.clone();
-        match &self.last {
+    /// Returns the services that may differ from the plan, assuming no drift.
+    fn dirty_services(&self) -> Extent {
+        let mut extent = self.pending_change.services.clone();
+        match &self.last_round {
             Some(last) => {
-                let left = last.left.iter().filter_map(Action::service).copied();
-                extent.add(Extent::Only(left.collect()));
+                let remaining = last.remaining_actions.iter().filter_map(Action::service).copied();
+                extent.add(Extent::Only(remaining.collect()));
             }
             None => extent = Extent::All,
         }
         extent
     }
 
-    /// Everything that was to be done is done.
-    fn settle(&mut self, settled: &Owned, borrowed: bool) -> Result<(), String> {
-        self.keep(settled)?;
-        if let Some(guard) = self.guard.as_ref().filter(|_| borrowed) {
-            guard.set_services(&held(settled, &self.placer.plan()));
+    /// Stores the final ownership record and updates the guard after all operations have succeeded.
+    fn commit_ownership(&mut self, settled: &Owned, is_dual_role: bool) -> Result<(), String> {
+        self.store_owned(settled)?;
+        if let Some(guard) = self.guard.as_ref().filter(|_| is_dual_role) {
+            guard.set_services(&non_routed_services(settled, &self.planner.plan()));
         }
         Ok(())
     }
 
-    fn conclude(
+    fn finish_round(
         &mut self,
         member: &Member,
         plan: &NodePlan,
-        pass: Pass,
+        outcome: PassOutcome,
         needs_ipvs: bool,
         links: &Links,
     ) {
-        let Pass { observed, extent, left, failures, .. } = pass;
-        let known = self.last.take().map(|last| last.failures).unwrap_or_default();
+        let PassOutcome { observed, extent, remaining, failures, .. } = outcome;
+        let known_failures = self.last_round.take().map(|last| last.failures).unwrap_or_default();
         let refused = failures.iter().filter_map(|failure| failure.finding.clone());
-        let withheld = left.withheld.iter().map(|line| Finding::fault(Check::Kernel, line, AGAIN));
-        self.report.obstacles = refused.chain(withheld).take(OBSTACLES).collect();
+        let withheld = remaining
+            .withheld
+            .iter()
+            .map(|line| Finding::fault(Check::Kernel, line, DEFAULT_REMEDY));
+        self.report.obstacles = refused.chain(withheld).take(MAX_OBSTACLES).collect();
         let failures: BTreeSet<String> = failures.into_iter().map(|failure| failure.text).collect();
-        for failure in shortened(failures.difference(&known)) {
+        for failure in truncate_lines(failures.difference(&known_failures)) {
             tracing::warn!(%failure, "a kernel operation failed; continuing with the others");
         }
-        self.routed = routed_vips::inspect(&observed, plan, &left);
+        self.routed_tables = routed_vips::inspect(&observed, plan, &remaining);
         let no_ipvs = needs_ipvs && observed.table.is_none();
         let report = &mut self.report;
-        report.warnings.extend(shortened(&failures));
-        report.converged =
-            left.ops.is_empty() && left.withheld.is_empty() && (plan.table.is_empty() || !no_ipvs);
+        report.warnings.extend(truncate_lines(&failures));
+        report.converged = remaining.ops.is_empty()
+            && remaining.withheld.is_empty()
+            && (plan.table.is_empty() || !no_ipvs);
         report.digest = plan.real_server.digest();
         report.real_server_fault = real_server_fault(&observed, &plan.real_server);
-        // Items are looked at one by one only if something is wrong.
-        let whole = report.real_server_fault.is_none();
-        let fault = |item| if whole { None } else { real_server_fault(&observed, &item) };
+        // Check items individually only if there is a fault.
+        let is_ready = report.real_server_fault.is_none();
+        let fault = |item| if is_ready { None } else { real_server_fault(&observed, &item) };
         report.items =
             plan.real_server.items().into_iter().map(|(key, item)| (key, fault(item))).collect();
         let is_empty = |key: &&ServiceKey| {
@@ -415,41 +457,41 @@ impl<K: Kernel> Rounds<K> {
                 .and_then(|table| table.get(*key))
                 .is_none_or(|it| it.destinations.is_empty())
         };
-        let unfinished = left.ops.iter().filter_map(|op| op.action.service());
+        let unfinished = remaining.ops.iter().filter_map(|op| op.action.service());
         report.refused = unfinished
             .filter(|key| plan.table.contains_key(key))
             .filter(is_empty)
             .copied()
             .collect();
-        report.vips_attached = attached(&observed, &plan.vips);
-        report.look_at_services(&extent, &observed, plan, left.foreign);
-        report.warnings.extend(left.withheld);
-        let ipvs = no_ipvs.then(|| explain(&ipvs_missing()));
+        report.vips_attached = attached_vips(&observed, &plan.vips);
+        report.update_services(&extent, &observed, plan, remaining.foreign);
+        report.warnings.extend(remaining.withheld);
+        let ipvs = no_ipvs.then(|| describe_error(&ipvs_missing()));
         report.warnings.extend(ipvs.clone());
         report.ineligible = if member.is_director() {
             ipvs.or_else(|| arp_fault(&observed, &plan.director))
         } else {
             Some("this node is not a director".to_owned())
         };
-        let down = plan
+        let interface_faults = plan
             .vips
             .iter()
             .filter_map(|vip| Some((vip.name.clone(), interface_fault(vip, links)?)));
-        report.look_at_addresses(&observed, plan);
-        report.cannot_claim(down, plan.vips.len());
-        self.memory.keep(observed);
-        self.pending = Change::none();
-        let left = left.ops.into_iter().map(|op| op.action).collect();
-        self.last = Some(Last { left, failures });
+        report.update_address_faults(&observed, plan);
+        report.add_unclaimable(interface_faults, plan.vips.len());
+        self.table_cache.store(observed);
+        self.pending_change = Change::none();
+        let remaining = remaining.ops.into_iter().map(|op| op.action).collect();
+        self.last_round = Some(LastRound { remaining_actions: remaining, failures });
     }
 
-    fn scope(&self, member: &Member, plan: &NodePlan) -> Scope {
+    fn observation_scope(&self, member: &Member, plan: &NodePlan) -> Scope {
         let ipvs = member.is_director() || !self.owned.services.is_empty();
         Scope::of(ipvs, plan, &self.owned)
     }
 
-    /// Puts `owned` on the disk, unless it is there already.
-    fn keep(&mut self, owned: &Owned) -> Result<(), String> {
+    /// Writes the ownership record to disk if it changed.
+    fn store_owned(&mut self, owned: &Owned) -> Result<(), String> {
         if *owned != self.owned {
             self.record
                 .store(owned)
@@ -459,34 +501,38 @@ impl<K: Kernel> Rounds<K> {
         Ok(())
     }
 
-    /// Reports drift: what matched the plan after the last round, and no longer matches the same plan, was changed by someone else.
-    fn note_drift(&mut self, ops: &[Op]) {
-        let Some(last) = self.last.as_ref().filter(|_| self.pending.is_none()) else { return };
-        let drifted: Vec<&Op> = ops.iter().filter(|op| !last.left.contains(&op.action)).collect();
+    /// Reports drift. If the plan is unchanged, an operation that was not left over from the last round repairs an
+    /// external change.
+    fn detect_drift(&mut self, ops: &[Op]) {
+        let Some(last) = self.last_round.as_ref().filter(|_| self.pending_change.is_none()) else {
+            return;
+        };
+        let drifted: Vec<&Op> =
+            ops.iter().filter(|op| !last.remaining_actions.contains(&op.action)).collect();
         let Some(latest) = drifted.last() else { return };
         let lines = drifted.iter().map(|op| format!("{} ({})", op.action, op.reason));
-        for drift in shortened(lines) {
+        for drift in truncate_lines(lines) {
             tracing::warn!(%drift, "reverting an external change to the kernel state");
         }
         self.count_drift(drifted.len() as u64, &format!("{} ({})", latest.action, latest.reason));
     }
 
-    /// People look at a status hours later, and want to know whether it still happens.
-    fn count_drift(&mut self, changes: u64, last: &str) {
+    /// Counts drift and timestamps the latest change, so that an operator can see hours later whether it still occurs.
+    fn count_drift(&mut self, changes: u64, latest_change: &str) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = text::time(u64::try_from(now.as_millis()).unwrap_or_default());
         self.report.drift_repaired += changes;
-        self.report.last_drift = format!("{last} at {now}");
+        self.report.last_drift = format!("{latest_change} at {now}");
         self.report.drifted = Some(Instant::now());
     }
 }
 
-/// Our services without those of routed groups, which go on forwarding when the agent dies.
-fn held(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
+/// Returns the owned services except those of routed groups, which keep forwarding if the agent dies.
+fn non_routed_services(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
     &owned.services - &plan.director.routed_services().copied().collect()
 }
 
-/// Why a VIP could not be claimed on its interface.
+/// Returns why the VIP group cannot be claimed on its interface, if there is a reason.
 fn interface_fault(vip: &Vip, links: &Links) -> Option<String> {
     let (name, interface) = (&vip.name, &vip.interface);
     match links.get(interface) {
@@ -499,16 +545,18 @@ fn interface_fault(vip: &Vip, links: &Links) -> Option<String> {
     }
 }
 
-fn attached(observed: &Observed, vips: &[Vip]) -> Vec<IpAddr> {
-    let on = |vip: &Vip, address: &IpAddr| {
-        let same = |seen: &lvsmesh_core::plan::Address| {
-            seen.interface == vip.interface && seen.address == *address
+fn attached_vips(observed: &Observed, vips: &[Vip]) -> Vec<IpAddr> {
+    let is_attached = |vip: &Vip, address: &IpAddr| {
+        let is_match = |existing: &lvsmesh_core::plan::Address| {
+            existing.interface == vip.interface && existing.address == *address
         };
-        observed.addresses.iter().any(same)
+        observed.addresses.iter().any(is_match)
     };
     let attached: BTreeSet<IpAddr> = vips
         .iter()
-        .flat_map(|vip| vip.addresses.iter().filter(move |address| on(vip, address)).copied())
+        .flat_map(|vip| {
+            vip.addresses.iter().filter(move |address| is_attached(vip, address)).copied()
+        })
         .collect();
     attached.into_iter().collect()
 }

@@ -1,7 +1,7 @@
-//! Adds this director's own health check failures to the state that its kernel follows.
+//! Adds this director's local health check failures to the state that the reconciler applies.
 //!
-//! *In*: the served state, and the results of this director's probes of routed pools. *Out*: both in one state. Events, notifications and service
-//! registration speak for the whole fleet, and do not see these failures.
+//! The failures come from this director's probes of routed pools. Events, notifications and service registration
+//! describe the whole fleet, so they do not see these failures.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::raft::Applied;
 
-/// The state with these failures.
+/// Returns the state with `failures` added.
 pub(crate) fn overlay(mut served: Applied, failures: &Arc<LocalFailures>) -> Applied {
     if !failures.is_empty() {
         Arc::make_mut(&mut served.state).set_local_failures(Arc::clone(failures));
@@ -20,23 +20,24 @@ pub(crate) fn overlay(mut served: Applied, failures: &Arc<LocalFailures>) -> App
     served
 }
 
-/// Runs until `shutdown` is cancelled.
+/// Republishes the state with the local failures on every change, until `shutdown` is cancelled.
 pub(crate) async fn run(
     mut served: watch::Receiver<Applied>,
     mut results: watch::Receiver<RoutedResults>,
-    onward: watch::Sender<Applied>,
+    output: watch::Sender<Applied>,
     shutdown: CancellationToken,
 ) {
     loop {
         let failures = Arc::clone(&results.borrow_and_update().failures);
         let next = served.borrow_and_update().clone();
-        onward.send_replace(overlay(next, &failures));
-        let other = async { results.wait_for(|it| it.failures != failures).await.is_ok() };
+        output.send_replace(overlay(next, &failures));
+        let failures_changed =
+            async { results.wait_for(|it| it.failures != failures).await.is_ok() };
         tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
             Ok(()) = served.changed() => {}
-            true = other => {}
+            true = failures_changed => {}
         }
     }
 }

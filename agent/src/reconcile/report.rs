@@ -1,4 +1,4 @@
-//! What the reconciler tells the rest of the agent.
+//! The status that the reconciler publishes to the rest of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,73 +11,77 @@ use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_fault};
 use lvsmesh_core::routed_vips::GroupTable;
 use lvsmesh_core::state::{ReadinessReports, State};
 
-/// Of more lines of one kind, only the first are listed.
-const LINES: usize = 16;
+/// Maximum number of lines of one kind to list.
+const MAX_LISTED_LINES: usize = 16;
 
-/// What a round found of the routed VIP groups. Unlike the report, it is published even if nothing has changed: it shows that the reconciler runs.
+/// The state of the routed VIP groups after a round. Unlike the report, it is published even if unchanged, to show that
+/// the reconciler is alive.
 #[derive(Clone, Debug)]
 pub struct RoutedRound {
-    /// The state that the round worked for.
+    /// The replicated state that the round applied.
     pub state: Arc<State>,
-    /// By group.
+    /// The table status of each routed VIP group, by name.
     pub tables: BTreeMap<String, GroupTable>,
 }
 
-/// What the last round found; published after every round.
+/// The result of the last reconcile round. Published after every round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeReport {
-    /// The revision that the round worked for.
+    /// The revision that the round applied.
     pub revision: u64,
-    /// The real servers' readiness that the round worked for. It changes the table without changing the revision.
+    /// The readiness reports that the round applied. They change the IPVS table without changing the revision.
     pub readiness: ReadinessReports,
-    /// The kernel matched the plan when it was read back.
+    /// Whether the kernel matched the plan when it was read back.
     pub converged: bool,
-    /// Digest of the realserver side that was checked.
+    /// Digest of the real server configuration that was checked.
     pub digest: u64,
-    /// `None`: the realserver side is in place and was read back. Otherwise why not, in one line.
+    /// One-line reason why the real server configuration is not in place. `None` if reading back confirmed it.
     pub real_server_fault: Option<String>,
-    /// The same for each item of the side, as in [`lvsmesh_core::command::Readiness::items`].
+    /// The fault, if any, of each item of the real server configuration. See
+    /// [`lvsmesh_core::command::Readiness::items`].
     pub items: BTreeMap<u64, Option<String>>,
-    /// Why this node cannot become holder, in one line; `None`: it can.
+    /// One-line reason why this node cannot become the holder, or `None` if it can.
     pub ineligible: Option<String>,
-    /// VIP groups that this node cannot claim, each with the reason. It is ineligible only if that is all of them.
+    /// VIP groups that this node cannot claim, each with the reason. The node is ineligible only if it can claim no
+    /// group.
     pub unclaimable: BTreeMap<String, String>,
-    /// VIP groups of which the kernel refuses only some addresses, each with the reason.
+    /// VIP groups for which the kernel rejects some but not all addresses, each with the reason.
     pub incomplete: BTreeMap<String, String>,
-    /// Services that the kernel refuses, or all of whose real servers it refuses.
+    /// Services that the kernel rejects, or whose real servers it all rejects.
     pub refused: BTreeSet<ServiceKey>,
-    /// Services in the kernel that are not ours.
+    /// IPVS services that lvsmesh does not own.
     pub foreign: Vec<ServiceKey>,
-    /// VIP addresses of the document that are on a VIP's interface here, or that the lease thread answers for, in order.
+    /// The document's VIPs that are on their interface on this machine or that the lease thread answers for. Sorted.
     pub vips_attached: Vec<IpAddr>,
-    /// For each of our services with a hash scheduler, a digest of what its choices depend on. Directors with equal digests choose equally.
+    /// A digest of the scheduling inputs of each owned service with a hash scheduler. Directors with equal digests pick
+    /// the same real servers.
     pub hashed: BTreeMap<ServiceKey, u64>,
-    /// What else an operator should know, one line each.
+    /// Other warnings for the operator, one line each.
     pub warnings: Vec<String>,
-    /// What the kernel refuses, and what is in the way of the plan.
+    /// Kernel errors and withheld changes that prevent convergence.
     pub obstacles: Vec<Finding>,
-    /// Kernel operations performed since the agent started, without the lease's own.
+    /// Number of kernel operations since the agent started, excluding those of the lease thread.
     pub operations: u64,
-    /// Changes to what is ours that others made, repaired since the agent started.
+    /// Number of external changes to owned objects that were reverted since the agent started.
     pub drift_repaired: u64,
-    /// The last such change, in one line.
+    /// One-line description of the most recent drift.
     pub last_drift: String,
-    /// When it was noticed.
+    /// When the most recent drift was detected.
     pub drifted: Option<Instant>,
 }
 
 impl Default for NodeReport {
-    /// Before the first round: nothing is known to be in place.
+    /// Returns the report before the first round, when nothing is known to be in place.
     fn default() -> Self {
-        let why = "the agent has not read the kernel state yet";
+        let reason = "the agent has not read the kernel state yet";
         Self {
             revision: 0,
             readiness: ReadinessReports::default(),
             converged: false,
             digest: 0,
-            real_server_fault: Some(why.to_owned()),
+            real_server_fault: Some(reason.to_owned()),
             items: BTreeMap::new(),
-            ineligible: Some(why.to_owned()),
+            ineligible: Some(reason.to_owned()),
             unclaimable: BTreeMap::new(),
             incomplete: BTreeMap::new(),
             refused: BTreeSet::new(),
@@ -97,7 +101,8 @@ impl Default for NodeReport {
 impl NodeReport {
     /// Whether the kernel matches the revision of `state` and has the real servers that are ready in it.
     ///
-    /// Health checks and discovery are not compared: they can change continuously, and a wait for convergence would never end.
+    /// Ignores health checks and discovery, because they can change continuously and a wait for convergence would never
+    /// end.
     #[must_use]
     pub fn converged_on(&self, state: &State) -> bool {
         self.converged
@@ -105,8 +110,8 @@ impl NodeReport {
             && self.readiness == *state.all_readiness()
     }
 
-    /// Notes the VIPs that are missing from `lo`. A group is unclaimable only if all of its addresses are.
-    pub(super) fn look_at_addresses(&mut self, observed: &Observed, plan: &NodePlan) {
+    /// Records the VIPs that are missing from `lo`. A group is unclaimable only if all its addresses are missing.
+    pub(super) fn update_address_faults(&mut self, observed: &Observed, plan: &NodePlan) {
         self.unclaimable.clear();
         self.incomplete.clear();
         for vip in &plan.vips {
@@ -122,22 +127,22 @@ impl NodeReport {
         }
     }
 
-    /// Adds VIP groups that cannot be claimed, of so many in all.
-    pub(super) fn cannot_claim(
+    /// Adds VIP groups that cannot be claimed, and marks the node ineligible if that covers all `group_count` groups.
+    pub(super) fn add_unclaimable(
         &mut self,
         faults: impl IntoIterator<Item = (String, String)>,
-        groups: usize,
+        group_count: usize,
     ) {
         for (group, fault) in faults {
             self.unclaimable.entry(group).or_insert(fault);
         }
-        if groups > 0 && self.unclaimable.len() >= groups && self.ineligible.is_none() {
-            self.ineligible = Some(shortened(self.unclaimable.values()).join("; "));
+        if group_count > 0 && self.unclaimable.len() >= group_count && self.ineligible.is_none() {
+            self.ineligible = Some(truncate_lines(self.unclaimable.values()).join("; "));
         }
     }
 
-    /// Updates the report's entries about these services; the others stay.
-    pub(super) fn look_at_services(
+    /// Updates `foreign` and `hashed` for the services in `extent`.
+    pub(super) fn update_services(
         &mut self,
         extent: &Extent,
         observed: &Observed,
@@ -159,18 +164,22 @@ impl NodeReport {
         self.foreign.extend(foreign);
         self.foreign.sort_unstable();
         let services = keys.into_iter().filter(|key| plan.table.contains_key(key));
-        let seen = services.filter_map(|key| Some((key, observed.table.as_ref()?.get(&key)?)));
-        self.hashed.extend(seen.filter_map(|(key, service)| Some((key, digest(service)?))));
+        let observed_services =
+            services.filter_map(|key| Some((key, observed.table.as_ref()?.get(&key)?)));
+        self.hashed
+            .extend(observed_services.filter_map(|(key, service)| Some((key, digest(service)?))));
     }
 }
 
-/// The lines, or the first ones and how many there are besides. A scheduler that the kernel lacks fails every service that asks for it.
-pub(super) fn shortened<T: ToString>(lines: impl IntoIterator<Item = T>) -> Vec<String> {
+/// Returns the first [`MAX_LISTED_LINES`] lines and a count of the rest. One cause, such as a missing scheduler, can
+/// fail many services.
+pub(super) fn truncate_lines<T: ToString>(lines: impl IntoIterator<Item = T>) -> Vec<String> {
     let mut lines = lines.into_iter();
-    let mut shown: Vec<String> = lines.by_ref().take(LINES).map(|line| line.to_string()).collect();
+    let mut listed: Vec<String> =
+        lines.by_ref().take(MAX_LISTED_LINES).map(|line| line.to_string()).collect();
     match lines.count() {
         0 => {}
-        more => shown.push(format!("and {more} more")),
+        omitted => listed.push(format!("and {omitted} more")),
     }
-    shown
+    listed
 }

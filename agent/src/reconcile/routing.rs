@@ -1,7 +1,7 @@
-//! Keeps what claimed VIP groups need beside their addresses: routes, policy rules, and the devices that receive for virtual MACs.
+//! Maintains the routes, policy rules and virtual MAC devices of claimed VIP groups.
 //!
-//! *In*: the document, and which groups the lease thread has claimed. *Out*: the kernel, and [`Faults`]. None of this claims anything on the wire, so it
-//! follows the claim and needs no lease of its own.
+//! The task watches the document and the groups that the lease thread has claimed, updates the kernel and publishes
+//! [`Faults`]. These objects claim nothing on the network, so they follow the claim and need no lease of their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,39 +22,38 @@ use crate::crash_guard::Guard;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 
-/// Between two checks that nobody has removed a route.
-const VERIFY: Duration = Duration::from_secs(5);
+/// Interval between checks that no route has been removed.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After a failure.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What could not be done.
+/// Failures to install the routes, rules and devices of VIP groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// By VIP group: why its virtual MAC would receive nothing here.
+    /// For each affected VIP group, why its virtual MAC cannot receive traffic on this machine.
     pub unclaimable: BTreeMap<String, String>,
-    /// Routes and rules that the kernel refuses.
+    /// Routes and rules that the kernel rejected.
     pub warnings: Vec<String>,
 }
 
-/// What the task works with.
+/// The inputs and outputs of the task that maintains VIP groups' routes, rules and devices.
 #[derive(Debug)]
 pub struct Routing {
     /// This machine's names for the document's interfaces.
     pub interfaces: Interfaces,
     /// The newest applied state.
     pub applied: watch::Receiver<Applied>,
-    /// Says which groups are claimed.
+    /// The lease status, which lists the claimed VIP groups.
     pub outlook: watch::Receiver<LeaseStatus>,
     /// Links by name.
     pub links: watch::Receiver<Links>,
     /// Cleans up if this process dies.
     pub guard: Option<Guard>,
-    /// Where the faults go.
+    /// Publishes the current faults.
     pub faults: watch::Sender<Faults>,
 }
 
-/// What was last put into the kernel; `None`: unknown.
+/// The objects last installed in the kernel. `None` means unknown.
 #[derive(Default)]
 struct Installed {
     devices: Option<Vec<Device>>,
@@ -64,63 +63,67 @@ struct Installed {
 impl Routing {
     /// Runs until `shutdown` is cancelled, and then removes everything.
     pub async fn run(self, shutdown: CancellationToken) {
-        self.run_reporting(watch::Sender::default(), shutdown).await;
+        self.run_with_progress(watch::Sender::default(), shutdown).await;
     }
 
-    /// The same. `done` gets the claimed groups whenever their routes, and no others, have been installed.
-    pub(crate) async fn run_reporting(
+    /// Like [`Self::run`], and publishes the claimed groups on `installed_groups` whenever exactly their routes are
+    /// installed.
+    pub(crate) async fn run_with_progress(
         mut self,
-        done: watch::Sender<BTreeSet<String>>,
+        installed_groups: watch::Sender<BTreeSet<String>>,
         shutdown: CancellationToken,
     ) {
         let mut installed = Installed::default();
-        let (mut wanted, mut due) = (Vec::new(), Instant::now());
+        let (mut desired, mut next_verify_at) = (Vec::new(), Instant::now());
         loop {
-            let mut verify = false;
+            let mut must_verify = false;
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
                 Ok(()) = self.outlook.changed() => {}
                 Ok(()) = self.applied.changed() => {}
-                // A link that goes down takes its routes with it.
-                Ok(()) = self.links.changed() => verify = true,
-                () = sleep_until(due) => verify = true,
+                // The kernel removes a link's routes when the link goes down.
+                Ok(()) = self.links.changed() => must_verify = true,
+                () = sleep_until(next_verify_at) => must_verify = true,
             }
             let claimed: BTreeSet<String> =
                 self.outlook.borrow().claimed_groups().cloned().collect();
-            let groups = self.groups(&claimed);
-            let report = || {
-                done.send_if_modified(|known| std::mem::replace(known, claimed.clone()) != claimed)
+            let groups = self.desired_groups(&claimed);
+            let publish_progress = || {
+                installed_groups.send_if_modified(|current| {
+                    std::mem::replace(current, claimed.clone()) != claimed
+                })
             };
-            if groups == wanted && !verify {
-                report();
+            if groups == desired && !must_verify {
+                publish_progress();
                 continue;
             }
-            wanted = groups;
-            let faults = self.install(&wanted, &mut installed).await;
-            report();
-            due = Instant::now() + if faults == Faults::default() { VERIFY } else { RETRY };
-            self.faults.send_if_modified(|known| {
-                for fault in faults.warnings.iter().filter(|it| !known.warnings.contains(it)) {
+            desired = groups;
+            let faults = self.install(&desired, &mut installed).await;
+            publish_progress();
+            next_verify_at = Instant::now()
+                + if faults == Faults::default() { VERIFY_INTERVAL } else { RETRY_DELAY };
+            self.faults.send_if_modified(|current| {
+                for fault in faults.warnings.iter().filter(|it| !current.warnings.contains(it)) {
                     tracing::warn!(fault, "the kernel refused a route or rule of a VIP group");
                 }
-                std::mem::replace(known, faults.clone()) != faults
+                std::mem::replace(current, faults.clone()) != faults
             });
         }
         for fault in self.install(&[], &mut installed).await.warnings {
             tracing::error!(fault, "cannot remove a route, rule or device of a VIP group");
         }
-        done.send_replace(BTreeSet::new());
+        installed_groups.send_replace(BTreeSet::new());
     }
 
-    /// The groups that need anything, each with whether it is claimed.
-    fn groups(&self, claimed: &BTreeSet<String>) -> Vec<(Vip, bool)> {
+    /// Returns the VIP groups that need routes, rules or a device, each with whether it is claimed.
+    fn desired_groups(&self, claimed: &BTreeSet<String>) -> Vec<(Vip, bool)> {
         let document = self.applied.borrow().state.document().clone();
-        let needs = |vip: &Vip| {
+        let needs_setup = |vip: &Vip| {
             vip.vrrp.virtual_mac
                 || !(vip.routes.is_empty() && vip.rules.is_empty() && vip.prefixes.is_empty())
         };
-        let vips: Vec<Vip> = document.held().filter(|vip| needs(vip)).cloned().collect();
+        let vips: Vec<Vip> = document.held().filter(|vip| needs_setup(vip)).cloned().collect();
         self.interfaces
             .vips(&vips)
             .into_iter()
@@ -139,8 +142,8 @@ impl Routing {
         }
         let outcome = async {
             let kernel = Addresses::open()?;
-            let devices = devices(&kernel, groups, installed, &mut faults).await;
-            routes(&kernel, groups, installed, &mut faults).await.and(devices)
+            let devices = sync_devices(&kernel, groups, installed, &mut faults).await;
+            sync_routes(&kernel, groups, installed, &mut faults).await.and(devices)
         };
         if let Err(error) = outcome.await {
             faults.warnings.push(chain(&error));
@@ -149,29 +152,30 @@ impl Routing {
     }
 }
 
-async fn devices(
+async fn sync_devices(
     kernel: &Addresses,
     groups: &[(Vip, bool)],
     installed: &mut Installed,
     faults: &mut Faults,
 ) -> Result<(), KernelError> {
-    let (links, known) = (kernel.links().await?, installed.devices.take().unwrap_or_default());
-    let (mut wanted, mut complete) = (Vec::new(), Vec::new());
+    let (links, known_devices) =
+        (kernel.links().await?, installed.devices.take().unwrap_or_default());
+    let (mut desired, mut created) = (Vec::new(), Vec::new());
     for (vip, claimed) in groups {
         let (Some(mac), Some(parent)) = (vip.virtual_mac(), links.get(&vip.interface)) else {
             continue;
         };
         let device =
             Device { parent: parent.index, mac, ipv6: vip.addresses.iter().any(IpAddr::is_ipv6) };
-        wanted.push(device);
+        desired.push(device);
         let link = links.get(&device.name());
         let mut outcome = Ok(());
-        if link.is_none() || !known.contains(&device) {
+        if link.is_none() || !known_devices.contains(&device) {
             outcome = device.create(kernel).await;
         } else if let Err(error) = device.configure() {
             faults.warnings.push(format!("vips/{}: {}", vip.name, chain(&error)));
         }
-        complete.extend(outcome.is_ok().then_some(device));
+        created.extend(outcome.is_ok().then_some(device));
         if outcome.is_ok() && link.is_some_and(|link| link.up) != *claimed {
             outcome = device.set(kernel, *claimed).await;
         }
@@ -183,12 +187,12 @@ async fn devices(
             faults.unclaimable.insert(vip.name.clone(), fault);
         }
     }
-    macvlan::remove_others(kernel, &wanted).await?;
-    installed.devices = Some(complete);
+    macvlan::remove_others(kernel, &desired).await?;
+    installed.devices = Some(created);
     Ok(())
 }
 
-async fn routes(
+async fn sync_routes(
     kernel: &Addresses,
     groups: &[(Vip, bool)],
     installed: &mut Installed,
@@ -196,8 +200,9 @@ async fn routes(
 ) -> Result<(), KernelError> {
     let (mut routes, mut rules) = (Vec::<VipRoute>::new(), Vec::new());
     for (vip, _) in groups.iter().filter(|(_, claimed)| *claimed) {
-        let own = look_up(&vip.interface).map(|found| found.addresses).unwrap_or_default();
-        routes.extend(vip.holder_routes(&own));
+        let interface_addresses =
+            look_up(&vip.interface).map(|found| found.addresses).unwrap_or_default();
+        routes.extend(vip.holder_routes(&interface_addresses));
         rules.extend(vip.rules.iter().cloned());
     }
     // A gateway may be in another group's network, and groups may name the same route.
@@ -205,13 +210,13 @@ async fn routes(
     routes.dedup();
     rules.sort();
     rules.dedup();
-    let wanted = Some((routes.clone(), rules.clone()));
-    if routes.is_empty() && rules.is_empty() && installed.routes == wanted {
+    let desired = Some((routes.clone(), rules.clone()));
+    if routes.is_empty() && rules.is_empty() && installed.routes == desired {
         return Ok(());
     }
     installed.routes = None;
     let refused = routing::sync(kernel, &routes, &rules).await?;
-    installed.routes = wanted.filter(|_| refused.is_empty());
-    faults.warnings.extend(super::report::shortened(&refused));
+    installed.routes = desired.filter(|_| refused.is_empty());
+    faults.warnings.extend(super::report::truncate_lines(&refused));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The IPVS table as it was last read, so that a round need not read all of it again.
+//! Caches the IPVS table, so that a round need not read all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -7,47 +7,51 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::plan::{Extent, Observed, Op, ServiceKey, ServiceSpec, Table, VirtualService};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
-/// How much of the kernel a round reads before it plans. All but [`ReadDepth::Change`] read addresses, sysctls and everything else beside the table.
+/// How much kernel state a round reads before it diffs. Every depth except [`ReadDepth::CacheOnly`] reads all non-table
+/// state, such as addresses and sysctls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReadDepth {
-    /// Nothing, if only the table has to change.
-    Change,
-    /// Nothing of the table, which is taken to be as it was last read or written.
-    Known,
-    /// The list of services, and the real servers of some of them in turn. A cleared table is noticed at once, a real server that was changed by hand when
-    /// its service's turn comes. With fewer than [`SLICE`] services that is every time.
-    Part,
-    /// Everything.
-    Whole,
+    /// Reads nothing. Used if only the IPVS table has to change.
+    CacheOnly,
+    /// Uses the cached IPVS table.
+    SkipTable,
+    /// Reads the service list, and the real servers of some services in rotation. A cleared table is detected
+    /// immediately, and a modified real server when its service is next read. With fewer than [`SERVICES_PER_SLICE`]
+    /// services, all are read every time.
+    PartialTable,
+    FullTable,
 }
 
-/// Services whose real servers are read in one go; at least this many in every [`ReadDepth::Part`].
-const SLICE: usize = 32;
+/// Number of services whose real servers are read together. Each [`ReadDepth::PartialTable`] read covers at least one
+/// slice.
+const SERVICES_PER_SLICE: usize = 32;
 
-/// A [`ReadDepth::Part`] reads further slices for this long. A change that comes meanwhile has to wait, so it must be short. Ten thousand real servers in a
-/// thousand services take a tenth of a second to read, so all have had their turn after some ten looks.
-const BUDGET: Duration = Duration::from_millis(10);
+/// How long a [`ReadDepth::PartialTable`] read continues with further slices. It must be short, because it delays
+/// pending changes. Reading 10,000 real servers in 1,000 services takes about 100 ms, so about ten checks cover them
+/// all.
+const PARTIAL_READ_BUDGET: Duration = Duration::from_millis(10);
 
-/// Between regular looks. `ipvsadm -C` causes no event, so its effect can last this long.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between drift checks. `ipvsadm -C` causes no event, so its effect can last this long.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// At most this part of the time is spent on looking: a list of a thousand services takes a while to read on a slow machine.
-const EASE: u32 = 50;
+/// Ratio of the check interval to the duration of a check. It bounds the time spent on checks, because listing a
+/// thousand services takes a while on a slow machine.
+const INTERVAL_TO_CHECK_TIME_RATIO: u32 = 50;
 
-/// However slow a look was, drift is repaired after this.
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// Maximum interval between drift checks, however slow they are.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What is known of the table.
+/// The kernel state as it was last read or written.
 #[derive(Debug, Default)]
 pub(super) struct TableCache {
-    /// `None`: nothing is known, so the next look reads everything.
+    /// `None` forces the next read to fetch everything.
     table: Option<Table>,
-    /// What was read last beside the table.
-    rest: Option<Observed>,
+    /// The last observed state other than the IPVS table.
+    non_table_state: Option<Observed>,
     /// The service whose real servers were read last.
     cursor: Option<ServiceKey>,
-    /// How long the last [`ReadDepth::Part`] took.
-    took: Duration,
+    /// Duration of the last [`ReadDepth::PartialTable`] read.
+    last_check_duration: Duration,
 }
 
 impl TableCache {
@@ -55,95 +59,98 @@ impl TableCache {
         self.table.is_none()
     }
 
-    /// A service as it was last read or written; `None` if there is none, or nothing is known.
+    /// Returns the cached service, or `None` if it does not exist or the cache is empty.
     pub(super) fn service(&self, key: &ServiceKey) -> Option<&VirtualService> {
         self.table.as_ref()?.get(key)
     }
 
-    /// The table may be other than it was believed to be.
-    pub(super) fn forget(&mut self) {
+    /// Discards the cached table, for when it may be stale.
+    pub(super) fn invalidate(&mut self) {
         self.table = None;
     }
 
-    /// How long to wait before the next regular look.
-    pub(super) fn pause(&self) -> Duration {
-        (self.took * EASE).clamp(INTERVAL, LONGEST_PAUSE)
+    /// Returns the delay until the next periodic drift check.
+    pub(super) fn check_interval(&self) -> Duration {
+        (self.last_check_duration * INTERVAL_TO_CHECK_TIME_RATIO)
+            .clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
     }
 
-    /// What the kernel has, as far as it is known. Without a table if that is unknown, or there is none.
-    pub(super) fn keep(&mut self, observed: Observed) {
+    /// Caches an observation. Its table is `None` if the table is unknown or the kernel has none.
+    pub(super) fn store(&mut self, observed: Observed) {
         let Observed { table, addresses, sysctls, globals, paths, marks } = observed;
         self.table = table;
-        self.rest = Some(Observed { table: None, addresses, sysctls, globals, paths, marks });
+        self.non_table_state =
+            Some(Observed { table: None, addresses, sysctls, globals, paths, marks });
     }
 
-    /// Reads the kernel. The answer takes along what is known, until the caller gives it back with [`Self::keep`]. So if the caller fails, the next look
-    /// reads everything.
+    /// Reads the kernel state. The cached table moves into the result until the caller returns it with [`Self::store`],
+    /// so the next read fetches everything if the caller fails.
     pub(super) async fn observe<K: Kernel>(
         &mut self,
         kernel: &mut K,
         scope: &Scope,
-        look: ReadDepth,
+        depth: ReadDepth,
     ) -> Result<Observed, KernelError> {
-        let rest = self.rest.take().filter(|_| look == ReadDepth::Change);
-        let known = self.table.take().filter(|_| scope.ipvs && look != ReadDepth::Whole);
-        let Some(mut table) = known else { return kernel.observe(scope).await };
-        if look == ReadDepth::Part {
-            let started = Instant::now();
+        let non_table_state = self.non_table_state.take().filter(|_| depth == ReadDepth::CacheOnly);
+        let cached = self.table.take().filter(|_| scope.ipvs && depth != ReadDepth::FullTable);
+        let Some(mut table) = cached else { return kernel.observe(scope).await };
+        if depth == ReadDepth::PartialTable {
+            let started_at = Instant::now();
             let Some(services) = kernel.services().await? else {
                 return kernel.observe(scope).await;
             };
-            let new = refresh(&mut table, services);
-            read(kernel, &mut table, &new).await?;
-            self.next_slices(kernel, &mut table).await?;
-            self.took = started.elapsed();
+            let new_keys = merge_service_list(&mut table, services);
+            reload_services(kernel, &mut table, &new_keys).await?;
+            self.read_next_slices(kernel, &mut table).await?;
+            self.last_check_duration = started_at.elapsed();
         }
-        let rest = match rest {
-            Some(rest) => rest,
+        let non_table_state = match non_table_state {
+            Some(non_table_state) => non_table_state,
             None => kernel.observe(&Scope { ipvs: false, ..scope.clone() }).await?,
         };
-        Ok(Observed { table: Some(table), ..rest })
+        Ok(Observed { table: Some(table), ..non_table_state })
     }
 
-    /// Reads the kernel again after these operations: of the table only the services that they name, or all of it if these are many or the outcome is
-    /// uncertain. Returns the services that were read.
+    /// Reads the kernel state after `ops`. Reads only the services that they affect, or the whole table if there are
+    /// many or `is_uncertain` is set. Also returns which services were read.
     pub(super) async fn read_back<K: Kernel>(
         &mut self,
         kernel: &mut K,
         scope: &Scope,
         before: Option<Table>,
         ops: &[Op],
-        uncertain: bool,
+        is_uncertain: bool,
     ) -> Result<(Observed, Extent), KernelError> {
         let touched: BTreeSet<ServiceKey> =
             ops.iter().filter_map(|op| op.action.service()).copied().collect();
-        let Some(mut table) =
-            before.filter(|table| !uncertain && touched.len() <= SLICE.max(table.len() / 2))
-        else {
+        let Some(mut table) = before.filter(|table| {
+            !is_uncertain && touched.len() <= SERVICES_PER_SLICE.max(table.len() / 2)
+        }) else {
             return Ok((kernel.observe(scope).await?, Extent::All));
         };
-        read(kernel, &mut table, &touched).await?;
-        let rest = kernel.observe(&Scope { ipvs: false, ..scope.clone() }).await?;
-        Ok((Observed { table: Some(table), ..rest }, Extent::Only(touched)))
+        reload_services(kernel, &mut table, &touched).await?;
+        let non_table_state = kernel.observe(&Scope { ipvs: false, ..scope.clone() }).await?;
+        Ok((Observed { table: Some(table), ..non_table_state }, Extent::Only(touched)))
     }
 
-    /// Reads the real servers of the services whose turn it is.
-    async fn next_slices<K: Kernel>(
+    /// Reads the real servers of the next services in rotation, until the time budget is used up.
+    async fn read_next_slices<K: Kernel>(
         &mut self,
         kernel: &mut K,
         table: &mut Table,
     ) -> Result<(), KernelError> {
-        let started = Instant::now();
-        let mut left = table.len();
-        while left > 0 {
+        let started_at = Instant::now();
+        let mut remaining = table.len();
+        while remaining > 0 {
             let after = self.cursor.map_or(Unbounded, Excluded);
-            let onward = table.range((after, Unbounded)).map(|(key, _)| *key);
-            let around = table.keys().copied();
-            let slice: Vec<ServiceKey> = onward.chain(around).take(SLICE.min(left)).collect();
-            left -= slice.len();
+            let after_cursor = table.range((after, Unbounded)).map(|(key, _)| *key);
+            let wrapped = table.keys().copied();
+            let slice: Vec<ServiceKey> =
+                after_cursor.chain(wrapped).take(SERVICES_PER_SLICE.min(remaining)).collect();
+            remaining -= slice.len();
             self.cursor = slice.last().copied();
-            read(kernel, table, &slice.into_iter().collect()).await?;
-            if started.elapsed() >= BUDGET {
+            reload_services(kernel, table, &slice.into_iter().collect()).await?;
+            if started_at.elapsed() >= PARTIAL_READ_BUDGET {
                 break;
             }
         }
@@ -151,15 +158,18 @@ impl TableCache {
     }
 }
 
-/// Takes over a list of services. Those that were not known before are returned: their real servers are not known either.
-fn refresh(table: &mut Table, services: BTreeMap<ServiceKey, ServiceSpec>) -> BTreeSet<ServiceKey> {
+/// Updates `table` from a service listing. Returns the keys of new services, whose real servers have not been read yet.
+fn merge_service_list(
+    table: &mut Table,
+    services: BTreeMap<ServiceKey, ServiceSpec>,
+) -> BTreeSet<ServiceKey> {
     table.retain(|key, _| services.contains_key(key));
-    let mut new = BTreeSet::new();
+    let mut new_keys = BTreeSet::new();
     for (key, spec) in services {
         match table.get_mut(&key) {
             Some(service) => service.spec = spec,
             None => {
-                new.insert(key);
+                new_keys.insert(key);
                 table.insert(
                     key,
                     VirtualService { spec, destinations: BTreeMap::new(), resting: [].into() },
@@ -167,11 +177,11 @@ fn refresh(table: &mut Table, services: BTreeMap<ServiceKey, ServiceSpec>) -> BT
             }
         }
     }
-    new
+    new_keys
 }
 
-/// Reads services whole; those that are gone leave the table.
-async fn read<K: Kernel>(
+/// Re-reads the services with their real servers. Removes those that no longer exist from `table`.
+async fn reload_services<K: Kernel>(
     kernel: &mut K,
     table: &mut Table,
     keys: &BTreeSet<ServiceKey>,

@@ -1,17 +1,17 @@
-//! Takes everything of ours out of a machine that leaves its fleet.
+//! Removes all of lvsmesh's kernel objects from a machine that leaves its fleet.
 
 use lvsmesh_core::plan::{NodePlan, Plan, teardown as undo};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
-use super::execute::perform;
+use super::execute::execute_ops;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 
-/// `lvs-agent leave`: removes everything of ours from the kernel and restores the sysctls. Returns what could not be undone, one line each; that stays in
-/// the record.
+/// Removes all owned kernel objects and restores the sysctls, for `lvs-agent leave`. Returns one line per failed
+/// operation. Objects that could not be removed stay in the ownership record.
 ///
 /// # Errors
 ///
-/// If the record cannot be read or written, or the kernel not be read.
+/// Fails if the ownership record cannot be read or written, or the kernel state cannot be read.
 pub async fn teardown<K: Kernel>(
     kernel: &mut K,
     record: &OwnerRecord,
@@ -21,12 +21,12 @@ pub async fn teardown<K: Kernel>(
     let observed = kernel.observe(&scope).await?;
     let Plan { ops, record: before, settled, .. } = undo(&observed, &owned);
     record.store(&before)?;
-    let failures = perform(kernel, &ops).await.failures;
+    let failures = execute_ops(kernel, &ops).await.failures;
     record.store(if failures.is_empty() { &settled } else { &before })?;
     Ok(failures.into_iter().map(|failure| failure.text).collect())
 }
 
-/// Why [`teardown`] did nothing, or stopped half-way.
+/// An error that prevented or interrupted [`teardown`].
 #[derive(Debug, thiserror::Error)]
 pub enum TeardownError {
     #[error(transparent)]

@@ -22,61 +22,61 @@ use crate::lease::{LeaseStatus, RealTimeHandle, queue};
 
 const HOLDING: Tenure = Tenure::Holding { epoch: 7 };
 
-/// A change made behind the agent's back.
-type Undo = fn(&mut FakeState);
+/// An external change to the kernel state.
+type ExternalChange = fn(&mut FakeState);
 
 struct Machine {
     directory: TempDir,
     kernel: FakeKernel,
     fleet: TestFleet,
-    own: NodeId,
-    rounds: Rounds<FakeKernel>,
+    node_id: NodeId,
+    runner: RoundRunner<FakeKernel>,
 }
 
 impl Machine {
-    fn new(own: NodeId) -> Self {
-        Self::with(own, FakeKernel::new(&["eth0"]))
+    fn new(node_id: NodeId) -> Self {
+        Self::with_kernel(node_id, FakeKernel::new(&["eth0"]))
     }
 
-    fn with(own: NodeId, kernel: FakeKernel) -> Self {
+    fn with_kernel(node_id: NodeId, kernel: FakeKernel) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let rounds = rounds(own, &kernel, directory.path());
-        Self { directory, kernel, fleet: TestFleet::new(), own, rounds }
+        let runner = new_runner(node_id, &kernel, directory.path());
+        Self { directory, kernel, fleet: TestFleet::new(), node_id, runner }
     }
 
-    async fn round(&mut self, tenure: Tenure) -> NodeReport {
-        self.looking(tenure, ReadDepth::Part).await
+    async fn run_round(&mut self, tenure: Tenure) -> NodeReport {
+        self.run_round_with_depth(tenure, ReadDepth::PartialTable).await
     }
 
-    async fn looking(&mut self, tenure: Tenure, look: ReadDepth) -> NodeReport {
-        self.rounds.run(&self.fleet.applied(), tenure, &links(), look).await;
-        self.rounds.report().clone()
+    async fn run_round_with_depth(&mut self, tenure: Tenure, depth: ReadDepth) -> NodeReport {
+        self.runner.run(&self.fleet.applied(), tenure, &links(), depth).await;
+        self.runner.report().clone()
     }
 
-    /// Another process on the same machine.
+    /// Simulates an agent restart on the same machine.
     fn restart(&mut self) {
-        self.rounds = rounds(self.own, &self.kernel, self.directory.path());
+        self.runner = new_runner(self.node_id, &self.kernel, self.directory.path());
     }
 
-    /// What was performed since this was last asked.
-    fn performed(&self) -> Vec<String> {
+    /// Returns the actions executed since the previous call.
+    fn take_performed(&self) -> Vec<String> {
         self.kernel.state().performed.drain(..).map(|action| action.to_string()).collect()
     }
 
-    fn recorded(&self) -> Owned {
+    fn load_owned(&self) -> Owned {
         OwnerRecord::in_data_dir(self.directory.path()).load().unwrap()
     }
 }
 
-fn rounds(own: NodeId, kernel: &FakeKernel, directory: &Path) -> Rounds<FakeKernel> {
-    Rounds::new(own, kernel.clone(), OwnerRecord::in_data_dir(directory), None).unwrap()
+fn new_runner(node_id: NodeId, kernel: &FakeKernel, directory: &Path) -> RoundRunner<FakeKernel> {
+    RoundRunner::new(node_id, kernel.clone(), OwnerRecord::in_data_dir(directory), None).unwrap()
 }
 
-fn web() -> ServiceKey {
+fn web_service_key() -> ServiceKey {
     ServiceKey::Address { protocol: Protocol::Tcp, address: ip(100), port: 80 }
 }
 
-fn foreign() -> (ServiceKey, VirtualService) {
+fn foreign_service() -> (ServiceKey, VirtualService) {
     let key = ServiceKey::Address { protocol: Protocol::Udp, address: ip(9), port: 53 };
     let spec = ServiceSpec {
         scheduler: "rr".into(),
@@ -89,43 +89,46 @@ fn foreign() -> (ServiceKey, VirtualService) {
 }
 
 #[tokio::test]
-async fn real_servers_are_put_back_one_after_the_other_and_the_table_stays_as_planned() {
+async fn reordering_readds_real_servers_one_by_one_and_keeps_table() {
     let mut machine = Machine::new(LVS_1);
-    machine.round(Tenure::None).await;
+    machine.run_round(Tenure::None).await;
     let table = machine.kernel.state().table.clone();
     let real_servers: Vec<_> =
-        table.as_ref().unwrap()[&web()].destinations.keys().rev().copied().collect();
+        table.as_ref().unwrap()[&web_service_key()].destinations.keys().rev().copied().collect();
     let [second, first] = real_servers.as_slice() else { panic!("{real_servers:?}") };
-    machine.performed();
+    machine.take_performed();
 
-    let put_back = PutBack { service: web(), real_servers: real_servers.clone() };
-    machine.rounds.put_back(&put_back).await;
-    let performed = machine.performed();
+    let request = ReorderRequest { service: web_service_key(), real_servers: real_servers.clone() };
+    machine.runner.reorder_real_servers(&request).await;
+    let performed = machine.take_performed();
     let [one, two, three, four] = performed.as_slice() else { panic!("{performed:?}") };
     assert!(one.starts_with("remove") && one.contains(&second.to_string()), "{one}");
     assert!(two.starts_with("add") && two.contains(&second.to_string()), "{two}");
     assert!(three.starts_with("remove") && three.contains(&first.to_string()), "{three}");
     assert!(four.starts_with("add") && four.contains(&first.to_string()), "{four}");
     assert_eq!(machine.kernel.state().table, table);
-    let report = machine.round(Tenure::None).await;
+    let report = machine.run_round(Tenure::None).await;
     assert!(report.converged && report.drift_repaired == 0, "{report:?}");
-    assert!(machine.performed().is_empty());
+    assert!(machine.take_performed().is_empty());
 }
 
 #[tokio::test]
-async fn connections_do_not_expire_while_real_servers_are_put_back() {
+async fn reordering_temporarily_disables_expire_nodest_conn() {
     let mut machine = Machine::new(LVS_1);
-    machine.round(Tenure::None).await;
+    machine.run_round(Tenure::None).await;
     let name = Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
     machine.kernel.state().sysctls.insert(name.clone(), 1);
-    let real_servers = machine.kernel.state().table.as_ref().unwrap()[&web()]
+    let real_servers = machine.kernel.state().table.as_ref().unwrap()[&web_service_key()]
         .destinations
         .keys()
         .copied()
         .collect();
-    machine.performed();
-    machine.rounds.put_back(&PutBack { service: web(), real_servers }).await;
-    let performed = machine.performed();
+    machine.take_performed();
+    machine
+        .runner
+        .reorder_real_servers(&ReorderRequest { service: web_service_key(), real_servers })
+        .await;
+    let performed = machine.take_performed();
     let [first, _, _, _, _, last] = performed.as_slice() else { panic!("{performed:?}") };
     assert!(
         first.contains(&name.0) && first.ends_with('0') && last.contains(&name.0),
@@ -135,118 +138,119 @@ async fn connections_do_not_expire_while_real_servers_are_put_back() {
 }
 
 #[tokio::test]
-async fn a_machine_is_brought_to_its_plan_and_reports_it() {
+async fn first_round_converges_and_reports_status() {
     let mut director = Machine::new(LVS_1);
-    let report = director.round(Tenure::None).await;
+    let report = director.run_round(Tenure::None).await;
     assert!(report.converged, "{report:?}");
     assert_eq!((report.revision, report.operations), (1, 3));
     assert_eq!(report.ineligible, None);
     assert_eq!(report.warnings, [""; 0]);
 
     let mut real_server = Machine::new(WEB_1);
-    let report = real_server.round(Tenure::None).await;
+    let report = real_server.run_round(Tenure::None).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(report.real_server_fault, None);
     assert_eq!(report.ineligible.as_deref(), Some("this node is not a director"));
-    let side =
+    let config =
         lvsmesh_core::kernel_planner::plan_node(&real_server.fleet.state, WEB_1, false).real_server;
-    assert_eq!(report.digest, side.digest());
-    let performed = real_server.performed();
+    assert_eq!(report.digest, config.digest());
+    let performed = real_server.take_performed();
     assert_eq!(performed.last().map(String::as_str), Some("add address 192.168.3.100 to lo"));
     assert!(performed.len() > 1 && performed[0].starts_with("set net/ipv4/conf/"), "{performed:?}");
 }
 
-/// A service without real servers refuses connections, so `lvsctl apply --wait ready` must not return before the second round.
+/// A service without real servers refuses connections, so `lvsctl apply --wait ready` must not return before the second
+/// round.
 #[tokio::test]
-async fn a_director_is_not_converged_while_its_table_lacks_a_real_server_that_became_ready() {
+async fn director_is_not_converged_until_newly_ready_real_server_is_added() {
     let mut director = Machine::new(LVS_1);
     director.fleet = TestFleet::unready(document());
     let destinations = |machine: &Machine| {
-        machine.kernel.state().table.as_ref().unwrap()[&web()].destinations.len()
+        machine.kernel.state().table.as_ref().unwrap()[&web_service_key()].destinations.len()
     };
-    let report = director.round(HOLDING).await;
+    let report = director.run_round(HOLDING).await;
     assert!(report.converged_on(&director.fleet.state));
 
     director.fleet.ready(WEB_1);
     assert_eq!((report.revision, destinations(&director)), (director.fleet.state.revision(), 0));
     assert!(!report.converged_on(&director.fleet.state));
 
-    let report = director.round(HOLDING).await;
+    let report = director.run_round(HOLDING).await;
     assert_eq!(destinations(&director), 1);
     assert!(report.converged_on(&director.fleet.state));
 }
 
 #[tokio::test]
-async fn a_restart_performs_nothing() {
-    for own in [LVS_1, LVS_2, WEB_1] {
-        let mut machine = Machine::new(own);
-        machine.round(Tenure::None).await;
-        machine.performed();
+async fn restart_performs_no_kernel_operations() {
+    for node_id in [LVS_1, LVS_2, WEB_1] {
+        let mut machine = Machine::new(node_id);
+        machine.run_round(Tenure::None).await;
+        machine.take_performed();
         machine.restart();
-        let report = machine.round(Tenure::None).await;
-        assert_eq!(machine.performed(), [""; 0], "{own}");
-        assert_eq!((report.operations, report.drift_repaired), (0, 0), "{own}");
+        let report = machine.run_round(Tenure::None).await;
+        assert_eq!(machine.take_performed(), [""; 0], "{node_id}");
+        assert_eq!((report.operations, report.drift_repaired), (0, 0), "{node_id}");
         assert!(report.converged);
     }
 }
 
 #[tokio::test]
-async fn what_others_undo_is_repaired_and_reported_as_drift() {
+async fn external_changes_are_reverted_and_reported_as_drift() {
     #[rustfmt::skip]
-    let cases: [(NodeId, Undo, u64, &str); 4] = [
+    let cases: [(NodeId, ExternalChange, u64, &str); 4] = [
         (LVS_1, |kernel| kernel.table.as_mut().unwrap().clear(), 3, "add real server 192.168.3.102:80 to"),
-        (LVS_1, |kernel| kernel.table.as_mut().unwrap().get_mut(&web()).unwrap().spec.scheduler = "rr".into(), 1, "set service"),
+        (LVS_1, |kernel| kernel.table.as_mut().unwrap().get_mut(&web_service_key()).unwrap().spec.scheduler = "rr".into(), 1, "set service"),
         (WEB_1, |kernel| kernel.addresses.retain(|address| address.address != ip(100)), 1, "add address 192.168.3.100 to lo"),
         (WEB_1, |kernel| { kernel.sysctls.insert(Sysctl("net/ipv4/conf/all/arp_ignore".into()), 0); }, 1, "set net/ipv4/conf/all/arp_ignore to 1"),
     ];
-    for (own, undo, changes, line) in cases {
-        let mut machine = Machine::new(own);
-        assert_eq!(machine.round(Tenure::None).await.drift_repaired, 0);
-        machine.performed();
-        undo(&mut machine.kernel.state());
-        let report = machine.round(Tenure::None).await;
+    for (node_id, tamper, changes, line) in cases {
+        let mut machine = Machine::new(node_id);
+        assert_eq!(machine.run_round(Tenure::None).await.drift_repaired, 0);
+        machine.take_performed();
+        tamper(&mut machine.kernel.state());
+        let report = machine.run_round(Tenure::None).await;
         assert!(report.converged, "{line}");
         assert_eq!(report.drift_repaired, changes, "{line}");
         assert!(report.last_drift.starts_with(line), "{}", report.last_drift);
-        assert_eq!(machine.performed().len() as u64, changes, "{line}");
-        assert_eq!(machine.round(Tenure::None).await.drift_repaired, changes, "counted once");
+        assert_eq!(machine.take_performed().len() as u64, changes, "{line}");
+        assert_eq!(machine.run_round(Tenure::None).await.drift_repaired, changes, "counted once");
     }
 }
 
 #[tokio::test]
-async fn a_change_of_the_plan_is_no_drift() {
+async fn plan_change_is_not_counted_as_drift() {
     let mut machine = Machine::new(LVS_1);
-    machine.round(Tenure::None).await;
+    machine.run_round(Tenure::None).await;
     let mut changed = document();
     changed.services[0].scheduler = Scheduler::Rr;
     machine.fleet.apply(changed);
-    let report = machine.round(Tenure::None).await;
+    let report = machine.run_round(Tenure::None).await;
     assert_eq!((report.revision, report.operations, report.drift_repaired), (2, 4, 0));
 }
 
 #[tokio::test]
-async fn what_an_operator_made_is_left_alone_and_shown() {
+async fn foreign_service_is_left_alone_and_reported() {
     let mut machine = Machine::new(LVS_1);
-    let (key, service) = foreign();
+    let (key, service) = foreign_service();
     machine.kernel.state().table.as_mut().unwrap().insert(key, service.clone());
-    let report = machine.round(Tenure::None).await;
+    let report = machine.run_round(Tenure::None).await;
     assert!(report.converged);
     assert_eq!(report.foreign, [key]);
     assert_eq!(machine.kernel.state().table.as_ref().unwrap()[&key], service);
-    assert!(!machine.recorded().services.contains(&key));
+    assert!(!machine.load_owned().services.contains(&key));
 }
 
 #[tokio::test]
-async fn one_bad_object_does_not_stop_the_others() {
-    let mut two = document();
-    two.services.push(lvsmesh_core::model::Service {
+async fn rejected_service_does_not_block_other_services() {
+    let mut two_services = document();
+    two_services.services.push(lvsmesh_core::model::Service {
         listen: lvsmesh_core::model::Listen::Port { protocol: Protocol::Sctp, port: 80 },
         ..lvsmesh_core::model::Service::new("other", "web", 80, "web")
     });
     let mut machine = Machine::new(LVS_1);
-    machine.fleet = TestFleet::with(two);
+    machine.fleet = TestFleet::with(two_services);
     machine.kernel.fail(1, Errno::ENOENT);
-    let report = machine.round(Tenure::None).await;
+    let report = machine.run_round(Tenure::None).await;
     assert!(!report.converged);
     let warning = report.warnings.iter().find(|line| line.contains("192.168.3.100:80")).unwrap();
     assert!(warning.contains("add service"), "{warning}");
@@ -255,62 +259,62 @@ async fn one_bad_object_does_not_stop_the_others() {
     assert_eq!(table.len(), 1, "the other service is there");
     assert_eq!(table.values().next().unwrap().destinations.len(), 2, "with its real servers");
 
-    let report = machine.round(Tenure::None).await;
+    let report = machine.run_round(Tenure::None).await;
     assert!(report.converged, "the next round tries again");
     assert_eq!(report.drift_repaired, 0, "and does not call that drift");
     assert_eq!(report.warnings, [""; 0]);
 }
 
 #[tokio::test]
-async fn a_vip_is_not_put_on_lo_where_arp_would_answer_for_it() {
+async fn vip_is_not_added_to_lo_if_arp_sysctl_write_fails() {
     let mut machine = Machine::new(WEB_1);
     machine.kernel.fail(1, Errno::EROFS);
-    let report = machine.round(Tenure::None).await;
+    let report = machine.run_round(Tenure::None).await;
     let fault = report.real_server_fault.unwrap();
     assert!(fault.contains("arp_"), "{fault}");
-    assert!(!machine.performed().iter().any(|action| action.starts_with("add address")));
-    assert_eq!(machine.round(Tenure::None).await.real_server_fault, None);
+    assert!(!machine.take_performed().iter().any(|action| action.starts_with("add address")));
+    assert_eq!(machine.run_round(Tenure::None).await.real_server_fault, None);
 }
 
 #[tokio::test]
-async fn the_record_is_on_the_disk_before_the_first_operation() {
+async fn ownership_is_persisted_before_first_operation() {
     let mut machine = Machine::new(LVS_2);
     // Without its directory the record cannot be written.
-    let gone = machine.directory.path().join("gone");
-    machine.rounds = rounds(LVS_2, &machine.kernel, &gone);
-    let report = machine.round(HOLDING).await;
+    let missing_dir = machine.directory.path().join("gone");
+    machine.runner = new_runner(LVS_2, &machine.kernel, &missing_dir);
+    let report = machine.run_round(HOLDING).await;
     assert!(!report.converged);
-    assert_eq!(machine.performed(), [""; 0], "nothing is touched that is not recorded");
+    assert_eq!(machine.take_performed(), [""; 0], "nothing is touched that is not recorded");
     assert!(report.warnings[0].contains("owned.json"), "{:?}", report.warnings);
 
-    std::fs::create_dir(&gone).unwrap();
-    // Every operation fails from here on, so what is on the disk was there before them.
+    std::fs::create_dir(&missing_dir).unwrap();
+    // Operations fail from here on, which shows that the record was written before them.
     machine.kernel.state().table = None;
-    let fail = machine.kernel.clone();
-    fail.fail(1, Errno::EPERM);
-    machine.round(HOLDING).await;
-    let owned = OwnerRecord::in_data_dir(&gone).load().unwrap();
+    let failing_kernel = machine.kernel.clone();
+    failing_kernel.fail(1, Errno::EPERM);
+    machine.run_round(HOLDING).await;
+    let owned = OwnerRecord::in_data_dir(&missing_dir).load().unwrap();
     assert!(owned.addresses.contains(&("lo".to_owned(), ip(100))), "{owned:?}");
     assert_eq!(owned.sysctls.len(), 4, "with what each sysctl was: {owned:?}");
 }
 
 #[tokio::test]
-async fn a_dual_role_node_has_a_table_only_while_it_holds() {
+async fn dual_role_node_has_ipvs_services_only_as_holder() {
     let mut machine = Machine::new(LVS_2);
-    machine.round(Tenure::None).await;
+    machine.run_round(Tenure::None).await;
     assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 0);
-    assert!(!machine.rounds.stands(&machine.fleet.applied()));
+    assert!(!machine.runner.is_holder_table_ready(&machine.fleet.applied()));
 
-    machine.performed();
-    machine.round(Tenure::Preparing { epoch: 7 }).await;
-    assert!(machine.rounds.stands(&machine.fleet.applied()));
+    machine.take_performed();
+    machine.run_round(Tenure::Preparing { epoch: 7 }).await;
+    assert!(machine.runner.is_holder_table_ready(&machine.fleet.applied()));
     assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 1);
-    assert!(!machine.rounds.must_clear(HOLDING));
-    assert!(machine.rounds.must_clear(Tenure::None));
+    assert!(!machine.runner.must_remove_holder_services(HOLDING));
+    assert!(machine.runner.must_remove_holder_services(Tenure::None));
 
-    machine.performed();
-    let report = machine.round(Tenure::None).await;
-    assert_eq!(machine.performed(), ["remove service tcp 192.168.3.100:80"]);
+    machine.take_performed();
+    let report = machine.run_round(Tenure::None).await;
+    assert_eq!(machine.take_performed(), ["remove service tcp 192.168.3.100:80"]);
     assert!(
         machine
             .kernel
@@ -320,74 +324,74 @@ async fn a_dual_role_node_has_a_table_only_while_it_holds() {
             .any(|a| a.interface == "lo" && a.address == ip(100))
     );
     assert_eq!(report.drift_repaired, 0);
-    assert!(!machine.rounds.must_clear(Tenure::None));
+    assert!(!machine.runner.must_remove_holder_services(Tenure::None));
 }
 
 #[tokio::test]
-async fn a_kernel_without_ipvs_is_said_plainly_and_makes_a_director_ineligible() {
-    let mut director = Machine::with(LVS_1, FakeKernel::new(&["eth0"]).without_ipvs());
-    let report = director.round(Tenure::None).await;
+async fn missing_ipvs_makes_director_ineligible_with_hint() {
+    let mut director = Machine::with_kernel(LVS_1, FakeKernel::new(&["eth0"]).without_ipvs());
+    let report = director.run_round(Tenure::None).await;
     assert!(!report.converged);
-    let why = report.ineligible.unwrap();
-    assert!(why.contains("IPVS") && why.contains("modprobe"), "{why}");
+    let reason = report.ineligible.unwrap();
+    assert!(reason.contains("IPVS") && reason.contains("modprobe"), "{reason}");
 
-    let mut floating = document();
-    floating.services.clear();
-    director.fleet = TestFleet::with(floating);
-    let report = director.round(Tenure::None).await;
+    let mut vips_only = document();
+    vips_only.services.clear();
+    director.fleet = TestFleet::with(vips_only);
+    let report = director.run_round(Tenure::None).await;
     assert!(report.converged, "VIPs without services need no IPVS");
     assert_eq!(report.ineligible, None);
 
-    let mut real_server = Machine::with(WEB_1, FakeKernel::new(&["eth0"]).without_ipvs());
-    let report = real_server.round(Tenure::None).await;
+    let mut real_server = Machine::with_kernel(WEB_1, FakeKernel::new(&["eth0"]).without_ipvs());
+    let report = real_server.run_round(Tenure::None).await;
     assert!(report.converged && report.real_server_fault.is_none(), "a real server needs none");
 }
 
 #[tokio::test]
-async fn a_director_without_a_usable_interface_is_ineligible_and_says_which() {
+async fn unusable_interface_makes_director_ineligible_and_is_named() {
     let mut machine = Machine::new(LVS_1);
     let applied = machine.fleet.applied();
-    let mut seen = links();
-    let eth0 = seen.get_mut("eth0").unwrap();
+    let mut current_links = links();
+    let eth0 = current_links.get_mut("eth0").unwrap();
     eth0.carrier = false;
-    machine.rounds.run(&applied, Tenure::None, &seen, ReadDepth::Part).await;
+    machine.runner.run(&applied, Tenure::None, &current_links, ReadDepth::PartialTable).await;
     assert_eq!(
-        machine.rounds.report().ineligible.as_deref(),
+        machine.runner.report().ineligible.as_deref(),
         Some("vips/web: interface eth0 has no carrier")
     );
-    machine.rounds.run(&applied, Tenure::None, &Links::new(), ReadDepth::Part).await;
+    machine.runner.run(&applied, Tenure::None, &Links::new(), ReadDepth::PartialTable).await;
     assert_eq!(
-        machine.rounds.report().ineligible.as_deref(),
+        machine.runner.report().ineligible.as_deref(),
         Some("vips/web: this machine has no interface eth0")
     );
 }
 
 #[tokio::test]
-async fn one_unanswered_question_does_not_make_a_holder_ineligible() {
+async fn one_failed_kernel_read_does_not_make_holder_ineligible() {
     let mut machine = Machine::new(LVS_1);
-    machine.round(HOLDING).await;
+    machine.run_round(HOLDING).await;
     machine.kernel.state().fail_observation = Some(Errno::ENOBUFS);
-    let report = machine.round(HOLDING).await;
+    let report = machine.run_round(HOLDING).await;
     assert!(!report.converged);
     assert_eq!(report.ineligible, None);
-    assert!(machine.round(HOLDING).await.converged);
+    assert!(machine.run_round(HOLDING).await.converged);
 }
 
 #[tokio::test]
-async fn a_node_that_is_no_member_touches_nothing() {
+async fn non_member_does_not_change_kernel() {
     let mut machine = Machine::new(LVS_1);
-    machine.round(Tenure::None).await;
-    machine.performed();
-    machine.rounds.run(&Applied::default(), Tenure::None, &links(), ReadDepth::Part).await;
-    let report = machine.rounds.report();
+    machine.run_round(Tenure::None).await;
+    machine.take_performed();
+    machine.runner.run(&Applied::default(), Tenure::None, &links(), ReadDepth::PartialTable).await;
+    let report = machine.runner.report();
     assert!(report.ineligible.is_some() && report.real_server_fault.is_some() && !report.converged);
-    assert_eq!(machine.performed(), [""; 0]);
+    assert_eq!(machine.take_performed(), [""; 0]);
 }
 
 #[tokio::test]
-async fn leaving_undoes_everything_of_ours_and_nothing_else() {
+async fn teardown_removes_all_owned_objects_and_nothing_else() {
     let mut machine = Machine::new(LVS_2);
-    let (key, service) = foreign();
+    let (key, service) = foreign_service();
     let before = {
         let mut kernel = machine.kernel.state();
         kernel.table.as_mut().unwrap().insert(key, service);
@@ -400,7 +404,7 @@ async fn leaving_undoes_everything_of_ours_and_nothing_else() {
         });
         (kernel.table.clone(), kernel.addresses.clone(), kernel.sysctls.clone())
     };
-    machine.round(HOLDING).await;
+    machine.run_round(HOLDING).await;
 
     let record = OwnerRecord::in_data_dir(machine.directory.path());
     let failures = teardown(&mut machine.kernel, &record).await.unwrap();
@@ -411,9 +415,9 @@ async fn leaving_undoes_everything_of_ours_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn what_leaving_could_not_undo_stays_in_the_record() {
+async fn failed_teardown_keeps_objects_in_ownership_record() {
     let mut machine = Machine::new(LVS_1);
-    machine.round(Tenure::None).await;
+    machine.run_round(Tenure::None).await;
     let record = OwnerRecord::in_data_dir(machine.directory.path());
     machine.kernel.fail(1, Errno::EPERM);
     let failures = teardown(&mut machine.kernel, &record).await.unwrap();
@@ -424,7 +428,7 @@ async fn what_leaving_could_not_undo_stays_in_the_record() {
 }
 
 #[tokio::test]
-async fn a_vip_that_expires_while_the_machine_leaves_is_no_failure() {
+async fn vip_expiring_during_teardown_is_not_a_failure() {
     let mut machine = Machine::new(LVS_1);
     let record = OwnerRecord::in_data_dir(machine.directory.path());
     let vip = Address { interface: "eth0".into(), address: ip(100), prefix: 32, marked: true };
@@ -436,53 +440,53 @@ async fn a_vip_that_expires_while_the_machine_leaves_is_no_failure() {
     assert_eq!(record.load().unwrap(), Owned::default());
 }
 
-/// The loop, with every channel in the test's hands.
-struct Loop {
+/// A running reconcile loop whose channels the test controls.
+struct LoopFixture {
     _directory: TempDir,
     kernel: FakeKernel,
-    orders: std::sync::mpsc::Receiver<LeaseCommand>,
+    lease_commands: std::sync::mpsc::Receiver<LeaseCommand>,
     applied: watch::Sender<Applied>,
     tenure: watch::Sender<Tenure>,
-    outlook: watch::Sender<LeaseStatus>,
+    lease_status: watch::Sender<LeaseStatus>,
     _links: watch::Sender<Links>,
-    news: mpsc::Sender<Event>,
+    kernel_events: mpsc::Sender<Event>,
     report: watch::Receiver<NodeReport>,
     shutdown: CancellationToken,
     task: JoinHandle<Result<(), OwnedError>>,
 }
 
-impl Loop {
-    fn start(own: NodeId) -> Self {
-        Self::with(own, document())
+impl LoopFixture {
+    fn start(node_id: NodeId) -> Self {
+        Self::start_with_document(node_id, document())
     }
 
-    fn with(own: NodeId, document: Document) -> Self {
+    fn start_with_document(node_id: NodeId, document: Document) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let kernel = FakeKernel::new(&["eth0"]);
         let (inputs, receiver) = queue().unwrap();
-        let (applied, applied_seen) = watch::channel(TestFleet::with(document).applied());
-        let (tenure, tenure_seen) = watch::channel(Tenure::None);
-        let (outlook, outlook_seen) = watch::channel(LeaseStatus::default());
-        let (links, links_seen) = watch::channel(links());
-        let (news, news_seen) = mpsc::channel(NEWS);
-        let (report, report_seen) = watch::channel(NodeReport::default());
+        let (applied, applied_rx) = watch::channel(TestFleet::with(document).applied());
+        let (tenure, tenure_rx) = watch::channel(Tenure::None);
+        let (lease_status, lease_status_rx) = watch::channel(LeaseStatus::default());
+        let (links, links_rx) = watch::channel(links());
+        let (kernel_events, kernel_events_rx) = mpsc::channel(KERNEL_EVENT_CAPACITY);
+        let (report, report_rx) = watch::channel(NodeReport::default());
         let shutdown = CancellationToken::new();
-        let shutdown_seen = shutdown.clone();
+        let task_shutdown = shutdown.clone();
         let reconciler = Reconciler {
             routing: watch::channel(routing::Faults::default()).1,
             interfaces: Interfaces::default(),
-            own,
+            own: node_id,
             kernel: kernel.clone(),
             record: OwnerRecord::in_data_dir(directory.path()),
-            applied: applied_seen,
-            links: links_seen,
-            news: news_seen,
+            applied: applied_rx,
+            links: links_rx,
+            news: kernel_events_rx,
             out_of_order: mpsc::channel(1).1,
             lease: LeaseHandle {
                 takeover: watch::channel(None).1,
                 inputs,
-                tenure: tenure_seen,
-                outlook: outlook_seen,
+                tenure: tenure_rx,
+                outlook: lease_status_rx,
                 counters: Arc::default(),
                 favoured: RealTimeHandle::default(),
             },
@@ -493,31 +497,35 @@ impl Loop {
         Self {
             _directory: directory,
             kernel,
-            orders: receiver.queue,
+            lease_commands: receiver.queue,
             applied,
             tenure,
-            outlook,
+            lease_status,
             _links: links,
-            news,
-            report: report_seen,
+            kernel_events,
+            report: report_rx,
             shutdown,
-            task: tokio::spawn(run(reconciler, shutdown_seen)),
+            task: tokio::spawn(run(reconciler, task_shutdown)),
         }
     }
 
-    async fn until(&mut self, what: &str, mut holds: impl FnMut(&NodeReport) -> bool) {
-        timeout(Duration::from_secs(20), self.report.wait_for(|report| holds(report)))
+    async fn wait_for_report(
+        &mut self,
+        description: &str,
+        mut predicate: impl FnMut(&NodeReport) -> bool,
+    ) {
+        timeout(Duration::from_secs(20), self.report.wait_for(|report| predicate(report)))
             .await
-            .expect(what)
+            .expect(description)
             .unwrap();
     }
 
-    /// Waits for an order of that kind.
-    async fn order(&self, wanted: impl Fn(&LeaseCommand) -> bool) {
+    /// Waits until the lease thread's queue yields a command that matches `predicate`.
+    async fn wait_for_lease_command(&self, predicate: impl Fn(&LeaseCommand) -> bool) {
         let wait = async {
             loop {
-                match self.orders.try_recv() {
-                    Ok(order) if wanted(&order) => return,
+                match self.lease_commands.try_recv() {
+                    Ok(order) if predicate(&order) => return,
                     Ok(_) => {}
                     Err(_) => sleep(Duration::from_millis(5)).await,
                 }
@@ -528,12 +536,14 @@ impl Loop {
 }
 
 #[tokio::test]
-async fn the_loop_follows_the_state_and_the_tenure_and_clears_up_at_the_end() {
-    let mut fixture = Loop::start(LVS_2);
-    fixture.until("the first round", |report| report.converged).await;
+async fn loop_follows_state_and_tenure_and_cleans_up_on_shutdown() {
+    let mut fixture = LoopFixture::start(LVS_2);
+    fixture.wait_for_report("the first round", |report| report.converged).await;
     fixture.tenure.send_replace(Tenure::Preparing { epoch: 9 });
     fixture
-        .order(|order| matches!(order, LeaseCommand::Input(Input::TableReady { epoch: 9 })))
+        .wait_for_lease_command(|order| {
+            matches!(order, LeaseCommand::Input(Input::TableReady { epoch: 9 }))
+        })
         .await;
     assert_eq!(fixture.kernel.state().table.as_ref().unwrap().len(), 1, "the table came first");
     fixture.tenure.send_replace(Tenure::Holding { epoch: 9 });
@@ -543,7 +553,9 @@ async fn the_loop_follows_the_state_and_the_tenure_and_clears_up_at_the_end() {
     changed.services[0].scheduler = Scheduler::Rr;
     fleet.apply(changed);
     fixture.applied.send_replace(fleet.applied());
-    fixture.until("the second revision", |report| report.converged && report.revision == 2).await;
+    fixture
+        .wait_for_report("the second revision", |report| report.converged && report.revision == 2)
+        .await;
 
     // The lease thread ends first.
     fixture.tenure.send_replace(Tenure::None);
@@ -553,97 +565,104 @@ async fn the_loop_follows_the_state_and_the_tenure_and_clears_up_at_the_end() {
 }
 
 #[tokio::test]
-async fn a_node_is_not_converged_while_its_kernel_does_not_respond() {
-    let mut fixture = Loop::start(LVS_1);
-    fixture.until("the first round", |report| report.converged).await;
+async fn node_is_not_converged_while_kernel_is_stalled() {
+    let mut fixture = LoopFixture::start(LVS_1);
+    fixture.wait_for_report("the first round", |report| report.converged).await;
     fixture.kernel.state().stalled = true;
     let (mut fleet, mut changed) = (TestFleet::new(), document());
     changed.services[0].scheduler = Scheduler::Rr;
     fleet.apply(changed);
     fixture.applied.send_replace(fleet.applied());
-    fixture.until("the round is overdue", |report| !report.converged).await;
+    fixture.wait_for_report("the round is overdue", |report| !report.converged).await;
 
     fixture.kernel.state().stalled = false;
-    fixture.until("the round ends", |report| report.converged && report.revision == 2).await;
+    fixture
+        .wait_for_report("the round ends", |report| report.converged && report.revision == 2)
+        .await;
 }
 
 #[tokio::test]
-async fn a_node_is_not_converged_after_a_timeout() {
+async fn node_is_not_converged_after_kernel_timeout() {
     let mut director = Machine::new(LVS_1);
     director.kernel.state().dies_after = Some(2);
-    assert!(!director.round(Tenure::None).await.converged);
+    assert!(!director.run_round(Tenure::None).await.converged);
 }
 
 #[tokio::test]
-async fn stopping_a_pure_director_leaves_its_table() {
-    let mut fixture = Loop::start(LVS_1);
-    fixture.until("the first round", |report| report.converged).await;
+async fn director_only_node_keeps_ipvs_table_on_shutdown() {
+    let mut fixture = LoopFixture::start(LVS_1);
+    fixture.wait_for_report("the first round", |report| report.converged).await;
     fixture.shutdown.cancel();
     fixture.task.await.unwrap().unwrap();
     assert_eq!(fixture.kernel.state().table.as_ref().unwrap().len(), 1);
 }
 
-/// Only a director that has its VIPs on `lo`, quietly, may come to answer for them.
+/// A director in responder mode is eligible only with its VIPs on `lo` and ARP suppressed.
 #[tokio::test]
-async fn a_director_whose_agent_answers_is_eligible_once_its_vips_are_on_lo() {
+async fn responder_mode_director_is_eligible_once_vips_are_on_lo() {
     let mut responder = document();
     responder.vips[0].attach = Attach::Responder;
-    let mut fixture = Loop::with(LVS_1, responder);
-    fixture.until("the first round", |report| report.converged).await;
+    let mut fixture = LoopFixture::start_with_document(LVS_1, responder);
+    fixture.wait_for_report("the first round", |report| report.converged).await;
     assert_eq!(fixture.report.borrow().ineligible, None);
-    let on_lo = |fixture: &Loop| {
+    let on_lo = |fixture: &LoopFixture| {
         let state = fixture.kernel.state();
-        state.addresses.iter().any(|seen| seen.interface == "lo" && seen.address == ip(100))
+        state
+            .addresses
+            .iter()
+            .any(|existing| existing.interface == "lo" && existing.address == ip(100))
     };
     assert!(on_lo(&fixture));
     assert!(fixture.report.borrow().vips_attached.is_empty(), "it does not hold");
 
-    fixture.outlook.send_modify(|outlook| {
-        outlook.answering.insert(ip(100));
+    fixture.lease_status.send_modify(|status| {
+        status.answering.insert(ip(100));
     });
-    fixture.until("it is said who answers", |report| report.vips_attached == [ip(100)]).await;
+    fixture
+        .wait_for_report("it is said who answers", |report| report.vips_attached == [ip(100)])
+        .await;
 
-    // Taken off a network card, where it was not ours; and off `lo`, where it was.
-    let gone =
+    // Removal from `eth0` is not drift, because lvsmesh did not add the VIP there. Removal from `lo` is.
+    let address_removed =
         |interface: &str| Event::AddressGone { interface: interface.into(), address: ip(100) };
-    fixture.news.send(gone("eth0")).await.unwrap();
-    fixture.kernel.state().addresses.retain(|seen| seen.address != ip(100));
-    fixture.news.send(gone("lo")).await.unwrap();
-    fixture.until("it is put back", |report| report.drift_repaired == 1).await;
+    fixture.kernel_events.send(address_removed("eth0")).await.unwrap();
+    fixture.kernel.state().addresses.retain(|existing| existing.address != ip(100));
+    fixture.kernel_events.send(address_removed("lo")).await.unwrap();
+    fixture.wait_for_report("it is put back", |report| report.drift_repaired == 1).await;
     assert!(on_lo(&fixture));
 
     let name = Sysctl("net/ipv4/conf/all/arp_ignore".into());
     fixture.kernel.state().sysctls.remove(&name);
-    fixture.until("it may no longer hold", |report| report.ineligible.is_some()).await;
-    let why = fixture.report.borrow().ineligible.clone().unwrap();
-    assert_eq!(why, "net/ipv4/conf/all/arp_ignore cannot be read");
+    fixture.wait_for_report("it may no longer hold", |report| report.ineligible.is_some()).await;
+    let reason = fixture.report.borrow().ineligible.clone().unwrap();
+    assert_eq!(reason, "net/ipv4/conf/all/arp_ignore cannot be read");
 }
 
 #[tokio::test]
-async fn a_vip_taken_off_a_holders_interface_is_drift_and_asked_back_at_once() {
-    let mut fixture = Loop::start(LVS_1);
-    fixture.until("the first round", |report| report.converged).await;
-    let gone = Event::AddressGone { interface: "eth0".into(), address: ip(100) };
+async fn vip_removed_from_holder_interface_is_drift_and_triggers_refresh() {
+    let mut fixture = LoopFixture::start(LVS_1);
+    fixture.wait_for_report("the first round", |report| report.converged).await;
+    let address_removed = Event::AddressGone { interface: "eth0".into(), address: ip(100) };
 
-    fixture.outlook.send_modify(|outlook| {
-        outlook.attached.insert(ip(100));
+    fixture.lease_status.send_modify(|status| {
+        status.attached.insert(ip(100));
     });
-    fixture.news.send(gone.clone()).await.unwrap();
-    fixture.order(|order| matches!(order, LeaseCommand::Refresh)).await;
-    fixture.until("the drift", |report| report.drift_repaired == 1).await;
+    fixture.kernel_events.send(address_removed.clone()).await.unwrap();
+    fixture.wait_for_lease_command(|order| matches!(order, LeaseCommand::Refresh)).await;
+    fixture.wait_for_report("the drift", |report| report.drift_repaired == 1).await;
     let last = fixture.report.borrow().last_drift.clone();
     assert!(last.starts_with("VIP 192.168.3.100 was removed from eth0 at 20"), "{last}");
 
-    // The lease thread's own removal: it says so first.
-    fixture.outlook.send_modify(|outlook| outlook.attached.clear());
-    fixture.news.send(gone).await.unwrap();
-    let taken = async {
-        while fixture.news.capacity() < NEWS {
+    // Before removing a VIP itself, the lease thread drops it from `attached`.
+    fixture.lease_status.send_modify(|status| status.attached.clear());
+    fixture.kernel_events.send(address_removed).await.unwrap();
+    let events_consumed = async {
+        while fixture.kernel_events.capacity() < KERNEL_EVENT_CAPACITY {
             tokio::task::yield_now().await;
         }
     };
-    timeout(Duration::from_secs(20), taken).await.expect("the news is read");
-    fixture.outlook.send_modify(|outlook| outlook.faults.push("marker".into()));
-    fixture.until("a round after it", |report| report.warnings == ["marker"]).await;
+    timeout(Duration::from_secs(20), events_consumed).await.expect("the news is read");
+    fixture.lease_status.send_modify(|status| status.faults.push("marker".into()));
+    fixture.wait_for_report("a round after it", |report| report.warnings == ["marker"]).await;
     assert_eq!(fixture.report.borrow().drift_repaired, 1);
 }

@@ -14,7 +14,7 @@ use crate::controllers::hash_scheduler_sync::HashOrder;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::health::track::results::Tracked;
-use crate::reconcile::{PutBack, RoutedRound};
+use crate::reconcile::{ReorderRequest, RoutedRound};
 
 /// The task's handles.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct RoutedVips {
     pub(crate) probed: watch::Receiver<RoutedResults>,
     pub(crate) daemon: Option<RoutingDaemon>,
     pub(crate) hash_order: HashOrder,
-    pub(crate) put_back: mpsc::Sender<PutBack>,
+    pub(crate) put_back: mpsc::Sender<ReorderRequest>,
     /// For status, metrics and the doctor.
     pub(crate) routes: watch::Sender<OwnRoutes>,
 }

@@ -1,208 +1,214 @@
-//! How little a round reads, and that what it then believes is never wrong for long.
+//! Tests that rounds read little kernel state and that a stale cache is soon corrected.
 
 use lvsmesh_core::model::{Document, Pool, PoolSource, RealServer, Service};
 use lvsmesh_kernel::fake::Reads;
 
 use super::*;
 
-/// This many services with a pool each, of two real servers that are no nodes.
-pub(super) fn services(count: u16) -> Document {
+/// Builds a document with `count` services, each with its own pool of two unmanaged real servers.
+pub(super) fn document_with_services(count: u16) -> Document {
     let mut document = document();
     document.pools.clear();
     document.services.clear();
-    for at in 0..count {
-        let port = 1000 + at;
+    for index in 0..count {
+        let port = 1000 + index;
         let real_server = |last| RealServer::new(IpAddr::from([10, 0, 0, last]), port, 1);
-        let name = format!("s{at}");
+        let name = format!("s{index}");
         document.pools.push(Pool::new(&name, vec![real_server(1), real_server(2)]));
         document.services.push(Service::new(&name, "web", port, &name));
     }
     document
 }
 
-fn key(at: u16) -> ServiceKey {
-    ServiceKey::Address { protocol: Protocol::Tcp, address: ip(100), port: 1000 + at }
+fn service_key(index: u16) -> ServiceKey {
+    ServiceKey::Address { protocol: Protocol::Tcp, address: ip(100), port: 1000 + index }
 }
 
-pub(super) fn with_weight(mut document: Document, at: usize, weight: u32) -> Document {
-    if let PoolSource::Listed(listed) = &mut document.pools[at].source {
+pub(super) fn with_weight(mut document: Document, pool_index: usize, weight: u32) -> Document {
+    if let PoolSource::Listed(listed) = &mut document.pools[pool_index].source {
         listed[1].weight = weight;
     }
     document
 }
 
-async fn director(count: u16) -> Machine {
+async fn converged_director(count: u16) -> Machine {
     let mut machine = Machine::new(LVS_1);
-    machine.fleet = TestFleet::with(services(count));
-    assert!(machine.round(Tenure::None).await.converged);
-    machine.performed();
+    machine.fleet = TestFleet::with(document_with_services(count));
+    assert!(machine.run_round(Tenure::None).await.converged);
+    machine.take_performed();
     machine.kernel.state().reads = Reads::default();
     machine
 }
 
 impl Machine {
-    fn reads(&self) -> Reads {
+    fn take_reads(&self) -> Reads {
         std::mem::take(&mut self.kernel.state().reads)
     }
 }
 
 #[tokio::test]
-async fn one_weight_is_one_operation_and_one_service_read_back() {
-    let mut machine = director(100).await;
-    machine.fleet.apply(with_weight(services(100), 70, 9));
-    let report = machine.looking(Tenure::None, ReadDepth::Known).await;
+async fn weight_change_runs_one_op_and_reads_back_one_service() {
+    let mut machine = converged_director(100).await;
+    machine.fleet.apply(with_weight(document_with_services(100), 70, 9));
+    let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
     let operation =
         "set real server 10.0.0.2:1070 of tcp 192.168.3.100:1070 to weight 9, route".to_owned();
-    assert_eq!(machine.performed(), [operation]);
-    assert_eq!(machine.reads(), Reads { services: vec![key(70)], ..Reads::default() });
+    assert_eq!(machine.take_performed(), [operation]);
+    assert_eq!(machine.take_reads(), Reads { services: vec![service_key(70)], ..Reads::default() });
 }
 
 #[tokio::test]
-async fn a_change_of_the_table_alone_reads_nothing_before_it_is_done() {
-    let mut machine = director(100).await;
-    for (weight, look, host_reads) in
-        [(9, ReadDepth::Change, 1), (8, ReadDepth::Known, 2), (7, ReadDepth::Change, 1)]
+async fn table_only_change_reads_nothing_before_executing() {
+    let mut machine = converged_director(100).await;
+    for (weight, depth, host_reads) in
+        [(9, ReadDepth::CacheOnly, 1), (8, ReadDepth::SkipTable, 2), (7, ReadDepth::CacheOnly, 1)]
     {
         machine.kernel.state().host_reads = 0;
-        machine.fleet.apply(with_weight(services(100), 70, weight));
-        assert!(machine.looking(Tenure::None, look).await.converged);
-        assert_eq!(machine.performed().len(), 1);
-        assert_eq!(machine.kernel.state().host_reads, host_reads, "{look:?}");
+        machine.fleet.apply(with_weight(document_with_services(100), 70, weight));
+        assert!(machine.run_round_with_depth(Tenure::None, depth).await.converged);
+        assert_eq!(machine.take_performed().len(), 1);
+        assert_eq!(machine.kernel.state().host_reads, host_reads, "{depth:?}");
     }
-    // What else has to be there is looked at if anything of it is to be another.
+    // Non-table state is read first if the plan changes any of it.
     machine.kernel.state().host_reads = 0;
-    let mut other = services(100);
+    let mut other = document_with_services(100);
     other.fleet.ipvs.timeouts.tcp = Some(Duration::from_secs(77));
     machine.fleet.apply(other);
-    assert!(machine.looking(Tenure::None, ReadDepth::Change).await.converged);
+    assert!(machine.run_round_with_depth(Tenure::None, ReadDepth::CacheOnly).await.converged);
     assert_eq!(machine.kernel.state().globals.timeouts.tcp, 77);
     assert_eq!(machine.kernel.state().host_reads, 2);
 }
 
 #[tokio::test]
-async fn a_round_that_nothing_asked_for_lists_services_and_reads_each_in_its_turn() {
-    let mut machine = director(100).await;
+async fn periodic_check_lists_services_and_reads_them_in_rotation() {
+    let mut machine = converged_director(100).await;
     let mut read = std::collections::BTreeSet::new();
     for _ in 0..100_u16.div_ceil(32) {
-        assert!(machine.looking(Tenure::None, ReadDepth::Part).await.converged);
-        let reads = machine.reads();
+        assert!(
+            machine.run_round_with_depth(Tenure::None, ReadDepth::PartialTable).await.converged
+        );
+        let reads = machine.take_reads();
         assert_eq!((reads.whole, reads.lists), (0, 1));
         assert!(reads.services.len() >= 32, "{}", reads.services.len());
         read.extend(reads.services);
     }
-    assert_eq!(read, (0..100).map(key).collect(), "each had its turn");
-    assert_eq!(machine.performed(), [""; 0]);
+    assert_eq!(read, (0..100).map(service_key).collect(), "each had its turn");
+    assert_eq!(machine.take_performed(), [""; 0]);
 }
 
 #[tokio::test]
-async fn what_others_change_between_two_looks_is_found_whatever_it_is() {
-    let tampered: [(&str, Undo); 6] = [
+async fn every_kind_of_table_drift_is_detected_and_repaired() {
+    let tampered: [(&str, ExternalChange); 6] = [
         ("cleared", |kernel| kernel.table.as_mut().unwrap().clear()),
         ("a service gone", |kernel| {
-            kernel.table.as_mut().unwrap().remove(&key(70));
+            kernel.table.as_mut().unwrap().remove(&service_key(70));
         }),
         ("a service changed", |kernel| {
-            kernel.table.as_mut().unwrap().get_mut(&key(70)).unwrap().spec.scheduler = "rr".into();
+            kernel.table.as_mut().unwrap().get_mut(&service_key(70)).unwrap().spec.scheduler =
+                "rr".into();
         }),
         ("a real server gone", |kernel| {
             let table = kernel.table.as_mut().unwrap();
-            table.get_mut(&key(70)).unwrap().destinations.pop_first();
+            table.get_mut(&service_key(70)).unwrap().destinations.pop_first();
         }),
         ("a weight changed", |kernel| {
             let table = kernel.table.as_mut().unwrap();
-            for destination in table.get_mut(&key(70)).unwrap().destinations.values_mut() {
+            for destination in table.get_mut(&service_key(70)).unwrap().destinations.values_mut() {
                 destination.weight = 0;
             }
         }),
         ("a service made anew without real servers", |kernel| {
-            kernel.table.as_mut().unwrap().get_mut(&key(70)).unwrap().destinations.clear();
+            kernel.table.as_mut().unwrap().get_mut(&service_key(70)).unwrap().destinations.clear();
         }),
     ];
-    for (why, tamper) in tampered {
-        for look in [ReadDepth::Part, ReadDepth::Whole] {
-            let mut machine = director(100).await;
+    for (case, tamper) in tampered {
+        for depth in [ReadDepth::PartialTable, ReadDepth::FullTable] {
+            let mut machine = converged_director(100).await;
             let before = machine.kernel.state().table.clone();
             tamper(&mut machine.kernel.state());
             for _ in 0..4 {
-                machine.looking(Tenure::None, look).await;
+                machine.run_round_with_depth(Tenure::None, depth).await;
             }
-            assert_eq!(machine.kernel.state().table, before, "{why}, {look:?}");
-            assert!(machine.rounds.report().drift_repaired > 0, "{why}, {look:?}");
+            assert_eq!(machine.kernel.state().table, before, "{case}, {depth:?}");
+            assert!(machine.runner.report().drift_repaired > 0, "{case}, {depth:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_change_that_meets_another_table_than_the_known_one_is_done_by_a_look_at_all_of_it() {
-    let mut machine = director(100).await;
+async fn change_with_stale_cache_falls_back_to_full_read() {
+    let mut machine = converged_director(100).await;
     machine.kernel.state().table.as_mut().unwrap().clear();
-    machine.fleet.apply(with_weight(services(100), 70, 9));
-    let report = machine.looking(Tenure::None, ReadDepth::Known).await;
+    machine.fleet.apply(with_weight(document_with_services(100), 70, 9));
+    let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(report.warnings, [""; 0], "the surprise is no failure any more");
     let table = machine.kernel.state().table.clone().unwrap();
     assert_eq!(table.len(), 100);
-    assert_eq!(table[&key(70)].destinations.values().map(|d| d.weight).collect::<Vec<_>>(), [1, 9]);
-    assert_eq!(machine.reads().whole, 2, "before and after");
+    assert_eq!(
+        table[&service_key(70)].destinations.values().map(|d| d.weight).collect::<Vec<_>>(),
+        [1, 9]
+    );
+    assert_eq!(machine.take_reads().whole, 2, "before and after");
 }
 
 #[tokio::test]
-async fn a_standing_refusal_is_tried_again_but_does_not_have_everything_read_each_time() {
-    let mut machine = director(100).await;
-    let mut crossed = services(100);
-    crossed.services[70].scheduler = Scheduler::Mh;
-    machine.fleet.apply(crossed);
+async fn persistent_failure_is_retried_without_repeated_full_reads() {
+    let mut machine = converged_director(100).await;
+    let mut with_missing_scheduler = document_with_services(100);
+    with_missing_scheduler.services[70].scheduler = Scheduler::Mh;
+    machine.fleet.apply(with_missing_scheduler);
     machine.kernel.state().missing_schedulers.insert("mh".into());
     for round in 0..3 {
-        let report = machine.looking(Tenure::None, ReadDepth::Known).await;
+        let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
         assert!(!report.converged);
         assert_eq!(report.warnings.len(), 1, "{:?}", report.warnings);
         assert!(report.warnings[0].contains("set service"), "{:?}", report.warnings);
-        // The round in which it is new looks at everything, tries once more and reads that back.
-        assert_eq!(machine.reads().whole, usize::from(round == 0), "round {round}");
+        // Only the first round with this failure reads the whole table, retries and reads back.
+        assert_eq!(machine.take_reads().whole, usize::from(round == 0), "round {round}");
     }
     machine.kernel.state().missing_schedulers.clear();
-    assert!(machine.looking(Tenure::None, ReadDepth::Known).await.converged);
+    assert!(machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await.converged);
 }
 
 #[tokio::test]
-async fn lost_answers_have_everything_read_and_what_was_done_is_not_done_twice() {
-    let mut machine = director(100).await;
-    let mut changed = services(100);
-    for at in [3, 50, 97] {
-        changed = with_weight(changed, at, 9);
+async fn lost_responses_trigger_full_read_without_repeating_ops() {
+    let mut machine = converged_director(100).await;
+    let mut changed = document_with_services(100);
+    for index in [3, 50, 97] {
+        changed = with_weight(changed, index, 9);
     }
     machine.fleet.apply(changed);
     machine.kernel.state().lose_answers = 2;
-    let report = machine.looking(Tenure::None, ReadDepth::Known).await;
+    let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
-    assert_eq!(machine.performed().len(), 3, "each once");
-    assert!(machine.reads().whole > 0);
+    assert_eq!(machine.take_performed().len(), 3, "each once");
+    assert!(machine.take_reads().whole > 0);
 }
 
 #[tokio::test]
-async fn a_failed_look_leaves_nothing_that_is_taken_for_known() {
-    let mut machine = director(100).await;
+async fn failed_read_invalidates_table_cache() {
+    let mut machine = converged_director(100).await;
     machine.kernel.state().fail_observation = Some(Errno::ENOBUFS);
-    assert!(!machine.looking(Tenure::None, ReadDepth::Part).await.converged);
+    assert!(!machine.run_round_with_depth(Tenure::None, ReadDepth::PartialTable).await.converged);
     machine.kernel.state().table.as_mut().unwrap().clear();
-    assert!(machine.looking(Tenure::None, ReadDepth::Known).await.converged);
+    assert!(machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await.converged);
     assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 100);
 }
 
 #[tokio::test]
-async fn many_failures_are_told_in_a_few_lines() {
+async fn long_failure_list_is_truncated_in_report() {
     let mut machine = Machine::new(LVS_1);
-    let mut unknown = services(100);
+    let mut unknown = document_with_services(100);
     for service in &mut unknown.services {
         service.scheduler = Scheduler::Mh;
     }
     machine.fleet = TestFleet::with(unknown);
     machine.kernel.state().missing_schedulers.insert("mh".into());
-    let report = machine.round(Tenure::None).await;
+    let report = machine.run_round(Tenure::None).await;
     assert!(!report.converged);
     assert_eq!(report.warnings.len(), 17, "{:?}", report.warnings);
-    // A service each, and the two real servers that wait for it.
+    // Each service causes three failures: the service itself and its two skipped real servers.
     assert_eq!(report.warnings.last().map(String::as_str), Some("and 284 more"));
 }
