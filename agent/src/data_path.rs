@@ -166,7 +166,7 @@ impl DataPath {
         sample.entries.retain(|(client, _), _| !memory.sources.contains(&client.ip()));
         memory.monitor.observe(now, sample);
         for ((index, _), probe) in due.into_iter().zip(probes) {
-            memory.monitor.probed(now, index, probe);
+            memory.monitor.record_probe(now, index, probe);
         }
     }
 }

@@ -67,7 +67,7 @@ pub async fn run(
         let (means, progress) = (&means, &progress);
         async move {
             loop {
-                let rounds = ProbeScheduler::with_room(means.most());
+                let rounds = ProbeScheduler::with_max_in_flight(means.most());
                 let mut checks = Checks::new(means.clone(), rounds);
                 checks.progress = Progress::shown_in(progress.clone());
                 checks.decides = true;
@@ -115,13 +115,13 @@ async fn lead<P: Proposer>(
                 Ok(Ok(())) => flush_at = Instant::now() + GATHER,
                 Ok(Err((error, sent))) => {
                     tracing::debug!(%error, "cannot commit health check results, retrying");
-                    checks.rounds.not_told(sent);
+                    checks.rounds.requeue_changes(sent);
                     flush_at = Instant::now() + AGAIN;
                 }
                 Err(error) => tracing::error!(%error, "a Raft proposal task panicked"),
             },
             () = sleep_until(flush_at), if flush => {
-                let changes = checks.rounds.take_news();
+                let changes = checks.rounds.take_pending_changes();
                 let ratings: Vec<DynamicWeight> = std::mem::take(&mut checks.ratings).into_values().collect();
                 let proposer = proposer.clone();
                 proposals.spawn(async move {

@@ -126,7 +126,9 @@ pub fn regressions(state: &State, facts: &Facts, healthy_before: &[String]) -> V
     let services =
         explain(state).into_iter().filter(|view| healthy_before.contains(view.name.as_str()));
     groups
-        .chain(services.filter_map(|view| Some(facts.verdict(&view).failure()?.about(&view.name))))
+        .chain(services.filter_map(|view| {
+            Some(facts.verdict(&view).failure()?.describe_for_service(&view.name))
+        }))
         .collect()
 }
 

@@ -1,7 +1,8 @@
-//! Evidence that clients' packets reach the real servers, and where they stop if not. It reports, and never acts.
+//! Checks whether client packets reach the real servers, and finds where they stop. The results are only reported and
+//! never trigger an action.
 //!
-//! *In*: samples of the IPVS connection table, and replies to probes. *Out*: a [`Fault`] for a service's verdict, and a
-//! [`Diagnosis`] for each real server.
+//! The inputs are samples of the IPVS connection table and replies to probes. The outputs are a [`Fault`] for a
+//! service's verdict and a [`Diagnosis`] for each real server.
 
 mod diagnosis;
 mod listener;

@@ -182,7 +182,7 @@ impl Fitness {
         };
         let cut_off = (self.reachability_vs_leader() < other.reachability_vs_leader()).then(|| {
             let default_reason = || "it is cut off from most real servers".to_owned();
-            let summary = self.real_servers.told().filter(|_| self.real_servers.is_cut_off());
+            let summary = self.real_servers.describe().filter(|_| self.real_servers.is_cut_off());
             summary.map_or_else(default_reason, |summary| format!("it {summary}"))
         });
         let needs_lease = self

@@ -1,7 +1,8 @@
-//! Judges one machine: what keeps lvsmesh from working on it, and what will hurt later.
+//! Diagnoses one machine: finds faults that stop lvsmesh from working, and risks that may cause trouble later.
 //!
-//! *In*: what was read of the machine, and what the fleet wants of it. *Out*: [`Finding`]s, each with the values and what to do. Nothing is said about
-//! what was not read. The agent's own refusals use the same words: each file below has those of its subject.
+//! The inputs are the machine's observed state and its [`Purpose`] in the fleet. Each resulting [`Finding`] has the
+//! observed values and a remedy. State that could not be read produces no finding. The agent's own startup errors reuse
+//! the messages in these modules.
 
 pub mod clocks;
 pub mod disk;
@@ -35,58 +36,62 @@ use sysctls::Setting;
 #[doc(hidden)]
 pub use crate::doctor::clocks as times;
 
-/// What was read of a machine. What is `None` or empty could not be read, or does not apply.
+/// The observed state of a machine. A field is `None` or empty if it could not be read or does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
-    /// Kernel modules that it may need.
+    /// Kernel modules that the machine may need.
     pub modules: BTreeMap<String, Presence>,
-    /// Listeners that the agent could not have.
+    /// Listen addresses that the agent could not bind.
     pub ports: Vec<Port>,
-    /// Network interfaces.
     pub interfaces: Vec<Interface>,
-    /// Addresses on them.
+    /// The addresses on all interfaces.
     pub addresses: BTreeSet<Address>,
-    /// What is written in the machine's sysctl files, in the order in which it takes effect.
+    /// The settings in the machine's sysctl files, in the order in which they take effect.
     pub settings: Vec<Setting>,
-    /// `rp_filter` by interface, `all` among them.
+    /// `rp_filter` by interface name, including `all`.
     pub filters: BTreeMap<String, i64>,
-    /// Other programs that take part in VRRP here.
+    /// Other programs that run VRRP on this machine.
     pub programs: Vec<Program>,
     /// Routers outside the fleet that use its VRIDs.
     pub foreign: Vec<Foreign>,
-    /// What the agent's process may do, or this one.
+    /// The privileges and limits of the agent's process, or else of the current process.
     pub process: Process,
-    /// Where the agent keeps its data.
+    /// The disk that holds the agent's data.
     pub disk: Disk,
-    /// How far the clocks of other members are from this one.
+    /// The clock offsets of other members.
     pub clocks: Vec<Offset>,
-    /// The last change that others made to lvsmesh's settings.
+    /// The last change that another program made to kernel state that lvsmesh manages.
     pub drift: Option<Drift>,
 }
 
-/// What is wrong with a machine, the worst first.
+/// Returns all findings for a machine, worst first.
 #[must_use]
 pub fn examine(machine: &Machine, purpose: &Purpose) -> Vec<Finding> {
     let mut findings = [
-        modules::judge(&machine.modules),
-        machine.ports.iter().map(Port::judge).collect(),
-        network::judge_vips(&machine.interfaces, &machine.addresses, purpose),
-        machine.programs.iter().map(Program::judge).collect(),
-        machine.foreign.iter().map(Foreign::judge).collect(),
-        network::judge_filters(&machine.interfaces, &machine.addresses, &machine.filters, purpose),
-        network::judge_tunnels(&machine.interfaces, &machine.addresses, purpose),
-        sysctls::judge(&machine.settings, purpose),
-        machine.process.judge(purpose.probed),
-        machine.disk.judge(),
-        clocks::judge_clock(&machine.clocks).into_iter().collect(),
-        machine.drift.iter().filter_map(Drift::judge).collect(),
+        modules::check_modules(&machine.modules),
+        machine.ports.iter().map(Port::to_finding).collect(),
+        network::check_vips(&machine.interfaces, &machine.addresses, purpose),
+        machine.programs.iter().map(Program::to_finding).collect(),
+        machine.foreign.iter().map(Foreign::to_finding).collect(),
+        network::check_rp_filter(
+            &machine.interfaces,
+            &machine.addresses,
+            &machine.filters,
+            purpose,
+        ),
+        network::check_tunnel_mtu(&machine.interfaces, &machine.addresses, purpose),
+        sysctls::check_sysctl_files(&machine.settings, purpose),
+        machine.process.findings(purpose.probed),
+        machine.disk.findings(),
+        clocks::check_clock(&machine.clocks).into_iter().collect(),
+        machine.drift.iter().filter_map(Drift::to_finding).collect(),
     ]
     .concat();
     sort(&mut findings);
     findings
 }
 
-/// The worst first, then in the order of [`Check::ALL`].
+/// Sorts findings by severity, worst first, and then in the order of [`Check::ALL`].
 pub fn sort(findings: &mut [Finding]) {
     findings.sort_by_key(|finding| (finding.severity, finding.check));
 }

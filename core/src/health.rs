@@ -1,10 +1,13 @@
-//! When to probe a real server, and what its answers mean.
+//! State machine of one health check.
 //!
-//! *In*: results of probes. *Out*: when the next probe is due, and what is known. The schedule is keepalived's: a probe each `interval`; after
-//! a failure further tries `delay_before_retry` apart; down when the first and all `retries` have failed; then a probe each `interval`
-//! again, and up when `rise` in a row have succeeded. Never probed means up: a director that starts empties no pool.
+//! The input is probe results. The output is the real server's health and the deadline of the next probe. The schedule
+//! matches keepalived's: one probe per `interval`, and retries `delay_before_retry` apart after a failure. The server
+//! is down when the first probe and all `retries` have failed. It is then probed once per `interval`, and is up after
+//! `rise` consecutive successes. A server that was never probed counts as up, so a starting director does not empty its
+//! pools.
 //!
-//! A [`Check`] is one check of one real server for one pool. [`Rounds`](crate::health_probes::ProbeScheduler) has all of them.
+//! A [`Check`] covers one real server in one pool. [`ProbeScheduler`](crate::health_probes::ProbeScheduler) owns all
+//! checks.
 
 #[cfg(test)]
 mod tests;
@@ -18,10 +21,10 @@ use std::time::Duration;
 use crate::model;
 use crate::time::Mono;
 
-/// Why a real server is down. It displays as one line.
+/// The reason why a real server is down. Displays as one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unhealthy {
-    /// It is new, its pool has `new_servers: down`, and its health checks have no result yet.
+    /// The server is new, its pool has `new_servers: down`, and its health checks have no result yet.
     Unprobed,
     /// A health check from a director fails.
     Failed(String),
@@ -30,7 +33,7 @@ pub enum Unhealthy {
 }
 
 impl Unhealthy {
-    /// What the failing health check reported.
+    /// Returns the error message of the failing health check.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         match self {
@@ -39,7 +42,7 @@ impl Unhealthy {
         }
     }
 
-    /// As a line that stands alone.
+    /// Returns the reason as a self-contained message.
     pub(crate) fn reason(&self) -> String {
         match self.failure() {
             None => format!("new: {self}"),
@@ -60,120 +63,123 @@ impl<T: Into<String>> From<T> for Unhealthy {
     }
 }
 
-/// After that time at the latest a leader knows that a real server does not answer.
+/// Returns the maximum time that the leader needs to detect an unresponsive real server.
 #[must_use]
-pub fn bound(check: &model::Check) -> Duration {
+pub fn max_detection_time(check: &model::Check) -> Duration {
     let model::Check { interval, delay_before_retry, timeout, retries, .. } = check;
-    let tries = timeout.saturating_mul(retries.saturating_add(1));
-    interval.saturating_add(delay_before_retry.saturating_mul(*retries)).saturating_add(tries)
+    let total_timeout = timeout.saturating_mul(retries.saturating_add(1));
+    interval
+        .saturating_add(delay_before_retry.saturating_mul(*retries))
+        .saturating_add(total_timeout)
 }
 
-/// By pool, the real servers that fail one director's own health checks.
+/// The real servers that fail one director's own health checks, by pool name.
 pub type LocalFailures = BTreeMap<String, BTreeMap<SocketAddr, Unhealthy>>;
 
-/// What is known about a real server.
+/// The state of a real server according to one health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Health {
-    /// No probe has ended yet, or none that decides; what the fleet knows stands.
+    /// No probe has been conclusive yet, so the replicated health state applies.
     Unknown,
-    /// The last decision was up.
     Up,
-    /// The last decision was down.
     Down,
 }
 
-/// One check of one real server.
+/// The state of one health check of one real server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     settings: Arc<model::Check>,
     health: Health,
-    /// Why it is down; as the fleet has it until a probe of our own has failed.
+    /// The reason why the server is down. Taken from the replicated state until a local probe fails.
     fault: String,
-    inherited: bool,
-    /// Another reason for which probes have failed lately while it is down, and how many in a row.
-    other: Option<(String, u32)>,
-    /// Probes that have failed in a row, while that could still lead to a decision.
+    is_fault_inherited: bool,
+    /// A different failure reason seen while the server is down, and its count of consecutive probes.
+    candidate_fault: Option<(String, u32)>,
+    /// Consecutive failed probes while the server is not yet down.
     failures: u32,
-    /// Probes that have succeeded in a row since it went down.
+    /// Consecutive successful probes while the server is down.
     successes: u32,
-    /// `None` while a probe is under way.
-    due: Option<Mono>,
+    /// `None` while a probe is in flight.
+    next_probe_at: Option<Mono>,
 }
 
 impl Check {
-    /// Checks that begin with a probe at `first`. `known`: why the fleet holds it for down already, so that only its return is news.
+    /// Creates a check whose first probe is due at `first_probe_at`. If the replicated state already has the server
+    /// down, `known_fault` is the reason and the check starts as down.
     #[must_use]
-    pub fn new(settings: Arc<model::Check>, known: Option<&str>, first: Mono) -> Self {
+    pub fn new(
+        settings: Arc<model::Check>,
+        known_fault: Option<&str>,
+        first_probe_at: Mono,
+    ) -> Self {
         Self {
             settings,
-            health: if known.is_some() { Health::Down } else { Health::Unknown },
-            fault: known.unwrap_or_default().to_owned(),
-            inherited: known.is_some(),
-            other: None,
+            health: if known_fault.is_some() { Health::Down } else { Health::Unknown },
+            fault: known_fault.unwrap_or_default().to_owned(),
+            is_fault_inherited: known_fault.is_some(),
+            candidate_fault: None,
             failures: 0,
             successes: 0,
-            due: Some(first),
+            next_probe_at: Some(first_probe_at),
         }
     }
 
-    /// What is known.
     #[must_use]
     pub fn health(&self) -> Health {
         self.health
     }
 
-    /// Why it is down, if it is, and how many probes failed for that when it was found.
+    /// Returns the failure reason, including the count of failed probes, if the server is down.
     #[must_use]
     pub fn fault(&self) -> Option<&str> {
         (self.health == Health::Down).then_some(&self.fault)
     }
 
-    /// The same, unless it is only inherited: no probe of this check has failed.
+    /// Returns the failure reason only if a probe of this check has failed, not if the reason is inherited.
     pub(crate) fn own_fault(&self) -> Option<&str> {
-        self.fault().filter(|_| !self.inherited)
+        self.fault().filter(|_| !self.is_fault_inherited)
     }
 
-    /// When the next probe is due; `None` while one is under way.
+    /// Returns when the next probe is due, or `None` while a probe is in flight.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
-        self.due
+        self.next_probe_at
     }
 
-    /// Moves the next probe.
-    pub(crate) fn wait_until(&mut self, due: Mono) {
-        self.due = Some(due);
+    pub(crate) fn reschedule(&mut self, due: Mono) {
+        self.next_probe_at = Some(due);
     }
 
-    /// Notes that a probe has been started; exactly one [`Check::record`] or [`Check::postpone`] follows.
+    /// Marks a probe as in flight. Exactly one [`Check::record`] or [`Check::postpone`] must follow.
     pub fn start(&mut self) {
-        self.due = None;
+        self.next_probe_at = None;
     }
 
-    /// Notes that a probe which was started could not be made, at `now`: that says nothing about the real server. It is tried again after as long as after a
-    /// failure.
+    /// Reschedules a started probe that could not be sent, after the retry delay. The server's health is unchanged.
     pub fn postpone(&mut self, now: Mono) {
-        self.due = Some(now.after(self.settings.delay_before_retry.min(self.settings.interval)));
+        self.next_probe_at =
+            Some(now.after(self.settings.delay_before_retry.min(self.settings.interval)));
     }
 
-    /// Takes a probe's result, which came at `now`: `Err` says why it failed, in a few words.
+    /// Records a probe result received at `now`. `Err` holds a short failure reason.
     ///
-    /// One that was made for another pool before this check's own was due counts only if it confirms what is known. So checks that ask the same fall into
-    /// step, and a hiccup that several pools ask about is not taken for several.
+    /// A result that arrives early, from a probe sent for another pool, counts only if it confirms the current state.
+    /// Identical checks thus synchronize, and one brief outage does not count once per pool.
     pub fn record(&mut self, result: Result<(), String>, now: Mono) {
-        let confirms = result.is_ok() != (self.health == Health::Down);
-        if self.due.is_some() && !confirms {
+        let confirms_state = result.is_ok() != (self.health == Health::Down);
+        if self.next_probe_at.is_some() && !confirms_state {
             return;
         }
         match result {
-            Ok(()) => self.succeeded(now),
-            Err(failure) => self.failed(&failure, now),
+            Ok(()) => self.record_success(now),
+            Err(failure) => self.record_failure(&failure, now),
         }
     }
 
-    fn succeeded(&mut self, now: Mono) {
+    fn record_success(&mut self, now: Mono) {
         self.failures = 0;
-        self.other = None;
-        self.due = Some(now.after(self.settings.interval));
+        self.candidate_fault = None;
+        self.next_probe_at = Some(now.after(self.settings.interval));
         if self.health == Health::Down {
             self.successes += 1;
             if self.successes < self.settings.rise {
@@ -184,41 +190,41 @@ impl Check {
         self.health = Health::Up;
     }
 
-    fn failed(&mut self, failure: &str, now: Mono) {
+    fn record_failure(&mut self, failure: &str, now: Mono) {
         if self.health == Health::Down {
             self.successes = 0;
-            self.due = Some(now.after(self.settings.interval));
-            self.explain(failure);
+            self.next_probe_at = Some(now.after(self.settings.interval));
+            self.update_fault(failure);
         } else if self.failures < self.settings.retries {
             self.failures += 1;
-            self.due = Some(now.after(self.settings.delay_before_retry));
+            self.next_probe_at = Some(now.after(self.settings.delay_before_retry));
         } else {
-            self.fault = told(failure, self.failures + 1);
-            (self.failures, self.inherited) = (0, false);
+            self.fault = format_fault(failure, self.failures + 1);
+            (self.failures, self.is_fault_inherited) = (0, false);
             self.health = Health::Down;
-            self.due = Some(now.after(self.settings.interval));
+            self.next_probe_at = Some(now.after(self.settings.interval));
         }
     }
 
-    /// Takes another reason for being down once as many probes in a row gave it as it takes to go down: each new one is told to the whole fleet. One that
-    /// another leader found is replaced at once.
-    fn explain(&mut self, failure: &str) {
-        let inherited = std::mem::take(&mut self.inherited);
+    /// Replaces the failure reason once as many consecutive probes report a new one as it takes to go down, because
+    /// each change is replicated to the whole fleet. A reason inherited from another leader is replaced immediately.
+    fn update_fault(&mut self, failure: &str) {
+        let inherited = std::mem::take(&mut self.is_fault_inherited);
         if self.fault.starts_with(failure) {
-            self.other = None;
+            self.candidate_fault = None;
             return;
         }
-        let before = self.other.take().filter(|(reason, _)| reason == failure);
-        let probes = before.map_or(0, |(_, probes)| probes) + 1;
+        let previous = self.candidate_fault.take().filter(|(reason, _)| reason == failure);
+        let probes = previous.map_or(0, |(_, probes)| probes) + 1;
         if inherited || probes > self.settings.retries.max(1) {
-            self.fault = told(failure, probes);
+            self.fault = format_fault(failure, probes);
         } else {
-            self.other = Some((failure.to_owned(), probes));
+            self.candidate_fault = Some((failure.to_owned(), probes));
         }
     }
 }
 
-fn told(failure: &str, probes: u32) -> String {
+fn format_fault(failure: &str, probes: u32) -> String {
     let times = if probes == 1 { "1 probe".to_owned() } else { format!("{probes} probes") };
     format!("{failure} ({times} in a row)")
 }
@@ -226,3 +232,6 @@ fn told(failure: &str, probes: u32) -> String {
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use crate::released_paths::{ITS_AGENT, UNPROBED};
+
+#[doc(hidden)]
+pub use max_detection_time as bound;

@@ -1,4 +1,5 @@
-//! What the leader does for the checks of all pools: whom it probes when, and what it tells the fleet. And what other directors make of the same real servers.
+//! Schedules the health check probes of all pools, reports health changes, and compares a standby's results with the
+//! leader's.
 
 mod encapsulation;
 mod forwarding_paths;
@@ -17,7 +18,7 @@ pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
 pub use probe_location::Delegate;
 pub use probe_spec::{Query, queries};
-pub(crate) use routed_pools::of as routed_pools;
+pub(crate) use routed_pools::from_document as routed_pools;
 pub use routed_results::{Reach, RoutedResults};
 pub use scheduler::{Change, ProbeScheduler};
 pub use second_opinion::SecondOpinion;

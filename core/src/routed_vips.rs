@@ -1,7 +1,8 @@
 //! Routed VIP groups: every director announces them to a router, which spreads the traffic.
 //!
-//! A director that hears no leader cannot tell whether it alone is cut off or the majority is gone. So doubt makes its route worse and never
-//! withdraws it: the router prefers directors that are ready, and uses all spare ones if there is none. See ADR 0014.
+//! A director without contact to a leader cannot distinguish its own isolation from the loss of the majority. It
+//! therefore lowers its route's preference to *spare* instead of withdrawing the route. The router prefers *ready*
+//! directors, and uses all spare ones if none is ready. See ADR 0014.
 
 mod announcer;
 mod bgp_sessions;
@@ -15,8 +16,13 @@ mod tests;
 
 pub use announcer::{Announcer, Decision, Inputs};
 pub use bgp_sessions::{Bfd, ExportMonitor, Session};
-pub use directors::{Director, by_seniority, directors, is_last, is_relieved, route_without};
+pub use directors::{
+    Director, by_seniority, directors, has_other_ready_director, is_last, route_without,
+};
 pub use forwarding::{GroupTable, inspect};
 pub use hash_order::{OrderRank, OrderSurvey};
-pub use kernel_state_lag::{Freshness, PATIENCE};
+pub use kernel_state_lag::{Freshness, MAX_STALENESS};
 pub use packet_meter::{PacketCounters, PacketMeter, PacketRate};
+
+#[doc(hidden)]
+pub use {MAX_STALENESS as PATIENCE, has_other_ready_director as is_relieved};

@@ -1,6 +1,7 @@
-//! Whether a service's clients are served. Every view, alert and automatic decision takes its answer from here.
+//! Computes each service's health verdict, which all views, alerts and automatic decisions use.
 //!
-//! *In*: a [`ServiceView`], and [`Facts`] that the replicated state does not have. *Out*: a [`Verdict`], with its reasons.
+//! The inputs are a [`ServiceView`] and runtime [`Facts`] that the replicated state lacks. The output is a [`Verdict`]
+//! with its reasons.
 
 #[cfg(test)]
 mod tests;
@@ -18,24 +19,23 @@ use crate::plan::ServiceKey;
 use crate::routed_vips::directors;
 use crate::state::State;
 
-/// How a service's clients fare; the worst last.
+/// The health level of a service, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Its pool serves them.
+    /// The service's own pool serves clients.
     Serving,
-    /// It does, with less than it should have.
+    /// The pool serves clients, but with reduced capacity or a suspected problem.
     Degraded,
-    /// They may or may not be served.
+    /// Clients may or may not be served.
     Unknown,
-    /// Its pool does not serve them; a sorry pool may.
+    /// The service's own pool does not serve clients. A sorry pool may.
     Down,
 }
 
 impl Level {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::Serving, Self::Degraded, Self::Unknown, Self::Down];
 
-    /// The word for it, which stays.
+    /// Returns the stable name used in output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -47,75 +47,71 @@ impl Level {
     }
 }
 
-/// What is wrong with a service.
+/// A reason why a service is not fully healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// Nobody holds the VIPs.
+    /// No director holds the VIPs.
     NoHolder,
-    /// No director that answers holds them, and one that does not answer may.
+    /// No reachable director holds the VIPs, but an unreachable one may.
     HolderUnknown,
-    /// The holder cannot claim the service's VIP group, for this reason.
+    /// The holder cannot claim the service's VIP group. Holds the cause.
     Unclaimed(String),
-    /// The holder leaves the VIP to another VRRP router, or does not have it yet.
+    /// The holder yields the VIP to another VRRP router, or has not claimed it yet.
     Silent,
-    /// The holder hears neither the gateway nor an arbiter on the VIP's network.
+    /// The holder reaches neither the gateway nor an arbiter on the VIP's network.
     Disconnected,
     /// The holder has no lease.
     Unleased,
     /// No director announces the routed VIP group.
     NotAnnounced,
-    /// None is known to, but one whose agent or routing daemon does not answer may.
+    /// No director is known to announce the routed VIP group, but one with an unreachable agent or routing daemon may.
     AnnouncementUnknown,
     /// Some directors of the routed VIP group are not ready.
     DirectorsNotReady {
-        /// How many are ready.
         ready: usize,
-        /// Of how many that are not drained.
+        /// Number of directors that are not drained.
         total: usize,
     },
-    /// The kernel refuses the service on the holder, or on every director of a routed group.
+    /// The kernel rejects the service on the holder, or on every director of a routed group.
     NotInKernel,
     /// No real server gets new connections.
     NoRealServer,
-    /// A sorry pool serves in place of its own.
+    /// A sorry pool serves instead of the service's own pool.
     Sorry {
-        /// Its name.
+        /// The name of the sorry pool.
         pool: String,
-        /// What is wrong with the service's own.
+        /// The reason why the service's own pool is not used.
         because: String,
     },
-    /// Only real servers that fail their check get traffic, by `min_healthy`.
+    /// All real servers that get traffic fail their health checks, and only `min_healthy` keeps them in service.
     AllFailing,
-    /// Less of its pool is up than `quorum` asks for.
+    /// The weight of the pool's healthy real servers is below its `quorum`.
     BelowQuorum(String),
-    /// Some real servers are down.
     RealServersDown {
-        /// How many.
         down: usize,
-        /// Of how many.
         total: usize,
     },
     /// Health checks cannot run.
     Unchecked {
-        /// Not for any real server that gets traffic.
+        /// Whether this affects all real servers that get traffic.
         all: bool,
-        /// Why not.
+        /// The reason why a check cannot run.
         why: String,
     },
-    /// An unweighted tracked item fails on the holder, for this reason.
+    /// An unweighted tracked item fails on the holder. Holds the failure reason.
     TrackedItemFails(String),
-    /// The holder does not serve one of the group's addresses, for this reason.
+    /// The holder does not serve one of the group's addresses. Holds the cause.
     AddressUnserved(String),
-    /// No standby receives the holder's adverts, and no gateway shows that it is connected.
+    /// No standby receives the holder's adverts, and there is no gateway to confirm the holder's connectivity.
     AdvertsMissed,
-    /// Clients' connections or probes do not complete.
+    /// Client connections or data path probes do not complete.
     Path(Fault),
     /// No director announces the addresses of this family: `IPv4` or `IPv6`.
     FamilyNotAnnounced(&'static str),
 }
 
 impl Reason {
-    /// The word for it, which stays.
+    /// Returns the stable identifier used in output, such as `no-holder`.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -144,7 +140,7 @@ impl Reason {
         }
     }
 
-    /// What it makes of the service.
+    /// Returns the health level that this reason implies.
     #[must_use]
     pub const fn level(&self) -> Level {
         match self {
@@ -174,7 +170,7 @@ impl Reason {
         }
     }
 
-    /// Whether it is about the VIP group, and so about all services of that group.
+    /// Whether the reason concerns the VIP group, and therefore all of its services.
     #[must_use]
     pub const fn is_about_vip(&self) -> bool {
         matches!(
@@ -195,9 +191,9 @@ impl Reason {
         )
     }
 
-    /// In a sentence about that service.
+    /// Formats the reason as a sentence about `service`.
     #[must_use]
-    pub fn about(&self, service: &str) -> String {
+    pub fn describe_for_service(&self, service: &str) -> String {
         if *self == Self::NoRealServer {
             format!("service {service} has no real server that gets traffic")
         } else if let Self::Sorry { pool, because } = self {
@@ -217,7 +213,7 @@ impl fmt::Display for Reason {
         match self {
             Self::NoHolder => f.write_str("no director holds the VIP"),
             Self::HolderUnknown => f.write_str("no reachable director holds the VIP"),
-            Self::Unclaimed(why) => write!(f, "the holder cannot claim the VIP: {why}"),
+            Self::Unclaimed(cause) => write!(f, "the holder cannot claim the VIP: {cause}"),
             Self::Silent => f.write_str("the holder is not answering ARP or NDP for the VIP"),
             Self::Disconnected => {
                 f.write_str("the holder reaches neither the gateway nor an arbiter")
@@ -233,9 +229,9 @@ impl fmt::Display for Reason {
             Self::DirectorsNotReady { ready, total } => {
                 write!(f, "{ready} of {total} directors are ready")
             }
-            Self::TrackedItemFails(why) => write!(f, "on the holder, {why}"),
-            Self::AddressUnserved(why) => {
-                write!(f, "the holder does not serve every address: {why}")
+            Self::TrackedItemFails(cause) => write!(f, "on the holder, {cause}"),
+            Self::AddressUnserved(cause) => {
+                write!(f, "the holder does not serve every address: {cause}")
             }
             Self::AdvertsMissed => f.write_str("no standby receives the holder's VRRP adverts"),
             Self::Path(fault) => f.write_str(&fault.message),
@@ -253,70 +249,72 @@ impl fmt::Display for Reason {
             Self::RealServersDown { down, total } => {
                 write!(f, "{down} of {total} real servers are down")
             }
-            Self::Unchecked { why, .. } => write!(f, "a health check cannot run: {why}"),
+            Self::Unchecked { why: cause, .. } => write!(f, "a health check cannot run: {cause}"),
         }
     }
 }
 
-/// What is wrong with a service, the worst first.
+/// The reasons why a service is not fully healthy, worst first. Empty if it is serving.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict(pub Vec<Reason>);
 
 impl Verdict {
-    /// That of its worst reason.
+    /// Returns the level of the worst reason.
     #[must_use]
     pub fn level(&self) -> Level {
         self.0.first().map_or(Level::Serving, Reason::level)
     }
 
-    /// Whether clients are known to get no answer, not even from a sorry pool.
+    /// Whether clients are known to get no response, not even from a sorry pool.
     #[must_use]
-    pub fn is_dark(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         self.0.iter().any(|it| it.level() == Level::Down && !matches!(it, Reason::Sorry { .. }))
     }
 
-    /// What a change must not do to a service, apart from taking its VIP group down.
+    /// Returns the worst reason that marks a configuration change as failed. Reasons that concern the VIP group are
+    /// ignored.
     #[must_use]
     pub fn failure(&self) -> Option<&Reason> {
-        let fails = |it: &&Reason| {
+        let is_failure = |it: &&Reason| {
             it.level() == Level::Down || matches!(it, Reason::AllFailing | Reason::BelowQuorum(_))
         };
-        self.0.iter().filter(|it| !it.is_about_vip()).find(fails)
+        self.0.iter().filter(|it| !it.is_about_vip()).find(is_failure)
     }
 }
 
-/// What only running agents know.
+/// Runtime inputs to a verdict, which only running agents can provide.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Who holds the VIPs.
     pub holding: Holding,
-    /// By pool: how many real servers' checks cannot run, and why one cannot.
+    /// By pool name: the number of real servers whose checks cannot run, and one of the reasons.
     pub unchecked: BTreeMap<String, (usize, String)>,
-    /// By routed VIP group. [`Self::holding`] says nothing about these.
+    /// The status of each routed VIP group. [`Self::holding`] does not apply to these groups.
     pub routed: BTreeMap<String, Announced>,
-    /// By service: the worst evidence from the directors that forward it.
+    /// By service name: the worst data path fault that its forwarding directors report.
     pub paths: BTreeMap<String, Fault>,
 }
 
-/// What is wrong with a routed VIP group. The default: nothing.
+/// The problems of a routed VIP group. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announced {
-    /// With its routes.
+    /// The problem with the group's BGP routes, if any.
     pub reason: Option<Reason>,
-    /// With those of IPv4 and of IPv6, if they differ.
+    /// The route problems of IPv4 and of IPv6, if they differ.
     pub by_family: Option<[Option<Reason>; 2]>,
-    /// IPVS services that a director with traffic lacks, as they are displayed.
+    /// Display names of the IPVS services that are missing on a director that gets traffic.
     pub refused: BTreeSet<String>,
 }
 
 impl Announced {
-    /// From each director's route, if it is known, and whether it is drained.
+    /// Evaluates a group from each director's route, if known, and whether that director is drained.
     #[must_use]
-    pub fn by(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
-        let all: Vec<(Option<Route>, bool)> = directors.collect();
+    pub fn from_routes(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
+        let routes: Vec<(Option<Route>, bool)> = directors.collect();
         let families = [false, true].map(|ipv6| {
-            Self::judge(
-                all.iter().map(|(route, drained)| (route.map(|it| it.of_family(ipv6)), *drained)),
+            Self::evaluate_routes(
+                routes
+                    .iter()
+                    .map(|(route, drained)| (route.map(|it| it.of_family(ipv6)), *drained)),
             )
         });
         let reason = match &families {
@@ -330,28 +328,28 @@ impl Announced {
         Self { reason, by_family: Some(families), refused: BTreeSet::new() }
     }
 
-    fn of_service(&self, listens: &[ServiceKey]) -> Option<Reason> {
+    fn reason_for_service(&self, keys: &[ServiceKey]) -> Option<Reason> {
         let is_ipv6 = |key: &ServiceKey| match key {
             ServiceKey::Address { address, .. } => address.is_ipv6(),
             ServiceKey::Mark { ipv6, .. } => *ipv6,
         };
         match &self.by_family {
-            Some([ipv4, _]) if !listens.iter().any(is_ipv6) => ipv4.clone(),
-            Some([_, ipv6]) if listens.iter().all(is_ipv6) => ipv6.clone(),
+            Some([ipv4, _]) if !keys.iter().any(is_ipv6) => ipv4.clone(),
+            Some([_, ipv6]) if keys.iter().all(is_ipv6) => ipv6.clone(),
             _ => self.reason.clone(),
         }
     }
 
-    fn judge(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Option<Reason> {
-        let (mut known, mut possible, mut ready, mut total) = (false, false, 0, 0);
+    fn evaluate_routes(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Option<Reason> {
+        let (mut known_announced, mut maybe_announced, mut ready, mut total) = (false, false, 0, 0);
         for (route, drained) in directors {
             let announces = route.is_none_or(|it| it.effective() != Announcement::Withdrawn);
-            possible |= announces;
-            known |= announces && route.is_some_and(|it| it.export != Export::Unknown);
+            maybe_announced |= announces;
+            known_announced |= announces && route.is_some_and(|it| it.export != Export::Unknown);
             total += usize::from(!drained);
             ready += usize::from(!drained && route.is_some_and(Route::is_dependable));
         }
-        match (possible, known) {
+        match (maybe_announced, known_announced) {
             (false, _) => Some(Reason::NotAnnounced),
             (true, false) => Some(Reason::AnnouncementUnknown),
             (true, true) => {
@@ -361,43 +359,43 @@ impl Announced {
     }
 }
 
-/// Who holds the VIPs.
+/// Whether a director holds the VIPs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Holding {
-    /// No director does.
+    /// No director holds the VIPs.
     #[default]
     Nobody,
-    /// One that does not answer may.
+    /// An unreachable director may hold the VIPs.
     Unknown,
-    /// This one.
+    /// A director holds the VIPs, with the given problems.
     By(Holder),
 }
 
-/// What is wrong on the holder. The default: nothing.
+/// The problems on the holder. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
-    /// It has no lease.
+    /// Whether the holder has no lease.
     pub unleased: bool,
-    /// VIP groups that it cannot claim, each with the reason.
+    /// VIP groups that the holder cannot claim, each with the reason.
     pub unclaimable: BTreeMap<String, String>,
-    /// VIP groups of which it has no address.
+    /// VIP groups for which the holder answers for no address.
     pub silent: BTreeSet<String>,
     /// VIP groups whose `ensure` script has not succeeded since the claim, each with the reason.
     pub unconfirmed: BTreeMap<String, String>,
     /// VIP groups on whose network neither the gateway nor an arbiter answers.
     pub disconnected: BTreeSet<String>,
-    /// Why an unweighted tracked item fails.
+    /// The reason why an unweighted tracked item fails, if one does.
     pub failing: Option<String>,
-    /// VIP groups of which it does not serve every address, each with the reason.
+    /// VIP groups with an address that the holder does not serve, each with the reason.
     pub incomplete: BTreeMap<String, String>,
     /// VIP groups without a gateway whose adverts reach no standby.
     pub unadvertised: BTreeSet<String>,
-    /// IPVS services that its kernel refuses, as they are displayed.
+    /// Display names of the IPVS services that the holder's kernel rejects.
     pub refused: BTreeSet<String>,
 }
 
 impl Holder {
-    /// What the view shows about that holder.
+    /// Collects the problems of the holder `id` from the fleet view and the holder's `fitness`.
     #[must_use]
     pub fn of(view: &FleetView, id: NodeId, fitness: Fitness) -> Self {
         let standbys: Vec<_> = view
@@ -406,13 +404,13 @@ impl Holder {
             .filter(|it| **it != id)
             .filter_map(|it| view.nodes.get(it))
             .collect();
-        let missed = |group: &&String| {
+        let misses_adverts = |group: &&String| {
             !standbys.is_empty()
                 && !fitness.connected.contains_key(*group)
                 && standbys.iter().all(|standby| standby.unadvertised.contains(*group))
         };
         Self {
-            unadvertised: view.groups.iter().filter(missed).cloned().collect(),
+            unadvertised: view.groups.iter().filter(misses_adverts).cloned().collect(),
             disconnected: fitness
                 .connected
                 .into_iter()
@@ -421,35 +419,39 @@ impl Holder {
                 .collect(),
             unclaimable: fitness.unclaimable,
             incomplete: fitness.incomplete,
-            failing: if let Programs::Fail(why) = fitness.programs { Some(why) } else { None },
+            failing: if let Programs::Fail(reason) = fitness.programs {
+                Some(reason)
+            } else {
+                None
+            },
             ..Self::default()
         }
     }
 }
 
 impl Facts {
-    /// With a holder on which nothing is wrong, or without any.
+    /// Returns facts with a healthy holder if `held` is true, and without a holder otherwise.
     #[must_use]
     pub fn held(held: bool) -> Self {
         let holding = if held { Holding::By(Holder::default()) } else { Holding::Nobody };
         Self { holding, ..Self::default() }
     }
 
-    /// As far as the state's events tell.
+    /// Derives the facts from the events and routes recorded in `state`.
     #[must_use]
     pub fn recorded(state: &State) -> Self {
         let known = state.events().reported_state();
         let announced = |vip: &Vip| {
             (
                 vip.name.clone(),
-                Announced::by(directors(state, vip).map(|it| (it.route, it.drained))),
+                Announced::from_routes(directors(state, vip).map(|it| (it.route, it.drained))),
             )
         };
         let routed = state.document().routed().map(announced).collect();
         Self { routed, ..Self::held(!known.unheld && !known.holder.is_empty()) }
     }
 
-    /// What is wrong with a VIP group.
+    /// Returns the worst problem of a VIP group, if any.
     #[must_use]
     pub fn of_group(&self, group: &str) -> Option<Reason> {
         if let Some(announced) = self.routed.get(group) {
@@ -471,11 +473,11 @@ impl Facts {
             .or(holder.unleased.then_some(Reason::Unleased))
     }
 
-    /// The verdict on a service.
+    /// Computes the verdict of a service.
     #[must_use]
     pub fn verdict(&self, view: &ServiceView) -> Verdict {
         let mut reasons = Vec::from_iter(match self.routed.get(&view.vip) {
-            Some(announced) => announced.of_service(&view.listens),
+            Some(announced) => announced.reason_for_service(&view.listens),
             None => self.of_group(&view.vip),
         });
         let refused = match (self.routed.get(&view.vip), &self.holding) {
@@ -490,17 +492,18 @@ impl Facts {
         {
             reasons.push(Reason::NotInKernel);
         }
-        reasons.extend(of_pools(view));
+        reasons.extend(pool_problem(view));
         reasons.extend(self.paths.get(&view.name).cloned().map(Reason::Path));
-        if let Some((count, why)) = self.unchecked.get(&view.pool) {
-            reasons.push(Reason::Unchecked { all: *count >= view.ready(), why: why.clone() });
+        if let Some((count, reason_text)) = self.unchecked.get(&view.pool) {
+            reasons
+                .push(Reason::Unchecked { all: *count >= view.ready(), why: reason_text.clone() });
         }
         reasons.sort_by_key(|reason| std::cmp::Reverse(reason.level()));
         Verdict(reasons)
     }
 }
 
-fn of_pools(view: &ServiceView) -> Option<Reason> {
+fn pool_problem(view: &ServiceView) -> Option<Reason> {
     let sorry = view.active_sorry_pool();
     let serving = sorry.map_or(&view.real_servers, |sorry| &sorry.real_servers);
     let mut ready = serving.iter().filter(|it| it.is_ready()).peekable();

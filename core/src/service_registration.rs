@@ -114,7 +114,7 @@ fn port(service: &Service) -> Option<(Protocol, u16)> {
 }
 
 fn health(verdict: &Verdict) -> Health {
-    if verdict.is_dark() {
+    if verdict.is_outage() {
         return Health::Critical;
     }
     // Consul's clients may avoid a service that warns, which these do not justify.

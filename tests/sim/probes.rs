@@ -93,7 +93,7 @@ impl Site {
         );
         assert_eq!(outcome, lvsmesh_core::command::Outcome::Applied { revision: 1 });
         let director = |_| Director {
-            rounds: ProbeScheduler::sparse(usize::MAX),
+            rounds: ProbeScheduler::for_standby(usize::MAX),
             opinions: HealthViewTracker::default(),
             lost: BTreeSet::new(),
             stalls: Mono(0),
@@ -111,7 +111,7 @@ impl Site {
 
     /// Another director leads, and knows what the fleet does.
     fn lead(&mut self, leader: usize) {
-        self.directors[self.leader].rounds = ProbeScheduler::sparse(usize::MAX);
+        self.directors[self.leader].rounds = ProbeScheduler::for_standby(usize::MAX);
         self.leader = leader;
         self.directors[leader].rounds = ProbeScheduler::default();
     }
@@ -131,10 +131,10 @@ impl Site {
                     let _news = director.rounds.record(&query, &Ok(()), self.now);
                 }
             }
-            let _opinion = director.opinions.look(&director.rounds, self.now);
-            if number == self.leader && director.rounds.has_news() {
+            let _opinion = director.opinions.update(&director.rounds, self.now);
+            if number == self.leader && director.rounds.has_pending_changes() {
                 let state = Arc::make_mut(&mut self.state);
-                let news = director.rounds.take_news();
+                let news = director.rounds.take_pending_changes();
                 let _outcome = state.apply(state.applied() + 1, Command::Health(news));
             }
         }
@@ -212,7 +212,7 @@ pub(crate) fn run(seed: u64) {
     let (leader, now) = (site.leader, site.now);
     for (number, director) in site.directors.iter_mut().enumerate().filter(|(at, _)| *at != leader)
     {
-        let told = director.opinions.look(&director.rounds, now).told();
+        let told = director.opinions.update(&director.rounds, now).describe();
         assert_eq!(told, None, "seed {seed}: director {number} finds the same");
     }
 }

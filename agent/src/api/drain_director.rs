@@ -2,7 +2,7 @@
 
 use lvsmesh_core::command::{Command, Drain};
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::routed_vips::{is_last, is_relieved};
+use lvsmesh_core::routed_vips::{has_other_ready_director, is_last};
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -70,7 +70,7 @@ async fn drain_on_leader(
         if is_last(&state, vip, member) {
             return Err(CallError::LastDirector { name: name.clone(), group: vip.name.clone() });
         }
-        if !is_relieved(&state, vip, member.id) {
+        if !has_other_ready_director(&state, vip, member.id) {
             response.warnings.push(format!(
                 "no other director of VIP group {} is known to export a ready route; {name} keeps a spare (backup) route until one is",
                 vip.name

@@ -244,7 +244,7 @@ fn leadership(status: &RaftStatus) -> Leads {
 
 /// Extracts the facts about kernel drift, certificate expiry and real server health from a node's status.
 fn facts_from_status(node: NodeId, response: SelfResponse) -> Vec<Fact> {
-    let health_fact = match health_view(&response).told() {
+    let health_fact = match health_view(&response).describe() {
         Some(difference) => Fact::Differs { node, what: difference },
         None => Fact::Agrees(node),
     };

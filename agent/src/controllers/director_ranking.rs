@@ -177,7 +177,7 @@ impl Driver {
         for (id, report) in self.reports.iter() {
             let mut node = decode(report, &view.groups, &own.fitness);
             // Standbys compare their health checks with the log, which may be behind this node.
-            node.fitness.real_servers.discount(&uncommitted);
+            node.fitness.real_servers.subtract_uncommitted(&uncommitted);
             view.nodes.insert(id, node);
         }
         (view, own)

@@ -74,7 +74,7 @@ impl Doctor {
 
         let mut findings = doctor::examine(&machine, &purpose);
         findings.extend(report.obstacles);
-        if purpose.directs() {
+        if purpose.is_director() {
             let state = Arc::clone(&state);
             let examine = move || super::forwarding::examine(&state, &machine.interfaces);
             findings.extend(tokio::task::spawn_blocking(examine).await.unwrap_or_default());
@@ -97,7 +97,7 @@ impl Doctor {
         // Whatever else it is: where the status has a complaint, a doctor has one, too.
         let unfit = [
             (
-                purpose.directs(),
+                purpose.is_director(),
                 "hold the VIPs",
                 report.ineligible.filter(|why| !tracked.values().flatten().any(|it| it == why)),
             ),

@@ -58,7 +58,7 @@ pub(crate) fn verdict_facts(state: &State, responses: &NodeResponses, has_quorum
             vip.name.clone(),
             Announced {
                 refused,
-                ..Announced::by(routes.iter().map(|(_, it)| (it.route(), it.drained)))
+                ..Announced::from_routes(routes.iter().map(|(_, it)| (it.route(), it.drained)))
             },
         )
     };

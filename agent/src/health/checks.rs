@@ -84,7 +84,7 @@ impl Checks {
     }
 
     pub(super) fn has_news(&self) -> bool {
-        self.rounds.has_news() || !self.ratings.is_empty()
+        self.rounds.has_pending_changes() || !self.ratings.is_empty()
     }
 
     pub(super) fn now(&self) -> Mono {
@@ -183,7 +183,7 @@ impl Checks {
             }
         }
         if let Ok(weight) = result {
-            for rating in self.rounds.ratings(query, weight) {
+            for rating in self.rounds.weight_changes(query, weight) {
                 self.ratings.insert((rating.pool.clone(), rating.real_server), rating);
             }
         }

@@ -44,10 +44,10 @@ impl Progress {
     }
 
     pub(super) fn show(&mut self, rounds: &ProbeScheduler) {
-        self.unrunnable.retain(|query, _| rounds.askers(query).next().is_some());
+        self.unrunnable.retain(|query, _| rounds.subscribers(query).next().is_some());
         let mut pools = BTreeMap::<&str, (BTreeSet<SocketAddr>, &String)>::new();
         for (query, reason) in &self.unrunnable {
-            for (pool, at) in rounds.askers(query) {
+            for (pool, at) in rounds.subscribers(query) {
                 pools.entry(pool).or_insert((BTreeSet::new(), reason)).0.insert(at);
             }
         }

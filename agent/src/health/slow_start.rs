@@ -35,7 +35,7 @@ async fn lead<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
                 easing.update(&state.borrow_and_update().state, now());
             }
             () = sleep_until(due.unwrap_or(origin)), if due.is_some() => {
-                if let Err(error) = proposer.propose(Command::Shares(easing.take(now()))).await {
+                if let Err(error) = proposer.propose(Command::Shares(easing.take_due_steps(now()))).await {
                     tracing::debug!(%error, "cannot commit a slow start step, retrying");
                 }
             }

@@ -34,7 +34,7 @@ pub async fn run(
     let watch = async {
         loop {
             until_needed(&serving, means.own, true).await;
-            let checks = Checks::new(means.clone(), ProbeScheduler::sparse(means.most()));
+            let checks = Checks::new(means.clone(), ProbeScheduler::for_standby(means.most()));
             tokio::select! {
                 biased;
                 () = until_needed(&serving, means.own, false) => {}
@@ -87,7 +87,7 @@ async fn follow(
                 checks.update(&state);
             }
             _ = looks.tick() => {
-                let opinion = opinions.look(&checks.rounds, checks.now());
+                let opinion = opinions.update(&checks.rounds, checks.now());
                 send_if_changed(shown, opinion);
                 let earlier = Arc::clone(&routed.borrow().failures);
                 send_if_changed(routed, opinions.routed(&checks.rounds, &earlier, checks.now()));
@@ -125,7 +125,7 @@ mod tests {
         document.pools = vec![Pool { checks: vec![check], ..Pool::new("web", real_servers) }];
         let mut fleet = TestFleet::with(document);
         let (sender, state) = watch::channel(fleet.applied());
-        let checks = Checks::new(means(LVS_2), ProbeScheduler::sparse(99));
+        let checks = Checks::new(means(LVS_2), ProbeScheduler::for_standby(99));
         let shown = watch::Sender::new(HealthView::default());
         let mut seen = shown.subscribe();
         let duty = tokio::spawn(async move {
@@ -142,7 +142,7 @@ mod tests {
             sender.send_replace(fleet.applied());
             let opinion = match reaches {
                 true => wait(|opinion| opinion.reached.count == 1).await,
-                false => wait(|opinion| opinion.told().is_none()).await,
+                false => wait(|opinion| opinion.describe().is_none()).await,
             };
             assert_eq!(opinion.finds_leader_cut_off(), reaches);
             assert_eq!(opinion.missed.count, 0);

@@ -76,7 +76,7 @@ fn probed(at: SocketAddr) -> Document {
 }
 
 fn checks() -> Checks {
-    Checks::new(means(LVS_1), ProbeScheduler::with_room(99))
+    Checks::new(means(LVS_1), ProbeScheduler::with_max_in_flight(99))
 }
 
 pub(super) fn means(own: NodeId) -> CheckResources {
@@ -223,7 +223,11 @@ async fn settings_that_change_start_the_check_anew_and_others_do_not() {
     fleet.apply(none);
     checks.update(&fleet.applied().state);
     checks.record(&first, ProbeResult::Failed("late".into()));
-    assert!(checks.prepared.is_empty() && !checks.rounds.has_news() && checks.deadline().is_none());
+    assert!(
+        checks.prepared.is_empty()
+            && !checks.rounds.has_pending_changes()
+            && checks.deadline().is_none()
+    );
 }
 
 #[tokio::test]
@@ -289,7 +293,7 @@ async fn a_real_server_is_not_down_because_this_machine_is_in_trouble() {
         sleep_until(checks.deadline().expect("it is tried again")).await;
         query = checks.start(9).remove(0).0;
     }
-    assert!(!checks.rounds.has_news());
+    assert!(!checks.rounds.has_pending_changes());
     assert_eq!(checks.trouble[&None], "Too many open files");
     checks.record(&query, ProbeResult::Well);
     assert!(checks.trouble.is_empty());

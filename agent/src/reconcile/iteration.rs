@@ -117,8 +117,11 @@ impl<K: Kernel> RoundRunner<K> {
     /// Returns the delay until the next periodic drift check.
     pub(super) fn check_interval(&self) -> Duration {
         // With routed VIPs, a director that checks too rarely would be considered behind the log.
-        let max_interval =
-            if self.routed_tables.is_empty() { Duration::MAX } else { routed_vips::PATIENCE / 3 };
+        let max_interval = if self.routed_tables.is_empty() {
+            Duration::MAX
+        } else {
+            routed_vips::MAX_STALENESS / 3
+        };
         self.table_cache.check_interval().min(max_interval)
     }
 

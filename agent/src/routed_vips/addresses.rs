@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Announcement, Route, RouteReport};
 use lvsmesh_core::health_probes::Reach;
-use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, is_relieved};
+use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, has_other_ready_director};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::dummy_devices::{self, Assignment};
@@ -131,8 +131,8 @@ impl RouteController<'_> {
         let excluded = removed
             .then(|| "it is no longer a fleet member".to_owned())
             .or_else(|| self.shared.task.tracked.borrow().exclusion());
-        let lost = freshness.has_lost_log(now) || fleet.raft.fault().is_some();
-        let doubt = freshness.doubt(now).map(str::to_owned).or_else(|| self.local_doubt());
+        let lost = freshness.has_lost_leader(now) || fleet.raft.fault().is_some();
+        let doubt = freshness.stale_reason(now).map(str::to_owned).or_else(|| self.local_doubt());
         let pending = self.shared.task.tracked.borrow().doubt();
         let pending = pending
             .as_deref()
@@ -163,7 +163,7 @@ impl RouteController<'_> {
                 in_order: self.shared.unordered.borrow().get(&vip.name) == Some(&true),
                 drain: state.routes().drains.get(&own.name),
                 idle: idle.contains(&vip.name),
-                relieved: !lost && is_relieved(state, vip, own.id),
+                relieved: !lost && has_other_ready_director(state, vip, own.id),
             };
             let decision = match excluded.clone() {
                 Some(reason) => Decision { reason, ..Decision::default() },

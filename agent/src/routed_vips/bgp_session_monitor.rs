@@ -39,7 +39,7 @@ pub(super) async fn follow(shared: &Shared) {
             let Ok(sessions) = &sessions else { return (group.clone(), Export::Unknown) };
             let families = monitors.entry(group.clone()).or_default().iter_mut().zip(addresses);
             let exports = families.filter_map(|(monitor, own)| {
-                Some(monitor.look(raw_now(), own, sessions)).filter(|_| !own.is_empty())
+                Some(monitor.check_exports(raw_now(), own, sessions)).filter(|_| !own.is_empty())
             });
             let export = exports.reduce(Export::of_both).unwrap_or_default();
             (

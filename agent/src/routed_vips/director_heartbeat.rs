@@ -32,7 +32,9 @@ pub(super) async fn send(shared: &Shared) {
             reports: sent.iter().map(Into::into).collect(),
         };
         if let Ok(Some(answer)) = timeout(TIMEOUT, call(fleet, request)).await {
-            shared.freshness.send_modify(|freshness| freshness.heard(raw_now(), answer.applied));
+            shared
+                .freshness
+                .send_modify(|freshness| freshness.record_leader_index(raw_now(), answer.applied));
         }
         shared.pause(INTERVAL, &sent, reports).await;
     }

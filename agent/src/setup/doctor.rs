@@ -78,7 +78,7 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
         }
     }
     let mut needed = modules::needed(&purpose);
-    if purpose.directs() && config.beat.gate {
+    if purpose.is_director() && config.beat.gate {
         needed.extend(modules::GATE.map(str::to_owned));
     }
     let mut machine = read(&config, needed, false).await;

@@ -69,8 +69,10 @@ pub(super) fn add_director_warnings(
         ));
     }
     for (member, response) in &directors {
-        if let Some(difference) =
-            response.opinion.clone().and_then(|health_view| HealthView::from(health_view).told())
+        if let Some(difference) = response
+            .opinion
+            .clone()
+            .and_then(|health_view| HealthView::from(health_view).describe())
         {
             warnings.set_context(Severity::Trouble, format!("lvsctl doctor {}", member.name));
             warnings.push(format!("director {} {difference}", member.name));

@@ -105,7 +105,7 @@ pub(super) fn add_service_warnings(
                 if reason.level() == Level::Down { Severity::Outage } else { Severity::Trouble };
             let verb = if matches!(reason, Reason::Path(_)) { "probe" } else { "explain" };
             warnings.set_context(weight, format!("lvsctl {verb} {}", view.name));
-            warnings.push(reason.about(&view.name));
+            warnings.push(reason.describe_for_service(&view.name));
         }
         if facts.paths.contains_key(&view.name) {
             warnings.set_context(Severity::Trouble, &command);

@@ -1,28 +1,27 @@
-//! Names the first hop that fails, its likely cause, and the repair.
+//! Determines the first hop that fails, the likely cause and the fix.
 
 use std::net::{IpAddr, SocketAddr};
 
 use super::listener::{Listener, Server};
 use crate::model::Forwarding;
 
-/// A step of a connection's way, in order.
+/// A stage on a connection's path, in packet order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hop {
     /// The director accepts the SYN.
     Director,
-    /// IPVS schedules it.
+    /// IPVS schedules the SYN.
     Ipvs,
-    /// The real server accepts it.
+    /// The real server accepts the SYN.
     RealServer,
     /// The reply reaches the client, from the VIP.
     Reply,
 }
 
 impl Hop {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::Director, Self::Ipvs, Self::RealServer, Self::Reply];
 
-    /// Its stable name.
+    /// Returns the stable name used in output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -37,81 +36,76 @@ impl Hop {
 /// The reply to a SYN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// SYN+ACK from the address that it was sent to.
+    /// SYN+ACK from the address that the SYN was sent to.
     Accepted,
-    /// SYN+ACK from another address.
+    /// SYN+ACK from another address, because the reply bypassed NAT.
     Untranslated,
-    /// A reset.
     Reset,
-    /// None in time.
     Timeout,
 }
 
-/// What the connection table shows of a probe.
+/// Whether IPVS scheduled a probe, according to the connection table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheduled {
-    /// It has no entry.
+    /// The table has no entry for the probe.
     No,
-    /// The table is too large to tell.
+    /// The sample has no entry, but covers only part of the table.
     Unknown,
-    /// It went to this real server.
+    /// IPVS sent the probe to this real server.
     To(SocketAddr),
 }
 
-/// A SYN from another director through this one's IPVS.
+/// The result of a SYN that another director sent through this director's IPVS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
-    /// What came back.
     pub reply: Reply,
-    /// How far it came.
     pub scheduled: Scheduled,
 }
 
 impl Probe {
-    /// An untranslated reply is normal if the prober is in the subnet of a NAT server.
+    /// Whether the SYN was reset or timed out. An untranslated reply is normal if the prober is in a NAT server's
+    /// subnet.
     #[must_use]
     pub const fn has_failed(self) -> bool {
         matches!(self.reply, Reply::Reset | Reply::Timeout)
     }
 }
 
-/// How a real server's new connections fare.
+/// Whether new client connections to a real server complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Clients {
-    /// There were too few lately.
+    /// There were too few recent connections to decide.
     #[default]
     Unknown,
-    /// They complete.
+    /// Connections complete.
     Served,
-    /// None completes.
+    /// No connection completes.
     Failing,
 }
 
-/// What is known about the way to one real server. `None`: not tested.
+/// The test results for the path to one real server. A field is `None` if its test did not run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Evidence {
-    /// From the connection table.
+    /// The outcome of client connections, from the connection table.
     pub clients: Clients,
-    /// One that went to this server, or to none.
+    /// A probe that IPVS sent to this server or to no server.
     pub probe: Option<Probe>,
-    /// To a SYN from the director itself, forwarded as IPVS would.
+    /// The reply to a SYN from the director itself, forwarded as IPVS would forward it.
     pub direct: Option<Reply>,
-    /// Whether it answers a SYN for its own address through the tunnel.
+    /// Whether the server answers a tunnelled SYN for its own address.
     pub decapsulates: Option<bool>,
-    /// The director reaches it through this router.
+    /// The router through which the director reaches the server.
     pub gateway: Option<IpAddr>,
-    /// Its agent finds no listening socket.
+    /// Whether the server's agent finds no listening socket.
     pub no_listener: bool,
 }
 
-/// Where packets stop.
+/// The hop at which packets stop, with the likely cause and the fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnosis {
-    /// The first hop that fails.
     pub hop: Hop,
-    /// The likely cause.
     pub cause: String,
-    /// What to run, and where.
+    /// The commands that fix the problem, and the machine to run them on.
     pub fix: String,
 }
 
@@ -122,7 +116,7 @@ impl Diagnosis {
 }
 
 impl Listener {
-    /// Why IPVS has nothing to schedule to, if it has not.
+    /// Returns a diagnosis if IPVS has no real server to schedule to.
     #[must_use]
     pub fn without_servers(&self) -> Option<Diagnosis> {
         let (name, vip) = (&self.service.name, self.vip);
@@ -137,19 +131,21 @@ impl Listener {
     }
 }
 
-/// `None` if nothing speaks against that path. Served clients outweigh all other evidence.
+/// Diagnoses the path to `server`. Returns `None` if no evidence shows a fault. Served clients outweigh all other
+/// evidence.
 #[must_use]
 pub fn diagnose(listener: &Listener, server: &Server, evidence: Evidence) -> Option<Diagnosis> {
     let Evidence { clients, probe, direct, gateway, no_listener, .. } = evidence;
     let (name, vip, host) = (&listener.service.name, listener.vip, server.address.ip());
-    let failing = clients == Clients::Failing;
-    if clients == Clients::Served || (!failing && probe.is_some_and(|it| !it.has_failed())) {
+    let clients_fail = clients == Clients::Failing;
+    if clients == Clients::Served || (!clients_fail && probe.is_some_and(|it| !it.has_failed())) {
         return None;
     }
-    // Clients that have entries have passed the director, whatever it does to probes.
-    let failed = probe.filter(|it| it.has_failed() && !(failing && it.scheduled == Scheduled::No));
-    if let Some(Probe { scheduled: Scheduled::No, reply }) = failed {
-        return Some(at_director(vip, reply));
+    // Clients with table entries have passed the director, even if it drops probes.
+    let failed_probe =
+        probe.filter(|it| it.has_failed() && !(clients_fail && it.scheduled == Scheduled::No));
+    if let Some(Probe { scheduled: Scheduled::No, reply }) = failed_probe {
+        return Some(diagnose_director(vip, reply));
     }
     if let Some(gateway) = gateway.filter(|_| server.forwarding == Forwarding::Dr) {
         return Some(Diagnosis::new(
@@ -160,37 +156,38 @@ pub fn diagnose(listener: &Listener, server: &Server, evidence: Evidence) -> Opt
             format!("move it, or run `lvsctl service set {name} forwarding=tunnel`"),
         ));
     }
-    let reset = direct.or(failed.map(|it| it.reply)) == Some(Reply::Reset);
+    let reset = direct.or(failed_probe.map(|it| it.reply)) == Some(Reply::Reset);
     if reset || (no_listener && direct != Some(Reply::Accepted)) {
-        let at = listener.arrival(server, listener.port().unwrap_or(server.address.port()));
-        let fix = format!("on {host}, bind the server to {at} or to all addresses; see `ss -lntu`");
+        let address = listener.arrival(server, listener.port().unwrap_or(server.address.port()));
+        let fix =
+            format!("on {host}, bind the server to {address} or to all addresses; see `ss -lntu`");
         return Some(Diagnosis::new(
             Hop::RealServer,
-            format!("nothing on {host} listens on {at}"),
+            format!("nothing on {host} listens on {address}"),
             fix,
         ));
     }
-    let mut found = (failing || failed.is_some() || direct == Some(Reply::Timeout))
-        .then(|| silence(listener, server, evidence))?;
-    if !failing
+    let mut diagnosis = (clients_fail || failed_probe.is_some() || direct == Some(Reply::Timeout))
+        .then(|| diagnose_no_reply(listener, server, evidence))?;
+    if !clients_fail
         && direct != Some(Reply::Timeout)
-        && failed.is_some_and(|it| it.scheduled == Scheduled::Unknown)
+        && failed_probe.is_some_and(|it| it.scheduled == Scheduled::Unknown)
     {
-        found.cause += ", or the director drops the probe";
+        diagnosis.cause += ", or the director drops the probe";
     }
-    Some(found)
+    Some(diagnosis)
 }
 
-const LOOSEN: &str = "sysctl -w net.ipv4.conf.all.rp_filter=2";
+const LOOSEN_RP_FILTER: &str = "sysctl -w net.ipv4.conf.all.rp_filter=2";
 
-fn accept(address: IpAddr) -> String {
+fn iptables_accept_command(address: IpAddr) -> String {
     format!(
         "{} -I INPUT -d {address} -j ACCEPT",
         if address.is_ipv6() { "ip6tables" } else { "iptables" }
     )
 }
 
-fn at_director(vip: IpAddr, reply: Reply) -> Diagnosis {
+fn diagnose_director(vip: IpAddr, reply: Reply) -> Diagnosis {
     if reply == Reply::Reset {
         let cause = "IPVS does not match the packet: its service or firewall mark is missing, or a rule rejects it";
         return Diagnosis::new(
@@ -199,7 +196,8 @@ fn at_director(vip: IpAddr, reply: Reply) -> Diagnosis {
             "on the director, see `lvsctl doctor` and `nft list ruleset`",
         );
     }
-    let fix = format!("on the director, `{}` or `{LOOSEN}`", accept(vip));
+    let fix =
+        format!("on the director, `{}` or `{LOOSEN_RP_FILTER}`", iptables_accept_command(vip));
     Diagnosis::new(
         Hop::Director,
         format!("the director's firewall or `rp_filter` drops packets for {vip}"),
@@ -207,13 +205,13 @@ fn at_director(vip: IpAddr, reply: Reply) -> Diagnosis {
     )
 }
 
-/// The SYN was forwarded, and no valid reply came.
-fn silence(listener: &Listener, server: &Server, evidence: Evidence) -> Diagnosis {
+/// Diagnoses a SYN that was forwarded but got no valid reply.
+fn diagnose_no_reply(listener: &Listener, server: &Server, evidence: Evidence) -> Diagnosis {
     let (vip, host, reply) = (listener.vip, server.address.ip(), evidence.probe.map(|it| it.reply));
-    let answers = evidence.direct.or(reply) == Some(Reply::Accepted);
+    let accepts_probes = evidence.direct.or(reply) == Some(Reply::Accepted);
     let (hop, cause, fix) = match server.forwarding {
         Forwarding::Nat if evidence.direct == Some(Reply::Timeout) => {
-            (Hop::RealServer, "is down, or its firewall drops the packets".to_owned(), format!("`{}`", accept(host)))
+            (Hop::RealServer, "is down, or its firewall drops the packets".to_owned(), format!("`{}`", iptables_accept_command(host)))
         }
         Forwarding::Nat if matches!(reply, Some(Reply::Untranslated | Reply::Accepted)) => (
             Hop::Reply,
@@ -225,27 +223,27 @@ fn silence(listener: &Listener, server: &Server, evidence: Evidence) -> Diagnosi
             "does not route its replies through the director".to_owned(),
             "`ip route replace default via DIRECTOR_VIP`".to_owned(),
         ),
-        Forwarding::Dr | Forwarding::Tunnel(_) if answers => (
+        Forwarding::Dr | Forwarding::Tunnel(_) if accepts_probes => (
             Hop::RealServer,
             "answers directors but not other networks: its firewall, `rp_filter` or route to clients".to_owned(),
-            format!("`{}` or `{LOOSEN}`; see `ip route get CLIENT from {vip}`", accept(vip)),
+            format!("`{}` or `{LOOSEN_RP_FILTER}`; see `ip route get CLIENT from {vip}`", iptables_accept_command(vip)),
         ),
         Forwarding::Tunnel(_) if evidence.decapsulates != Some(true) => (
             Hop::RealServer,
             "has no tunnel device, or `rp_filter` or a firewall drops the packets".to_owned(),
             format!("set up the tunnel (`modprobe ipip; ip address add {vip} dev tunl0; ip link set tunl0 up` for \
-                     IPIP), and `{LOOSEN}`"),
+                     IPIP), and `{LOOSEN_RP_FILTER}`"),
         ),
         Forwarding::Tunnel(_) if evidence.gateway.is_some() => (
             Hop::Reply,
             format!("gets tunnelled packets, but a router drops its replies from {vip}"),
-            format!("check `ip address show to {vip}`; on its router, allow that source: `{LOOSEN}`"),
+            format!("check `ip address show to {vip}`; on its router, allow that source: `{LOOSEN_RP_FILTER}`"),
         ),
         Forwarding::Dr | Forwarding::Tunnel(_) => (
             Hop::RealServer,
             format!("does not have {vip} on `lo`, or its firewall or `rp_filter` drops the packets"),
             format!("`sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2; \
-                     ip address add {vip} dev lo`, `{}` or `{LOOSEN}`", accept(vip)),
+                     ip address add {vip} dev lo`, `{}` or `{LOOSEN_RP_FILTER}`", iptables_accept_command(vip)),
         ),
     };
     Diagnosis::new(hop, format!("{host} {cause}"), format!("on {host}, {fix}"))

@@ -1,4 +1,4 @@
-//! What is to be checked, from the replicated state.
+//! Derives the service addresses and real servers to check from the replicated state.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,31 +10,28 @@ use crate::state::State;
 /// A real server that gets new connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// As in its pool.
+    /// The address and port configured in the pool.
     pub address: SocketAddr,
-    /// How packets reach it.
     pub forwarding: Forwarding,
-    /// Its agent, if it has one.
+    /// The node on the real server, if it runs an agent.
     pub node: Option<NodeName>,
 }
 
 /// A service on one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// The service.
     pub service: Service,
-    /// The address.
     pub vip: IpAddr,
-    /// Those behind that address.
+    /// The real servers behind `vip` that get new connections.
     pub servers: Vec<Server>,
     /// The service has real servers, but none of an address family that this address can use.
     pub stranded: bool,
-    /// One of its real servers has weight 0.
+    /// Whether one of the service's real servers has weight 0.
     pub draining: bool,
 }
 
 impl Listener {
-    /// A TCP port that the real servers must listen on.
+    /// Returns a TCP port that the real servers must listen on, if the service has one.
     #[must_use]
     pub fn port(&self) -> Option<u16> {
         match &self.service.listen {
@@ -50,18 +47,20 @@ impl Listener {
         }
     }
 
-    /// Where to send a probe through IPVS. It must not prolong a persistence template that is in use or draining.
+    /// Returns the address for a probe through IPVS. `None` if there is nothing to probe, or if a probe would prolong a
+    /// persistence template that is shared with clients or draining.
     #[must_use]
     pub fn probe_address(&self) -> Option<SocketAddr> {
-        let (own, single) = (&self.service.persistence, Persistence::default());
-        let shared = (own.netmask, own.prefix) != (single.netmask, single.prefix);
-        let harmless = own.timeout.is_zero() || !(shared || self.draining);
+        let (persistence, per_client) = (&self.service.persistence, Persistence::default());
+        let is_shared =
+            (persistence.netmask, persistence.prefix) != (per_client.netmask, per_client.prefix);
+        let is_harmless = persistence.timeout.is_zero() || !(is_shared || self.draining);
         self.port()
-            .filter(|_| harmless && !self.servers.is_empty())
+            .filter(|_| is_harmless && !self.servers.is_empty())
             .map(|port| SocketAddr::new(self.vip, port))
     }
 
-    /// Where a packet for that port arrives on a real server.
+    /// Returns the destination address that a client packet for `port` has when it reaches `server`.
     #[must_use]
     pub fn arrival(&self, server: &Server, port: u16) -> SocketAddr {
         match (server.forwarding.keeps_ports(), server.address.port()) {
@@ -71,23 +70,23 @@ impl Listener {
         }
     }
 
-    /// The real server of an IPVS entry, which may have the client's port.
+    /// Returns the real server for an IPVS entry's destination, whose port may be the one that the client used.
     #[must_use]
     pub fn server(&self, destination: SocketAddr) -> Option<&Server> {
         let same_host = self.servers.iter().filter(|it| it.address.ip() == destination.ip());
         same_host.min_by_key(|it| it.address != destination)
     }
 
-    /// The port if it has a single one, and otherwise 0.
+    /// Returns the service's port if it has a single one, and 0 otherwise.
     pub(super) const fn listen_port(&self) -> u16 {
         if let Listen::Port { port, .. } = self.service.listen { port } else { 0 }
     }
 
-    /// Whether it may get the TCP connections to that port.
+    /// Whether TCP connections to `port` may belong to this listener.
     pub(super) fn matches(&self, port: u16) -> bool {
         match &self.service.listen {
-            Listen::Port { protocol, port: own } => {
-                *protocol == Protocol::Tcp && [0, port].contains(own)
+            Listen::Port { protocol, port: service_port } => {
+                *protocol == Protocol::Tcp && [0, port].contains(service_port)
             }
             Listen::Mark { marking, .. } => marking.as_ref().is_none_or(|marking| {
                 marking.protocol == Protocol::Tcp
@@ -97,45 +96,45 @@ impl Listener {
     }
 }
 
-/// Of all services, in the document's order.
+/// Returns the listeners of all services, in document order.
 #[must_use]
 pub fn listeners(state: &State) -> Vec<Listener> {
     let document = state.document();
     let pools: BTreeMap<&String, _> =
         document.pools.iter().map(|it| (&it.name, state.real_servers(it))).collect();
-    let mut all = Vec::new();
+    let mut result = Vec::new();
     for (service, view) in document.services.iter().zip(explain(state)) {
         let pool = pools
             .get(view.active_sorry_pool().map_or(&view.pool, |sorry| &sorry.pool))
             .copied()
             .unwrap_or_default();
         for vip in document.vip(&service.vip).into_iter().flat_map(|group| service.served(group)) {
-            let behind = document
+            let real_servers = document
                 .real_servers_for_vip(service, pool, vip)
                 .map(|it| (it.socket_addr(), it))
                 .collect();
-            all.push(listener(service, vip, &view, &behind));
+            result.push(build_listener(service, vip, &view, &real_servers));
         }
     }
-    all
+    result
 }
 
-fn listener(
+fn build_listener(
     service: &Service,
     vip: IpAddr,
     view: &ServiceView,
-    behind: &BTreeMap<SocketAddr, &RealServer>,
+    real_servers: &BTreeMap<SocketAddr, &RealServer>,
 ) -> Listener {
     let views = view.active_sorry_pool().map_or(&view.real_servers, |sorry| &sorry.real_servers);
     let servers = views.iter().filter(|it| it.is_ready()).filter_map(|it| {
-        let forwarding = service.forwarding_to(behind.get(&it.address)?);
+        let forwarding = service.forwarding_to(real_servers.get(&it.address)?);
         Some(Server { address: it.address, forwarding, node: it.node.clone() })
     });
     Listener {
         service: service.clone(),
         vip,
         servers: servers.collect(),
-        stranded: behind.is_empty() && view.ready() > 0 && view.active_sorry_pool().is_none(),
+        stranded: real_servers.is_empty() && view.ready() > 0 && view.active_sorry_pool().is_none(),
         draining: view.real_servers.iter().any(|it| it.serving && it.weight == 0),
     }
 }

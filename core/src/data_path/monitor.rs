@@ -1,4 +1,4 @@
-//! What a forwarding director remembers of its clients and probes.
+//! Tracks client connections and probe results on a forwarding director.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -8,27 +8,27 @@ use super::diagnosis::{Clients, Diagnosis, Evidence, Probe, Reply, Scheduled, di
 use super::listener::{Listener, Server};
 use crate::time::Mono;
 
-/// Between two samples, and two batches of probes.
+/// Interval between samples of the connection table, and between batches of probes.
 pub const TICK: Duration = Duration::from_secs(5);
-/// The most probes in one batch.
+/// Maximum number of probes in one batch.
 pub const BATCH: usize = 128;
-/// Between two probes of one address, if the batches have room.
-const INTERVAL: Duration = Duration::from_secs(14);
-/// So many consecutive failures make a fault.
-const FALL: u32 = 3;
-/// Failed connections are forgotten this long after the last one.
-const MEMORY: Duration = Duration::from_secs(60);
+/// Minimum interval between routine probes of one address.
+const PROBE_INTERVAL: Duration = Duration::from_secs(14);
+/// Number of consecutive failures that cause a fault.
+const FAILURE_THRESHOLD: u32 = 3;
+/// Time after the last failed connection at which the failure count expires.
+const EVIDENCE_TTL: Duration = Duration::from_secs(60);
 
 /// A TCP connection in the IPVS table.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its real server.
+    /// The real server.
     pub destination: SocketAddr,
-    /// As the kernel names it.
+    /// The kernel's name for the TCP state, such as `SYN_RECV`.
     pub state: String,
-    /// Seconds. Each packet resets it.
+    /// Seconds until the entry expires. Each packet resets the timer.
     pub expires: u64,
-    /// Its index in the order of the table.
+    /// The entry's index in table order.
     pub position: usize,
 }
 
@@ -38,19 +38,19 @@ impl Entry {
     }
 }
 
-/// The beginning of the connection table, which is in hash order.
+/// The first entries of the connection table, which is in hash order.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
-    /// By client and virtual address.
+    /// Keyed by client address and virtual address.
     pub entries: BTreeMap<(SocketAddr, SocketAddr), Entry>,
-    /// It is the whole table.
+    /// Whether the sample covers the whole table.
     pub complete: bool,
 }
 
 impl Sample {
-    /// The position up to which an entry that `earlier` lacks is new. A sample of a shrinking table extends further
-    /// than the previous one, to old connections.
-    fn overlap(&self, earlier: &Self) -> usize {
+    /// Returns the position up to which an entry that `earlier` lacks is new. A sample of a shrinking table extends
+    /// further than the previous sample, and so includes old connections.
+    fn overlap_end(&self, earlier: &Self) -> usize {
         if earlier.complete {
             return usize::MAX;
         }
@@ -58,8 +58,8 @@ impl Sample {
         common.map(|(_, entry)| entry.position).max().unwrap_or(0)
     }
 
-    /// Completes a reply with its entry. `None` if the prober, which has those addresses, may be the real server: a
-    /// machine drops packets that come from its own address.
+    /// Combines a probe's reply with its table entry. Returns `None` if the probing machine, whose addresses are
+    /// `prober`, may be the chosen real server, because a machine drops packets that come from its own address.
     #[must_use]
     pub fn probe(
         &self,
@@ -82,19 +82,19 @@ impl Sample {
     }
 }
 
-/// What speaks against a service.
+/// A problem on a service's data path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fault {
-    /// Clients are seen to fail. Otherwise it is a suspicion.
+    /// Whether client connections were seen to fail. Otherwise the fault is only suspected.
     pub clients_fail: bool,
     /// The evidence, the hop and the likely cause, in one line.
     pub message: String,
-    /// As in [`Diagnosis`].
+    /// The suggested fix, as in [`Diagnosis`].
     pub fix: String,
 }
 
 impl Fault {
-    /// The worst of each service.
+    /// Returns the worst fault of each service.
     pub fn by_service(faults: impl IntoIterator<Item = (String, Self)>) -> BTreeMap<String, Self> {
         let mut faults = Vec::from_iter(faults);
         faults.sort_by_key(|(_, fault)| fault.clients_fail);
@@ -103,124 +103,139 @@ impl Fault {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Connections {
-    /// How many have stayed half-open since the last that did not, and when the latest was seen.
+struct ServerStats {
+    /// The number of connections that stayed half-open since the last completed one, and when the latest was seen.
     stuck: (u32, Mono),
-    served: Option<Mono>,
+    last_served_at: Option<Mono>,
     answered_probe: bool,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Path {
-    servers: BTreeMap<SocketAddr, Connections>,
-    probe: Option<Probe>,
-    failures: u32,
-    /// Clients were served while the probe failed, so it is filtered.
-    outweighed: bool,
-    due: Mono,
+struct ListenerState {
+    servers: BTreeMap<SocketAddr, ServerStats>,
+    last_probe: Option<Probe>,
+    probe_failures: u32,
+    /// Whether clients were served while probes failed, which shows that probes are filtered.
+    is_probe_filtered: bool,
+    next_probe_at: Mono,
 }
 
-/// The last sample, and what is known about its connections.
+/// The previous sample, and the state derived from its connections.
 #[derive(Clone, Debug, Default)]
-struct Previous {
+struct PreviousSample {
     sample: Sample,
-    /// Those that were counted as stuck.
+    /// Half-open connections that must not be counted as stuck again.
     counted: BTreeSet<(SocketAddr, SocketAddr)>,
-    /// Completed connections that it lacks and the sample before it had. Reading a changing table can skip entries.
+    /// Completed connections that `sample` lacks but its predecessor had. Reading a changing table can skip entries.
     missing: BTreeSet<(SocketAddr, SocketAddr)>,
 }
 
-/// The state of one director.
+/// The data path evidence that one director has collected.
 #[derive(Clone, Debug, Default)]
 pub struct Monitor {
     listeners: Vec<Listener>,
-    /// One for each listener.
-    paths: Vec<Path>,
+    /// One entry per listener, in the same order.
+    states: Vec<ListenerState>,
     by_address: BTreeMap<(IpAddr, u16), Vec<usize>>,
-    previous: Option<Previous>,
+    previous: Option<PreviousSample>,
 }
 
 impl Monitor {
-    /// Takes what this director forwards now. Evidence about an unchanged service and real server is kept.
+    /// Sets the listeners that this director forwards. Keeps the evidence about unchanged services and real servers.
     pub fn configure(&mut self, now: Mono, listeners: Vec<Listener>) {
-        let old =
-            std::mem::replace(&mut self.listeners, listeners).into_iter().zip(self.paths.drain(..));
+        let old = std::mem::replace(&mut self.listeners, listeners)
+            .into_iter()
+            .zip(self.states.drain(..));
         let mut old: BTreeMap<_, _> =
-            old.map(|(it, path)| ((it.service.name.clone(), it.vip), (it, path))).collect();
+            old.map(|(it, state)| ((it.service.name.clone(), it.vip), (it, state))).collect();
         self.by_address.clear();
         self.previous.take_if(|_| self.listeners.is_empty());
-        for (index, new) in self.listeners.iter().enumerate() {
+        for (index, listener) in self.listeners.iter().enumerate() {
             let kept = old
-                .remove(&(new.service.name.clone(), new.vip))
-                .filter(|(it, _)| it.service == new.service);
-            let mut path = kept.map_or_else(
-                || Path { due: now.after(INTERVAL), ..Path::default() },
-                |(_, path)| path,
+                .remove(&(listener.service.name.clone(), listener.vip))
+                .filter(|(it, _)| it.service == listener.service);
+            let mut state = kept.map_or_else(
+                || ListenerState {
+                    next_probe_at: now.after(PROBE_INTERVAL),
+                    ..ListenerState::default()
+                },
+                |(_, state)| state,
             );
-            let servers: BTreeSet<SocketAddr> = new.servers.iter().map(|it| it.address).collect();
-            path.servers.retain(|address, _| servers.contains(address));
-            if new.probe_address().is_none() {
-                (path.probe, path.failures) = (None, 0);
+            let servers: BTreeSet<SocketAddr> =
+                listener.servers.iter().map(|it| it.address).collect();
+            state.servers.retain(|address, _| servers.contains(address));
+            if listener.probe_address().is_none() {
+                (state.last_probe, state.probe_failures) = (None, 0);
             }
-            self.paths.push(path);
-            self.by_address.entry((new.vip, new.listen_port())).or_default().push(index);
+            self.states.push(state);
+            self.by_address.entry((listener.vip, listener.listen_port())).or_default().push(index);
         }
     }
 
-    /// Other methods take indexes into these.
+    /// Returns the listeners. The `index` parameters of other methods refer to this slice.
     #[must_use]
     pub fn listeners(&self) -> &[Listener] {
         &self.listeners
     }
 
-    /// The listeners to probe now, each with its address.
+    /// Returns the index and address of each listener that is due for a probe.
     #[must_use]
     pub fn due(&self, now: Mono) -> Vec<(usize, SocketAddr)> {
-        let all = self
+        let overdue = self
             .listeners
             .iter()
             .enumerate()
-            .filter(|(index, it)| it.service.probe && self.paths[*index].due <= now);
+            .filter(|(index, it)| it.service.probe && self.states[*index].next_probe_at <= now);
         let mut due: Vec<_> =
-            all.filter_map(|(index, it)| Some((index, it.probe_address()?))).collect();
-        due.sort_by_key(|(index, _)| self.paths[*index].due);
+            overdue.filter_map(|(index, it)| Some((index, it.probe_address()?))).collect();
+        due.sort_by_key(|(index, _)| self.states[*index].next_probe_at);
         due.truncate(BATCH);
         due
     }
 
-    /// Takes the result of a probe; `None`: it was not sent, or shows nothing. A first failure is confirmed soon.
-    pub fn probed(&mut self, now: Mono, index: usize, probe: Option<Probe>) {
-        let path = &mut self.paths[index];
+    /// Records a probe result. `None` stands for a probe that was not sent or was inconclusive. A failure is retried in
+    /// the next batch until it is confirmed.
+    pub fn record_probe(&mut self, now: Mono, index: usize, probe: Option<Probe>) {
+        let state = &mut self.states[index];
         let failed = probe.is_some_and(Probe::has_failed);
-        (path.probe, path.failures) =
-            (probe, if failed { path.failures.saturating_add(1) } else { 0 });
-        path.outweighed &= failed || probe.is_none();
-        path.due = if (1..FALL).contains(&path.failures) { Mono(0) } else { now.after(INTERVAL) };
+        (state.last_probe, state.probe_failures) =
+            (probe, if failed { state.probe_failures.saturating_add(1) } else { 0 });
+        state.is_probe_filtered &= failed || probe.is_none();
+        state.next_probe_at = if (1..FAILURE_THRESHOLD).contains(&state.probe_failures) {
+            Mono(0)
+        } else {
+            now.after(PROBE_INTERVAL)
+        };
         if let Some(Probe { scheduled: Scheduled::To(server), .. }) = probe {
-            path.servers.entry(server).or_default().answered_probe = !failed;
+            state.servers.entry(server).or_default().answered_probe = !failed;
         }
     }
 
-    /// Compares a sample, without the probes' entries, with the last one.
+    /// Updates the evidence by comparing `sample` with the previous one. The sample must not contain entries of probes.
     pub fn observe(&mut self, now: Mono, sample: Sample) {
         let mut stuck = BTreeSet::new();
-        let Some(Previous { sample: before, counted, missing }) = self.previous.take() else {
-            self.previous = Some(Previous { sample, ..Previous::default() });
+        let Some(PreviousSample { sample: previous, counted, missing }) = self.previous.take()
+        else {
+            self.previous = Some(PreviousSample { sample, ..PreviousSample::default() });
             return;
         };
         let (mut answered, mut half_open) = (BTreeSet::new(), Vec::new());
-        let overlap = sample.overlap(&before);
+        let overlap = sample.overlap_end(&previous);
         for (key, entry) in &sample.entries {
-            let old = before.entries.get(key);
-            let Some((index, server)) = self.owner(key.1, entry.destination) else { continue };
-            let known = self.paths[index].servers.entry(server).or_default();
+            let old = previous.entries.get(key);
+            let Some((index, server)) = self.find_listener_and_server(key.1, entry.destination)
+            else {
+                continue;
+            };
+            let stats = self.states[index].servers.entry(server).or_default();
             if entry.is_half_open() {
                 if old.is_some_and(Entry::is_half_open)
                     && stuck.insert(*key)
                     && !counted.contains(key)
                 {
-                    let earlier = if now.since(known.stuck.1) < MEMORY { known.stuck.0 } else { 0 };
-                    known.stuck = (earlier.saturating_add(1), now);
+                    let previous_count =
+                        if now.since(stats.stuck.1) < EVIDENCE_TTL { stats.stuck.0 } else { 0 };
+                    stats.stuck = (previous_count.saturating_add(1), now);
                 }
                 half_open.push(((index, server), *key));
                 continue;
@@ -232,83 +247,93 @@ impl Monitor {
                 entry.state == "ESTABLISHED" && old.is_some_and(|it| entry.expires >= it.expires);
             // A reset may be a NAT server's refusal.
             if in_use || (is_new && entry.state != "CLOSE") {
-                known.served = Some(now);
-                self.paths[index].outweighed |= self.paths[index].failures > 0;
+                stats.last_served_at = Some(now);
+                self.states[index].is_probe_filtered |= self.states[index].probe_failures > 0;
             }
         }
         for (index, server) in &answered {
-            self.paths[*index].servers.entry(*server).or_default().stuck.0 = 0;
+            self.states[*index].servers.entry(*server).or_default().stuck.0 = 0;
         }
-        // These may be older than the success, so they never count.
+        // These half-open connections may predate the success, so they never count as stuck.
         stuck.extend(
             half_open.into_iter().filter(|(owner, _)| answered.contains(owner)).map(|(_, key)| key),
         );
-        let completed = before.entries.into_iter().filter(|(_, entry)| !entry.is_half_open());
+        let completed = previous.entries.into_iter().filter(|(_, entry)| !entry.is_half_open());
         let missing =
             completed.map(|(key, _)| key).filter(|key| !sample.entries.contains_key(key)).collect();
-        self.previous = Some(Previous { sample, counted: stuck, missing });
+        self.previous = Some(PreviousSample { sample, counted: stuck, missing });
     }
 
-    fn owner(&self, at: SocketAddr, destination: SocketAddr) -> Option<(usize, SocketAddr)> {
-        let candidates = [at.port(), 0]
+    fn find_listener_and_server(
+        &self,
+        virtual_address: SocketAddr,
+        destination: SocketAddr,
+    ) -> Option<(usize, SocketAddr)> {
+        let candidates = [virtual_address.port(), 0]
             .into_iter()
-            .filter_map(|port| self.by_address.get(&(at.ip(), port)))
+            .filter_map(|port| self.by_address.get(&(virtual_address.ip(), port)))
             .flatten();
-        let mut matching = candidates.filter(|index| self.listeners[**index].matches(at.port()));
+        let mut matching =
+            candidates.filter(|index| self.listeners[**index].matches(virtual_address.port()));
         matching
             .find_map(|&index| Some((index, self.listeners[index].server(destination)?.address)))
     }
 
-    /// How the new connections to that real server fare.
+    /// Returns whether new client connections to `server` complete.
     #[must_use]
     pub fn clients(&self, now: Mono, index: usize, server: SocketAddr) -> Clients {
-        let path = &self.paths[index];
-        let Connections { stuck, served, .. } =
-            path.servers.get(&server).copied().unwrap_or_default();
+        let state = &self.states[index];
+        let ServerStats { stuck, last_served_at, .. } =
+            state.servers.get(&server).copied().unwrap_or_default();
         if self.listeners[index].service.passive_check
-            && stuck.0 >= FALL
-            && now.since(stuck.1) < MEMORY
+            && stuck.0 >= FAILURE_THRESHOLD
+            && now.since(stuck.1) < EVIDENCE_TTL
         {
             Clients::Failing
-        } else if served
-            .is_some_and(|at| now.since(at) < if path.outweighed { MEMORY } else { 2 * TICK })
-        {
+        } else if last_served_at.is_some_and(|served_at| {
+            now.since(served_at) < if state.is_probe_filtered { EVIDENCE_TTL } else { 2 * TICK }
+        }) {
             Clients::Served
         } else {
             Clients::Unknown
         }
     }
 
-    /// The worst that speaks against a listener. `no_listener`: that real server's agent finds no listening socket.
+    /// Returns the worst fault of a listener. `no_listener` returns whether a real server's agent finds no listening
+    /// socket.
     pub fn fault(
         &self,
         now: Mono,
         index: usize,
         no_listener: impl Fn(&Server) -> bool,
     ) -> Option<Fault> {
-        let (listener, path) = (&self.listeners[index], &self.paths[index]);
-        let fault = |clients_fail: bool, what: &str, Diagnosis { hop, cause, fix }| Fault {
+        let (listener, state) = (&self.listeners[index], &self.states[index]);
+        let fault = |clients_fail: bool, symptom: &str, Diagnosis { hop, cause, fix }| Fault {
             clients_fail,
-            message: format!("{what} at hop {}: {cause}", hop.name()),
+            message: format!("{symptom} at hop {}: {cause}", hop.name()),
             fix,
         };
         if listener.stranded {
             return Some(fault(false, "connections stop", listener.without_servers()?));
         }
-        let of_server = |server: &Server| {
-            let (clients, known) =
-                (self.clients(now, index, server.address), path.servers.get(&server.address));
-            let probe = path.probe.filter(
+        let server_fault = |server: &Server| {
+            let (clients, stats) =
+                (self.clients(now, index, server.address), state.servers.get(&server.address));
+            let probe = state.last_probe.filter(
                 |it| !matches!(it.scheduled, Scheduled::To(other) if other != server.address),
             );
             // DNAT rules and proxies in the kernel answer without a socket.
-            let no_listener = known.is_none_or(|it| it.served.is_none() && !it.answered_probe)
+            let no_listener = stats
+                .is_none_or(|it| it.last_served_at.is_none() && !it.answered_probe)
                 && no_listener(server);
-            let (what, probe) = match () {
+            let (symptom, probe) = match () {
                 () if clients == Clients::Failing => {
                     ("new connections do not complete, probably", probe)
                 }
-                () if path.failures >= FALL && !path.outweighed && probe.is_some() => {
+                () if state.probe_failures >= FAILURE_THRESHOLD
+                    && !state.is_probe_filtered
+                    && probe.is_some() =>
+                {
                     ("probes fail, probably", probe)
                 }
                 () if no_listener && listener.service.passive_check => {
@@ -317,8 +342,8 @@ impl Monitor {
                 () => return None,
             };
             let evidence = Evidence { clients, probe, no_listener, ..Evidence::default() };
-            Some(fault(clients == Clients::Failing, what, diagnose(listener, server, evidence)?))
+            Some(fault(clients == Clients::Failing, symptom, diagnose(listener, server, evidence)?))
         };
-        listener.servers.iter().filter_map(of_server).min_by_key(|it| !it.clients_fail)
+        listener.servers.iter().filter_map(server_fault).min_by_key(|it| !it.clients_fail)
     }
 }

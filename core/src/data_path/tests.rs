@@ -6,17 +6,20 @@ use crate::time::Mono;
 
 const DROPPED: Option<Probe> = Some(Probe { reply: Reply::Timeout, scheduled: Scheduled::No });
 
-fn at(last: u8, port: u16) -> SocketAddr {
+fn socket_addr(last: u8, port: u16) -> SocketAddr {
     ([192, 0, 2, last], port).into()
 }
 
-fn listener(port: u16) -> Listener {
-    let server =
-        |last: u8| Server { address: at(last, port), forwarding: Forwarding::Dr, node: None };
+fn listener_on_port(port: u16) -> Listener {
+    let server = |last: u8| Server {
+        address: socket_addr(last, port),
+        forwarding: Forwarding::Dr,
+        node: None,
+    };
     let service = Service::new(&format!("s{port}"), "web", port, "web");
     Listener {
         service,
-        vip: at(100, 0).ip(),
+        vip: socket_addr(100, 0).ip(),
         servers: [1, 2].map(server).into(),
         stranded: false,
         draining: false,
@@ -39,19 +42,24 @@ impl Director {
         director
     }
 
-    /// With new connections, each with its server and state. Returns whether there is a fault, and clients fail.
-    fn tick(&mut self, new: &[(u8, &str)], probe: Option<Probe>) -> Option<bool> {
+    /// Advances one tick with the given new connections (server, TCP state). If there is a fault, returns its
+    /// `clients_fail`.
+    fn tick(&mut self, new_connections: &[(u8, &str)], probe: Option<Probe>) -> Option<bool> {
         self.now = self.now.after(TICK);
         self.table.entries.values_mut().for_each(|entry| entry.expires -= 5);
-        for &(server, state) in new {
+        for &(server, state) in new_connections {
             let position = self.table.entries.len();
-            let client = at(200, position.try_into().ok()?);
-            let entry =
-                Entry { destination: at(server, 80), state: state.into(), expires: 900, position };
-            self.table.entries.insert((client, at(100, 80)), entry);
+            let client = socket_addr(200, position.try_into().ok()?);
+            let entry = Entry {
+                destination: socket_addr(server, 80),
+                state: state.into(),
+                expires: 900,
+                position,
+            };
+            self.table.entries.insert((client, socket_addr(100, 80)), entry);
         }
         self.monitor.observe(self.now, self.table.clone());
-        self.monitor.probed(self.now, 0, probe);
+        self.monitor.record_probe(self.now, 0, probe);
         self.monitor.fault(self.now, 0, |_| false).map(|fault| fault.clients_fail)
     }
 }
@@ -59,8 +67,8 @@ impl Director {
 const STUCK: [(u8, &str); 4] = [(1, "SYN_RECV"), (1, "SYN_RECV"), (1, "SYN_RECV"), (2, "FIN_WAIT")];
 
 #[test]
-fn one_failing_server_is_found_beside_old_connections_and_recovers_with_one_success() {
-    let mut director = Director::new(listener(80));
+fn stuck_connections_cause_fault_and_one_success_clears_it() {
+    let mut director = Director::new(listener_on_port(80));
     director.tick(&[(1, "ESTABLISHED")], None);
     assert_eq!([&STUCK[..], &[]].map(|new| director.tick(new, None)), [None, Some(true)]);
     let repaired = [&STUCK[..], &[(1, "FIN_WAIT")]].concat();
@@ -68,9 +76,9 @@ fn one_failing_server_is_found_beside_old_connections_and_recovers_with_one_succ
 }
 
 #[test]
-fn failures_expire_and_a_single_one_or_a_disabled_check_is_no_fault() {
+fn fault_expires_and_needs_three_failures_and_passive_check() {
     for (count, passive_check, ticks) in [(3, true, 12), (1, true, 0), (3, false, 0)] {
-        let mut listener = listener(80);
+        let mut listener = listener_on_port(80);
         listener.service.passive_check = passive_check;
         let mut director = Director::new(listener);
         director.tick(&STUCK[..count], None);
@@ -79,8 +87,8 @@ fn failures_expire_and_a_single_one_or_a_disabled_check_is_no_fault() {
 }
 
 #[test]
-fn only_clients_that_are_served_after_a_probe_has_failed_outweigh_it() {
-    let mut director = Director::new(listener(80));
+fn only_clients_served_after_probe_failure_suppress_fault() {
+    let mut director = Director::new(listener_on_port(80));
     assert_eq!(
         [&STUCK[3..], &[], &[]].map(|new| director.tick(new, DROPPED)),
         [None, None, Some(false)]
@@ -91,29 +99,32 @@ fn only_clients_that_are_served_after_a_probe_has_failed_outweigh_it() {
         None,
         "it is known to be filtered"
     );
-    director.tick(&[], Some(Probe { reply: Reply::Accepted, scheduled: Scheduled::To(at(1, 80)) }));
+    director.tick(
+        &[],
+        Some(Probe { reply: Reply::Accepted, scheduled: Scheduled::To(socket_addr(1, 80)) }),
+    );
     assert_eq!([DROPPED; 3].map(|probe| director.tick(&[], probe)), [None, None, Some(false)]);
 }
 
 #[test]
-fn old_connections_that_enter_the_sample_of_a_large_table_hide_no_fault() {
+fn old_connections_entering_partial_sample_do_not_hide_fault() {
     for (first, probe, clients_fail) in [(&STUCK[3..], DROPPED, false), (&STUCK[..], None, true)] {
-        let mut director = Director::new(listener(80));
+        let mut director = Director::new(listener_on_port(80));
         director.table.complete = false;
         director.tick(first, probe);
         let faults = [(); 3].map(|()| director.tick(&[(1, "FIN_WAIT")], probe));
         assert_eq!(faults[1..], [Some(clients_fail); 2]);
 
-        // An entry before known ones is a new connection.
+        // An entry that precedes known entries is a new connection.
         director.table.entries.values_mut().for_each(|entry| entry.position += 100);
         assert_eq!(director.tick(&[(1, "FIN_WAIT")], probe), None);
     }
 }
 
 #[test]
-fn an_old_connection_that_one_sample_skips_hides_no_fault() {
+fn old_connection_skipped_by_one_sample_does_not_hide_fault() {
     for (new, probe, clients_fail) in [(&[][..], DROPPED, false), (&STUCK[..3], None, true)] {
-        let mut director = Director::new(listener(80));
+        let mut director = Director::new(listener_on_port(80));
         director.tick(&[(1, "ESTABLISHED")], None);
         director.tick(new, probe);
         director.tick(&[], probe);
@@ -126,8 +137,8 @@ fn an_old_connection_that_one_sample_skips_hides_no_fault() {
 }
 
 #[test]
-fn batches_are_bounded_and_reach_every_service_but_disabled_and_draining_ones() {
-    let mut all: Vec<Listener> = (1..=1000).map(listener).collect();
+fn probe_batches_are_bounded_and_skip_disabled_and_draining_services() {
+    let mut all: Vec<Listener> = (1..=1000).map(listener_on_port).collect();
     all[0].service.probe = false;
     (all[1].service.persistence.timeout, all[1].draining) = (TICK, true);
     let (mut monitor, mut probed) = (Monitor::default(), std::collections::BTreeSet::new());
@@ -135,7 +146,7 @@ fn batches_are_bounded_and_reach_every_service_but_disabled_and_draining_ones() 
     for now in (3..11).map(|tick| Mono(0).after(TICK * tick)) {
         assert_eq!(monitor.due(now).len(), BATCH);
         for (index, _) in monitor.due(now) {
-            monitor.probed(now, index, None);
+            monitor.record_probe(now, index, None);
             probed.insert(index);
         }
     }
@@ -143,19 +154,19 @@ fn batches_are_bounded_and_reach_every_service_but_disabled_and_draining_ones() 
 }
 
 #[test]
-fn a_probe_that_ipvs_sends_back_to_the_prober_shows_nothing() {
-    let mut director = Director::new(listener(80));
+fn probe_scheduled_to_the_prober_is_inconclusive() {
+    let mut director = Director::new(listener_on_port(80));
     director.tick(&[(1, "CLOSE")], None);
     director.table.complete = false;
     let probe = |port: u16, prober: u8| {
         let probe = director.table.probe(
-            &listener(80),
-            at(200, port),
+            &listener_on_port(80),
+            socket_addr(200, port),
             Reply::Timeout,
-            &[at(prober, 0).ip()],
+            &[socket_addr(prober, 0).ip()],
         );
         probe.map(|it| it.scheduled)
     };
-    assert_eq!([probe(0, 1), probe(0, 2)], [None, Some(Scheduled::To(at(1, 80)))]);
+    assert_eq!([probe(0, 1), probe(0, 2)], [None, Some(Scheduled::To(socket_addr(1, 80)))]);
     assert_eq!([probe(9, 2), probe(9, 3)], [None, Some(Scheduled::Unknown)]);
 }

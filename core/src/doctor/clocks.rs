@@ -1,57 +1,59 @@
-//! Clocks, and what changes by itself.
+//! Doctor checks for clock offsets and drift of kernel state.
 
 use std::time::Duration;
 
 use super::finding::{Check, Finding};
 
-/// Logs of two machines cannot be read side by side from here on, long before certificates and tokens are refused.
-const APART: i64 = 2000;
-/// What was changed longer ago is history.
-const RECENT: Duration = Duration::from_secs(600);
+/// Clock offset in milliseconds at which logs become hard to correlate. Certificates and tokens tolerate much more.
+const OFFSET_THRESHOLD_MS: i64 = 2000;
+/// Drift older than this is not reported.
+const MAX_DRIFT_AGE: Duration = Duration::from_secs(600);
 
-/// How far another member's clock is from this one.
+/// The offset of another member's clock from this machine's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offset {
-    /// The member's name.
     pub member: String,
-    /// Milliseconds by which its clock is ahead.
+    /// Milliseconds by which the member's clock is ahead. Negative if it is behind.
     pub ahead: i64,
 }
 
-/// The last change that others made to what is lvsmesh's in this kernel.
+/// Changes that other programs made to kernel state that lvsmesh manages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drift {
-    /// How many there were since the agent started.
+    /// Number of changes since the agent started.
     pub count: u64,
-    /// What was changed.
+    /// A description of the last change.
     pub last: String,
-    /// How long ago.
+    /// Time since the last change.
     pub ago: Duration,
 }
 
-/// A clock is wrong if it differs from most of the others.
-pub(super) fn judge_clock(clocks: &[Offset]) -> Option<Finding> {
-    let apart: Vec<&Offset> =
-        clocks.iter().filter(|clock| clock.ahead.unsigned_abs() >= APART.unsigned_abs()).collect();
-    if apart.is_empty() || apart.len() * 2 <= clocks.len() {
+/// Warns if this machine's clock differs from most other members' clocks.
+pub(super) fn check_clock(clocks: &[Offset]) -> Option<Finding> {
+    let skewed: Vec<&Offset> = clocks
+        .iter()
+        .filter(|clock| clock.ahead.unsigned_abs() >= OFFSET_THRESHOLD_MS.unsigned_abs())
+        .collect();
+    if skewed.is_empty() || skewed.len() * 2 <= clocks.len() {
         return None;
     }
-    let told = apart.iter().map(|Offset { member, ahead }| {
-        let way = if *ahead < 0 { "ahead of" } else { "behind" };
-        format!("{} s {way} {member}'s", ahead.unsigned_abs() / 1000)
+    let descriptions = skewed.iter().map(|Offset { member, ahead }| {
+        let direction = if *ahead < 0 { "ahead of" } else { "behind" };
+        format!("{} s {direction} {member}'s", ahead.unsigned_abs() / 1000)
     });
-    let what = format!("this machine's clock is {}", told.collect::<Vec<_>>().join(", "));
+    let problem =
+        format!("this machine's clock is {}", descriptions.collect::<Vec<_>>().join(", "));
     let remedy = "synchronize it with chrony or systemd-timesyncd: with a wrong clock, valid certificates and tokens may be rejected, or expired ones accepted";
-    Some(Finding::warning(Check::Clock, what, remedy))
+    Some(Finding::warning(Check::Clock, problem, remedy))
 }
 
 impl Drift {
-    pub(super) fn judge(&self) -> Option<Finding> {
+    pub(super) fn to_finding(&self) -> Option<Finding> {
         let Self { count, last, ago } = self;
-        let what = format!(
+        let problem = format!(
             "another program keeps changing lvsmesh's kernel state: {count} times since the agent started, last: {last}"
         );
         let remedy = "the agent reverts each change; find the program or script that makes them, and stop it";
-        (*ago < RECENT).then(|| Finding::warning(Check::Drift, what, remedy))
+        (*ago < MAX_DRIFT_AGE).then(|| Finding::warning(Check::Drift, problem, remedy))
     }
 }

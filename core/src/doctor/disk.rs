@@ -1,71 +1,71 @@
-//! Where the agent keeps its data.
+//! Doctor checks for the disk that holds the agent's data.
 
 use std::time::Duration;
 
 use super::finding::{Check, Finding};
 
-/// What to do about a `run_dir` on a disk.
+/// The remedy for a `run_dir` that is not on a tmpfs.
 pub const RUN_DIR: &str = "set `run_dir` in agent.toml to a directory below /run";
 
 const MIB: u64 = 1 << 20;
-/// A document with its history may take this much, and is written anew beside the old one.
-const LEAST: u64 = 128 * MIB;
-/// Others fill the disk as well, most often with logs, and at night.
-const ENOUGH: u64 = 512 * MIB;
-/// A change waits for the disks of a majority; so does an election.
-const SLOW: Duration = Duration::from_millis(100);
+/// Less free space is a fault. A document with its history may need this much, and is rewritten next to the old copy.
+const MIN_FREE_BYTES: u64 = 128 * MIB;
+/// Less free space is a warning, because other programs also fill the disk, usually with logs.
+const RECOMMENDED_FREE_BYTES: u64 = 512 * MIB;
+/// Fsync latency that causes a warning. Every change and every election waits for the disks of a majority.
+const SLOW_FSYNC_THRESHOLD: Duration = Duration::from_millis(100);
 
-/// What was read and tried there. `None`: not known.
+/// Measurements of the disk that holds `data_dir`. A field is `None` if it is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// `data_dir`, or the nearest directory above it that there is.
+    /// `data_dir`, or its nearest existing ancestor.
     pub path: String,
-    /// Why nothing can be written there.
+    /// The error from a failed test write.
     pub refusal: Option<String>,
     /// Free bytes.
     pub free: Option<u64>,
-    /// How long a small write usually takes until it is safe.
+    /// The typical time to write and fsync a small amount of data.
     pub fsync: Option<Duration>,
-    /// `run_dir`, if that is on a disk.
+    /// The path of `run_dir`, if it is on a disk instead of a tmpfs.
     pub run_dir: Option<String>,
 }
 
-/// What is wrong with a `run_dir` that is on a disk.
+/// Returns the warning for a `run_dir` that is not on a tmpfs.
 #[must_use]
 pub fn run_dir_on_disk(run_dir: &str) -> Finding {
-    let what = format!(
+    let problem = format!(
         "run_dir {run_dir} is not on a tmpfs: the lease thread writes there at every renewal, so a busy disk can cause a failover"
     );
-    Finding::warning(Check::RunDir, what, RUN_DIR)
+    Finding::warning(Check::RunDir, problem, RUN_DIR)
 }
 
 impl Disk {
-    pub(super) fn judge(&self) -> Vec<Finding> {
+    pub(super) fn findings(&self) -> Vec<Finding> {
         let path = &self.path;
         let mut findings = Vec::new();
         if let Some(reason) = &self.refusal {
-            let what = format!("cannot write to {path}: {reason}");
+            let problem = format!("cannot write to {path}: {reason}");
             let remedy = "the agent stores its identity and the Raft log there: free space, fix the permissions, or set another `data_dir` in agent.toml";
-            findings.push(Finding::fault(Check::Space, what, remedy));
+            findings.push(Finding::fault(Check::Space, problem, remedy));
         }
-        if let Some(free) = self.free.filter(|free| *free < ENOUGH) {
-            let what = format!("only {} MiB are free at {path}", free / MIB);
+        if let Some(free) = self.free.filter(|free| *free < RECOMMENDED_FREE_BYTES) {
+            let problem = format!("only {} MiB are free at {path}", free / MIB);
             let remedy = format!(
                 "free at least {} MiB: on a full disk the Raft log has only its preallocated space, and large changes fail",
-                ENOUGH / MIB
+                RECOMMENDED_FREE_BYTES / MIB
             );
-            findings.push(match free < LEAST {
-                true => Finding::fault(Check::Space, what, remedy),
-                false => Finding::warning(Check::Space, what, remedy),
+            findings.push(match free < MIN_FREE_BYTES {
+                true => Finding::fault(Check::Space, problem, remedy),
+                false => Finding::warning(Check::Space, problem, remedy),
             });
         }
-        if let Some(fsync) = self.fsync.filter(|fsync| *fsync >= SLOW) {
-            let what = format!(
+        if let Some(fsync) = self.fsync.filter(|fsync| *fsync >= SLOW_FSYNC_THRESHOLD) {
+            let problem = format!(
                 "fsync on the disk of {path} takes {} ms, and every change to the fleet waits for it",
                 fsync.as_millis()
             );
             let remedy = "move `data_dir` to a faster or less busy disk";
-            findings.push(Finding::warning(Check::Fsync, what, remedy));
+            findings.push(Finding::warning(Check::Fsync, problem, remedy));
         }
         findings.extend(self.run_dir.as_deref().map(run_dir_on_disk));
         findings

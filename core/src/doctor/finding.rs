@@ -1,18 +1,18 @@
-//! What is found, and under which name.
+//! Doctor findings, their severity, and the names of the checks.
 
 use std::fmt;
 
-/// How much it matters.
+/// The severity of a finding, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// It keeps lvsmesh from working.
+    /// The problem stops lvsmesh from working.
     Fault,
-    /// It will hurt later, or in some cases.
+    /// The problem may cause trouble later or in some situations.
     Warning,
 }
 
 impl Severity {
-    /// `fault`, `warning`.
+    /// Returns the name used in output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -24,17 +24,16 @@ impl Severity {
 
 macro_rules! checks {
     ($($(#[$about:meta])* $check:ident $name:literal,)*) => {
-        /// What is looked at. The names are for scripts, and stay.
+        /// The doctor check that produced a finding.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Check {
             $($(#[$about])* $check,)*
         }
 
         impl Check {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$check),*];
 
-            /// Its name.
+            /// Returns the stable name, which scripts may rely on.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -46,59 +45,58 @@ macro_rules! checks {
 }
 
 checks! {
-    /// A node does not answer.
+    /// A node does not respond.
     Unreachable "unreachable",
-    /// Its version cannot examine itself.
+    /// A node's version is too old to run the doctor.
     Outdated "outdated",
     /// Whether the machine is a node of the fleet.
     Membership "membership",
-    /// `agent.toml`, or what the agent keeps of the fleet.
+    /// `agent.toml`, or the fleet data that the agent has stored.
     Configuration "configuration",
-    /// The node's certificate.
     Certificate "certificate",
     /// The Raft log.
     Log "log",
     /// Whether the replicated state equals that of other nodes.
     State "state",
-    /// What the process may do.
+    /// The process's Linux capabilities.
     Capabilities "capabilities",
-    /// Modules of the kernel.
+    /// Kernel modules.
     Module "module",
-    /// Addresses and ports to listen at.
+    /// Listen addresses and ports.
     Port "port",
     /// Interfaces of VIP groups.
     Interface "interface",
-    /// What the kernel refuses the agent.
+    /// Operations of the agent that the kernel rejects.
     Kernel "kernel",
-    /// VIPs where lvsmesh has not put them.
+    /// VIPs that another program has configured.
     Vip "vip",
-    /// Another program that takes part in VRRP on this machine.
+    /// Another program that runs VRRP on this machine.
     Vrrp "vrrp",
     /// Another router that uses a VRID of the fleet.
     Vrid "vrid",
-    /// The filter in the packet path.
+    /// The eBPF egress filter.
     Gate "gate",
-    /// Files that set sysctls otherwise.
+    /// Sysctl files that conflict with lvsmesh's settings.
     Sysctl "sysctl",
-    /// Others that change what is lvsmesh's.
+    /// Other programs that change kernel state that lvsmesh manages.
     Drift "drift",
     /// Reverse-path filtering.
     RpFilter "rp-filter",
-    /// Room for tunnels' headers.
+    /// Whether the MTU leaves room for tunnel headers.
     Mtu "mtu",
     /// Whether a director can forward to the real servers.
     Forwarding "forwarding",
-    /// Clocks of members.
+    /// Clock offsets between members.
     Clock "clock",
     /// Free space for the agent's data.
     Space "space",
-    /// How long the disk takes.
+    /// The disk's fsync latency.
     Fsync "fsync",
-    /// Where `run_dir` is.
+    /// Whether `run_dir` is on a tmpfs.
     RunDir "run-dir",
     /// The limit of open files.
     OpenFiles "open-files",
-    /// Whether the lease comes before other programs.
+    /// Whether the lease thread has scheduling priority over other programs.
     Priority "priority",
     /// The failure of one node would take the VIPs down.
     Redundancy "redundancy",
@@ -108,30 +106,28 @@ checks! {
     Tracking "tracking",
 }
 
-/// One thing that is wrong.
+/// One problem that the doctor found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What was looked at.
     pub check: Check,
-    /// How much it matters.
     pub severity: Severity,
-    /// What is wrong, with its values.
+    /// A description of the problem, with the observed values.
     pub what: String,
-    /// What to do.
+    /// How to fix the problem. May be empty.
     pub remedy: String,
 }
 
 impl Finding {
-    /// What keeps lvsmesh from working.
+    /// Creates a finding for a problem that stops lvsmesh from working.
     #[must_use]
-    pub fn fault(check: Check, what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { check, severity: Severity::Fault, what: what.into(), remedy: remedy.into() }
+    pub fn fault(check: Check, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { check, severity: Severity::Fault, what: problem.into(), remedy: remedy.into() }
     }
 
-    /// What will hurt later.
+    /// Creates a finding for a problem that may cause trouble later.
     #[must_use]
-    pub fn warning(check: Check, what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { severity: Severity::Warning, ..Self::fault(check, what, remedy) }
+    pub fn warning(check: Check, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { severity: Severity::Warning, ..Self::fault(check, problem, remedy) }
     }
 }
 

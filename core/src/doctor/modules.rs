@@ -1,4 +1,4 @@
-//! Modules of the kernel: which ones a machine needs, and where they come from.
+//! Doctor checks for the kernel modules that a machine needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,23 +6,23 @@ use super::finding::{Check, Finding};
 use super::node_roles::Purpose;
 use crate::plan::forwarding::TunnelKind;
 
-/// IPVS itself.
+/// The name of the IPVS module.
 pub const IPVS: &str = "ip_vs";
-/// What the gate hangs on.
+/// The modules that the eBPF egress filter needs.
 pub const GATE: [&str; 2] = ["sch_ingress", "cls_bpf"];
 
 /// Whether this kernel has a module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Presence {
-    /// It is loaded or built in.
+    /// The module is loaded or built in.
     There,
-    /// It is on the disk, and is loaded when it is first needed.
+    /// The module is installed, and the kernel loads it on first use.
     Loadable,
-    /// It is not there.
+    /// The module is not installed.
     Missing,
 }
 
-/// The module of a kind of tunnel.
+/// Returns the module that implements a kind of tunnel.
 #[must_use]
 pub const fn of_tunnel(kind: TunnelKind) -> &'static str {
     match kind {
@@ -34,8 +34,8 @@ pub const fn of_tunnel(kind: TunnelKind) -> &'static str {
     }
 }
 
-/// The kernel's option that gives it a module.
-fn option(module: &str) -> String {
+/// Returns the kernel configuration option that builds `module`.
+fn kconfig_option(module: &str) -> String {
     let name = match module {
         "ip_vs_pe_sip" => "IP_VS_PE_SIP",
         "ipip" => "NET_IPIP",
@@ -52,21 +52,21 @@ fn option(module: &str) -> String {
     format!("CONFIG_{name}")
 }
 
-/// What gives a kernel that module.
+/// Returns instructions for making `module` available.
 #[must_use]
 pub fn remedy(module: &str) -> String {
     format!(
         "load it with `modprobe {module}`; a kernel without it needs {} (Debian: install linux-image-amd64 and boot it), and a container needs it loaded on its host",
-        option(module)
+        kconfig_option(module)
     )
 }
 
-/// Modules without which a machine cannot do its part.
+/// Returns the modules that a machine needs for its roles.
 #[must_use]
 pub fn needed(purpose: &Purpose) -> BTreeSet<String> {
     let mut needed = BTreeSet::new();
     let Some(plan) = &purpose.plan else {
-        needed.extend(purpose.directs().then(|| IPVS.to_owned()));
+        needed.extend(purpose.is_director().then(|| IPVS.to_owned()));
         return needed;
     };
     for service in plan.table.values() {
@@ -85,19 +85,19 @@ pub fn needed(purpose: &Purpose) -> BTreeSet<String> {
     needed
 }
 
-pub(super) fn judge(modules: &BTreeMap<String, Presence>) -> Vec<Finding> {
+pub(super) fn check_modules(modules: &BTreeMap<String, Presence>) -> Vec<Finding> {
     let missing = modules.iter().filter(|(_, presence)| **presence == Presence::Missing);
     let finding = |(module, _): (&String, &Presence)| {
-        let what = format!("this kernel has no module {module}");
+        let problem = format!("this kernel has no module {module}");
         match GATE.contains(&module.as_str()) {
             true => Finding::warning(
                 Check::Gate,
                 format!(
-                    "{what}, so the kernel cannot block VIP announcements from a hung holder whose lease has expired"
+                    "{problem}, so the kernel cannot block VIP announcements from a hung holder whose lease has expired"
                 ),
                 remedy(module),
             ),
-            false => Finding::fault(Check::Module, what, remedy(module)),
+            false => Finding::fault(Check::Module, problem, remedy(module)),
         }
     };
     missing.map(finding).collect()

@@ -1,4 +1,4 @@
-//! Interfaces, and others that answer for the VIPs.
+//! Doctor checks for interfaces, `rp_filter`, tunnel MTUs, and other programs or routers that claim the VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,99 +8,95 @@ use super::node_roles::Purpose;
 use crate::plan::forwarding::{Tunnel, TunnelKind};
 use crate::plan::{Address, LOOPBACK, ServiceKey};
 
-/// What most clients' networks carry.
-const USUAL: u32 = 1500;
-/// IPv4 and TCP headers of a segment.
-const HEADERS: u32 = 40;
+/// The MTU of most client networks.
+const TYPICAL_CLIENT_MTU: u32 = 1500;
+/// Size in bytes of the IPv4 and TCP headers.
+const TCP_IPV4_HEADER_LEN: u32 = 40;
 
-/// A network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Interface {
-    /// Its name.
     pub name: String,
-    /// It is up and has its carrier.
+    /// Whether the interface is up and has a carrier.
     pub usable: bool,
-    /// Its kernel answers ARP for the addresses on it.
+    /// Whether the kernel answers ARP for the addresses on this interface.
     pub answers: bool,
-    /// Bytes of its longest packet.
     pub mtu: u32,
-    /// A route through a gateway leaves by it.
+    /// Whether a route through a gateway uses this interface.
     pub leads_on: bool,
-    /// The default route leaves by it; with the longest packet that the route has clients send, if it says that (`advmss`).
+    /// `Some` if the default route uses this interface. The inner value is the largest packet that the route's `advmss`
+    /// lets clients send, if it is set.
     pub default_route: Option<Option<u32>>,
 }
 
-/// A program on this machine that takes part in VRRP.
+/// Another program that runs VRRP on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
-    /// Its name and process, if they are known.
+    /// The program's name and PID, if known.
     pub who: Option<(String, u32)>,
 }
 
 /// A router outside the fleet that uses the VRID of a VIP group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
-    /// The VIP group.
+    /// The name of the VIP group.
     pub group: String,
-    /// Its VRID.
     pub vrid: u8,
-    /// The group's interface.
     pub interface: String,
-    /// The router.
+    /// The router's address.
     pub source: IpAddr,
-    /// Its priority.
+    /// The router's VRRP priority.
     pub priority: u8,
-    /// In what its adverts differ from the group's.
+    /// How the router's adverts differ from the group's settings, if they do.
     pub misfit: Option<String>,
 }
 
-/// Another program on this machine has a VIP.
+/// Returns the message for a VIP that another program on this machine has configured.
 #[must_use]
-pub fn lodged(vip: IpAddr, interface: &str) -> String {
+pub fn vip_conflict_message(vip: IpAddr, interface: &str) -> String {
     format!("another program on this machine has {vip} on {interface}")
 }
 
 impl Program {
-    pub(super) fn judge(&self) -> Finding {
-        let (name, who) = match &self.who {
+    pub(super) fn to_finding(&self) -> Finding {
+        let (name, program) = match &self.who {
             Some((name, pid)) => (name.as_str(), format!("{name} (process {pid})")),
             None => ("keepalived", "another program".to_owned()),
         };
-        let what = format!(
-            "{who} runs VRRP on this machine; it and lvs-agent cannot receive each other's adverts, so both may claim the same VIP"
+        let problem = format!(
+            "{program} runs VRRP on this machine; it and lvs-agent cannot receive each other's adverts, so both may claim the same VIP"
         );
         let remedy = format!(
             "disable it with `systemctl disable --now {name}`; to take over its VIPs first, see docs/migrate.md"
         );
-        Finding::warning(Check::Vrrp, what, remedy)
+        Finding::warning(Check::Vrrp, problem, remedy)
     }
 }
 
 impl Foreign {
-    pub(super) fn judge(&self) -> Finding {
-        let Self { group, vrid, interface, source, priority, misfit } = self;
-        let what = format!(
+    pub(super) fn to_finding(&self) -> Finding {
+        let Self { group, vrid, interface, source, priority, misfit: mismatch } = self;
+        let problem = format!(
             "{source}, which is not a fleet member, uses VRID {vrid} of vips/{group} on {interface}, with priority {priority}"
         );
-        match misfit {
-            Some(misfit) => Finding::warning(
+        match mismatch {
+            Some(mismatch) => Finding::warning(
                 Check::Vrid,
-                format!("{what} and different settings: {misfit}"),
+                format!("{problem} and different settings: {mismatch}"),
                 format!(
                     "if that router belongs to another cluster, change `vrrp.vrid` of vips/{group}; if the fleet is to replace that router, use the same VRRP settings"
                 ),
             ),
             None => Finding::warning(
                 Check::Vrid,
-                what,
+                problem,
                 format!("take over its VIPs with `lvsctl vip take {group}`, then stop it"),
             ),
         }
     }
 }
 
-/// Interfaces that VIP groups lack, and VIPs where lvsmesh has not put them.
-pub(super) fn judge_vips(
+/// Finds missing or down interfaces of VIP groups, and VIPs that another program has configured.
+pub(super) fn check_vips(
     interfaces: &[Interface],
     addresses: &BTreeSet<Address>,
     purpose: &Purpose,
@@ -123,26 +119,26 @@ pub(super) fn judge_vips(
             )),
         }
     }
-    let directors = plan.vips.iter().flat_map(|vip| &vip.addresses);
-    let vips: BTreeSet<&IpAddr> = directors.chain(&plan.real_server.addresses).collect();
-    for found in addresses {
-        let Address { interface, address, prefix, marked } = found;
-        let answers = interfaces.iter().any(|link| link.name == *interface && link.answers);
-        let ours = *marked || purpose.held.contains(address);
-        if !vips.contains(address) || interface == LOOPBACK || ours || !answers {
+    let director_vips = plan.vips.iter().flat_map(|vip| &vip.addresses);
+    let vips: BTreeSet<&IpAddr> = director_vips.chain(&plan.real_server.addresses).collect();
+    for entry in addresses {
+        let Address { interface, address, prefix, marked } = entry;
+        let answers_arp = interfaces.iter().any(|link| link.name == *interface && link.answers);
+        let is_managed = *marked || purpose.held.contains(address);
+        if !vips.contains(address) || interface == LOOPBACK || is_managed || !answers_arp {
             continue;
         }
         findings.push(Finding::fault(
             Check::Vip,
-            format!("{}, so this machine answers ARP or NDP for that VIP even when it is not the holder", lodged(*address, interface)),
+            format!("{}, so this machine answers ARP or NDP for that VIP even when it is not the holder", vip_conflict_message(*address, interface)),
             format!("stop that program, or run `ip address del {address}/{prefix} dev {interface}` and remove the address from the network configuration"),
         ));
     }
     findings
 }
 
-/// Strict reverse-path filtering drops clients whose way back is another interface.
-pub(super) fn judge_filters(
+/// Finds strict reverse-path filtering, which drops clients whose return route uses another interface.
+pub(super) fn check_rp_filter(
     interfaces: &[Interface],
     addresses: &BTreeSet<Address>,
     filters: &BTreeMap<String, i64>,
@@ -159,26 +155,30 @@ pub(super) fn judge_filters(
         .chain(plan.director.marks.iter().flat_map(|rule| &rule.addresses))
         .filter(|address| address.is_ipv4())
         .collect();
-    // By which interfaces clients' packets come: to a director where the VIP is, to a real server from the director.
-    let serves = plan.vips.iter().filter(|vip| vip.addresses.iter().any(|a| served.contains(a)));
-    let mut entrances: BTreeSet<&str> = serves.map(|vip| vip.interface.as_str()).collect();
-    entrances.extend(purpose.uplinks.iter().map(String::as_str));
+    // Client packets arrive on the VIP's interface on a director, and on the interface that faces the director on a
+    // real server.
+    let served_groups =
+        plan.vips.iter().filter(|vip| vip.addresses.iter().any(|a| served.contains(a)));
+    let mut ingress_interfaces: BTreeSet<&str> =
+        served_groups.map(|vip| vip.interface.as_str()).collect();
+    ingress_interfaces.extend(purpose.uplinks.iter().map(String::as_str));
     if plan.real_server.addresses.iter().any(IpAddr::is_ipv4) {
-        let own = addresses.iter().filter(|found| purpose.addresses.contains(&found.address));
-        entrances.extend(own.map(|found| found.interface.as_str()));
+        let own_addresses =
+            addresses.iter().filter(|entry| purpose.addresses.contains(&entry.address));
+        ingress_interfaces.extend(own_addresses.map(|entry| entry.interface.as_str()));
     }
-    let filter = |name: &str| filters.get(name).copied().unwrap_or_default();
-    let elsewhere = interfaces.iter().find(|link| link.default_route.is_some());
+    let rp_filter_of = |name: &str| filters.get(name).copied().unwrap_or_default();
+    let default_link = interfaces.iter().find(|link| link.default_route.is_some());
     let finding = |link: &Interface| {
         let name = &link.name;
-        let out = &elsewhere?.name;
-        // The kernel takes the higher one, and 2 is the looser.
-        let strict = filter("all").max(filter(name)) == 1;
-        let drops = strict && entrances.contains(name.as_str()) && !link.leads_on;
+        let default_name = &default_link?.name;
+        // The kernel uses the higher of the two values, and 2 is loose mode.
+        let strict = rp_filter_of("all").max(rp_filter_of(name)) == 1;
+        let drops = strict && ingress_interfaces.contains(name.as_str()) && !link.leads_on;
         drops.then(|| {
             Finding::warning(
                 Check::RpFilter,
-                format!("`rp_filter` is 1 and the default route uses {out}, so the kernel drops packets that clients in other networks send via {name}"),
+                format!("`rp_filter` is 1 and the default route uses {default_name}, so the kernel drops packets that clients in other networks send via {name}"),
                 format!("run `sysctl -w net.ipv4.conf.{name}.rp_filter=2`, and persist it in /etc/sysctl.d"),
             )
         })
@@ -186,43 +186,45 @@ pub(super) fn judge_filters(
     interfaces.iter().filter_map(finding).collect()
 }
 
-/// Clients' packets grow in tunnels, and have to fit all the same.
-pub(super) fn judge_tunnels(
+/// Finds tunnels whose encapsulated client packets would exceed the interface's MTU.
+pub(super) fn check_tunnel_mtu(
     interfaces: &[Interface],
     addresses: &BTreeSet<Address>,
     purpose: &Purpose,
 ) -> Vec<Finding> {
     let Some(plan) = &purpose.plan else { return vec![] };
     let paths = &plan.real_server.paths;
-    // UDP and GUE.
-    let gue = if paths.ports.is_empty() { 0 } else { 12 };
+    // The UDP and GUE headers.
+    let gue_overhead = if paths.ports.is_empty() { 0 } else { 12 };
     let finding = |tunnel: &Tunnel| {
-        let on = addresses.iter().find(|found| found.address == tunnel.local)?;
-        let link = interfaces.iter().find(|link| link.name == on.interface)?;
-        let (out, announced) = interfaces.iter().find_map(|out| Some((out, out.default_route?)))?;
-        let longest = announced.unwrap_or(out.mtu).min(USUAL);
-        let headers = gue + overhead(tunnel);
-        // IPv6 routes do not show what they announce.
-        if !tunnel.ipv4 || longest + headers <= link.mtu {
+        let local_address = addresses.iter().find(|entry| entry.address == tunnel.local)?;
+        let link = interfaces.iter().find(|link| link.name == local_address.interface)?;
+        let (default_link, advertised_len) = interfaces
+            .iter()
+            .find_map(|default_link| Some((default_link, default_link.default_route?)))?;
+        let max_packet_len = advertised_len.unwrap_or(default_link.mtu).min(TYPICAL_CLIENT_MTU);
+        let headers = gue_overhead + overhead(tunnel);
+        // IPv6 routes do not expose their `advmss`.
+        if !tunnel.ipv4 || max_packet_len + headers <= link.mtu {
             return None;
         }
-        let (name, mtu, needed) = (&link.name, link.mtu, longest + headers);
-        let segment = mtu.saturating_sub(headers + HEADERS);
+        let (name, mtu, needed) = (&link.name, link.mtu, max_packet_len + headers);
+        let mss = mtu.saturating_sub(headers + TCP_IPV4_HEADER_LEN);
         Some(Finding::warning(
             Check::Mtu,
             format!(
-                "client packets of {longest} bytes grow to {needed} in the tunnel ({}), but the MTU of {name} is {mtu}: uploads hang where ICMP is filtered",
+                "client packets of {max_packet_len} bytes grow to {needed} in the tunnel ({}), but the MTU of {name} is {mtu}: uploads hang where ICMP is filtered",
                 tunnel.kind.name()
             ),
             format!(
-                "raise the MTU between the directors and this machine to {needed}, or lower the MSS: `ip route change default ... advmss {segment}`"
+                "raise the MTU between the directors and this machine to {needed}, or lower the MSS: `ip route change default ... advmss {mss}`"
             ),
         ))
     };
     paths.tunnels.values().filter_map(finding).collect()
 }
 
-/// Bytes of a tunnel's outer headers.
+/// Returns the size in bytes of a tunnel's outer headers.
 const fn overhead(tunnel: &Tunnel) -> u32 {
     let gre = if tunnel.checksum { 8 } else { 4 };
     match tunnel.kind {
@@ -232,3 +234,6 @@ const fn overhead(tunnel: &Tunnel) -> u32 {
         TunnelKind::Ip6gre => 40 + gre,
     }
 }
+
+#[doc(hidden)]
+pub use vip_conflict_message as lodged;

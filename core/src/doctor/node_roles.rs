@@ -1,4 +1,4 @@
-//! What a machine is for.
+//! The roles and desired state that the doctor checks a machine against.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,40 +6,38 @@ use std::net::IpAddr;
 use crate::model::Role;
 use crate::plan::{NodePlan, Sysctl, Want, arp_sysctls};
 
-/// What a machine is for.
+/// A machine's roles in the fleet and its desired kernel state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Purpose {
-    /// What it does.
     pub roles: BTreeSet<Role>,
-    /// The addresses by which pools name it as a real server.
+    /// The addresses under which pools list the machine as a real server.
     pub addresses: Vec<IpAddr>,
-    /// What its kernel should look like; `None` before it is in a fleet.
+    /// The desired kernel state. `None` before the machine is in a fleet.
     pub plan: Option<NodePlan>,
-    /// VIPs that its agent has put on their interfaces, as the holder.
+    /// VIPs that the agent, as the holder, has added to their interfaces.
     pub held: BTreeSet<IpAddr>,
-    /// Real servers that its agent may have to probe.
+    /// Number of real servers that the agent may have to probe.
     pub probed: usize,
-    /// Interfaces that lead to its BGP neighbors.
+    /// Interfaces that lead to the machine's BGP neighbors.
     pub uplinks: BTreeSet<String>,
 }
 
 impl Purpose {
-    /// Whether it forwards.
     #[must_use]
-    pub fn directs(&self) -> bool {
+    pub fn is_director(&self) -> bool {
         self.roles.contains(&Role::Director)
     }
 
-    /// Sysctls that the machine needs, with what they must be.
-    pub(super) fn sysctls(&self) -> BTreeMap<Sysctl, Want> {
-        let least = |(name, least)| (name, Want::AtLeast(least));
+    /// Returns the sysctls that the machine needs, with their required values.
+    pub(super) fn required_sysctls(&self) -> BTreeMap<Sysctl, Want> {
+        let at_least = |(name, at_least)| (name, Want::AtLeast(at_least));
         match &self.plan {
             Some(plan) => {
-                let real_server = plan.real_server.sysctls.clone().into_iter().map(least);
+                let real_server = plan.real_server.sysctls.clone().into_iter().map(at_least);
                 real_server.chain(plan.director.sysctls.clone()).collect()
             }
-            // What almost every fleet needs: a VIP on `lo`.
-            None => arp_sysctls(&[IpAddr::from([0, 0, 0, 0])].into()).map(least).collect(),
+            // Without a plan, assume a VIP on `lo`, which almost every fleet needs.
+            None => arp_sysctls(&[IpAddr::from([0, 0, 0, 0])].into()).map(at_least).collect(),
         }
     }
 }

@@ -1,42 +1,41 @@
-//! Addresses and ports at which the agent listens.
+//! Doctor checks for the addresses and ports that the agent listens on.
 
 use std::net::SocketAddr;
 
 use super::finding::{Check, Finding};
 
-/// What to do where another program has the port.
+/// The remedy for a port that another program uses.
 pub const TAKEN: &str = "stop the program that uses it, or set another port in agent.toml; a second agent on one machine needs its own addresses and directories";
-/// What to do where the machine does not have the address.
+/// The remedy for a listen address that the machine does not have.
 pub const NO_ADDRESS: &str = "check `listen` in agent.toml, and that the network is up";
 
-/// A listener that could not be had.
+/// A listen address that the agent cannot bind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
-    /// Its key in `agent.toml`.
+    /// The setting's key in `agent.toml`.
     pub key: &'static str,
     /// `TCP` or `UDP`.
     pub protocol: &'static str,
-    /// Where the agent is to listen.
     pub address: SocketAddr,
-    /// Why it cannot.
+    /// The reason why binding fails.
     pub obstacle: Obstacle,
 }
 
-/// What keeps the agent from listening.
+/// The reason why the agent cannot bind a listen address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Another program listens there: its name and process, if they are known.
+    /// Another program uses the port. Holds its name and PID, if known.
     Taken(Option<(String, u32)>),
     /// The machine does not have the address.
     NoAddress,
-    /// Another reason, as the kernel has it.
+    /// Any other error, with the kernel's message.
     Other(String),
 }
 
 impl Port {
-    pub(super) fn judge(&self) -> Finding {
+    pub(super) fn to_finding(&self) -> Finding {
         let Self { key, protocol, address, obstacle } = self;
-        let (why, remedy) = match obstacle {
+        let (cause, remedy) = match obstacle {
             Obstacle::Taken(Some((name, pid))) => {
                 (format!("in use by {name} (process {pid})"), TAKEN)
             }
@@ -46,7 +45,7 @@ impl Port {
             }
             Obstacle::Other(reason) => (reason.clone(), ""),
         };
-        let what = format!("the agent cannot listen on {protocol} {address} ({key}): {why}");
-        Finding::fault(Check::Port, what, remedy)
+        let problem = format!("the agent cannot listen on {protocol} {address} ({key}): {cause}");
+        Finding::fault(Check::Port, problem, remedy)
     }
 }

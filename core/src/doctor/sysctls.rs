@@ -1,21 +1,22 @@
-//! Files that set sysctls otherwise than lvsmesh needs them (sysctl.d(5)).
+//! Finds sysctl.d(5) files whose settings conflict with the values that lvsmesh needs.
 
 use super::finding::{Check, Finding};
 use super::node_roles::Purpose;
 use crate::plan::Sysctl;
 
-/// One line of such a file.
+/// One line of a sysctl configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// `FILE:LINE`.
+    /// The line's location, as `FILE:LINE`.
     pub place: String,
-    /// With slashes; `*` may stand for any part.
+    /// The sysctl's name, separated by slashes. `*` matches any one component.
     pub name: String,
-    /// `None`: the patterns of other lines do not apply to it.
+    /// `None` for a `-name` line, which excludes the sysctl from the patterns of other lines.
     pub value: Option<i64>,
 }
 
-/// The settings of a file. Those that are no integers are left out, as lvsmesh sets none.
+/// Parses the settings in `text`, the contents of `file`. Skips values that are not integers, because lvsmesh sets
+/// none.
 #[must_use]
 pub fn read(file: &str, text: &str) -> Vec<Setting> {
     let lines = text.lines().enumerate();
@@ -24,20 +25,25 @@ pub fn read(file: &str, text: &str) -> Vec<Setting> {
         if line.starts_with(['#', ';']) || line.is_empty() {
             return None;
         }
-        // A leading `-`: errors do not matter.
-        let quiet = line.strip_prefix('-');
-        let (name, value) = match quiet.unwrap_or(line).split_once('=') {
+        // A leading `-` makes the system ignore errors for this line.
+        let without_dash = line.strip_prefix('-');
+        let (name, value) = match without_dash.unwrap_or(line).split_once('=') {
             Some((name, value)) => (name, Some(value.trim().parse().ok()?)),
-            None => (quiet?, None),
+            None => (without_dash?, None),
         };
-        Some(Setting { place: format!("{file}:{}", number + 1), name: slashed(name.trim()), value })
+        Some(Setting {
+            place: format!("{file}:{}", number + 1),
+            name: to_slash_form(name.trim()),
+            value,
+        })
     };
     lines.filter_map(setting).collect()
 }
 
-/// `net.ipv4.conf.eth0/100.rp_filter` and `net/ipv4/conf/eth0.100/rp_filter` are the same: the first separator counts.
-fn slashed(name: &str) -> String {
-    if name.find(['.', '/']).is_some_and(|at| name[at..].starts_with('/')) {
+/// Converts a sysctl name to slash form. The first separator decides the notation, so
+/// `net.ipv4.conf.eth0/100.rp_filter` equals `net/ipv4/conf/eth0.100/rp_filter`.
+fn to_slash_form(name: &str) -> String {
+    if name.find(['.', '/']).is_some_and(|index| name[index..].starts_with('/')) {
         return name.to_owned();
     }
     let swap = |c| match c {
@@ -48,31 +54,31 @@ fn slashed(name: &str) -> String {
     name.chars().map(swap).collect()
 }
 
-/// Whether a name, in which `*` may stand for any part, is that of a sysctl.
-fn names(pattern: &str, sysctl: &Sysctl) -> bool {
+/// Whether `pattern`, in which `*` matches any one component, matches `sysctl`.
+fn matches_pattern(pattern: &str, sysctl: &Sysctl) -> bool {
     let parts = pattern.split('/').zip(sysctl.0.split('/'));
     pattern.split('/').count() == sysctl.0.split('/').count()
         && parts.into_iter().all(|(pattern, part)| pattern == "*" || pattern == part)
 }
 
-/// The line that decides about a sysctl: the last that names it, or else the last whose pattern fits.
-fn deciding<'a>(settings: &'a [Setting], sysctl: &Sysctl) -> Option<&'a Setting> {
-    let of = |exact: bool| {
-        settings
-            .iter()
-            .rev()
-            .find(|setting| setting.name.contains('*') != exact && names(&setting.name, sysctl))
+/// Returns the line that determines a sysctl's value: the last exact match, or else the last matching pattern.
+fn effective_setting<'a>(settings: &'a [Setting], sysctl: &Sysctl) -> Option<&'a Setting> {
+    let last_match = |exact: bool| {
+        settings.iter().rev().find(|setting| {
+            setting.name.contains('*') != exact && matches_pattern(&setting.name, sysctl)
+        })
     };
-    of(true).or_else(|| of(false))
+    last_match(true).or_else(|| last_match(false))
 }
 
-pub(super) fn judge(settings: &[Setting], purpose: &Purpose) -> Vec<Finding> {
+pub(super) fn check_sysctl_files(settings: &[Setting], purpose: &Purpose) -> Vec<Finding> {
     let finding = |(sysctl, want): (Sysctl, crate::plan::Want)| {
-        let setting = deciding(settings, &sysctl)?;
+        let setting = effective_setting(settings, &sysctl)?;
         let value = setting.value.filter(|value| !want.accepts(*value))?;
-        let what = format!("{} sets {sysctl} to {value}, and lvsmesh needs {want}", setting.place);
+        let problem =
+            format!("{} sets {sysctl} to {value}, and lvsmesh needs {want}", setting.place);
         let remedy = "remove that line: each boot or `sysctl --system` applies the wrong value until the agent corrects it";
-        Some(Finding::warning(Check::Sysctl, what, remedy))
+        Some(Finding::warning(Check::Sysctl, problem, remedy))
     };
-    purpose.sysctls().into_iter().filter_map(finding).collect()
+    purpose.required_sysctls().into_iter().filter_map(finding).collect()
 }

@@ -11,7 +11,7 @@ use crate::plan::{NodePlan, ServiceKey, ServiceSpec, VirtualService};
 const VIP: [u8; 4] = [192, 0, 2, 100];
 
 /// VIP group `web`, with VRID 51 on `eth0`.
-fn web() -> Vip {
+fn web_vip_group() -> Vip {
     let map = |entries: Vec<(&str, Value)>| {
         Value::Map(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
     };
@@ -29,8 +29,8 @@ fn address(interface: &str, address: [u8; 4]) -> Address {
     Address { interface: interface.into(), address: address.into(), prefix: 24, marked: false }
 }
 
-/// A machine of both roles that serves one port, takes packets out of a tunnel, and has nothing wrong with it.
-fn healthy() -> (Machine, Purpose) {
+/// Builds a fault-free machine that is both a director with one service and a tunnelled real server.
+fn healthy_machine() -> (Machine, Purpose) {
     let spec = ServiceSpec {
         scheduler: "wlc".into(),
         flags: 0,
@@ -48,8 +48,11 @@ fn healthy() -> (Machine, Purpose) {
         ipv4: true,
         ipv6: false,
     };
-    let mut plan =
-        NodePlan { table: [(key, service)].into(), vips: vec![web()], ..NodePlan::default() };
+    let mut plan = NodePlan {
+        table: [(key, service)].into(),
+        vips: vec![web_vip_group()],
+        ..NodePlan::default()
+    };
     plan.real_server.addresses.insert(VIP.into());
     plan.real_server.sysctls = crate::plan::arp_sysctls(&[VIP.into()].into()).collect();
     plan.real_server.paths.tunnels.insert(tunnel.name(), tunnel);
@@ -97,8 +100,8 @@ fn healthy() -> (Machine, Purpose) {
     (machine, purpose)
 }
 
-/// The name of the only finding, and its line.
-fn only(machine: &Machine, purpose: &Purpose) -> (&'static str, &'static str, String) {
+/// Asserts that there is exactly one finding, and returns its check name, severity and text.
+fn single_finding(machine: &Machine, purpose: &Purpose) -> (&'static str, &'static str, String) {
     let findings = examine(machine, purpose);
     let [finding] = findings.as_slice() else { panic!("not one finding: {findings:#?}") };
     assert!(!finding.remedy.is_empty(), "nothing to do: {finding}");
@@ -106,8 +109,8 @@ fn only(machine: &Machine, purpose: &Purpose) -> (&'static str, &'static str, St
 }
 
 #[test]
-fn nothing_is_said_about_a_healthy_machine_or_one_that_nothing_is_known_of() {
-    let (machine, purpose) = healthy();
+fn healthy_or_unknown_machine_has_no_findings() {
+    let (machine, purpose) = healthy_machine();
     assert_eq!(examine(&machine, &purpose), []);
     assert_eq!(examine(&Machine::default(), &purpose)[0].check, Check::Interface);
     assert_eq!(examine(&Machine::default(), &Purpose::default()), []);
@@ -115,24 +118,24 @@ fn nothing_is_said_about_a_healthy_machine_or_one_that_nothing_is_known_of() {
 }
 
 #[test]
-fn each_fault_is_found_by_itself_and_says_what_to_do() {
-    type Break = fn(&mut Machine, &mut Purpose);
+fn each_fault_yields_one_finding_with_remedy() {
+    type Mutation = fn(&mut Machine, &mut Purpose);
     let member = |name: &str, ahead| Offset { member: name.into(), ahead };
     #[rustfmt::skip]
-    let cases: [(Break, &str, &str, &str); 28] = [
+    let cases: [(Mutation, &str, &str, &str); 28] = [
         (|m, _| { m.modules.insert("ip_vs".into(), Presence::Missing); },            "module",       "fault",   "modprobe ip_vs"),
         (|m, _| { m.modules.insert("ip_vs_wlc".into(), Presence::Missing); },        "module",       "fault",   "CONFIG_IP_VS_WLC"),
         (|m, _| { m.modules.insert("cls_bpf".into(), Presence::Missing); },          "gate",         "warning", "CONFIG_NET_CLS_BPF"),
-        (|m, _| m.ports.push(port(Obstacle::Taken(Some(("nginx".into(), 812))))),    "port",         "fault",   "TCP 0.0.0.0:7400 (listen.grpc): in use by nginx (process 812)"),
-        (|m, _| m.ports.push(port(Obstacle::NoAddress)),                             "port",         "fault",   "that the network is up"),
+        (|m, _| m.ports.push(grpc_port(Obstacle::Taken(Some(("nginx".into(), 812))))),    "port",         "fault",   "TCP 0.0.0.0:7400 (listen.grpc): in use by nginx (process 812)"),
+        (|m, _| m.ports.push(grpc_port(Obstacle::NoAddress)),                             "port",         "fault",   "that the network is up"),
         (|m, _| m.interfaces[0].usable = false,                                      "interface",    "fault",   "eth0 of vips/web is down"),
         (|_, p| p.plan.as_mut().unwrap().vips[0].interface = "bond0".into(),         "interface",    "fault",   "no interface bond0"),
         (|m, _| { m.addresses.insert(address("eth0", VIP)); },                       "vip",          "fault",   "ip address del 192.0.2.100/24 dev eth0"),
         (|m, _| m.programs.push(Program { who: Some(("keepalived".into(), 7)) }),    "vrrp",         "warning", "disable --now keepalived"),
-        (|m, _| m.foreign.push(foreign(None)),                                       "vrid",         "warning", "lvsctl vip take web"),
-        (|m, _| m.foreign.push(foreign(Some("addresses A instead of B"))),           "vrid",         "warning", "change `vrrp.vrid` of vips/web"),
+        (|m, _| m.foreign.push(foreign_router(None)),                                       "vrid",         "warning", "lvsctl vip take web"),
+        (|m, _| m.foreign.push(foreign_router(Some("addresses A instead of B"))),           "vrid",         "warning", "change `vrrp.vrid` of vips/web"),
         (|m, _| m.settings.extend(sysctls::read("/etc/sysctl.d/90-z.conf", "\nnet.ipv4.conf.all.arp_ignore=0")), "sysctl", "warning", "/etc/sysctl.d/90-z.conf:2 sets net/ipv4/conf/all/arp_ignore to 0, and lvsmesh needs at least 1"),
-        (|m, _| { m.interfaces[0].leads_on = false; m.interfaces.push(out()); },     "rp-filter",    "warning", "net.ipv4.conf.eth0.rp_filter=2"),
+        (|m, _| { m.interfaces[0].leads_on = false; m.interfaces.push(uplink_interface()); },     "rp-filter",    "warning", "net.ipv4.conf.eth0.rp_filter=2"),
         (|m, _| m.interfaces[0].default_route = Some(None),                          "mtu",          "warning", "advmss 1440"),
         (|_, p| { p.plan.as_mut().unwrap().real_server.paths.ports.insert(GuePort { ipv6: false, port: 6080 }); }, "mtu", "warning", "grow to 1512"),
         (|m, _| m.process.capabilities = Some(!(1 << 12)),                           "capabilities", "fault",   "lacks CAP_NET_ADMIN;"),
@@ -146,18 +149,18 @@ fn each_fault_is_found_by_itself_and_says_what_to_do() {
         (|m, _| m.disk.fsync = Some(Duration::from_millis(240)),                     "fsync",        "warning", "240 ms"),
         (|m, _| m.disk.run_dir = Some("/var/run".into()),                            "run-dir",      "warning", "below /run"),
         (|m, _| m.clocks = vec![Offset { member: "lvs-2".into(), ahead: -47_000 }],  "clock",        "warning", "47 s ahead of lvs-2's"),
-        (|m, _| m.drift = Some(drift(5)),                                            "drift",        "warning", "3 times"),
-        (|m, _| { m.disk.free = None; m.drift = Some(drift(599)); },                 "drift",        "warning", "reverts each change"),
+        (|m, _| m.drift = Some(drift_seconds_ago(5)),                                            "drift",        "warning", "3 times"),
+        (|m, _| { m.disk.free = None; m.drift = Some(drift_seconds_ago(599)); },                 "drift",        "warning", "reverts each change"),
     ];
-    for (broken, check, severity, part) in cases {
-        let (mut machine, mut purpose) = healthy();
-        broken(&mut machine, &mut purpose);
-        let (name, how_bad, line) = only(&machine, &purpose);
-        assert_eq!((name, how_bad), (check, severity), "{line}");
-        assert!(line.contains(part), "no {part:?} in: {line}");
+    for (inject_fault, check, severity, expected_text) in cases {
+        let (mut machine, mut purpose) = healthy_machine();
+        inject_fault(&mut machine, &mut purpose);
+        let (name, actual_severity, line) = single_finding(&machine, &purpose);
+        assert_eq!((name, actual_severity), (check, severity), "{line}");
+        assert!(line.contains(expected_text), "no {expected_text:?} in: {line}");
     }
-    // What is none.
-    let harmless: [Break; 7] = [
+    // Changes that must not cause a finding.
+    let harmless: [Mutation; 7] = [
         |m, _| {
             m.modules.insert("ip_vs".into(), Presence::Loadable);
         },
@@ -169,14 +172,14 @@ fn each_fault_is_found_by_itself_and_says_what_to_do() {
             m.interfaces.push(Interface { name: "dummy0".into(), ..Interface::default() });
             m.addresses.insert(address("dummy0", VIP));
         },
-        |m, _| m.drift = Some(drift(601)),
+        |m, _| m.drift = Some(drift_seconds_ago(601)),
         |m, _| {
             m.interfaces[0].default_route = Some(None);
             m.interfaces[0].mtu = 9000;
         },
         |m, _| {
             m.interfaces[0].leads_on = false;
-            m.interfaces.push(out());
+            m.interfaces.push(uplink_interface());
             m.filters.insert("eth0".into(), 2);
         },
         |m, _| {
@@ -184,24 +187,26 @@ fn each_fault_is_found_by_itself_and_says_what_to_do() {
         },
     ];
     for (number, change) in harmless.into_iter().enumerate() {
-        let (mut machine, mut purpose) = healthy();
+        let (mut machine, mut purpose) = healthy_machine();
         change(&mut machine, &mut purpose);
         assert_eq!(examine(&machine, &purpose), [], "number {number}");
     }
-    // One of three clocks is wrong, and that machine alone is told.
-    let (mut machine, purpose) = healthy();
+    // If one of three clocks is wrong, only that machine gets a warning.
+    let (mut machine, purpose) = healthy_machine();
     machine.clocks = vec![member("lvs-2", 0), member("web-1", 47_000)];
     assert_eq!(examine(&machine, &purpose), []);
     machine.clocks = vec![member("lvs-2", 47_000), member("lvs-1", 47_100)];
-    assert!(only(&machine, &purpose).2.contains("47 s behind lvs-2's, 47 s behind lvs-1's"));
+    assert!(
+        single_finding(&machine, &purpose).2.contains("47 s behind lvs-2's, 47 s behind lvs-1's")
+    );
 }
 
-fn port(obstacle: Obstacle) -> Port {
+fn grpc_port(obstacle: Obstacle) -> Port {
     let address = ([0, 0, 0, 0], 7400).into();
     Port { key: "listen.grpc", protocol: "TCP", address, obstacle }
 }
 
-fn foreign(misfit: Option<&str>) -> Foreign {
+fn foreign_router(misfit: Option<&str>) -> Foreign {
     Foreign {
         group: "web".into(),
         vrid: 51,
@@ -212,12 +217,12 @@ fn foreign(misfit: Option<&str>) -> Foreign {
     }
 }
 
-fn drift(seconds: u64) -> Drift {
+fn drift_seconds_ago(seconds: u64) -> Drift {
     Drift { count: 3, last: "set sysctl".into(), ago: Duration::from_secs(seconds) }
 }
 
-/// Where the default route leaves, if not by `eth0`.
-fn out() -> Interface {
+/// A second interface, `eth1`, that has the default route.
+fn uplink_interface() -> Interface {
     let default_route = Some(Some(1480));
     Interface {
         name: "eth1".into(),
@@ -230,8 +235,8 @@ fn out() -> Interface {
 }
 
 #[test]
-fn a_machine_needs_the_modules_of_its_part_of_the_document() {
-    let (_, mut purpose) = healthy();
+fn required_modules_follow_from_plan_and_roles() {
+    let (_, mut purpose) = healthy_machine();
     let needed = |purpose: &Purpose| modules::needed(purpose).into_iter().collect::<Vec<_>>();
     assert_eq!(needed(&purpose), ["ip_vs", "ip_vs_wlc", "ipip"]);
     let plan = purpose.plan.as_mut().unwrap();
@@ -245,15 +250,15 @@ fn a_machine_needs_the_modules_of_its_part_of_the_document() {
 }
 
 #[test]
-fn files_of_sysctls_are_read_as_the_system_reads_them() {
+fn sysctl_files_are_parsed_with_sysctl_d_syntax() {
     let text = "# a comment\n; another\n\nnet.ipv4.ip_forward = 1\n-net/ipv4/conf/eth0.100/rp_filter=2\nnet.ipv4.conf.eth0/100.rp_filter = 1\n-net.ipv4.conf.all.rp_filter\nkernel.core_pattern = |/bin/false\nnonsense\n";
-    let read: Vec<_> = sysctls::read("f", text)
+    let parsed: Vec<_> = sysctls::read("f", text)
         .into_iter()
         .map(|setting| (setting.place, setting.name, setting.value))
         .collect();
     let line = |place: &str, name: &str, value| (place.to_owned(), name.to_owned(), value);
     assert_eq!(
-        read,
+        parsed,
         [
             line("f:4", "net/ipv4/ip_forward", Some(1)),
             line("f:5", "net/ipv4/conf/eth0.100/rp_filter", Some(2)),
@@ -264,7 +269,7 @@ fn files_of_sysctls_are_read_as_the_system_reads_them() {
 }
 
 #[test]
-fn a_pattern_counts_only_for_what_no_line_names() {
+fn sysctl_pattern_applies_only_without_exact_match() {
     #[rustfmt::skip]
     let cases = [
         ("net.ipv4.conf.*.arp_ignore = 0",                                       true),
@@ -272,19 +277,19 @@ fn a_pattern_counts_only_for_what_no_line_names() {
         ("-net.ipv4.conf.all.arp_ignore\n-net.ipv4.conf.lo.arp_ignore\nnet.ipv4.conf.*.arp_ignore = 0",      false),
         ("net.ipv4.conf.eth0.arp_ignore = 0",                                    false),
     ];
-    for (text, found) in cases {
-        let (mut machine, purpose) = healthy();
+    for (text, has_finding) in cases {
+        let (mut machine, purpose) = healthy_machine();
         machine.settings = sysctls::read("f", text);
-        assert_eq!(!examine(&machine, &purpose).is_empty(), found, "{text}");
+        assert_eq!(!examine(&machine, &purpose).is_empty(), has_finding, "{text}");
     }
 }
 
 #[test]
-fn the_worst_comes_first() {
-    let (mut machine, purpose) = healthy();
+fn findings_are_sorted_worst_first() {
+    let (mut machine, purpose) = healthy_machine();
     machine.disk.fsync = Some(Duration::from_secs(1));
     machine.disk.free = Some(0);
     machine.process.may_come_first = Some(false);
-    let checks: Vec<_> = examine(&machine, &purpose).iter().map(|found| found.check).collect();
+    let checks: Vec<_> = examine(&machine, &purpose).iter().map(|finding| finding.check).collect();
     assert_eq!(checks, [Check::Space, Check::Fsync, Check::Priority]);
 }

@@ -1,21 +1,22 @@
-//! Puts a packet into another one, as a director's IPVS does for real servers that are reached through a tunnel.
+//! Encapsulates probe packets as IPVS does for tunnelled real servers.
 
 use std::net::IpAddr;
 
 use crate::model::{Encapsulation, TunnelChecksum};
 
-// Protocol numbers of IANA.
+// IANA protocol numbers.
 const IPV4: u8 = 4;
 const UDP: u8 = 17;
 const IPV6: u8 = 41;
 const GRE: u8 = 47;
 
-/// Of the outer packet.
-const HOPS: u8 = 64;
+/// TTL or hop limit of the outer packet.
+const HOP_LIMIT: u8 = 64;
 
-/// The packet from `source` to the real server with the IP packet `inner` in it; `None` if their addresses are not of one IP version, or it gets too long. The kernel fills in length and checksum of an IPv4 header.
+/// Encapsulates the IP packet `inner` in a packet from `source` to `real_server`. Returns `None` if the two addresses
+/// differ in IP version or the packet is too long. The kernel fills in an IPv4 header's length and checksum.
 ///
-/// Where the document leaves checksums to network cards, it has an ordinary one, which every real server takes.
+/// If the document configures checksum offload, the packet gets an ordinary checksum, which every real server accepts.
 #[must_use]
 pub fn wrap(
     encapsulation: Encapsulation,
@@ -24,30 +25,30 @@ pub fn wrap(
     inner: &[u8],
 ) -> Option<Vec<u8>> {
     let ipv6 = inner.first()? >> 4 == 6;
-    let carried = if ipv6 { IPV6 } else { IPV4 };
+    let inner_protocol = if ipv6 { IPV6 } else { IPV4 };
     let (protocol, header) = match encapsulation {
-        Encapsulation::Ipip => (carried, Vec::new()),
+        Encapsulation::Ipip => (inner_protocol, Vec::new()),
         Encapsulation::Gre { checksum } => {
-            // RFC 2784 §2: whether there is a checksum, version 0, and the type of an Ethernet frame.
-            let kind: [u8; 2] = if ipv6 { [0x86, 0xdd] } else { [0x08, 0x00] };
-            let mut header = vec![0, 0, kind[0], kind[1]];
+            // RFC 2784 §2: checksum-present flag, version 0, and the EtherType.
+            let ether_type: [u8; 2] = if ipv6 { [0x86, 0xdd] } else { [0x08, 0x00] };
+            let mut header = vec![0, 0, ether_type[0], ether_type[1]];
             if checksum != TunnelChecksum::None {
                 header[0] = 0x80;
                 header.extend([0; 4]);
-                let sum = checksum_of(&[&header, inner]);
+                let sum = internet_checksum(&[&header, inner]);
                 header[4..6].copy_from_slice(&sum.to_be_bytes());
             }
             (GRE, header)
         }
         Encapsulation::Gue { port, checksum } => {
-            // draft-ietf-intarea-gue §3.1: version 0 without options, behind a header of UDP.
+            // draft-ietf-intarea-gue §3.1: version 0 without options, after a UDP header.
             let length = u16::try_from(8 + 4 + inner.len()).ok()?.to_be_bytes();
             let port = port.to_be_bytes();
-            let mut header = [port, port, length, [0, 0], [0, carried], [0, 0]].concat();
+            let mut header = [port, port, length, [0, 0], [0, inner_protocol], [0, 0]].concat();
             if checksum != TunnelChecksum::None {
                 let pseudo = [&octets(source)[..], &octets(real_server), &[0, UDP], &length];
-                let sum = checksum_of(&[&pseudo.concat(), &header, inner]);
-                // RFC 768: 0 would say that there is none.
+                let sum = internet_checksum(&[&pseudo.concat(), &header, inner]);
+                // RFC 768: a value of 0 marks the checksum as absent.
                 let sum = if sum == 0 { u16::MAX } else { sum };
                 header[6..8].copy_from_slice(&sum.to_be_bytes());
             }
@@ -59,13 +60,13 @@ pub fn wrap(
         (IpAddr::V4(_), IpAddr::V4(_)) => {
             let mut outer = vec![0x45, 0];
             outer.extend(length.checked_add(20)?.to_be_bytes());
-            outer.extend([0, 0, 0, 0, HOPS, protocol, 0, 0]);
+            outer.extend([0, 0, 0, 0, HOP_LIMIT, protocol, 0, 0]);
             outer
         }
         (IpAddr::V6(_), IpAddr::V6(_)) => {
             let mut outer = vec![0x60, 0, 0, 0];
             outer.extend(length.to_be_bytes());
-            outer.extend([protocol, HOPS]);
+            outer.extend([protocol, HOP_LIMIT]);
             outer
         }
         (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return None,
@@ -84,14 +85,14 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// RFC 1071, over parts of which all but the last have an even length.
-fn checksum_of(parts: &[&[u8]]) -> u16 {
-    let words = |bytes: &&[u8]| {
+/// Computes the RFC 1071 checksum. Every part except the last must have an even length.
+fn internet_checksum(parts: &[&[u8]]) -> u16 {
+    let sum_words = |bytes: &&[u8]| {
         let (pairs, last) = bytes.as_chunks::<2>();
         let odd = last.first().map_or(0, |byte| u32::from(*byte) << 8);
         pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum::<u32>() + odd
     };
-    let mut sum: u32 = parts.iter().map(words).sum();
+    let mut sum: u32 = parts.iter().map(sum_words).sum();
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
@@ -102,8 +103,12 @@ fn checksum_of(parts: &[&[u8]]) -> u16 {
 mod tests {
     use super::*;
 
-    fn wrapped(encapsulation: Encapsulation, ends: [&str; 2], inner: &[u8]) -> Option<Vec<u8>> {
-        let [source, real_server] = ends.map(|end| end.parse().unwrap());
+    fn encapsulate(
+        encapsulation: Encapsulation,
+        endpoints: [&str; 2],
+        inner: &[u8],
+    ) -> Option<Vec<u8>> {
+        let [source, real_server] = endpoints.map(|end| end.parse().unwrap());
         wrap(encapsulation, source, real_server, inner)
     }
 
@@ -111,45 +116,46 @@ mod tests {
     const V6: [&str; 2] = ["2001:db8::1", "2001:db8::3"];
 
     #[test]
-    fn each_encapsulation_has_its_headers() {
+    fn each_encapsulation_writes_expected_headers() {
         let inner = [0x45, 1, 2];
-        let ends = [192, 0, 2, 1, 192, 0, 2, 3];
+        let endpoints = [192, 0, 2, 1, 192, 0, 2, 3];
         let outer = |length: u8, protocol: u8, rest: &[u8]| {
             let header = [0x45, 0, 0, length, 0, 0, 0, 0, 64, protocol, 0, 0];
-            Some([&header[..], &ends, rest, &inner].concat())
+            Some([&header[..], &endpoints, rest, &inner].concat())
         };
         let (none, csum) = (TunnelChecksum::None, TunnelChecksum::Csum);
-        let gre = |checksum| wrapped(Encapsulation::Gre { checksum }, V4, &inner);
-        assert_eq!(wrapped(Encapsulation::Ipip, V4, &inner), outer(23, 4, &[]));
+        let gre = |checksum| encapsulate(Encapsulation::Gre { checksum }, V4, &inner);
+        assert_eq!(encapsulate(Encapsulation::Ipip, V4, &inner), outer(23, 4, &[]));
         assert_eq!(gre(none), outer(27, 47, &[0, 0, 8, 0]));
         // 0x8000 + 0x0800 + 0x4501 + 0x0200 = 0xcf01
         assert_eq!(gre(csum), outer(31, 47, &[0x80, 0, 8, 0, 0x30, 0xfe, 0, 0]));
-        let gue = wrapped(Encapsulation::Gue { port: 6080, checksum: none }, V4, &inner);
+        let gue = encapsulate(Encapsulation::Gue { port: 6080, checksum: none }, V4, &inner);
         let header = [0x17, 0xc0, 0x17, 0xc0, 0, 15, 0, 0, 0, 4, 0, 0];
         assert_eq!(gue, outer(35, 17, &header));
 
-        let packet = wrapped(Encapsulation::Ipip, V6, &[0x60, 1]).unwrap();
+        let packet = encapsulate(Encapsulation::Ipip, V6, &[0x60, 1]).unwrap();
         assert_eq!(packet[..8], [0x60, 0, 0, 0, 0, 2, 41, 64]);
         assert_eq!((packet.len(), &packet[40..]), (42, &[0x60, 1][..]));
     }
 
     #[test]
-    fn a_datagram_with_its_checksum_sums_up_to_nothing() {
+    fn gue_udp_checksum_is_valid() {
         let gue = Encapsulation::Gue { port: 6080, checksum: TunnelChecksum::Remcsum };
-        for (ends, addresses, header) in [(V4, 12, 20), (V6, 8, 40)] {
+        for (endpoints, address_offset, header_len) in [(V4, 12, 20), (V6, 8, 40)] {
             for inner in [&[0x45, 1, 2][..], &[0x60, 9]] {
-                let packet = wrapped(gue, ends, inner).unwrap();
-                let datagram = &packet[header..];
-                let pseudo = [&packet[addresses..header], &[0, UDP], &datagram[4..6]].concat();
-                assert_eq!(checksum_of(&[&pseudo, datagram]), 0, "{ends:?}");
+                let packet = encapsulate(gue, endpoints, inner).unwrap();
+                let datagram = &packet[header_len..];
+                let pseudo =
+                    [&packet[address_offset..header_len], &[0, UDP], &datagram[4..6]].concat();
+                assert_eq!(internet_checksum(&[&pseudo, datagram]), 0, "{endpoints:?}");
             }
         }
     }
 
     #[test]
-    fn what_cannot_be_sent_is_nothing() {
-        assert_eq!(wrapped(Encapsulation::Ipip, V4, &[]), None);
-        assert_eq!(wrapped(Encapsulation::Ipip, [V4[0], V6[1]], &[0x45]), None);
-        assert_eq!(wrapped(Encapsulation::Ipip, V4, &vec![0x45; 65_520]), None);
+    fn empty_oversized_or_mixed_family_packet_is_rejected() {
+        assert_eq!(encapsulate(Encapsulation::Ipip, V4, &[]), None);
+        assert_eq!(encapsulate(Encapsulation::Ipip, [V4[0], V6[1]], &[0x45]), None);
+        assert_eq!(encapsulate(Encapsulation::Ipip, V4, &vec![0x45; 65_520]), None);
     }
 }

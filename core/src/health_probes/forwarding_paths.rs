@@ -1,47 +1,52 @@
-//! By which ways packets of clients reach a real server, for probes that travel as they do.
+//! The paths that client packets take to a real server, for probes with `through: vip`.
 
 use std::net::IpAddr;
 
 use crate::model::{Document, Forwarding, Pool, RealServer, Service, Through, Vip};
 
-/// How a director sends on what comes for a VIP.
+/// A VIP and the method by which a director forwards its traffic to a real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ForwardingPath {
-    /// The address that the real server has, too.
+    /// The VIP, which is also configured on the real server.
     pub vip: IpAddr,
     /// Never [`Forwarding::Nat`].
     pub forwarding: Forwarding,
 }
 
-/// The services that send clients to a pool, also where it stands in for another; none if no check of it wants to know.
-pub(super) fn services<'a>(document: &'a Document, pool: &Pool) -> Vec<(&'a Service, &'a Vip)> {
+/// Returns the services that forward to `pool`, also as a sorry pool. Empty if none of the pool's checks goes through
+/// the VIP.
+pub(super) fn services_using_pool<'a>(
+    document: &'a Document,
+    pool: &Pool,
+) -> Vec<(&'a Service, &'a Vip)> {
     if pool.checks.iter().all(|check| check.through == Through::Address) {
         return Vec::new();
     }
-    let leads = |service: &&Service| document.tiers(service).any(|tier| tier.name == pool.name);
-    let services = document.services.iter().filter(leads);
+    let uses_pool = |service: &&Service| document.tiers(service).any(|tier| tier.name == pool.name);
+    let services = document.services.iter().filter(uses_pool);
     services.filter_map(|service| Some((service, document.vip(&service.vip)?))).collect()
 }
 
-/// Each way to a real server once, in a fixed order. A VIP of the other IP version has none: the agent has no address from which it could ask for it.
-pub(super) fn of(
+/// Returns the distinct paths to a real server, sorted. Skips VIPs of the other IP version, because the agent has no
+/// source address to probe them from.
+pub(super) fn to_real_server(
     services: &[(&Service, &Vip)],
     real_server: &RealServer,
 ) -> Vec<Option<ForwardingPath>> {
-    let mut ways: Vec<Option<ForwardingPath>> = Vec::new();
+    let mut paths: Vec<Option<ForwardingPath>> = Vec::new();
     for (service, vip) in services {
         let forwarding = service.forwarding_to(real_server);
-        let alike = |vip: &IpAddr| vip.is_ipv4() == real_server.address.is_ipv4();
+        let is_same_family = |vip: &IpAddr| vip.is_ipv4() == real_server.address.is_ipv4();
         if forwarding != Forwarding::Nat {
-            ways.extend(
+            paths.extend(
                 service
                     .served(vip)
-                    .filter(alike)
+                    .filter(is_same_family)
                     .map(|vip| Some(ForwardingPath { vip, forwarding })),
             );
         }
     }
-    ways.sort_unstable();
-    ways.dedup();
-    ways
+    paths.sort_unstable();
+    paths.dedup();
+    paths
 }

@@ -1,4 +1,4 @@
-//! Who probes a real server: the director that wants to know, the agent on the real server's machine, or both.
+//! Decides where a probe runs: on the director, on the real server's own agent, or on both.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -7,66 +7,69 @@ use std::sync::Arc;
 use crate::model::{By, Check, Member, Pool, Through};
 use crate::state::State;
 
-/// The agent of a real server, which is asked to probe its own machine.
+/// A real server's agent that probes its own machine on a director's behalf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Delegate {
-    /// Where it takes calls.
+    /// The agent's gRPC address.
     pub at: SocketAddr,
-    /// Nobody else probes: if the machine is dead, only the silence of its agent says so.
+    /// Whether this agent is the only prober, so that only its failure to respond reveals a dead machine.
     pub alone: bool,
 }
 
-/// One of the things that a pool wants to know of each real server.
+/// A probe that a pool requires for each of its real servers.
 #[derive(Debug)]
 pub(super) struct ProbeRequest<'a> {
-    /// The pool's check that it comes from.
+    /// The health check that requires the probe.
     check: &'a Check,
-    /// `None`: the real server's own.
+    /// `None` selects the real server's own port.
     pub(super) port: Option<u16>,
-    /// Without what other pools need not share: the port, and who probes.
+    /// The check without its port and probe location, so that pools can share the probe.
     pub(super) settings: Arc<Check>,
     pub(super) by: By,
 }
 
-/// What a pool wants to know, in the order of its checks.
-pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<ProbeRequest<'_>> {
-    let wishes = pool.checks.iter().flat_map(|check| {
-        let interval = check.interval.saturating_mul(rounds);
+/// Returns the probes that `pool` requires, in the order of its checks, with intervals multiplied by `interval_factor`.
+pub(super) fn probe_requests(pool: &Pool, interval_factor: u32) -> Vec<ProbeRequest<'_>> {
+    let requests = pool.checks.iter().flat_map(|check| {
+        let interval = check.interval.saturating_mul(interval_factor);
         let settings =
             Check { port: None, only: Vec::new(), by: By::default(), interval, ..check.clone() };
-        let wish = move |by, through| {
+        let new_request = move |by, through| {
             let mut settings = Check { through, ..settings.clone() };
             if by != By::Director {
-                // What the machine sends to itself goes nowhere.
+                // A probe of the local machine is not routed, so it needs no source address or fwmark.
                 (settings.source, settings.fwmark) = (None, None);
             }
             let settings = Arc::new(settings);
             ProbeRequest { check, port: check.port, settings, by }
         };
         match check.by {
-            By::Director => vec![wish(By::Director, check.through)],
-            By::Agent => vec![wish(By::Agent, Through::Address)],
-            By::Both => vec![wish(By::Director, check.through), wish(By::Both, Through::Address)],
+            By::Director => vec![new_request(By::Director, check.through)],
+            By::Agent => vec![new_request(By::Agent, Through::Address)],
+            By::Both => vec![
+                new_request(By::Director, check.through),
+                new_request(By::Both, Through::Address),
+            ],
         }
     });
-    wishes.collect()
+    requests.collect()
 }
 
 impl ProbeRequest<'_> {
-    /// Whether it makes sense for a real server with that agent.
-    pub(super) fn applies(&self, real_server: SocketAddr, agent: Option<SocketAddr>) -> bool {
+    /// Whether this probe applies to `real_server`, whose agent, if any, is at `agent`.
+    pub(super) fn applies_to(&self, real_server: SocketAddr, agent: Option<SocketAddr>) -> bool {
         self.check.is_for(real_server) && (self.by != By::Both || agent.is_some())
     }
 
-    /// Who probes a real server with that agent; `None`: this machine.
+    /// Returns the agent that runs this probe, or `None` if the local machine runs it.
     pub(super) fn delegate(&self, agent: Option<SocketAddr>) -> Option<Delegate> {
         let alone = self.by == By::Agent;
         agent.filter(|_| self.by != By::Director).map(|at| Delegate { at, alone })
     }
 }
 
-/// Where the agents of real servers take calls, by the addresses of their machines.
-pub(super) fn agents(state: &State) -> BTreeMap<IpAddr, SocketAddr> {
+/// Returns the gRPC address of each real server's agent, keyed by the machine's IP addresses.
+pub(super) fn agent_addresses(state: &State) -> BTreeMap<IpAddr, SocketAddr> {
     let mut agents = BTreeMap::new();
     for member in state.members().filter(|member| member.is_real_server()) {
         let Member { addresses, grpc, .. } = member;

@@ -4,36 +4,40 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{Document, tiers};
 
-/// How a pool is used, if a routed VIP group uses it.
+/// How routed VIP groups use a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RoutedPool {
-    /// Those groups.
+    /// Names of the routed VIP groups that use the pool.
     pub(crate) groups: BTreeSet<String>,
-    /// A held group uses it too.
-    pub(crate) also_held: bool,
+    /// Whether a VIP group that is not routed also uses the pool.
+    pub(crate) has_unrouted_group: bool,
 }
 
-/// By name, sorry pools included.
-pub(crate) fn of(document: &Document) -> BTreeMap<String, RoutedPool> {
+/// Returns the pools that routed VIP groups use, by name, including sorry pools.
+pub(crate) fn from_document(document: &Document) -> BTreeMap<String, RoutedPool> {
     let routed: BTreeSet<&String> = document.routed().map(|vip| &vip.name).collect();
-    let mut found = BTreeMap::<String, RoutedPool>::new();
+    let mut routed_pools = BTreeMap::<String, RoutedPool>::new();
     if routed.is_empty() {
-        return found;
+        return routed_pools;
     }
     let pools: BTreeMap<&str, _> = document.pools.iter().map(|it| (it.name.as_str(), it)).collect();
-    let named = |name: &str| pools.get(name).copied();
-    let mut held = BTreeSet::new();
+    let find_pool = |name: &str| pools.get(name).copied();
+    let mut unrouted_pools = BTreeSet::new();
     for service in &document.services {
-        for pool in named(&service.pool).into_iter().flat_map(|first| tiers(first, named)) {
+        for pool in find_pool(&service.pool).into_iter().flat_map(|first| tiers(first, find_pool)) {
             if routed.contains(&service.vip) {
-                found.entry(pool.name.clone()).or_default().groups.insert(service.vip.clone());
+                routed_pools
+                    .entry(pool.name.clone())
+                    .or_default()
+                    .groups
+                    .insert(service.vip.clone());
             } else {
-                held.insert(&pool.name);
+                unrouted_pools.insert(&pool.name);
             }
         }
     }
-    for (name, pool) in &mut found {
-        pool.also_held = held.contains(name);
+    for (name, pool) in &mut routed_pools {
+        pool.has_unrouted_group = unrouted_pools.contains(name);
     }
-    found
+    routed_pools
 }

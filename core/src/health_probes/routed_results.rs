@@ -1,4 +1,4 @@
-//! What a director's own probes mean for the routed VIP groups that it forwards.
+//! Evaluates a director's own probe results for the routed VIP groups that it forwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,97 +9,102 @@ use crate::health::{Health, LocalFailures, Unhealthy};
 
 use crate::time::Mono;
 
-/// Of one director.
+/// One director's health check results for its routed VIP groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoutedResults {
     /// Real servers that get no new connections from this director.
     pub failures: Arc<LocalFailures>,
-    /// By group. One that is missing has not been looked at yet.
+    /// Reachability by VIP group name. A missing group has not been evaluated yet.
     pub groups: BTreeMap<String, Reach>,
-    /// Groups with a pool whose real servers all fail this director's checks, whatever the fleet knows about them.
+    /// Groups with a pool whose real servers all fail this director's checks, regardless of the replicated health
+    /// state.
     pub with_failed_pool: BTreeSet<String>,
 }
 
-/// Whether a director reaches the real servers of a group. The worst of its pools counts.
+/// Whether a director reaches the real servers of a VIP group. The group's worst pool decides.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// More than half of those that are up have passed.
+    /// More than half of the healthy real servers have passed this director's checks.
     Good,
-    /// Not yet known, and why.
+    /// Not known yet. Holds the reason.
     Pending(String),
-    /// Half or more of those that are up fail, and the leader has had the time to find the same.
+    /// At least half of the healthy real servers fail here, and the leader has had time to detect the same failures.
     CutOff(String),
 }
 
-/// The real servers of a pool that are up for the fleet.
+/// Local results for those real servers of a pool that are healthy in the replicated state.
 #[derive(Default)]
-struct Tally<'a> {
-    /// The first that fails here, and why.
-    first: Option<(SocketAddr, &'a str)>,
-    up: usize,
+struct PoolCounts<'a> {
+    /// The first real server that fails locally, and the reason.
+    first_failure: Option<(SocketAddr, &'a str)>,
+    healthy: usize,
     passed: usize,
-    missed: usize,
+    unreachable: usize,
 }
 
 impl HealthViewTracker {
-    /// Follows [`Self::look`]. `earlier` failures last until their checks pass, although a restart resets those checks.
+    /// Computes the results for routed VIP groups. Call it after [`Self::update`]. `previous_failures` persist until
+    /// their checks pass, even though a restart resets those checks.
     #[must_use]
     pub fn routed(
         &self,
-        rounds: &ProbeScheduler,
-        earlier: &LocalFailures,
+        scheduler: &ProbeScheduler,
+        previous_failures: &LocalFailures,
         now: Mono,
     ) -> RoutedResults {
-        let vips = rounds.state.iter().flat_map(|state| state.document().routed());
+        let vips = scheduler.state.iter().flat_map(|state| state.document().routed());
         let mut groups: BTreeMap<_, _> = vips.map(|vip| (vip.name.clone(), Reach::Good)).collect();
-        let (mut tallies, mut failures) =
-            (BTreeMap::<&str, Tally<'_>>::new(), LocalFailures::new());
+        let (mut pool_counts, mut failures) =
+            (BTreeMap::<&str, PoolCounts<'_>>::new(), LocalFailures::new());
         let mut usable_pools = BTreeSet::<&str>::new();
-        for ((pool, at), asked) in &rounds.asked {
-            if !rounds.routed.contains_key(&**pool) {
+        for ((pool, address), server) in &scheduler.servers {
+            if !scheduler.routed_pools.contains_key(&**pool) {
                 continue;
             }
-            // Also of one that is down, so that it gets no traffic when it returns for other directors first.
-            let fault = asked.checks.iter().find_map(|(_, check)| check.own_fault());
-            let passed = asked.checks.iter().all(|(_, check)| check.health() == Health::Up);
-            let fault =
-                fault.or_else(|| earlier.get(&**pool)?.get(at)?.failure().filter(|_| !passed));
+            // Also record failures of a server that is down, so that it gets no traffic if it recovers for other
+            // directors first.
+            let fault = server.checks.iter().find_map(|(_, check)| check.own_fault());
+            let passed = server.checks.iter().all(|(_, check)| check.health() == Health::Up);
+            let fault = fault.or_else(|| {
+                previous_failures.get(&**pool)?.get(address)?.failure().filter(|_| !passed)
+            });
             if let Some(fault) = fault {
-                let of_pool = failures.entry(pool.to_string()).or_default();
-                of_pool.insert(*at, Unhealthy::Failed(fault.to_owned()));
+                let pool_failures = failures.entry(pool.to_string()).or_default();
+                pool_failures.insert(*address, Unhealthy::Failed(fault.to_owned()));
             } else {
                 usable_pools.insert(pool);
             }
-            if asked.known.is_some() {
+            if server.replicated_fault.is_some() {
                 continue;
             }
-            let tally = tallies.entry(pool).or_default();
-            tally.up += 1;
+            let counts = pool_counts.entry(pool).or_default();
+            counts.healthy += 1;
             if let Some(fault) = fault {
-                tally.first.get_or_insert((*at, fault));
-                tally.missed += usize::from(self.has_lasted(rounds, pool, *at, now));
+                counts.first_failure.get_or_insert((*address, fault));
+                counts.unreachable +=
+                    usize::from(self.is_persistent(scheduler, pool, *address, now));
             } else if passed {
-                tally.passed += 1;
+                counts.passed += 1;
             }
         }
-        for (pool, Tally { first, up, passed, missed }) in tallies {
-            let reach = match first {
-                Some((at, fault)) if missed * 2 >= up => Reach::CutOff(format!(
-                    "it does not reach {missed} of {up} real servers of pool {pool}, such as {at}: {fault}"
+        for (pool, PoolCounts { first_failure, healthy, passed, unreachable }) in pool_counts {
+            let reach = match first_failure {
+                Some((address, fault)) if unreachable * 2 >= healthy => Reach::CutOff(format!(
+                    "it does not reach {unreachable} of {healthy} real servers of pool {pool}, such as {address}: {fault}"
                 )),
-                _ if passed * 2 <= up => {
+                _ if passed * 2 <= healthy => {
                     Reach::Pending(format!("its health checks of pool {pool} have not passed yet"))
                 }
                 _ => continue,
             };
-            for group in rounds.routed.get(pool).into_iter().flat_map(|it| &it.groups) {
+            for group in scheduler.routed_pools.get(pool).into_iter().flat_map(|it| &it.groups) {
                 groups.entry(group.clone()).and_modify(|it| *it = reach.clone().max(it.clone()));
             }
         }
         let with_failed_pool = failures
             .keys()
             .filter(|pool| !usable_pools.contains(pool.as_str()))
-            .filter_map(|pool| rounds.routed.get(pool.as_str()))
+            .filter_map(|pool| scheduler.routed_pools.get(pool.as_str()))
             .flat_map(|pool| pool.groups.iter().cloned())
             .collect();
         RoutedResults { failures: Arc::new(failures), groups, with_failed_pool }

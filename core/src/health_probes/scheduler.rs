@@ -1,7 +1,7 @@
-//! The probes of all pools: whom to ask what and when, and what the answers mean for each real server.
+//! Schedules the probes of all pools and derives each real server's health from the results.
 //!
-//! *In*: the state, and results of probes. *Out*: probes to make, and real servers of which the fleet knows something else than was found.
-//! Pools that ask the same of the same real server share its probes; each decides for itself.
+//! The inputs are the replicated state and probe results. The outputs are probes to send and health changes to propose.
+//! Pools with an identical check of the same real server share its probes, but each pool decides separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -18,476 +18,533 @@ use super::probe_spec::{self, Query};
 use super::routed_pools::{self, RoutedPool};
 use super::{forwarding_paths, probe_location};
 
-/// First probes are this far apart, so that a new leader does not open thousands of connections at once; closer if they would not fit into one interval.
-pub(super) const SPREAD: Duration = Duration::from_millis(5);
+/// Maximum delay between initial probes, so that a new leader does not open thousands of connections at once. The delay
+/// is shorter if the probes would not fit into one interval.
+pub(super) const MAX_PROBE_STAGGER: Duration = Duration::from_millis(5);
 
-/// A director that does not lead leaves so many rounds out between two, unless it forwards to the pool all the time.
-const LEFT_OUT: u32 = 9;
+/// Probe rounds that a standby skips after each probe, except in routed pools.
+const STANDBY_SKIPPED_ROUNDS: u32 = 9;
 
-/// A real server of a pool.
-pub(super) type Key = (Arc<str>, SocketAddr);
+/// A pool name and the address of a real server in that pool.
+pub(super) type ServerKey = (Arc<str>, SocketAddr);
 
-/// What the fleet should know of a real server in a pool.
+/// A change in the health of a real server in one pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Name of the pool.
     pub pool: Arc<str>,
-    /// Address and port in that pool.
     pub real_server: SocketAddr,
-    /// Why it is down; `None`: it is up.
+    /// The reason why the server is down, or `None` if it is up.
     pub fault: Option<Unhealthy>,
 }
 
-/// Of the probes that may be under way, those of real servers that are not known to be up take one in so many: they may all be silent, and each takes as long as
-/// it may. The others must not wait behind them, or nobody would see in time that one has died.
-const SHARE: usize = 2;
+/// Servers not known to be up may use at most `1 / LOW_PRIORITY_DIVISOR` of the in-flight probe slots. Their probes may
+/// all run until the timeout, and must not delay detecting the failure of a healthy server.
+const LOW_PRIORITY_DIVISOR: usize = 2;
 
-/// Every check of every real server.
+/// Schedules the health checks of all real servers.
 #[derive(Debug)]
 pub struct ProbeScheduler {
-    pub(super) asked: BTreeMap<Key, ProbedServer>,
-    /// Who wants to know; follows from `asked`.
-    askers: BTreeMap<Query, Vec<Key>>,
-    /// By when the next probe is due; of those that are not under way.
+    pub(super) servers: BTreeMap<ServerKey, ProbedServer>,
+    /// The real servers that use each probe's result. Derived from `servers`.
+    subscribers: BTreeMap<Query, Vec<ServerKey>>,
+    /// Probes that are not in flight, ordered by deadline.
     queue: Queue,
-    /// Whether each is of `queue.others`.
-    under_way: BTreeMap<Query, bool>,
-    /// How many are.
-    others: usize,
-    /// So many may be under way.
-    room: usize,
-    /// What is still to be told.
-    news: BTreeMap<Key, Option<Unhealthy>>,
-    /// Rounds that are left out between two.
-    left_out: u32,
-    /// By name; follows from `state`.
-    pub(super) routed: BTreeMap<String, RoutedPool>,
-    /// The last one that was taken.
+    /// Probes in flight. The value is true for a probe from `queue.low_priority`.
+    in_flight: BTreeMap<Query, bool>,
+    low_priority_in_flight: usize,
+    max_in_flight: usize,
+    /// Health changes that have not been proposed yet. `None` marks a recovery.
+    pending_changes: BTreeMap<ServerKey, Option<Unhealthy>>,
+    /// Probe rounds skipped after each probe. Zero on the leader.
+    skipped_rounds: u32,
+    /// Routed pools by name. Derived from `state`.
+    pub(super) routed_pools: BTreeMap<String, RoutedPool>,
+    /// The state last passed to `update`.
     pub(super) state: Option<Arc<State>>,
 }
 
 impl Default for ProbeScheduler {
     fn default() -> Self {
-        Self::with_room(usize::MAX)
+        Self::with_max_in_flight(usize::MAX)
     }
 }
 
-/// Probes that wait for their time.
+/// Probes waiting for their deadline.
 #[derive(Debug, Default)]
 struct Queue {
-    /// Of real servers that are up.
-    first: BTreeSet<(Mono, Query)>,
-    /// Of those that are down, or were never asked.
-    others: BTreeSet<(Mono, Query)>,
+    /// Probes of real servers that are up.
+    high_priority: BTreeSet<(Mono, Query)>,
+    /// Probes of real servers that are down or were never probed.
+    low_priority: BTreeSet<(Mono, Query)>,
 }
 
-/// A real server of a pool, and what is known of it.
+/// The health checks of one real server in one pool.
 #[derive(Debug)]
 pub(super) struct ProbedServer {
     pub(super) checks: Vec<(Query, Check)>,
-    /// Why the fleet holds it for down, if it does.
-    pub(super) known: Option<Unhealthy>,
+    /// The reason why the server is down in the replicated state, if it is.
+    pub(super) replicated_fault: Option<Unhealthy>,
 }
 
 impl ProbedServer {
-    fn check(&mut self, query: &Query) -> Option<&mut Check> {
-        self.checks.iter_mut().find(|(own, _)| own == query).map(|(_, check)| check)
+    fn check_mut(&mut self, query: &Query) -> Option<&mut Check> {
+        self.checks.iter_mut().find(|(candidate, _)| candidate == query).map(|(_, check)| check)
     }
 
-    /// What was found and the fleet does not know. All checks must pass; while one of them has not decided, what is known stands.
-    fn news(&self) -> Option<Option<Unhealthy>> {
+    /// Returns the local result if it differs from the replicated state. `Some(None)` is a recovery, which requires all
+    /// checks to pass. While a check is undecided, the replicated state applies.
+    fn pending_change(&self) -> Option<Option<Unhealthy>> {
         let mut faults =
             self.checks.iter().filter_map(|(query, check)| Some((query, check.fault()?)));
-        let typed = |(query, fault): (&Query, &str)| match query.agent {
+        let to_unhealthy = |(query, fault): (&Query, &str)| match query.agent {
             Some(_) => Some(Unhealthy::FailedOnAgent(fault.to_owned())),
             None => Some(Unhealthy::Failed(fault.to_owned())),
         };
-        match &self.known {
-            None => faults.next().map(typed),
+        match &self.replicated_fault {
+            None => faults.next().map(to_unhealthy),
             Some(_) if self.checks.iter().all(|(_, check)| check.health() == Health::Up) => {
                 Some(None)
             }
-            Some(known) => {
+            Some(replicated_fault) => {
                 let first = faults.next()?;
-                let is_known = |(_, fault): (&Query, &str)| Some(fault) == known.failure();
-                (!is_known(first) && !faults.any(is_known)).then(|| typed(first))
+                let is_replicated =
+                    |(_, fault): (&Query, &str)| Some(fault) == replicated_fault.failure();
+                (!is_replicated(first) && !faults.any(is_replicated)).then(|| to_unhealthy(first))
             }
         }
     }
 }
 
 impl ProbeScheduler {
-    /// No checks yet. `room`: so many probes may be under way, which the caller sees to.
+    /// Creates an empty scheduler for the leader. The caller must enforce the limit of `max_in_flight` concurrent
+    /// probes.
     #[must_use]
-    pub fn with_room(room: usize) -> Self {
+    pub fn with_max_in_flight(max_in_flight: usize) -> Self {
         Self {
-            asked: BTreeMap::new(),
-            askers: BTreeMap::new(),
+            servers: BTreeMap::new(),
+            subscribers: BTreeMap::new(),
             queue: Queue::default(),
-            under_way: BTreeMap::new(),
-            others: 0,
-            room,
-            news: BTreeMap::new(),
-            left_out: 0,
-            routed: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            low_priority_in_flight: 0,
+            max_in_flight,
+            pending_changes: BTreeMap::new(),
+            skipped_rounds: 0,
+            routed_pools: BTreeMap::new(),
             state: None,
         }
     }
 
-    /// For a director that does not lead: it asks as the leader does, but a tenth as often (routed pools just as often). If the fleet learns something of a real server, it asks at once.
+    /// Creates a scheduler for a standby, which probes a tenth as often as the leader, except in routed pools. A health
+    /// change in the replicated state triggers an immediate probe.
     #[must_use]
-    pub fn sparse(room: usize) -> Self {
-        Self { left_out: LEFT_OUT, ..Self::with_room(room) }
+    pub fn for_standby(max_in_flight: usize) -> Self {
+        Self { skipped_rounds: STANDBY_SKIPPED_ROUNDS, ..Self::with_max_in_flight(max_in_flight) }
     }
 
-    /// Takes what a state asks for and knows. A check whose settings stay goes on where it was; a new one knows what the fleet does.
+    /// Synchronizes the checks with `state`. A check with unchanged settings keeps its progress, and a new check starts
+    /// from the replicated health.
     pub fn update(&mut self, state: &Arc<State>, now: Mono) {
-        let last = self.state.replace(Arc::clone(state));
-        if let Some(last) = last
-            && Arc::ptr_eq(last.document(), state.document())
-            && last.discoveries().eq(state.discoveries())
-            && last.members().eq(state.members())
+        let previous_state = self.state.replace(Arc::clone(state));
+        if let Some(previous_state) = previous_state
+            && Arc::ptr_eq(previous_state.document(), state.document())
+            && previous_state.discoveries().eq(state.discoveries())
+            && previous_state.members().eq(state.members())
         {
-            return self.learn(&last, state, now);
+            return self.apply_health_changes(&previous_state, state, now);
         }
-        let mut before = std::mem::take(&mut self.asked);
-        let mut new: BTreeMap<Query, Vec<Key>> = BTreeMap::new();
-        let agents = probe_location::agents(state);
+        let mut previous_servers = std::mem::take(&mut self.servers);
+        let mut new_queries: BTreeMap<Query, Vec<ServerKey>> = BTreeMap::new();
+        let agents = probe_location::agent_addresses(state);
         // A real server that is down stays down in a renamed pool, or in a new one with the same check.
-        let all = before.values().flat_map(|asked| &asked.checks);
-        let down: BTreeMap<Query, Check> =
-            all.filter(|(_, check)| check.health() == Health::Down).cloned().collect();
-        self.routed = routed_pools::of(state.document());
+        let previous_checks = previous_servers.values().flat_map(|server| &server.checks);
+        let down_checks: BTreeMap<Query, Check> =
+            previous_checks.filter(|(_, check)| check.health() == Health::Down).cloned().collect();
+        self.routed_pools = routed_pools::from_document(state.document());
         for pool in &state.document().pools {
-            let left_out = if self.routed.contains_key(&pool.name) { 0 } else { self.left_out };
-            let wishes = probe_location::wishes(pool, left_out + 1);
-            if wishes.is_empty() {
+            let skipped_rounds =
+                if self.routed_pools.contains_key(&pool.name) { 0 } else { self.skipped_rounds };
+            let requests = probe_location::probe_requests(pool, skipped_rounds + 1);
+            if requests.is_empty() {
                 continue;
             }
             let name: Arc<str> = pool.name.as_str().into();
-            let services = forwarding_paths::services(state.document(), pool);
-            for listed in state.real_servers(pool).iter() {
-                let real_server = listed.socket_addr();
-                let ways = forwarding_paths::of(&services, listed);
-                let own = agents.get(&real_server.ip()).copied();
+            let services = forwarding_paths::services_using_pool(state.document(), pool);
+            for configured in state.real_servers(pool).iter() {
+                let real_server = configured.socket_addr();
+                let paths = forwarding_paths::to_real_server(&services, configured);
+                let agent = agents.get(&real_server.ip()).copied();
                 let key = (Arc::clone(&name), real_server);
-                let known = state.health_fault(&name, real_server).cloned();
-                // Of a new one nothing was found yet, so that its first probe decides.
-                let found = known.as_ref().and_then(Unhealthy::failure);
-                let mut had = before.remove(&key).map(|asked| asked.checks).unwrap_or_default();
+                let replicated_fault = state.health_fault(&name, real_server).cloned();
+                // An unprobed server has no failure yet, so its first probe decides.
+                let known_failure = replicated_fault.as_ref().and_then(Unhealthy::failure);
+                let mut old_checks =
+                    previous_servers.remove(&key).map(|server| server.checks).unwrap_or_default();
                 let mut checks: Vec<(Query, Check)> = Vec::new();
-                // To a director that does not lead, an agent would only say the same again.
-                let queries = probe_spec::all(&wishes, &ways, real_server, own);
-                for query in queries.filter(|query| query.agent.is_none() || self.left_out == 0) {
-                    if let Some(place) = had.iter().position(|(other, _)| *other == query) {
-                        checks.push(had.swap_remove(place));
+                // A standby skips probes by agents, because they would only repeat the leader's results.
+                let queries = probe_spec::build_queries(&requests, &paths, real_server, agent);
+                for query in
+                    queries.filter(|query| query.agent.is_none() || self.skipped_rounds == 0)
+                {
+                    if let Some(index) = old_checks.iter().position(|(other, _)| *other == query) {
+                        checks.push(old_checks.swap_remove(index));
                     } else if checks.iter().all(|(other, _)| *other != query) {
-                        new.entry(query.clone()).or_default().push(key.clone());
-                        let inherited = down.get(&query).and_then(Check::fault);
-                        let check =
-                            Check::new(Arc::clone(&query.settings), found.or(inherited), now);
+                        new_queries.entry(query.clone()).or_default().push(key.clone());
+                        let inherited = down_checks.get(&query).and_then(Check::fault);
+                        let check = Check::new(
+                            Arc::clone(&query.settings),
+                            known_failure.or(inherited),
+                            now,
+                        );
                         checks.push((query, check));
                     }
                 }
-                if checks.is_empty() && self.left_out > 0 {
+                if checks.is_empty() && self.skipped_rounds > 0 {
                     continue;
                 }
-                self.asked.insert(key, ProbedServer { checks, known });
+                self.servers.insert(key, ProbedServer { checks, replicated_fault });
             }
         }
-        self.spread(new, now);
-        self.arrange();
+        self.stagger_first_probes(new_queries, now);
+        self.rebuild_indexes();
     }
 
-    /// Takes what the fleet has learned of real servers, while these are the same. Thousands of them are not gone through for each that flaps.
-    fn learn(&mut self, last: &State, state: &State, now: Mono) {
-        let mut changed: Vec<Key> = Vec::new();
-        for (one, other) in [(last, state), (state, last)] {
-            let faults = one.faults();
-            let faults =
-                faults.filter(|(pool, at, fault)| other.health_fault(pool, *at) != Some(*fault));
-            changed.extend(faults.map(|(pool, at, _)| (pool.into(), at)));
+    /// Applies health changes in the replicated state when the set of real servers is unchanged. This avoids rebuilding
+    /// thousands of checks whenever one server flaps.
+    fn apply_health_changes(&mut self, previous_state: &State, state: &State, now: Mono) {
+        let mut changed: Vec<ServerKey> = Vec::new();
+        for (left, right) in [(previous_state, state), (state, previous_state)] {
+            let faults = left.faults();
+            let faults = faults.filter(|(pool, address, fault)| {
+                right.health_fault(pool, *address) != Some(*fault)
+            });
+            changed.extend(faults.map(|(pool, address, _)| (pool.into(), address)));
         }
         for key in changed {
-            let Some(asked) = self.asked.get_mut(&key) else { continue };
-            asked.known = state.health_fault(&key.0, key.1).cloned();
-            if self.left_out > 0 && asked.news().is_some() {
-                // What was found is old, and may have changed for this director, too.
-                self.ask_again(&key, now);
+            let Some(server) = self.servers.get_mut(&key) else { continue };
+            server.replicated_fault = state.health_fault(&key.0, key.1).cloned();
+            if self.skipped_rounds > 0 && server.pending_change().is_some() {
+                // The local result is stale: the server may have changed for this director too.
+                self.reprobe_now(&key, now);
             }
-            match self.asked.get(&key).and_then(ProbedServer::news) {
-                Some(news) => self.news.insert(key, news),
-                None => self.news.remove(&key),
+            match self.servers.get(&key).and_then(ProbedServer::pending_change) {
+                Some(change) => self.pending_changes.insert(key, change),
+                None => self.pending_changes.remove(&key),
             };
         }
     }
 
-    /// Probes a real server at once, and forgets what was found. A failure in a routed pool stands until a probe passes, because it keeps traffic away.
-    fn ask_again(&mut self, key: &Key, now: Mono) {
-        let Some(asked) = self.asked.get(key) else { return };
-        let queries: Vec<Query> = asked.checks.iter().map(|(query, _)| query.clone()).collect();
-        let routed = self.routed.contains_key(&*key.0);
+    /// Discards a real server's local results and probes it immediately. A failure in a routed pool remains until a
+    /// probe passes, because it keeps traffic away from the server.
+    fn reprobe_now(&mut self, key: &ServerKey, now: Mono) {
+        let Some(server) = self.servers.get(key) else { return };
+        let queries: Vec<Query> = server.checks.iter().map(|(query, _)| query.clone()).collect();
+        let is_routed = self.routed_pools.contains_key(&*key.0);
         for query in queries {
-            let before = self.due(&query);
-            if let Some(asked) = self.asked.get_mut(key) {
-                let known = asked.known.as_ref().and_then(Unhealthy::failure).map(str::to_owned);
-                if let Some(check) = asked.check(&query) {
-                    if !routed || check.own_fault().is_none() {
-                        *check = Check::new(Arc::clone(&query.settings), known.as_deref(), now);
+            let old_deadline = self.query_deadline(&query);
+            if let Some(server) = self.servers.get_mut(key) {
+                let known_failure = server
+                    .replicated_fault
+                    .as_ref()
+                    .and_then(Unhealthy::failure)
+                    .map(str::to_owned);
+                if let Some(check) = server.check_mut(&query) {
+                    if !is_routed || check.own_fault().is_none() {
+                        *check =
+                            Check::new(Arc::clone(&query.settings), known_failure.as_deref(), now);
                     } else if check.deadline().is_some() {
-                        check.wait_until(now);
+                        check.reschedule(now);
                     }
                 }
             }
-            if !self.under_way.contains_key(&query) {
-                if let Some(before) = before {
-                    let place = (before, query.clone());
-                    self.queue.first.remove(&place);
-                    self.queue.others.remove(&place);
+            if !self.in_flight.contains_key(&query) {
+                if let Some(old_deadline) = old_deadline {
+                    let entry = (old_deadline, query.clone());
+                    self.queue.high_priority.remove(&entry);
+                    self.queue.low_priority.remove(&entry);
                 }
-                self.wait(&query);
+                self.enqueue(&query);
             }
         }
     }
 
-    /// Sets when checks begin. Those that ask the same begin together.
-    fn spread(&mut self, new: BTreeMap<Query, Vec<Key>>, now: Mono) {
-        let intervals = new.keys().map(|query| query.settings.interval);
-        // A standby is in no hurry, unless its routes wait for the first results.
-        let most = if self.left_out > 0 && self.routed.is_empty() { Duration::MAX } else { SPREAD };
-        let spread = spread(intervals, most);
-        let mut first = now;
-        for (query, keys) in new {
+    /// Staggers the first probes of new checks. Checks with the same query start together.
+    fn stagger_first_probes(&mut self, new_queries: BTreeMap<Query, Vec<ServerKey>>, now: Mono) {
+        let intervals = new_queries.keys().map(|query| query.settings.interval);
+        // A standby spreads its probes over the whole interval, unless its BGP routes wait for the first results.
+        let max_stagger = if self.skipped_rounds > 0 && self.routed_pools.is_empty() {
+            Duration::MAX
+        } else {
+            MAX_PROBE_STAGGER
+        };
+        let stagger = probe_stagger(intervals, max_stagger);
+        let mut start_at = now;
+        for (query, keys) in new_queries {
             for key in keys {
-                if let Some(check) = self.asked.get_mut(&key).and_then(|it| it.check(&query)) {
-                    check.wait_until(first);
+                if let Some(check) = self.servers.get_mut(&key).and_then(|it| it.check_mut(&query))
+                {
+                    check.reschedule(start_at);
                 }
             }
-            first = first.after(spread);
+            start_at = start_at.after(stagger);
         }
     }
 
-    /// Makes everything that follows from `asked`.
-    fn arrange(&mut self) {
-        self.askers.clear();
-        self.news.clear();
-        for (key, asked) in &self.asked {
-            for (query, _) in &asked.checks {
-                self.askers.entry(query.clone()).or_default().push(key.clone());
+    /// Rebuilds the subscribers, pending changes and queue from `servers`.
+    fn rebuild_indexes(&mut self) {
+        self.subscribers.clear();
+        self.pending_changes.clear();
+        for (key, server) in &self.servers {
+            for (query, _) in &server.checks {
+                self.subscribers.entry(query.clone()).or_default().push(key.clone());
             }
-            self.news.extend(asked.news().map(|news| (key.clone(), news)));
+            self.pending_changes
+                .extend(server.pending_change().map(|change| (key.clone(), change)));
         }
         self.queue = Queue::default();
-        let idle = self.askers.keys().filter(|query| !self.under_way.contains_key(query));
+        let idle = self.subscribers.keys().filter(|query| !self.in_flight.contains_key(query));
         for query in idle.cloned().collect::<Vec<_>>() {
-            self.wait(&query);
+            self.enqueue(&query);
         }
     }
 
-    /// Puts a query that is not under way where it waits for its time.
-    fn wait(&mut self, query: &Query) {
-        let Some(due) = self.due(query) else { return };
-        let queue = if self.is_up(query) { &mut self.queue.first } else { &mut self.queue.others };
+    /// Queues a probe that is not in flight.
+    fn enqueue(&mut self, query: &Query) {
+        let Some(due) = self.query_deadline(query) else { return };
+        let queue = if self.is_up(query) {
+            &mut self.queue.high_priority
+        } else {
+            &mut self.queue.low_priority
+        };
         queue.insert((due, query.clone()));
     }
 
-    /// Whether a probe has found that real server up, and none has decided otherwise.
+    /// Whether any check that uses `query` has the real server up.
     fn is_up(&self, query: &Query) -> bool {
-        let askers = self.askers.get(query).into_iter().flatten();
-        let mut checks = askers.filter_map(|key| self.asked.get(key)).flat_map(|it| &it.checks);
-        checks.any(|(own, check)| own == query && check.health() == Health::Up)
+        let subscribers = self.subscribers.get(query).into_iter().flatten();
+        let mut checks =
+            subscribers.filter_map(|key| self.servers.get(key)).flat_map(|it| &it.checks);
+        checks.any(|(candidate, check)| candidate == query && check.health() == Health::Up)
     }
 
-    /// The queue that is to be served next.
-    fn next(&self) -> Option<(Mono, bool)> {
+    /// Returns the earliest deadline of a probe that may start, and whether that probe has low priority.
+    fn peek_next(&self) -> Option<(Mono, bool)> {
         let due = |queue: &BTreeSet<(Mono, Query)>| queue.first().map(|(due, _)| *due);
-        let others = due(&self.queue.others).filter(|_| self.others < self.room.div_ceil(SHARE));
-        let first = due(&self.queue.first).map(|due| (due, false));
-        first.into_iter().chain(others.map(|due| (due, true))).min()
+        let low_priority = due(&self.queue.low_priority).filter(|_| {
+            self.low_priority_in_flight < self.max_in_flight.div_ceil(LOW_PRIORITY_DIVISOR)
+        });
+        let high_priority = due(&self.queue.high_priority).map(|due| (due, false));
+        high_priority.into_iter().chain(low_priority.map(|due| (due, true))).min()
     }
 
-    /// When the first of those who ask it wants to know.
-    fn due(&self, query: &Query) -> Option<Mono> {
-        let askers = self.askers.get(query)?.iter();
-        let checks = askers.filter_map(|key| self.asked.get(key)).flat_map(|it| &it.checks);
-        checks.filter(|(own, _)| own == query).filter_map(|(_, check)| check.deadline()).min()
+    /// Returns the earliest deadline among the checks that use `query`.
+    fn query_deadline(&self, query: &Query) -> Option<Mono> {
+        let subscribers = self.subscribers.get(query)?.iter();
+        let checks = subscribers.filter_map(|key| self.servers.get(key)).flat_map(|it| &it.checks);
+        checks
+            .filter(|(candidate, _)| candidate == query)
+            .filter_map(|(_, check)| check.deadline())
+            .min()
     }
 
-    /// When the next probe is due; `None` while there is nothing to wait for but results.
+    /// Returns when the next probe is due, or `None` if the scheduler only waits for results.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
-        self.next().map(|(due, _)| due)
+        self.peek_next().map(|(due, _)| due)
     }
 
-    /// Takes the probes that are due, but no more than `most`. For each, one [`ProbeScheduler::record`] or [`ProbeScheduler::postpone`] follows.
-    pub fn start(&mut self, now: Mono, most: usize) -> Vec<Query> {
+    /// Starts and returns at most `limit` due probes. One [`ProbeScheduler::record`] or [`ProbeScheduler::postpone`]
+    /// must follow for each.
+    pub fn start(&mut self, now: Mono, limit: usize) -> Vec<Query> {
         let mut started = Vec::new();
-        while started.len() < most
-            && let Some((_, other)) = self.next().filter(|(due, _)| *due <= now)
+        while started.len() < limit
+            && let Some((_, is_low_priority)) = self.peek_next().filter(|(due, _)| *due <= now)
         {
-            let queue = if other { &mut self.queue.others } else { &mut self.queue.first };
+            let queue = if is_low_priority {
+                &mut self.queue.low_priority
+            } else {
+                &mut self.queue.high_priority
+            };
             let Some((_, query)) = queue.pop_first() else { break };
-            self.each(&query, |check| {
+            self.for_each_check(&query, |check| {
                 if check.deadline().is_some_and(|due| due <= now) {
                     check.start();
                 }
             });
-            self.under_way.insert(query.clone(), other);
-            self.others += usize::from(other);
+            self.in_flight.insert(query.clone(), is_low_priority);
+            self.low_priority_in_flight += usize::from(is_low_priority);
             started.push(query);
         }
         started
     }
 
-    fn each(&mut self, query: &Query, mut change: impl FnMut(&mut Check)) {
-        for key in self.askers.get(query).into_iter().flatten() {
-            if let Some(check) = self.asked.get_mut(key).and_then(|asked| asked.check(query)) {
-                change(check);
+    fn for_each_check(&mut self, query: &Query, mut update: impl FnMut(&mut Check)) {
+        for key in self.subscribers.get(query).into_iter().flatten() {
+            if let Some(check) =
+                self.servers.get_mut(key).and_then(|server| server.check_mut(query))
+            {
+                update(check);
             }
         }
     }
 
-    /// Takes a result, and says of which real servers there is news. Nobody may want to know any more.
+    /// Records a probe result and returns the resulting health changes. The result is ignored if no check uses `query`
+    /// any more.
     pub fn record(&mut self, query: &Query, result: &Result<(), String>, now: Mono) -> Vec<Change> {
         let mut changes = Vec::new();
-        for key in self.askers.get(query).into_iter().flatten() {
-            let Some(asked) = self.asked.get_mut(key) else { continue };
-            let (before, several) = (asked.news(), asked.checks.len() > 1);
-            let Some(check) = asked.check(query) else { continue };
-            let which = query.settings.kind.name();
-            let said = |why: &String| if several { format!("{which}: {why}") } else { why.clone() };
-            check.record(result.as_ref().copied().map_err(said), now);
-            let news = asked.news();
-            if news == before {
+        for key in self.subscribers.get(query).into_iter().flatten() {
+            let Some(server) = self.servers.get_mut(key) else { continue };
+            let (before, has_multiple_checks) = (server.pending_change(), server.checks.len() > 1);
+            let Some(check) = server.check_mut(query) else { continue };
+            let kind_name = query.settings.kind.name();
+            let label_error = |reason: &String| {
+                if has_multiple_checks { format!("{kind_name}: {reason}") } else { reason.clone() }
+            };
+            check.record(result.as_ref().copied().map_err(label_error), now);
+            let pending = server.pending_change();
+            if pending == before {
                 continue;
             }
-            match &news {
-                Some(news) => self.news.insert(key.clone(), news.clone()),
-                None => self.news.remove(key),
+            match &pending {
+                Some(pending) => self.pending_changes.insert(key.clone(), pending.clone()),
+                None => self.pending_changes.remove(key),
             };
-            let fault = news.flatten();
+            let fault = pending.flatten();
             changes.push(Change { pool: Arc::clone(&key.0), real_server: key.1, fault });
         }
-        self.resume(query);
+        self.finish_probe(query);
         changes
     }
 
-    /// A probe has passed and gives that weight, or none. Returns the real servers for which the fleet has another.
+    /// Returns the dynamic weight changes after a successful probe reported `weight`: one for each real server whose
+    /// replicated weight differs.
     #[must_use]
-    pub fn ratings(&self, query: &Query, weight: Option<u32>) -> Vec<DynamicWeight> {
+    pub fn weight_changes(&self, query: &Query, weight: Option<u32>) -> Vec<DynamicWeight> {
         let (true, Some(state)) = (query.settings.dynamic, &self.state) else { return Vec::new() };
-        let askers = self.askers.get(query).into_iter().flatten();
-        let news = askers.filter(|(pool, at)| state.dynamic_weights().get(pool, *at) != weight);
-        news.map(|(pool, at)| DynamicWeight { pool: pool.to_string(), real_server: *at, weight })
+        let subscribers = self.subscribers.get(query).into_iter().flatten();
+        let changed = subscribers
+            .filter(|(pool, address)| state.dynamic_weights().get(pool, *address) != weight);
+        changed
+            .map(|(pool, address)| DynamicWeight {
+                pool: pool.to_string(),
+                real_server: *address,
+                weight,
+            })
             .collect()
     }
 
-    /// Takes back a probe that could not be made.
+    /// Reschedules a started probe that could not be sent.
     pub fn postpone(&mut self, query: &Query, now: Mono) {
-        self.each(query, |check| {
+        self.for_each_check(query, |check| {
             if check.deadline().is_none() {
                 check.postpone(now);
             }
         });
-        self.resume(query);
+        self.finish_probe(query);
     }
 
-    fn resume(&mut self, query: &Query) {
-        self.others -= usize::from(self.under_way.remove(query).unwrap_or_default());
-        self.wait(query);
+    fn finish_probe(&mut self, query: &Query) {
+        self.low_priority_in_flight -=
+            usize::from(self.in_flight.remove(query).unwrap_or_default());
+        self.enqueue(query);
     }
 
-    /// Whether there is something that the fleet does not know.
+    /// Whether any health changes have yet to be proposed.
     #[must_use]
-    pub fn has_news(&self) -> bool {
-        !self.news.is_empty()
+    pub fn has_pending_changes(&self) -> bool {
+        !self.pending_changes.is_empty()
     }
 
-    /// Takes what the fleet is to be told.
-    pub fn take_news(&mut self) -> Vec<HealthChange> {
-        let news = std::mem::take(&mut self.news).into_iter();
-        news.map(|((pool, real_server), fault)| HealthChange {
-            pool: pool.to_string(),
-            real_server,
-            fault,
-        })
-        .collect()
+    /// Removes and returns the health changes to propose.
+    pub fn take_pending_changes(&mut self) -> Vec<HealthChange> {
+        let changes = std::mem::take(&mut self.pending_changes).into_iter();
+        changes
+            .map(|((pool, real_server), fault)| HealthChange {
+                pool: pool.to_string(),
+                real_server,
+                fault,
+            })
+            .collect()
     }
 
-    /// Takes back what the fleet was not told. What is news by now is told the next time.
-    pub fn not_told(&mut self, changes: Vec<HealthChange>) {
+    /// Requeues changes whose proposal failed, using each real server's current result.
+    pub fn requeue_changes(&mut self, changes: Vec<HealthChange>) {
         for change in changes {
             let key = (change.pool.into(), change.real_server);
-            if let Some(news) = self.asked.get(&key).and_then(ProbedServer::news) {
-                self.news.insert(key, news);
+            if let Some(pending) = self.servers.get(&key).and_then(ProbedServer::pending_change) {
+                self.pending_changes.insert(key, pending);
             }
         }
     }
 
-    /// Real servers of which something else was found than the fleet knows, by pool: why the fleet holds it for down, or as an error why it is down here.
-    pub(super) fn differing(
+    /// Returns the real servers whose local result contradicts the replicated state. `Ok` holds the replicated fault of
+    /// a server that is up here. `Err` holds the local fault of a server that is up in the replicated state.
+    pub(super) fn disagreements(
         &self,
     ) -> impl Iterator<Item = (&str, SocketAddr, Result<&Unhealthy, &Unhealthy>)> {
-        self.news.iter().filter_map(|(key, found)| {
-            let known = self.asked.get(key)?.known.as_ref();
-            let differs = match (known, found) {
-                // Nothing that this director could see.
+        self.pending_changes.iter().filter_map(|(key, local_fault)| {
+            let replicated_fault = self.servers.get(key)?.replicated_fault.as_ref();
+            let disagreement = match (replicated_fault, local_fault) {
+                // A director cannot observe a failure that only the agent's check detects.
                 (Some(Unhealthy::FailedOnAgent(_)), None) => return None,
-                (Some(known), None) => Ok(known),
+                (Some(replicated_fault), None) => Ok(replicated_fault),
                 (None, Some(fault)) => Err(fault),
                 (Some(_), Some(_)) | (None, None) => return None,
             };
-            Some((&*key.0, key.1, differs))
+            Some((&*key.0, key.1, disagreement))
         })
     }
 
-    /// How much later than this director the leader may find what is wrong with a real server of that pool.
-    pub(super) fn patience(&self, pool: &str) -> Duration {
-        let bound = match self.routed.contains_key(pool) {
+    /// Returns how much later than this director the leader may detect a failure in `pool`.
+    pub(super) fn max_leader_lag(&self, pool: &str) -> Duration {
+        let lag_of_check = match self.routed_pools.contains_key(pool) {
             // Both probe at the same rate.
             true => |check: &model::Check| check.interval.saturating_add(check.timeout),
-            false => health::bound,
+            false => health::max_detection_time,
         };
         let pool = self.state.as_ref().and_then(|state| state.document().pool(pool));
-        let bounds = pool.into_iter().flat_map(|pool| &pool.checks).map(bound);
-        bounds.max().unwrap_or_default()
+        let lags = pool.into_iter().flat_map(|pool| &pool.checks).map(lag_of_check);
+        lags.max().unwrap_or_default()
     }
 
-    /// By pool, how many real servers have a check without a result, or with one that the state lacks.
+    /// Counts, by pool, the real servers that have a check without a result or a result that is not replicated yet.
     #[must_use]
     pub fn undecided(&self) -> BTreeMap<String, usize> {
         let mut pools = BTreeMap::<String, usize>::new();
-        for ((pool, _), asked) in &self.asked {
-            let unknown = asked.checks.iter().any(|(_, check)| check.health() == Health::Unknown);
-            if unknown || asked.news().is_some() {
+        for ((pool, _), server) in &self.servers {
+            let has_unknown =
+                server.checks.iter().any(|(_, check)| check.health() == Health::Unknown);
+            if has_unknown || server.pending_change().is_some() {
                 *pools.entry(pool.to_string()).or_default() += 1;
             }
         }
         pools
     }
 
-    /// The pools and real servers that a probe is for.
-    pub fn askers(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
-        self.askers.get(query).into_iter().flatten().map(|(pool, at)| (&**pool, *at))
+    /// Returns the pools and real servers that use the result of `query`.
+    pub fn subscribers(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
+        self.subscribers.get(query).into_iter().flatten().map(|(pool, address)| (&**pool, *address))
     }
 
-    /// Every real server that is asked for, once for each pool.
+    /// Returns every probed real server, once per pool.
     pub(super) fn real_servers(&self) -> impl Iterator<Item = SocketAddr> {
-        self.asked.keys().map(|(_, at)| *at)
+        self.servers.keys().map(|(_, address)| *address)
     }
 
-    /// Settings of which anybody wants to know something.
+    /// Returns the check settings of all scheduled probes.
     pub fn settings(&self) -> impl Iterator<Item = &Arc<model::Check>> {
-        self.askers.keys().map(|query| &query.settings)
+        self.subscribers.keys().map(|query| &query.settings)
     }
 }
 
-/// How far apart first probes are, of checks with these intervals; no more than `most`.
-pub(super) fn spread(intervals: impl Iterator<Item = Duration>, most: Duration) -> Duration {
+/// Returns the delay between the first probes of checks with these intervals, at most `max_stagger`.
+pub(super) fn probe_stagger(
+    intervals: impl Iterator<Item = Duration>,
+    max_stagger: Duration,
+) -> Duration {
     let (mut count, mut shortest) = (0_u32, Duration::MAX);
     for interval in intervals {
         count = count.saturating_add(1);
         shortest = shortest.min(interval);
     }
-    most.min(shortest / count.max(1))
+    max_stagger.min(shortest / count.max(1))
 }

@@ -1,7 +1,8 @@
-//! Which failed probes other directors repeat before they count against a real server.
+//! Selects the failed probes that other directors must repeat before a real server is marked down.
 //!
-//! The leader's results apply to every director of a routed VIP group, so a leader that is cut off from the real servers would remove them everywhere.
-//! A pool that a held group also uses gets no second opinion: the leader is the holder, and must not forward to a real server that it cannot reach.
+//! The leader's results apply to every director of a routed VIP group, so a leader that is cut off from the real
+//! servers would remove them everywhere. A pool that an unrouted group also uses gets no second opinion: the leader is
+//! the holder, and must not forward to a real server that it cannot reach.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,41 +12,41 @@ use crate::command::Announcement;
 use crate::model::{CheckKind, NodeId};
 use crate::routed_vips::directors;
 
-/// A probe that other directors are to repeat.
+/// A request for other directors to repeat a failed probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecondOpinion {
-    /// A pool that asks for it.
+    /// One of the pools that use the probe.
     pub pool: String,
-    /// In that pool.
     pub real_server: SocketAddr,
-    /// Among that real server's [`queries`](super::queries).
+    /// The probe's index in the real server's [`queries`](super::queries).
     pub position: usize,
     /// The gRPC addresses of the other directors that announce a group of the pool.
     pub directors: BTreeSet<SocketAddr>,
 }
 
 impl ProbeScheduler {
-    /// Whom the leader `own` asks if that probe fails; `None`: its own result counts.
+    /// Returns the request that the leader `leader_id` sends if this probe fails, or `None` if its own result is final.
     #[must_use]
-    pub fn second_opinion(&self, query: &Query, own: NodeId) -> Option<SecondOpinion> {
+    pub fn second_opinion(&self, query: &Query, leader_id: NodeId) -> Option<SecondOpinion> {
         let state =
-            self.state.as_ref().filter(|it| !self.routed.is_empty() && !it.is_detached())?;
-        // Another director would read another file.
+            self.state.as_ref().filter(|it| !self.routed_pools.is_empty() && !it.is_detached())?;
+        // A file check is local, so another director would read a different file.
         if query.settings.kind == CheckKind::File && query.agent.is_none() {
             return None;
         }
         let mut groups = BTreeSet::new();
-        for (pool, _) in self.askers(query) {
-            groups.extend(&self.routed.get(pool).filter(|it| !it.also_held)?.groups);
+        for (pool, _) in self.subscribers(query) {
+            groups.extend(&self.routed_pools.get(pool).filter(|it| !it.has_unrouted_group)?.groups);
         }
         let vips = groups.into_iter().filter_map(|group| state.document().vip(group));
         let others = vips.flat_map(|vip| directors(state, vip)).filter(|it| {
-            it.member.id != own
+            it.member.id != leader_id
                 && it.route.is_some_and(|route| route.announcement != Announcement::Withdrawn)
         });
         let directors: BTreeSet<SocketAddr> = others.map(|it| it.member.grpc).collect();
-        let (pool, real_server) = self.askers(query).next().filter(|_| !directors.is_empty())?;
-        let checks = &self.asked.get(&(pool.into(), real_server))?.checks;
+        let (pool, real_server) =
+            self.subscribers(query).next().filter(|_| !directors.is_empty())?;
+        let checks = &self.servers.get(&(pool.into(), real_server))?.checks;
         let position = checks.iter().position(|(other, _)| other == query)?;
         Some(SecondOpinion { pool: pool.to_owned(), real_server, position, directors })
     }

@@ -1,6 +1,8 @@
-//! Where a director that does not lead finds something else of real servers than the fleet knows: it may be cut off from them, or the leader may.
+//! Compares a standby's health results with the replicated state. A difference suggests that the standby or the leader
+//! is cut off from the real servers.
 //!
-//! *In*: probes of its own, of [`ProbeScheduler::sparse`]. *Out*: an [`HealthView`], once the leader has had the time to find the same.
+//! The input is the standby's probes, from [`ProbeScheduler::for_standby`]. The output is a [`HealthView`] of the
+//! differences that the leader has had time to detect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,70 +15,71 @@ use crate::time::Mono;
 /// How one director's health checks differ from the leader's. A real server in several pools counts once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthView {
-    /// Those that it probes.
+    /// Number of real servers that this director probes.
     pub probed: usize,
-    /// Those that are up for the fleet, and not for this director.
+    /// Real servers that are up in the replicated state but down for this director.
     pub missed: Differing,
-    /// Those that are down for the fleet, and up for this director.
+    /// Real servers that are down in the replicated state but up for this director.
     pub reached: Differing,
 }
 
-/// Real servers of which a director finds something else.
+/// Summary of the real servers for which a director's results differ from the leader's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Differing {
-    /// How many.
     pub count: usize,
-    /// The first of them, and why it is down: `192.0.2.3:80: refused`; empty if there is none.
+    /// The first such server and its failure reason, as in `192.0.2.3:80: refused`. Empty if `count` is 0.
     pub first: String,
 }
 
-/// Since when each result has differed from the leader's.
+/// Tracks since when each real server's local result has differed from the leader's.
 #[derive(Debug, Default)]
 pub struct HealthViewTracker(BTreeMap<(String, SocketAddr), Mono>);
 
 impl HealthViewTracker {
-    /// What differs now, and has for so long that the leader must have noticed if it were so for it, too.
-    pub fn look(&mut self, rounds: &ProbeScheduler, now: Mono) -> HealthView {
-        let mut before = std::mem::take(&mut self.0);
+    /// Updates the tracker, and returns the differences that have lasted long enough for the leader to detect the same
+    /// change.
+    pub fn update(&mut self, scheduler: &ProbeScheduler, now: Mono) -> HealthView {
+        let mut previous = std::mem::take(&mut self.0);
         let (mut missed, mut reached) = (BTreeMap::new(), BTreeMap::new());
-        for (pool, at, found) in rounds.differing() {
-            let key = (pool.to_owned(), at);
-            let since = before.remove(&key).unwrap_or(now);
+        for (pool, address, disagreement) in scheduler.disagreements() {
+            let key = (pool.to_owned(), address);
+            let since = previous.remove(&key).unwrap_or(now);
             self.0.insert(key, since);
-            if !self.has_lasted(rounds, pool, at, now) {
+            if !self.is_persistent(scheduler, pool, address, now) {
                 continue;
             }
-            match found {
-                Ok(known) => reached.entry(at).or_insert(known),
-                Err(fault) => missed.entry(at).or_insert(fault),
+            match disagreement {
+                Ok(replicated_fault) => reached.entry(address).or_insert(replicated_fault),
+                Err(fault) => missed.entry(address).or_insert(fault),
             };
         }
-        let differing = |of: BTreeMap<SocketAddr, &Unhealthy>| Differing {
-            count: of.len(),
-            first: of
+        let summarize = |servers: BTreeMap<SocketAddr, &Unhealthy>| Differing {
+            count: servers.len(),
+            first: servers
                 .first_key_value()
-                .map_or_else(String::new, |(at, why)| format!("{at}: {why}")),
+                .map_or_else(String::new, |(address, reason)| format!("{address}: {reason}")),
         };
-        let probed = rounds.real_servers().collect::<BTreeSet<SocketAddr>>().len();
-        HealthView { probed, missed: differing(missed), reached: differing(reached) }
+        let probed = scheduler.real_servers().collect::<BTreeSet<SocketAddr>>().len();
+        HealthView { probed, missed: summarize(missed), reached: summarize(reached) }
     }
 
-    /// Whether that real server has differed for so long.
-    pub(super) fn has_lasted(
+    /// Whether the real server's result has differed for longer than the leader needs to detect a change.
+    pub(super) fn is_persistent(
         &self,
-        rounds: &ProbeScheduler,
+        scheduler: &ProbeScheduler,
         pool: &str,
-        at: SocketAddr,
+        address: SocketAddr,
         now: Mono,
     ) -> bool {
-        let since = self.0.get(&(pool.to_owned(), at));
-        since.is_some_and(|since| now.since(*since) >= rounds.patience(pool))
+        let since = self.0.get(&(pool.to_owned(), address));
+        since.is_some_and(|since| now.since(*since) >= scheduler.max_leader_lag(pool))
     }
 }
 
 impl HealthView {
-    /// Compares with the holder's results instead of the log's, which lacks these commands of the holder.
-    pub fn discount(&mut self, uncommitted: &[Command]) {
+    /// Subtracts the holder's uncommitted health changes, so that the view compares with the holder's results instead
+    /// of the log.
+    pub fn subtract_uncommitted(&mut self, uncommitted: &[Command]) {
         let changes = uncommitted.iter().flat_map(|command| {
             if let Command::Health(changes) = command { changes.as_slice() } else { &[] }
         });
@@ -88,29 +91,29 @@ impl HealthView {
         }
     }
 
-    /// What differs, in one line about that director; nothing if it finds what the fleet knows.
+    /// Describes the differences in one line whose subject is the director. Returns `None` if there are none.
     #[must_use]
-    pub fn told(&self) -> Option<String> {
+    pub fn describe(&self) -> Option<String> {
         let Self { probed, missed, reached } = self;
-        let part = |differing: &Differing, verb: &str, others: &str| {
+        let describe_part = |differing: &Differing, verb: &str, others: &str| {
             let Differing { count, first } = differing;
             (*count > 0).then(|| {
                 format!("{verb} {count} of {probed} real servers that {others}, such as {first}")
             })
         };
-        let missed = part(missed, "does not reach", "another director reaches");
-        let reached = part(reached, "reaches", "the leader does not reach");
+        let missed = describe_part(missed, "does not reach", "another director reaches");
+        let reached = describe_part(reached, "reaches", "the leader does not reach");
         let parts: Vec<String> = missed.into_iter().chain(reached).collect();
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 
-    /// Whether the director that has it is cut off from half of the real servers or more that others reach.
+    /// Whether this director cannot reach at least half of the real servers, although other directors reach them.
     #[must_use]
     pub const fn is_cut_off(&self) -> bool {
         self.missed.count > 0 && self.missed.count * 2 >= self.probed
     }
 
-    /// Whether the leader is cut off from half of the real servers or more, and the director that has this opinion is better off.
+    /// Whether the leader is cut off from at least half of the real servers, and this director reaches more of them.
     #[must_use]
     pub const fn finds_leader_cut_off(&self) -> bool {
         self.reached.count > self.missed.count && self.reached.count * 2 >= self.probed

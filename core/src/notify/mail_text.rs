@@ -129,7 +129,7 @@ fn headlines(
     let (down, up): (Vec<&ServiceView>, Vec<&ServiceView>) =
         views.iter().filter(touched).partition(|view| facts.verdict(view).level() == Level::Down);
     let (spared, down): (Vec<&ServiceView>, Vec<&ServiceView>) =
-        down.into_iter().partition(|view| !facts.verdict(view).is_dark());
+        down.into_iter().partition(|view| !facts.verdict(view).is_outage());
     let service = |views: Vec<&ServiceView>, one: &str, many: &str| match views.as_slice() {
         [] => None,
         [view] => Some(format!("service {} {one}", view.name)),

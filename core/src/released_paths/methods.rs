@@ -1,15 +1,22 @@
 //! Released names of methods that have been renamed.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::auto_rollback::{Countdown, CountdownAction};
 use crate::change_preview::ProjectedState;
 use crate::change_trace::Offset;
-use crate::command::{Command, ConfirmationUpdate, Outcome, Place, Rejection, SlowStartStep};
+use crate::command::{
+    Command, ConfirmationUpdate, DynamicWeight, Export, HealthChange, Outcome, Place, Rejection,
+    Route, SlowStartStep,
+};
+use crate::data_path::{Monitor, Probe};
 use crate::director_ranking::{Criterion, Damping};
+use crate::doctor::Purpose;
 use crate::failback::{Machine, Observation, Sample, Verdict};
 use crate::failover::{Posture, Rival};
+use crate::health_probes::{HealthView, HealthViewTracker, ProbeScheduler, Query, SlowStart};
 use crate::kernel_planner::{Change, ServiceView, SorryView};
 use crate::lease::{Span, Timing};
 use crate::model::ipvs::Setting;
@@ -20,6 +27,8 @@ use crate::model::{
 use crate::pki::join_tokens::JoinTokens;
 use crate::plan::hash_schedulers::RestingWeights;
 use crate::plan::{Action, Failed, ServiceKey, TableAction, VirtualService};
+use crate::routed_vips::{ExportMonitor, Freshness, Session};
+use crate::service_health::{Announced, Reason};
 use crate::state::{
     AuditLog, EarlierRevision, Events, History, IdempotencyCache, Inconsistent, Journal,
     PendingChange, RecordedRoute, ReportedState, Revision, Routes, State,
@@ -71,9 +80,23 @@ impl Place {
 }
 
 #[doc(hidden)]
+impl Monitor {
+    pub fn probed(&mut self, now: Mono, index: usize, probe: Option<Probe>) {
+        self.record_probe(now, index, probe)
+    }
+}
+
+#[doc(hidden)]
 impl Damping {
     pub fn look(&mut self, now: Mono, better: Option<(NodeId, Criterion)>) -> bool {
         self.should_move(now, better)
+    }
+}
+
+#[doc(hidden)]
+impl Purpose {
+    pub fn directs(&self) -> bool {
+        self.is_director()
     }
 }
 
@@ -131,6 +154,62 @@ impl Posture {
         voter_count: usize,
     ) -> TakeoverPolicy {
         self.takeover_policy(group, configured, has_arbiters, voter_count)
+    }
+}
+
+#[doc(hidden)]
+impl ProbeScheduler {
+    pub fn with_room(max_in_flight: usize) -> Self {
+        Self::with_max_in_flight(max_in_flight)
+    }
+
+    pub fn sparse(max_in_flight: usize) -> Self {
+        Self::for_standby(max_in_flight)
+    }
+
+    pub fn ratings(&self, query: &Query, weight: Option<u32>) -> Vec<DynamicWeight> {
+        self.weight_changes(query, weight)
+    }
+
+    pub fn has_news(&self) -> bool {
+        self.has_pending_changes()
+    }
+
+    pub fn take_news(&mut self) -> Vec<HealthChange> {
+        self.take_pending_changes()
+    }
+
+    pub fn not_told(&mut self, changes: Vec<HealthChange>) {
+        self.requeue_changes(changes)
+    }
+
+    pub fn askers(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
+        self.subscribers(query)
+    }
+}
+
+#[doc(hidden)]
+impl SlowStart {
+    pub fn take(&mut self, now: Mono) -> Vec<SlowStartStep> {
+        self.take_due_steps(now)
+    }
+}
+
+#[doc(hidden)]
+impl HealthViewTracker {
+    pub fn look(&mut self, scheduler: &ProbeScheduler, now: Mono) -> HealthView {
+        self.update(scheduler, now)
+    }
+}
+
+#[doc(hidden)]
+impl HealthView {
+    pub fn discount(&mut self, uncommitted: &[Command]) {
+        self.subtract_uncommitted(uncommitted)
+    }
+
+    pub fn told(&self) -> Option<String> {
+        self.describe()
     }
 }
 
@@ -264,6 +343,54 @@ impl RestingWeights {
         desired: Option<&VirtualService>,
     ) -> Vec<TableAction> {
         self.take_due_actions(key, observed, desired)
+    }
+}
+
+#[doc(hidden)]
+impl ExportMonitor {
+    pub fn look(
+        &mut self,
+        now: Mono,
+        announced: &BTreeSet<IpAddr>,
+        sessions: &[Session],
+    ) -> Export {
+        self.check_exports(now, announced, sessions)
+    }
+}
+
+#[doc(hidden)]
+impl Freshness {
+    pub fn heard(&mut self, now: Mono, index: u64) {
+        self.record_leader_index(now, index)
+    }
+
+    pub fn has_lost_log(&self, now: Mono) -> bool {
+        self.has_lost_leader(now)
+    }
+
+    pub fn doubt(&self, now: Mono) -> Option<&'static str> {
+        self.stale_reason(now)
+    }
+}
+
+#[doc(hidden)]
+impl Reason {
+    pub fn about(&self, service: &str) -> String {
+        self.describe_for_service(service)
+    }
+}
+
+#[doc(hidden)]
+impl crate::service_health::Verdict {
+    pub fn is_dark(&self) -> bool {
+        self.is_outage()
+    }
+}
+
+#[doc(hidden)]
+impl Announced {
+    pub fn by(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
+        Self::from_routes(directors)
     }
 }
 

@@ -10,94 +10,96 @@ use crate::command::{Announcement, Drain};
 use crate::model::{Unserved, text};
 use crate::time::Mono;
 
-/// What the decision depends on.
+/// The inputs to an announcement decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Inputs<'a> {
-    /// The group in this director's kernel.
+    /// The group's state in this director's kernel.
     pub table: &'a GroupTable,
-    /// This director is one of `routed.directors`.
+    /// Whether this director is in `routed.directors`.
     pub included: bool,
-    /// `routed.unserved`.
+    /// The group's `routed.unserved` setting.
     pub unserved: Unserved,
-    /// `routed.warm_up`.
+    /// The group's `routed.warm_up` setting.
     pub warm_up: Duration,
-    /// Why this director may serve worse than others.
+    /// A reason why this director may serve worse than others, which makes its route spare.
     pub doubt: Option<&'a str>,
-    /// Why it fails to reach real servers that other directors reach.
+    /// Set, with details, if this director cannot reach real servers that other directors reach.
     pub cut_off: Option<&'a str>,
-    /// All real servers of one of the group's pools fail its own checks.
+    /// Whether all real servers of one of the group's pools fail this director's own checks.
     pub pool_failed: bool,
-    /// What is not known yet since the agent started. It delays becoming ready, and does not end it.
+    /// A startup condition that is not met yet. It delays becoming ready, but does not demote a ready route.
     pub pending: Option<&'a str>,
-    /// Its real servers were just found in the same order as the other directors'.
+    /// Whether this director's order of real servers was just confirmed to match the other directors'.
     pub in_order: bool,
-    /// Who has drained this director.
+    /// The drain of this director, if it is drained.
     pub drain: Option<&'a Drain>,
-    /// Another director is known to export a ready route.
+    /// Whether another director is known to export a ready route.
     pub relieved: bool,
-    /// No packet has arrived lately, with a route that was not ready.
+    /// Whether no packet has arrived recently while the route was not ready.
     pub idle: bool,
 }
 
-/// What to announce.
+/// How a director announces a routed VIP group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// How.
     pub announcement: Announcement,
-    /// Which addresses; none if it is withdrawn.
+    /// The addresses to announce. Empty if the route is withdrawn.
     pub addresses: BTreeSet<IpAddr>,
-    /// Why it is not ready; empty if it is.
+    /// The reason why the route is not ready. Empty if it is ready.
     pub reason: String,
-    /// Only the comparison of the order is missing.
+    /// Whether only the comparison of the real server order keeps the route from being ready.
     pub awaits_order: bool,
 }
 
-/// What is remembered between decisions.
+/// The state machine that decides one group's announcement.
 #[derive(Clone, Debug, Default)]
 pub struct Announcer {
     rank: OrderRank,
-    warm: bool,
-    /// Addresses that it could not serve when it was cut off from a pool while another director was ready. They stay withdrawn until its
-    /// table serves them, also after a lost quorum, in which all spare routes get traffic.
-    isolated: BTreeSet<IpAddr>,
+    is_warmed_up: bool,
+    /// Addresses that this director could not serve when it was cut off from a pool while another director was ready.
+    /// They stay withdrawn until its IPVS table serves them, even after a loss of quorum, when all spare routes get
+    /// traffic.
+    isolated_addresses: BTreeSet<IpAddr>,
     forwarding_since: Option<Mono>,
-    /// It is drained, and the router has shown that it has another route.
-    replaced: bool,
+    /// Whether this director is drained and the router has moved its traffic to another route.
+    is_drain_complete: bool,
 }
 
 impl Announcer {
-    /// For a group that is still ready from before the agent's restart.
+    /// Creates an announcer for a group that is still ready from before the agent's restart.
     #[must_use]
     pub const fn resumed() -> Self {
         Self {
             rank: OrderRank::Ready,
-            warm: true,
-            isolated: BTreeSet::new(),
+            is_warmed_up: true,
+            isolated_addresses: BTreeSet::new(),
             forwarding_since: None,
-            replaced: false,
+            is_drain_complete: false,
         }
     }
 
-    /// The rank after the last decision.
+    /// Returns this director's order rank as of the last decision.
     #[must_use]
     pub const fn rank(&self) -> OrderRank {
         self.rank
     }
 
-    /// Decides.
+    /// Updates the state from `inputs` and returns the announcement to make.
     pub fn step(&mut self, now: Mono, inputs: &Inputs<'_>) -> Decision {
         if inputs.table.forwarded.is_empty() {
             *self = Self::default();
         } else {
-            self.warm |= now.since(*self.forwarding_since.get_or_insert(now)) >= inputs.warm_up;
+            self.is_warmed_up |=
+                now.since(*self.forwarding_since.get_or_insert(now)) >= inputs.warm_up;
         }
         let GroupTable { forwarded, served, unused, .. } = inputs.table;
         if inputs.pool_failed && inputs.cut_off.is_some() && inputs.relieved {
-            self.isolated.extend(forwarded);
+            self.isolated_addresses.extend(forwarded);
         }
-        self.isolated
+        self.isolated_addresses
             .retain(|it| !served.contains(it) && (inputs.pool_failed || !unused.contains(it)));
-        self.replaced = inputs.drain.is_some() && inputs.relieved && (self.replaced || inputs.idle);
+        self.is_drain_complete =
+            inputs.drain.is_some() && inputs.relieved && (self.is_drain_complete || inputs.idle);
         let decision = self.decide(inputs);
         self.rank = match decision.announcement {
             Announcement::Ready => OrderRank::Ready,
@@ -111,21 +113,21 @@ impl Announcer {
             |reason: &str| Decision { reason: reason.to_owned(), ..Decision::default() };
         let GroupTable { forwarded, served, fault, .. } = inputs.table;
         let addresses = match inputs.unserved {
-            Unserved::Announce => forwarded - &self.isolated,
+            Unserved::Announce => forwarded - &self.isolated_addresses,
             Unserved::Withdraw => forwarded & served,
         };
         if !inputs.included {
             return withdrawn("it is not in `routed.directors`");
-        } else if let Some(drain) = inputs.drain.filter(|_| self.replaced) {
+        } else if let Some(drain) = inputs.drain.filter(|_| self.is_drain_complete) {
             return withdrawn(&drain.to_string());
         } else if forwarded.is_empty() {
             return withdrawn(fault.as_deref().unwrap_or("it has no IPVS table for the group"));
-        } else if addresses.is_empty() && !self.isolated.is_empty() {
+        } else if addresses.is_empty() && !self.isolated_addresses.is_empty() {
             return withdrawn(inputs.cut_off.unwrap_or("no real server passes its health checks"));
         } else if addresses.is_empty() {
             return withdrawn("no real server is available, and `routed.unserved` is `withdraw`");
         }
-        let ready = self.rank == OrderRank::Ready;
+        let was_ready = self.rank == OrderRank::Ready;
         let reason = inputs
             .drain
             .map(|drain| match inputs.relieved {
@@ -137,14 +139,14 @@ impl Announcer {
                 inputs
                     .doubt
                     .or(inputs.cut_off)
-                    .or(inputs.pending.filter(|_| !ready))
+                    .or(inputs.pending.filter(|_| !was_ready))
                     .map(str::to_owned)
             })
             .or_else(|| {
-                (!self.warm)
+                (!self.is_warmed_up)
                     .then(|| format!("it is warming up for {}", text::duration(inputs.warm_up)))
             });
-        let awaits_order = reason.is_none() && !ready && !inputs.in_order;
+        let awaits_order = reason.is_none() && !was_ready && !inputs.in_order;
         let reason = reason.or_else(|| {
             awaits_order.then(|| {
                 "it is checking that its IPVS hash scheduler agrees with the other directors"

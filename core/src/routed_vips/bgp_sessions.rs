@@ -7,29 +7,27 @@ use std::time::Duration;
 use crate::command::Export;
 use crate::time::Mono;
 
-/// A daemon may take this long to export a new address.
-const SETTLE: Duration = Duration::from_secs(3);
+/// Time that a routing daemon may take to export a new address.
+const EXPORT_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
-/// So many addresses of a group are looked up at a time, because each takes a query for each session.
-const BATCH: usize = 16;
+/// Maximum number of a group's addresses looked up at a time, because each needs one query per session.
+const LOOKUP_BATCH_SIZE: usize = 16;
 
-/// One BGP session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Session {
     /// BIRD's protocol name, or FRR's neighbor.
     pub name: String,
-    /// The router, unless only its interface is configured.
+    /// The router's address. `None` if the neighbor is configured only by interface.
     pub neighbor: Option<IpAddr>,
     /// The BGP state, such as `Established` or `Active`.
     pub state: String,
     /// The BFD session to the same neighbor.
     pub bfd: Bfd,
-    /// Those of the queried addresses that it exports.
+    /// The queried addresses that this session exports.
     pub exports: BTreeSet<IpAddr>,
 }
 
 impl Session {
-    /// Whether routes are exchanged.
     #[must_use]
     pub fn is_established(&self) -> bool {
         self.state == "Established"
@@ -42,14 +40,14 @@ pub enum Bfd {
     /// There is no BFD session.
     #[default]
     Off,
-    /// The neighbor does not answer.
+    /// The BFD neighbor does not respond.
     Down,
-    /// A dead host would be noticed within a second or so.
+    /// BFD is up, so a dead host is detected within about a second.
     Up,
 }
 
 impl Bfd {
-    /// The word for it, which stays.
+    /// Returns the stable name used in output.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,24 +58,25 @@ impl Bfd {
     }
 }
 
-/// Follows whether one group is exported.
+/// Tracks whether the routing daemon exports one group's addresses.
 #[derive(Clone, Debug, Default)]
 pub struct ExportMonitor {
     /// The next batch begins after this address.
-    last: Option<IpAddr>,
+    cursor: Option<IpAddr>,
     missing_since: Option<Mono>,
 }
 
 impl ExportMonitor {
-    /// The addresses to look up next: all of them in turn. A batch is repeated until it is exported.
+    /// Returns the addresses to look up next, cycling through all of them. A batch is repeated until it is exported.
     #[must_use]
     pub fn batch(&self, announced: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-        let later = announced.iter().filter(|it| Some(**it) > self.last);
-        later.chain(announced).take(BATCH).copied().collect()
+        let later = announced.iter().filter(|it| Some(**it) > self.cursor);
+        later.chain(announced).take(LOOKUP_BATCH_SIZE).copied().collect()
     }
 
-    /// Whether each address of the [`batch`](Self::batch) is exported by some session.
-    pub fn look(
+    /// Checks that some session exports each address of the current [`batch`](Self::batch), and if so advances to the
+    /// next batch.
+    pub fn check_exports(
         &mut self,
         now: Mono,
         announced: &BTreeSet<IpAddr>,
@@ -85,11 +84,11 @@ impl ExportMonitor {
     ) -> Export {
         let batch = self.batch(announced);
         if batch.iter().all(|address| sessions.iter().any(|it| it.exports.contains(address))) {
-            let later = announced.iter().filter(|it| Some(**it) > self.last);
-            (self.last, self.missing_since) = (later.copied().nth(BATCH - 1), None);
+            let later = announced.iter().filter(|it| Some(**it) > self.cursor);
+            (self.cursor, self.missing_since) = (later.copied().nth(LOOKUP_BATCH_SIZE - 1), None);
             return if announced.is_empty() { Export::Unchecked } else { Export::Yes };
         }
-        let overdue = now.since(*self.missing_since.get_or_insert(now)) >= SETTLE;
+        let overdue = now.since(*self.missing_since.get_or_insert(now)) >= EXPORT_GRACE_PERIOD;
         if overdue || !sessions.iter().any(Session::is_established) {
             Export::No
         } else {

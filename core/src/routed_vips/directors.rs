@@ -1,4 +1,4 @@
-//! The directors of a routed VIP group, as the log knows them.
+//! The directors of a routed VIP group, according to the replicated state.
 
 use std::cmp::Reverse;
 
@@ -9,15 +9,14 @@ use crate::state::State;
 /// One director of a routed group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Director<'a> {
-    /// The node.
     pub member: &'a Member,
-    /// `None`: its agent is unreachable.
+    /// The director's last reported route. `None` if its agent is unreachable.
     pub route: Option<Route>,
-    /// An operator has drained it.
+    /// Whether an operator has drained the director.
     pub drained: bool,
 }
 
-/// The directors that are to announce the group, by node ID.
+/// Returns the directors that are configured to announce the group, ordered by node ID.
 pub fn directors<'a>(state: &'a State, vip: &'a Vip) -> impl Iterator<Item = Director<'a>> {
     state.members().filter(|member| vip.routed.includes(member)).map(|member| {
         let reachable = !state.events().reported_state().silent.contains(&member.id);
@@ -27,15 +26,17 @@ pub fn directors<'a>(state: &'a State, vip: &'a Vip) -> impl Iterator<Item = Dir
     })
 }
 
-/// Whether a director other than `own` is ready, not drained, and confirmed to export its route. Only then may `own` withdraw in its favour.
+/// Whether a director other than `node_id` is ready, not drained, and confirmed to export its route. Only then may
+/// `node_id` withdraw its own route in that director's favour.
 #[must_use]
-pub fn is_relieved(state: &State, vip: &Vip, own: NodeId) -> bool {
+pub fn has_other_ready_director(state: &State, vip: &Vip, node_id: NodeId) -> bool {
     let exported = Route { announcement: Announcement::Ready, export: Export::Yes };
-    directors(state, vip).any(|it| it.member.id != own && !it.drained && it.route == Some(exported))
+    directors(state, vip)
+        .any(|it| it.member.id != node_id && !it.drained && it.route == Some(exported))
 }
 
-/// The announcing directors: ready before spare, then those that have been so longest. A record may be from before a reboot or a partition, so
-/// this only breaks ties in [`super::OrderRank`].
+/// Returns the announcing directors, ready before spare, and then longest in that state first. A record may predate a
+/// reboot or a partition, so this order only breaks ties in [`super::OrderRank`].
 #[must_use]
 pub fn by_seniority<'a>(state: &'a State, vip: &'a Vip) -> Vec<&'a Member> {
     let announces = |route: Route| route.announcement != Announcement::Withdrawn;
@@ -48,19 +49,22 @@ pub fn by_seniority<'a>(state: &'a State, vip: &'a Vip) -> Vec<&'a Member> {
     members
 }
 
-/// What the group is left with if `node` stops: the best route known to be announced by another director. `None` if that is no worse than the
-/// node's own route.
+/// Returns the best route that another director is known to announce if `node` stops. `None` if that route is no worse
+/// than the node's own.
 #[must_use]
 pub fn route_without(directors: &[Director<'_>], node: NodeId) -> Option<Announcement> {
-    let own = directors.iter().find(|it| it.member.id == node)?;
+    let director = directors.iter().find(|it| it.member.id == node)?;
     // A drained director may be stopped at any time.
-    let others = directors.iter().filter(|it| it.member.id != node && (own.drained || !it.drained));
-    let known = others.filter_map(|it| it.route).filter(|route| route.export != Export::Unknown);
-    let left = |ipv6: bool| {
-        let best = known.clone().map(|it| it.of_family(ipv6).effective()).max().unwrap_or_default();
-        (best < own.route?.of_family(ipv6).effective()).then_some(best)
+    let others =
+        directors.iter().filter(|it| it.member.id != node && (director.drained || !it.drained));
+    let known_routes =
+        others.filter_map(|it| it.route).filter(|route| route.export != Export::Unknown);
+    let remaining_route = |ipv6: bool| {
+        let best =
+            known_routes.clone().map(|it| it.of_family(ipv6).effective()).max().unwrap_or_default();
+        (best < director.route?.of_family(ipv6).effective()).then_some(best)
     };
-    [false, true].into_iter().filter_map(left).min()
+    [false, true].into_iter().filter_map(remaining_route).min()
 }
 
 /// Whether `node` is a director of the group and all its other directors are drained.

@@ -1,70 +1,83 @@
-//! What a director's kernel can forward of each routed VIP group.
+//! Determines which addresses of each routed VIP group a director's kernel can forward.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::plan::{NodePlan, Observed, Op, Plan, ServiceKey, arp_sysctls};
 
-/// One routed VIP group in one director's kernel.
+/// The state of one routed VIP group in one director's kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupTable {
-    /// Addresses that can be made local: the kernel would not answer ARP for them, and this node is not their real server.
+    /// Addresses that are safe to configure locally: the kernel would not answer ARP for them, and this node is not
+    /// their real server.
     pub local: BTreeSet<IpAddr>,
-    /// Those of them that have no service, or at least one in the kernel.
+    /// The `local` addresses that need no service or have at least one service installed in the kernel.
     pub forwarded: BTreeSet<IpAddr>,
-    /// Those with a real server that gets new connections.
+    /// Addresses with a real server that gets new connections.
     pub served: BTreeSet<IpAddr>,
-    /// Those that no service uses.
+    /// Addresses that no service uses.
     pub unused: BTreeSet<IpAddr>,
     /// The group's IPVS services.
     pub services: BTreeSet<ServiceKey>,
-    /// How the kernel differs from the plan, in one line.
+    /// A one-line description of how the kernel differs from the plan.
     pub fault: Option<String>,
 }
 
-/// Compares what was read back with the plan, by routed group. `left`: what is still to do.
+/// Compares the observed kernel state with the plan, for each routed group. `remaining` holds the operations that have
+/// not been applied.
 #[must_use]
-pub fn inspect(observed: &Observed, plan: &NodePlan, left: &Plan) -> BTreeMap<String, GroupTable> {
+pub fn inspect(
+    observed: &Observed,
+    plan: &NodePlan,
+    remaining: &Plan,
+) -> BTreeMap<String, GroupTable> {
     let is_installed = |key: &ServiceKey| {
         let empty = plan.table.get(key).is_none_or(|it| it.destinations.is_empty());
-        let found = observed.table.as_ref().and_then(|table| table.get(key));
-        found.is_some_and(|it| empty || !it.destinations.is_empty())
+        let installed = observed.table.as_ref().and_then(|table| table.get(key));
+        installed.is_some_and(|it| empty || !it.destinations.is_empty())
     };
     let serves = |key: &ServiceKey| {
         plan.table.get(key).is_some_and(|it| it.destinations.values().any(|to| to.weight > 0))
     };
-    let inspect = |addresses: &BTreeMap<IpAddr, BTreeSet<ServiceKey>>| {
-        let all = addresses.keys().copied().collect();
+    let inspect_group = |addresses: &BTreeMap<IpAddr, BTreeSet<ServiceKey>>| {
+        let all_addresses = addresses.keys().copied().collect();
         let services: BTreeSet<ServiceKey> = addresses.values().flatten().copied().collect();
-        let loud = arp_sysctls(&all)
-            .find(|(name, least)| observed.sysctls.get(name).is_none_or(|value| value < least));
-        if let Some((name, least)) = loud {
+        let wrong_arp_sysctl = arp_sysctls(&all_addresses)
+            .find(|(name, minimum)| observed.sysctls.get(name).is_none_or(|value| value < minimum));
+        if let Some((name, minimum)) = wrong_arp_sysctl {
             return GroupTable {
                 services,
-                fault: Some(format!("{name} must be at least {least}")),
+                fault: Some(format!("{name} must be at least {minimum}")),
                 ..GroupTable::default()
             };
         }
         if observed.table.is_none() && !services.is_empty() {
             return GroupTable {
-                local: all,
+                local: all_addresses,
                 services,
                 fault: Some("the kernel has no IPVS".to_owned()),
                 ..GroupTable::default()
             };
         }
-        let concerns = |op: &&Op| op.action.service().is_none_or(|key| services.contains(key));
-        let refused =
-            left.ops.iter().find(concerns).map(|op| format!("the kernel refuses to {}", op.action));
-        let fault = refused.or_else(|| left.withheld.first().cloned());
-        let those = |wanted: &dyn Fn(&BTreeSet<ServiceKey>) -> bool| {
-            addresses.iter().filter(|(_, keys)| wanted(keys)).map(|(address, _)| *address).collect()
+        let affects_group = |op: &&Op| op.action.service().is_none_or(|key| services.contains(key));
+        let refused = remaining
+            .ops
+            .iter()
+            .find(affects_group)
+            .map(|op| format!("the kernel refuses to {}", op.action));
+        let fault = refused.or_else(|| remaining.withheld.first().cloned());
+        let addresses_where = |predicate: &dyn Fn(&BTreeSet<ServiceKey>) -> bool| {
+            addresses
+                .iter()
+                .filter(|(_, keys)| predicate(keys))
+                .map(|(address, _)| *address)
+                .collect()
         };
         GroupTable {
-            local: all,
-            forwarded: those(&|keys| keys.is_empty() || keys.iter().any(is_installed)),
-            served: those(&|keys| keys.iter().any(serves)),
-            unused: those(&BTreeSet::is_empty),
+            local: all_addresses,
+            forwarded: addresses_where(&|keys| keys.is_empty() || keys.iter().any(is_installed)),
+            served: addresses_where(&|keys| keys.iter().any(serves)),
+            unused: addresses_where(&BTreeSet::is_empty),
             services,
             fault,
         }
@@ -72,6 +85,6 @@ pub fn inspect(observed: &Observed, plan: &NodePlan, left: &Plan) -> BTreeMap<St
     plan.director
         .routed
         .iter()
-        .map(|(group, addresses)| (group.clone(), inspect(addresses)))
+        .map(|(group, addresses)| (group.clone(), inspect_group(addresses)))
         .collect()
 }

@@ -1,55 +1,57 @@
 //! Chooses the director whose order of real servers to copy, because `mh` depends on that order.
 
-/// How likely it is that open connections were hashed by a director's order of real servers. Directors copy the order of the highest rank.
+/// How likely it is that open connections were hashed by a director's order of real servers. Directors copy the order
+/// of the highest rank.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OrderRank {
-    /// Its IPVS table is new, as after a reboot.
+    /// The director's IPVS table is new, as after a reboot.
     #[default]
     NeverReady,
-    /// It has been ready with this table, which may have changed since.
+    /// The director was ready with this table, which may have changed since.
     WasReady,
-    /// It is ready.
+    /// The director is ready.
     Ready,
 }
 
-/// Collects the directors' orders, [most senior first](super::by_seniority).
+/// Selects the best of the directors' orders, which must be recorded [most senior first](super::by_seniority).
 #[derive(Debug)]
 pub struct OrderSurvey<T> {
     best: Option<(OrderRank, T)>,
-    all_answered: bool,
+    all_responded: bool,
 }
 
 impl<T> Default for OrderSurvey<T> {
     fn default() -> Self {
-        Self { best: None, all_answered: true }
+        Self { best: None, all_responded: true }
     }
 }
 
 impl<T> OrderSurvey<T> {
-    /// Records the next director's answer; `None` if it did not answer.
-    pub fn record(&mut self, answer: Option<(OrderRank, T)>) {
-        self.all_answered &= answer.is_some();
-        if answer.as_ref().map(|(rank, _)| *rank) > self.best_rank() {
-            self.best = answer;
+    /// Records the next director's response, or `None` if it did not respond.
+    pub fn record(&mut self, response: Option<(OrderRank, T)>) {
+        self.all_responded &= response.is_some();
+        if response.as_ref().map(|(rank, _)| *rank) > self.best_rank() {
+            self.best = response;
         }
     }
 
-    /// Whether a ready director has answered, so that no other needs to be asked.
+    /// Whether a ready director has responded, so that no further director needs to be queried.
     #[must_use]
     pub fn found_ready(&self) -> bool {
         self.best_rank() == Some(OrderRank::Ready)
     }
 
-    /// Whether no director that failed to answer can outrank the choice.
+    /// Whether the choice is final, because no unresponsive director could outrank it.
     #[must_use]
     pub fn is_conclusive(&self) -> bool {
-        self.all_answered || self.found_ready()
+        self.all_responded || self.found_ready()
     }
 
-    /// The order to copy, unless this director outranks it: the log may not list this director as announcing.
+    /// Returns the order to copy, unless `own_rank` is higher. That can happen because the log may not list this
+    /// director as announcing.
     #[must_use]
-    pub fn choose(self, own: OrderRank) -> Option<T> {
-        self.best.filter(|(rank, _)| *rank >= own).map(|(_, order)| order)
+    pub fn choose(self, own_rank: OrderRank) -> Option<T> {
+        self.best.filter(|(rank, _)| *rank >= own_rank).map(|(_, order)| order)
     }
 
     fn best_rank(&self) -> Option<OrderRank> {
@@ -62,10 +64,10 @@ mod tests {
     use super::OrderRank::{NeverReady, Ready, WasReady};
     use super::*;
 
-    /// Each director's order is its index.
-    fn survey(answers: &[Option<OrderRank>]) -> OrderSurvey<usize> {
+    /// Builds a survey in which each director's order is its index.
+    fn survey(responses: &[Option<OrderRank>]) -> OrderSurvey<usize> {
         let mut survey = OrderSurvey::default();
-        for (index, rank) in answers.iter().enumerate() {
+        for (index, rank) in responses.iter().enumerate() {
             survey.record(rank.map(|rank| (rank, index)));
         }
         survey
@@ -84,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_answer_matters_only_while_no_director_is_ready() {
+    fn missing_response_is_inconclusive_unless_a_director_is_ready() {
         assert!(survey(&[Some(NeverReady), Some(WasReady)]).is_conclusive());
         assert!(!survey(&[None, Some(WasReady)]).is_conclusive());
         assert!(survey(&[None, Some(Ready)]).is_conclusive());

@@ -4,60 +4,61 @@ use std::time::Duration;
 
 use crate::time::Mono;
 
-/// How long a director may be without a leader, or behind it, and stay ready. An election takes less.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum time that a director stays ready while it has no leader or lags behind the leader. Longer than an election.
+pub const MAX_STALENESS: Duration = Duration::from_secs(10);
 
-/// What the leader and the reconciler last reported.
+/// Tracks how recently the kernel state matched the leader's log.
 #[derive(Clone, Copy, Debug)]
 pub struct Freshness {
-    started: Mono,
-    heard: Option<Mono>,
-    /// A log index that the leader had applied at that time, and the kernel has not reached yet.
-    goal: Option<(u64, Mono)>,
-    /// The kernel has everything that the leader had then.
-    current: Option<Mono>,
+    started_at: Mono,
+    leader_contact_at: Option<Mono>,
+    /// A log index that the kernel has not reached yet, and when the leader reported it as applied.
+    target_index: Option<(u64, Mono)>,
+    /// The kernel reflects everything that the leader had applied at this time.
+    up_to_date_at: Option<Mono>,
 }
 
 impl Freshness {
-    /// For an agent that starts now.
+    /// Creates the tracker for an agent that starts at `now`.
     #[must_use]
     pub const fn new(now: Mono) -> Self {
-        Self { started: now, heard: None, goal: None, current: None }
+        Self { started_at: now, leader_contact_at: None, target_index: None, up_to_date_at: None }
     }
 
-    /// A leader with a majority has applied the log up to `index`.
-    pub fn heard(&mut self, now: Mono, index: u64) {
-        self.heard = Some(now);
+    /// Records that a leader with a quorum has applied the log up to `index`.
+    pub fn record_leader_index(&mut self, now: Mono, index: u64) {
+        self.leader_contact_at = Some(now);
         // A fleet that was recovered from one node may have a shorter log.
-        self.goal = self.goal.filter(|(goal, _)| *goal <= index).or(Some((index, now)));
+        self.target_index =
+            self.target_index.filter(|(target, _)| *target <= index).or(Some((index, now)));
     }
 
-    /// The reconciler has finished a round for the log up to `index`.
+    /// Records that the reconciler has finished a round for the log up to `index`.
     pub fn reconciled(&mut self, index: u64) {
-        if let Some((_, at)) = self.goal.take_if(|(goal, _)| *goal <= index) {
-            self.current = Some(at);
+        if let Some((_, reported_at)) = self.target_index.take_if(|(target, _)| *target <= index) {
+            self.up_to_date_at = Some(reported_at);
         }
     }
 
-    /// Whether no leader with a majority has answered for [`PATIENCE`].
+    /// Whether no leader with a quorum has responded for [`MAX_STALENESS`].
     #[must_use]
-    pub fn has_lost_log(&self, now: Mono) -> bool {
-        now.since(self.heard.unwrap_or(self.started)) >= PATIENCE
+    pub fn has_lost_leader(&self, now: Mono) -> bool {
+        now.since(self.leader_contact_at.unwrap_or(self.started_at)) >= MAX_STALENESS
     }
 
-    /// Why the kernel may be out of date.
+    /// Returns why the kernel state may be out of date, if it may be.
     #[must_use]
-    pub fn doubt(&self, now: Mono) -> Option<&'static str> {
-        if self.has_lost_log(now) {
+    pub fn stale_reason(&self, now: Mono) -> Option<&'static str> {
+        if self.has_lost_leader(now) {
             return Some("it cannot reach a leader that has a quorum");
         }
-        (now.since(self.current.unwrap_or(self.started)) >= PATIENCE)
+        (now.since(self.up_to_date_at.unwrap_or(self.started_at)) >= MAX_STALENESS)
             .then_some("it has not applied the latest changes to its kernel")
     }
 
     /// Whether the kernel has caught up with a leader since the agent started.
     #[must_use]
     pub const fn has_caught_up(&self) -> bool {
-        self.current.is_some()
+        self.up_to_date_at.is_some()
     }
 }

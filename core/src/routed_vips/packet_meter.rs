@@ -7,22 +7,23 @@ use std::time::Duration;
 
 use crate::plan::ServiceKey;
 
-/// Incoming packets of each service.
+/// The incoming packet count of each service.
 pub type PacketCounters = BTreeMap<ServiceKey, u64>;
 
-/// The kernel refreshes its counters slightly less often than every two seconds, so one interval without a change proves nothing.
+/// The kernel refreshes its counters slightly less often than every two seconds, so one interval without a change
+/// proves nothing.
 const QUIET_INTERVALS: u8 = 2;
 
 /// A group's traffic on one director.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PacketRate {
-    /// Rounded up.
+    /// Packets per second, rounded up.
     pub per_second: u64,
-    /// No packet arrived in a measurement that began after the route stopped being ready.
+    /// Whether no packet arrived during a measurement that began after the route stopped being ready.
     pub idle: bool,
 }
 
-/// Measures one group.
+/// Measures the packet rate of one group.
 #[derive(Clone, Debug, Default)]
 pub struct PacketMeter {
     previous: PacketCounters,
@@ -37,14 +38,14 @@ impl PacketMeter {
     /// The time between two samples.
     pub const INTERVAL: Duration = Duration::from_secs(2);
 
-    /// Takes a sample.
+    /// Records a sample and returns the current rate. `ready` is true if the route is ready.
     pub fn sample(&mut self, counters: PacketCounters, ready: bool) -> PacketRate {
         if counters == self.previous {
             self.equal_samples = self.equal_samples.saturating_add(1);
         } else {
             // A counter that decreased was zeroed.
-            let increases = counters.iter().filter_map(|(key, now)| {
-                Some(now.checked_sub(*self.previous.get(key)?).unwrap_or(*now))
+            let increases = counters.iter().filter_map(|(key, count)| {
+                Some(count.checked_sub(*self.previous.get(key)?).unwrap_or(*count))
             });
             self.per_second = increases.sum::<u64>().div_ceil(Self::INTERVAL.as_secs());
             self.equal_samples = 1;
@@ -64,12 +65,14 @@ mod tests {
     use super::*;
     use crate::model::Protocol;
 
-    /// The route is withdrawn from sample `withdrawn_at` on.
+    /// Returns the rate after each of `counts`. The route is withdrawn from sample `withdrawn_at` on.
     fn measure<const N: usize>(counts: [u64; N], withdrawn_at: usize) -> [PacketRate; N] {
         let address = [192, 0, 2, 1].into();
         let key = ServiceKey::Address { protocol: Protocol::Tcp, address, port: 80 };
         let mut meter = PacketMeter::default();
-        std::array::from_fn(|at| meter.sample([(key, counts[at])].into(), at < withdrawn_at))
+        std::array::from_fn(|index| {
+            meter.sample([(key, counts[index])].into(), index < withdrawn_at)
+        })
     }
 
     #[test]

@@ -130,7 +130,8 @@ impl Journal {
         self.pending.retain_mut(|pending| {
             let Command::Health(changes) = &mut pending.command else { return true };
             changes.retain(|it| {
-                it.fault.is_none() || routed.get(&it.pool).is_none_or(|pool| pool.also_held)
+                it.fault.is_none()
+                    || routed.get(&it.pool).is_none_or(|pool| pool.has_unrouted_group)
             });
             !changes.is_empty()
         });

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use lvsmesh_core::doctor::network::lodged;
+use lvsmesh_core::doctor::network::vip_conflict_message;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
@@ -51,7 +51,7 @@ impl Group {
         } else {
             "this node will not take over this group's VIPs until that address is removed"
         };
-        Some(format!("vips/{group}: {}; {advice}", lodged(vip, interface)))
+        Some(format!("vips/{group}: {}; {advice}", vip_conflict_message(vip, interface)))
     }
 
     /// Whether an unmarked advert from a member's address may come from an older agent that does not mark its adverts.

@@ -100,7 +100,7 @@ fn assert_no_refusal_or_starvation(fleet: &TestFleet, case: &str) {
     let weights = || destinations.values().map(|it| it.weight);
     let zero_weight_count = weights().filter(|weight| *weight == 0).count();
     assert!(zero_weight_count < destinations.len(), "{case}: the pool or the sorry pool serves");
-    assert!(!Facts::held(true).verdict(&explain(&fleet.state)[0]).is_dark(), "{case}");
+    assert!(!Facts::held(true).verdict(&explain(&fleet.state)[0]).is_outage(), "{case}");
     if matches!(service.scheduler, Scheduler::Sh | Scheduler::Mh) && zero_weight_count > 0 {
         assert_ne!(spec.flags & SchedulerFlag::ShFallback.bit(), 0, "{case}: clients are refused");
     }

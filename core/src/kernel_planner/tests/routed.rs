@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
-use crate::routed_vips::{by_seniority, is_relieved};
+use crate::routed_vips::{by_seniority, has_other_ready_director};
 use crate::service_health::{Facts, Reason};
 
 fn routed_document(directors: &[&str]) -> Document {
@@ -96,7 +96,7 @@ fn route_reports_determine_announcers_and_their_seniority() {
         (
             Facts::recorded(state).of_group("web"),
             by_seniority(state, vip).first().map(|it| it.id),
-            is_relieved(state, vip, LVS_1),
+            has_other_ready_director(state, vip, LVS_1),
         )
     };
     let unready = |ready| Some(Reason::DirectorsNotReady { ready, total: 2 });
