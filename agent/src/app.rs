@@ -106,7 +106,7 @@ pub async fn run(
         credentials.check_fleet(&identity.fleet).map_err(BootstrapError::from)?;
     }
     let (hangups, mut stop_signals) = Signals::register()?.split();
-    Runner::below(&config.run_dir).agent_started().await;
+    Runner::in_run_dir(&config.run_dir).agent_started().await;
     let mut agent =
         Agent::start(&config, Arc::new(identity), credentials.clone(), keys, telemetry).await?;
     let fleet = &agent.handover.fleet;

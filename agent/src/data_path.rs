@@ -1,7 +1,7 @@
 //! Collects evidence for [`lvsmesh_core::data_path`] on each director that forwards.
 //!
-//! *In*: its connection table, probes that another director sends for it, and the real servers' agents. *Out*: faults
-//! for the verdict, and the answer to `lvsctl probe`.
+//! The inputs are the director's connection table, probes that another director sends through it, and reports from the
+//! real servers' agents. The outputs are faults for the verdict and the results of `lvsctl probe`.
 
 mod on_demand;
 mod probes;
@@ -25,36 +25,36 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{format_listen_address, successful_responses};
 
-/// The real servers' agents are consulted every so many ticks.
-const AGENTS_EVERY: u64 = 3;
+/// Number of ticks between queries of the real servers' agents.
+const AGENT_POLL_TICKS: u64 = 3;
 
-/// Clones share everything.
+/// The data path monitor of this director. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct DataPath {
     pub(crate) fleet: FleetHandle,
     pub(crate) observer: Observer,
     pub(crate) interfaces: Interfaces,
-    pub(crate) memory: Arc<Mutex<Memory>>,
+    pub(crate) monitor_state: Arc<Mutex<MonitorState>>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct MonitorState {
     monitor: Monitor,
-    /// The state and the VIP groups that the monitor was configured for, each with whether it is probed.
+    /// The state and VIP groups that the monitor was last configured with. A group's value is true if it is probed.
     configured: Option<(Arc<State>, BTreeMap<String, bool>)>,
-    /// Where probes have come from.
-    sources: BTreeSet<IpAddr>,
-    /// By real server: where nothing listens.
-    unheard: BTreeMap<NodeName, BTreeSet<String>>,
-    /// Advances when a director sends no probe.
-    prober: usize,
+    /// Source addresses of probes.
+    probe_sources: BTreeSet<IpAddr>,
+    /// By real server node: the service addresses that have no listening socket.
+    missing_listeners: BTreeMap<NodeName, BTreeSet<String>>,
+    /// Selects the director that sends probes. Advances when that director fails to send them.
+    prober_index: usize,
 }
 
-impl Memory {
+impl MonitorState {
     fn has_no_listener(&self, listener: &Listener, server: &Server) -> bool {
         let Listen::Port { protocol, port } = listener.service.listen else { return false };
-        let unheard = server.node.as_ref().and_then(|node| self.unheard.get(node));
-        unheard.is_some_and(|it| {
+        let missing = server.node.as_ref().and_then(|node| self.missing_listeners.get(node));
+        missing.is_some_and(|it| {
             it.contains(&format_listen_address(&ListenAddress {
                 protocol,
                 at: listener.arrival(server, port),
@@ -63,7 +63,7 @@ impl Memory {
     }
 
     fn faults(&self, director: &str) -> BTreeMap<String, Fault> {
-        let (now, all) = (raw_now(), self.monitor.listeners().iter().enumerate());
+        let (now, listeners) = (raw_now(), self.monitor.listeners().iter().enumerate());
         let fault = |(index, it): (usize, &Listener)| {
             let fault =
                 self.monitor.fault(now, index, |server| self.has_no_listener(it, server))?;
@@ -72,39 +72,42 @@ impl Memory {
                 Fault { message: format!("via {director}, {}", fault.message), ..fault },
             ))
         };
-        Fault::by_service(all.filter_map(fault))
+        Fault::by_service(listeners.filter_map(fault))
     }
 }
 
 impl DataPath {
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        shutdown.run_until_cancelled(self.watch()).await;
+        shutdown.run_until_cancelled(self.monitor_loop()).await;
     }
 
-    async fn watch(&self) {
+    async fn monitor_loop(&self) {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for tick in 0_u64.. {
             ticks.tick().await;
-            let mut memory = self.memory.lock().await;
-            self.configure(&mut memory);
-            if memory
+            let mut monitor_state = self.monitor_state.lock().await;
+            self.configure(&mut monitor_state);
+            if monitor_state
                 .monitor
                 .listeners()
                 .iter()
                 .any(|it| it.service.probe || it.service.passive_check)
             {
-                if tick.is_multiple_of(AGENTS_EVERY) {
-                    self.consult_agents(&mut memory).await;
+                if tick.is_multiple_of(AGENT_POLL_TICKS) {
+                    self.poll_agents(&mut monitor_state).await;
                 }
-                self.round(&mut memory).await;
+                self.run_round(&mut monitor_state).await;
             }
-            self.observer.own_path_faults.send_replace(memory.faults(&self.fleet.identity.name));
+            self.observer
+                .own_path_faults
+                .send_replace(monitor_state.faults(&self.fleet.identity.name));
         }
     }
 
-    /// The routed groups of a drained director get no probes, which would keep it from becoming idle.
-    fn configure(&self, memory: &mut Memory) {
+    /// Updates the monitor's listeners. The routed groups of a drained director are not probed, because probes would
+    /// keep it from becoming idle.
+    fn configure(&self, monitor_state: &mut MonitorState) {
         let state = self.fleet.serving.state();
         let drained = state.routes().drains.contains_key(&self.fleet.identity.name);
         let mut groups: BTreeMap<String, bool> = self
@@ -120,53 +123,53 @@ impl DataPath {
                 groups.insert(name.clone(), !drained);
             }
         }
-        if memory
-            .configured
-            .as_ref()
-            .is_none_or(|(known, its)| !Arc::ptr_eq(known, &state) || *its != groups)
-        {
-            let mut all = if groups.is_empty() { Vec::new() } else { listeners(&state) };
-            all.retain(|it| groups.contains_key(&it.service.vip));
-            for listener in &mut all {
+        if monitor_state.configured.as_ref().is_none_or(|(old_state, old_groups)| {
+            !Arc::ptr_eq(old_state, &state) || *old_groups != groups
+        }) {
+            let mut forwarded = if groups.is_empty() { Vec::new() } else { listeners(&state) };
+            forwarded.retain(|it| groups.contains_key(&it.service.vip));
+            for listener in &mut forwarded {
                 listener.service.probe &= groups[&listener.service.vip];
             }
-            memory.monitor.configure(raw_now(), all);
-            memory.configured = Some((state, groups));
+            monitor_state.monitor.configure(raw_now(), forwarded);
+            monitor_state.configured = Some((state, groups));
         }
     }
 
-    /// Only the leader has their reports at hand.
-    async fn consult_agents(&self, memory: &mut Memory) {
-        memory.unheard.clear();
-        let managed = memory
+    /// Collects missing listening sockets from the real servers' agents. Only the leader has their status reports.
+    async fn poll_agents(&self, monitor_state: &mut MonitorState) {
+        monitor_state.missing_listeners.clear();
+        let has_agents = monitor_state
             .monitor
             .listeners()
             .iter()
             .flat_map(|it| &it.servers)
             .any(|it| it.node.is_some());
-        if managed && self.fleet.serving.is_leader_or_holder() {
-            let (answers, state) =
+        if has_agents && self.fleet.serving.is_leader_or_holder() {
+            let (statuses, state) =
                 (self.fleet.collect_statuses().await, self.fleet.applied_state());
-            for (id, answer) in
-                successful_responses(&answers).filter(|(_, it)| !it.unheard.is_empty())
+            for (id, status) in
+                successful_responses(&statuses).filter(|(_, it)| !it.unheard.is_empty())
             {
-                memory.unheard.extend(
+                monitor_state.missing_listeners.extend(
                     state
                         .member(id)
-                        .map(|it| (it.name.clone(), answer.unheard.iter().cloned().collect())),
+                        .map(|it| (it.name.clone(), status.unheard.iter().cloned().collect())),
                 );
             }
         }
     }
 
-    async fn round(&self, memory: &mut Memory) {
-        let due = memory.monitor.due(raw_now());
-        let Some((mut sample, probes)) = self.probe_and_sample(memory, &due).await else { return };
+    async fn run_round(&self, monitor_state: &mut MonitorState) {
+        let due = monitor_state.monitor.due(raw_now());
+        let Some((mut sample, probes)) = self.probe_and_sample(monitor_state, &due).await else {
+            return;
+        };
         let now = raw_now();
-        sample.entries.retain(|(client, _), _| !memory.sources.contains(&client.ip()));
-        memory.monitor.observe(now, sample);
+        sample.entries.retain(|(client, _), _| !monitor_state.probe_sources.contains(&client.ip()));
+        monitor_state.monitor.observe(now, sample);
         for ((index, _), probe) in due.into_iter().zip(probes) {
-            memory.monitor.record_probe(now, index, probe);
+            monitor_state.monitor.record_probe(now, index, probe);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Reads this machine for [`lvsmesh_core::doctor`], which judges it.
+//! Collects this machine's state for the checks in [`lvsmesh_core::doctor`]. State that cannot be read is omitted.
 //!
-//! *In*: the agent's configuration, and what the machine is for. *Out*: what was read; what cannot be read is left out. `agent_self_check.rs` is for the running agent,
-//! `lvs-agent doctor` ([`crate::setup::doctor`]) for a machine without one.
+//! `agent_self_check.rs` runs the checks in a running agent. `lvs-agent doctor` ([`crate::setup::doctor`]) runs them on
+//! a machine without one.
 
 mod agent_self_check;
 mod capabilities;
@@ -29,14 +29,19 @@ use lvsmesh_kernel::{KernelError, modules, socket_listing, sysctl};
 
 use crate::config::Config;
 
-/// Reads what there is to read with or without a running agent. `needed`: modules of the kernel. `now`: what is not loaded by now, nobody will load.
-pub async fn read(config: &Config, needed: BTreeSet<String>, now: bool) -> Machine {
-    let needs_ipvs = needed.contains(IPVS);
-    let mut modules = modules::presence(needed);
-    // The lists say what could be loaded. Whether IPVS works, only IPVS can say.
+/// Reads the machine state that is available with or without a running agent. `required_modules` lists the kernel
+/// modules to look up. With `must_be_loaded`, IPVS counts as missing if it is only loadable.
+pub async fn read(
+    config: &Config,
+    required_modules: BTreeSet<String>,
+    must_be_loaded: bool,
+) -> Machine {
+    let needs_ipvs = required_modules.contains(IPVS);
+    let mut modules = modules::presence(required_modules);
+    // The module lists only show what could be loaded. Opening IPVS shows whether it works.
     if needs_ipvs {
         let missing = matches!(Ipvs::open().await, Err(KernelError::IpvsMissing));
-        let loadable = !now && modules.get(IPVS) == Some(&Presence::Loadable);
+        let loadable = !must_be_loaded && modules.get(IPVS) == Some(&Presence::Loadable);
         let presence = match (missing, loadable) {
             (false, _) => Presence::There,
             (true, true) => Presence::Loadable,
@@ -55,10 +60,10 @@ pub async fn read(config: &Config, needed: BTreeSet<String>, now: bool) -> Machi
     };
     let (data_dir, run_dir) = (config.data_dir.clone(), config.run_dir.clone());
     let disk = tokio::task::spawn_blocking(move || disk::read(&data_dir, &run_dir)).await;
-    let ways = ways();
+    let routes = ways();
     let interfaces: Vec<Interface> = links
         .into_values()
-        .map(|link| interface(&link, ways.get(&link.name).copied().unwrap_or_default()))
+        .map(|link| to_interface(&link, routes.get(&link.name).copied().unwrap_or_default()))
         .collect();
     let filters = ["all"].into_iter().chain(interfaces.iter().map(|link| link.name.as_str()));
     let filter = |name: &str| {
@@ -78,13 +83,13 @@ pub async fn read(config: &Config, needed: BTreeSet<String>, now: bool) -> Machi
     }
 }
 
-fn interface(link: &Link, way: Way) -> Interface {
+fn to_interface(link: &Link, routes: Way) -> Interface {
     Interface {
         name: link.name.clone(),
         usable: link.usable(),
         answers: link.answers,
         mtu: link.mtu,
-        leads_on: way.on,
-        default_route: way.default,
+        leads_on: routes.on,
+        default_route: routes.default,
     }
 }

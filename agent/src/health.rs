@@ -1,8 +1,8 @@
-//! Checks real servers, on the leader, or on a holder without one. How each kind of check probes is in `health/probe.rs`.
+//! Runs the health checks of real servers on the leader, or on the holder if there is no leader.
 //!
-//! *In*: the pools that ask for checks, and the results of probes. *Out*: [`Command::Health`] with the real servers that went up or down, and
-//! [`Command::Ratings`] with weights that checks give.
-//! [`lvsmesh_core::probing`] says whom to probe when, and what a result means.
+//! Proposes [`Command::Health`] for real servers that went up or down, and [`Command::Ratings`] for dynamic weights.
+//! [`lvsmesh_core::health_probes`] schedules the probes and evaluates their results. `health/probe.rs` implements each
+//! kind of probe.
 
 mod checks;
 mod command;
@@ -46,40 +46,40 @@ use running_probes::InFlight;
 #[doc(hidden)]
 pub use {crate::health::probe_server as agent, crate::health::standby_probing as opinion};
 
-/// Changes are gathered for this long: real servers of one machine fail together.
-const GATHER: Duration = Duration::from_millis(20);
+/// Health changes within this window are batched, because real servers on one machine fail together.
+const BATCH_WINDOW: Duration = Duration::from_millis(20);
 
-/// Between two updates of the progress, each of which looks at every check.
-const SHOW: Duration = Duration::from_millis(250);
+/// Minimum time between progress updates, because each one scans every check.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// After a proposal that was not accepted.
-const AGAIN: Duration = Duration::from_millis(500);
+/// Delay before a failed proposal is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Probes the pools that ask for it while this node leads, holds or is detached from the log, and proposes what changed, until `shutdown` is cancelled. `progress` says
-/// which checks have no result.
+/// Runs health checks and proposes the changes while this node is the leader, is the holder or is detached from the
+/// log, until `shutdown` is cancelled. Publishes the checks without a result to `progress`.
 pub async fn run(
-    serving: ServedState,
-    means: CheckResources,
+    served_state: ServedState,
+    resources: CheckResources,
     progress: watch::Sender<CheckProgress>,
     shutdown: CancellationToken,
 ) {
-    leader_task::run_while(ServedState::runs_health_checks, serving, shutdown, |serving, state| {
-        let (means, progress) = (&means, &progress);
+    leader_task::run_while(ServedState::runs_health_checks, served_state, shutdown, |served_state, state| {
+        let (resources, progress) = (&resources, &progress);
         async move {
             loop {
-                let rounds = ProbeScheduler::with_max_in_flight(means.most());
-                let mut checks = Checks::new(means.clone(), rounds);
-                checks.progress = Progress::shown_in(progress.clone());
-                checks.decides = true;
-                // What it found while it was detached had no second opinion.
-                let attached = async {
-                    serving.wait_until(ServedState::is_detached, true).await;
-                    serving.wait_until(ServedState::is_detached, false).await;
+                let scheduler = ProbeScheduler::with_max_in_flight(resources.max_in_flight());
+                let mut checks = Checks::new(resources.clone(), scheduler);
+                checks.progress = Progress::with_sender(progress.clone());
+                checks.is_authoritative = true;
+                // Restart the checks after reattaching, because results obtained while detached had no second opinion.
+                let reattached = async {
+                    served_state.wait_until(ServedState::is_detached, true).await;
+                    served_state.wait_until(ServedState::is_detached, false).await;
                 };
                 tokio::select! {
                     biased;
-                    () = attached => {}
-                    () = lead(serving.clone(), state.clone(), checks, means.most()) => return,
+                    () = reattached => {}
+                    () = run_checks(served_state.clone(), state.clone(), checks, resources.max_in_flight()) => return,
                 }
             }
         }
@@ -87,21 +87,21 @@ pub async fn run(
     .await;
 }
 
-/// A new leader knows what is replicated and nothing else: until a probe decides, that stands. At most `most` probes are under way; others that are due wait.
-/// Returns when the state will never change again.
-async fn lead<P: Proposer>(
+/// Runs at most `max_in_flight` probes at a time and proposes their results. The replicated health applies until a
+/// probe decides otherwise. Returns when the state channel closes.
+async fn run_checks<P: Proposer>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
     mut checks: Checks,
-    most: usize,
+    max_in_flight: usize,
 ) {
-    let mut probes = InFlight::new(most);
+    let mut probes = InFlight::new(max_in_flight);
     let mut proposals = JoinSet::new();
-    let (mut flush_at, mut show_at) = (Instant::now(), Instant::now());
+    let (mut flush_at, mut publish_at) = (Instant::now(), Instant::now());
     state.mark_changed();
     loop {
-        let had_news = checks.has_news();
-        let flush = had_news && proposals.is_empty();
+        let had_changes = checks.has_pending_changes();
+        let can_flush = had_changes && proposals.is_empty();
         tokio::select! {
             biased;
             changed = state.changed() => {
@@ -112,21 +112,22 @@ async fn lead<P: Proposer>(
                 flush_at = flush_at.max(Instant::now());
             }
             Some(proposed) = proposals.join_next() => match proposed {
-                Ok(Ok(())) => flush_at = Instant::now() + GATHER,
+                Ok(Ok(())) => flush_at = Instant::now() + BATCH_WINDOW,
                 Ok(Err((error, sent))) => {
                     tracing::debug!(%error, "cannot commit health check results, retrying");
-                    checks.rounds.requeue_changes(sent);
-                    flush_at = Instant::now() + AGAIN;
+                    checks.scheduler.requeue_changes(sent);
+                    flush_at = Instant::now() + RETRY_DELAY;
                 }
                 Err(error) => tracing::error!(%error, "a Raft proposal task panicked"),
             },
-            () = sleep_until(flush_at), if flush => {
-                let changes = checks.rounds.take_pending_changes();
-                let ratings: Vec<DynamicWeight> = std::mem::take(&mut checks.ratings).into_values().collect();
+            () = sleep_until(flush_at), if can_flush => {
+                let changes = checks.scheduler.take_pending_changes();
+                let weight_changes: Vec<DynamicWeight> = std::mem::take(&mut checks.pending_weights).into_values().collect();
                 let proposer = proposer.clone();
                 proposals.spawn(async move {
-                    // First, so that a real server comes back with its new weight. If this fails, the next probe says it again.
-                    if !ratings.is_empty() && let Err(error) = proposer.propose(Command::Ratings(ratings)).await {
+                    // Propose weights first, so that a real server recovers with its new weight. If this fails, the
+                    // next probe reports the weight again.
+                    if !weight_changes.is_empty() && let Err(error) = proposer.propose(Command::Ratings(weight_changes)).await {
                         return Err((error, changes));
                     }
                     if changes.is_empty() {
@@ -136,13 +137,13 @@ async fn lead<P: Proposer>(
                     proposer.propose(Command::Health(changes)).await.map_err(|error| (error, sent))
                 });
             }
-            () = sleep_until(show_at), if checks.progress.is_stale() => {
-                checks.progress.show(&checks.rounds);
-                show_at = Instant::now() + SHOW;
+            () = sleep_until(publish_at), if checks.progress.is_stale() => {
+                checks.progress.publish(&checks.scheduler);
+                publish_at = Instant::now() + PROGRESS_INTERVAL;
             }
             changes = probes.step(&mut checks) => {
-                if !had_news && checks.has_news() {
-                    flush_at = flush_at.max(Instant::now() + GATHER);
+                if !had_changes && checks.has_pending_changes() {
+                    flush_at = flush_at.max(Instant::now() + BATCH_WINDOW);
                 }
                 for Change { pool, real_server, fault } in changes {
                     match fault {

@@ -111,7 +111,7 @@ fn check_config(path: &Path) -> Result<(), Failure> {
 }
 
 fn check_scripts(config: &Path) -> Result<(), Failure> {
-    let refused = scripts::refused(config);
+    let refused = scripts::config_errors(config);
     if refused.is_empty() {
         return Ok(());
     }

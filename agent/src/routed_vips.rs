@@ -1,7 +1,8 @@
 //! Announces routed VIP groups. Runs on directors.
 //!
-//! *In*: the reconciler's rounds, the leader's answers, tracked programs and the routing daemon's sessions. *Out*: addresses on three dummy devices, and
-//! reports to the leader. [`lvsmesh_core::routed_vips`] decides. Stopping removes nothing: a quick restart moves no traffic.
+//! The inputs are the reconciler's rounds, the leader's responses, tracked items and the routing daemon's sessions. The
+//! outputs are addresses on three dummy devices and route reports to the leader. [`lvsmesh_core::routed_vips`] makes
+//! the decisions. Stopping removes nothing, so a quick restart moves no traffic.
 
 mod addresses;
 mod bgp_session_monitor;
@@ -19,22 +20,22 @@ use task_context::Shared;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Runs until `shutdown` is cancelled.
-pub(crate) async fn run(task: RoutedVips, shutdown: CancellationToken) {
+/// Runs all loops for routed VIP groups until `shutdown` is cancelled.
+pub(crate) async fn run(handles: RoutedVips, shutdown: CancellationToken) {
     let shared = Shared {
-        task,
+        handles,
         freshness: watch::Sender::new(Freshness::new(raw_now())),
-        frr_10: watch::Sender::default(),
+        is_frr_10: watch::Sender::default(),
         exports: watch::Sender::default(),
-        unordered: watch::Sender::default(),
+        order_checks: watch::Sender::default(),
     };
     let work = async {
         tokio::join!(
-            addresses::keep(&shared),
-            director_heartbeat::send(&shared),
-            bgp_session_monitor::follow(&shared),
-            hash_scheduler_sync::follow(&shared),
-            packet_rates::measure(&shared),
+            addresses::maintain_addresses(&shared),
+            director_heartbeat::send_heartbeats(&shared),
+            bgp_session_monitor::poll_sessions(&shared),
+            hash_scheduler_sync::sync_order(&shared),
+            packet_rates::measure_rates(&shared),
         )
     };
     shutdown.run_until_cancelled(work).await;

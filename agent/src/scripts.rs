@@ -1,7 +1,7 @@
 //! Runs the administrator's programs: in the agent's sandbox, or outside it through the script runner.
 //!
-//! The runner is a process of its own, `lvs-agent scripts`. It reads `agent.toml` itself, so the agent can only name a script there and give typed
-//! values for its placeholders.
+//! The runner is a separate process, `lvs-agent scripts`. It reads `agent.toml` itself, so the agent can only select a
+//! script by name and pass typed values for its placeholders.
 
 mod client;
 mod executed_files;
@@ -17,4 +17,7 @@ pub use client::Runner;
 pub(crate) use client::ScriptError;
 pub use program::Ended;
 pub use protocol::Request;
-pub use runner::{RunnerError, refused, serve};
+pub use runner::{RunnerError, config_errors, serve};
+
+#[doc(hidden)]
+pub use config_errors as refused;

@@ -225,7 +225,7 @@ impl Peer for PeerService {
         request: Request<wire::HashStateRequest>,
     ) -> Result<Response<wire::HashStateResponse>, Status> {
         Ok(Response::new(
-            state_consistency::answer(&self.handles.fleet, request.into_inner()).await,
+            state_consistency::handle_hash_request(&self.handles.fleet, request.into_inner()).await,
         ))
     }
 
@@ -310,7 +310,7 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
         let fleet = &self.handles.fleet;
         check_sender(&request, request.get_ref().node)?;
-        Ok(Response::new(director_heartbeat::accept(fleet, request.into_inner()).await?))
+        Ok(Response::new(director_heartbeat::handle_heartbeat(fleet, request.into_inner()).await?))
     }
 
     type WatchSelfStream = BoxStream<'static, Result<wire::SelfResponse, Status>>;
@@ -369,7 +369,12 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::ProbeResponse>, Status> {
         let request = request.into_inner();
         Ok(Response::new(
-            probe_server::answer(&self.handles.fleet, &self.handles.programs, request).await?,
+            probe_server::handle_probe_request(
+                &self.handles.fleet,
+                &self.handles.programs,
+                request,
+            )
+            .await?,
         ))
     }
 

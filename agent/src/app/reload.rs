@@ -70,7 +70,7 @@ impl Reloader {
             tracing::info!(log, "telemetry.log reloaded");
         }
         if fresh.scripts().next().is_some() {
-            Runner::below(&running.run_dir).reload().await?;
+            Runner::in_run_dir(&running.run_dir).reload().await?;
         }
         let (restart_keys, next) = (
             keys_needing_restart(&running, &fresh).join(", "),

@@ -106,7 +106,7 @@ impl Wiring {
                 fleet: fleet.clone(),
                 observer: local.observer.clone(),
                 interfaces: config.interfaces.clone(),
-                memory: Arc::default(),
+                monitor_state: Arc::default(),
             },
             changes: ChangeHandles { fleet: fleet.clone(), observer: local.observer.clone() },
             handover: vip_handover::Handover {
@@ -129,11 +129,11 @@ impl Wiring {
             doctor: Doctor {
                 fleet: fleet.clone(),
                 config: Arc::clone(config),
-                differences: Arc::clone(&local.config_differences),
+                config_differences: Arc::clone(&local.config_differences),
                 credentials: local.credentials.clone(),
                 report: local.report.clone(),
                 observer: local.observer.clone(),
-                survival: local.failover_readiness.clone(),
+                failover_readiness: local.failover_readiness.clone(),
             },
             ui: WebUi {
                 fleet: fleet.clone(),
@@ -247,7 +247,7 @@ impl Wiring {
                 fleet: self.fleet(),
                 rounds: self.routed_rounds.subscribe(),
                 tracked: self.local.tracked.clone(),
-                probed: self.local.observer.routed_results.subscribe(),
+                probe_results: self.local.observer.routed_results.subscribe(),
                 daemon: self.local.config.routing.clone(),
                 hash_order: self.handles.hash_order.clone(),
                 put_back: reinsert_tx.clone(),
@@ -341,7 +341,7 @@ impl Wiring {
         spawn.task("slow start", slow_start::run(serving.clone(), self.shutdown_token()));
         spawn.task(
             "tracking",
-            self.until_shutdown(health::track::follow(
+            self.until_shutdown(health::track::monitor_items(
                 self.local.current_config.clone(),
                 tracked.clone(),
                 links,

@@ -122,7 +122,7 @@ async fn verify_scripts(prober: &Prober) {
         if needs_runner {
             let on_timeout = |_| Some("the script runner is unreachable".to_owned());
             scripts.extend(
-                timeout(CHECK_INTERVAL, Runner::below(&config.run_dir).fault())
+                timeout(CHECK_INTERVAL, Runner::in_run_dir(&config.run_dir).fault())
                     .await
                     .unwrap_or_else(on_timeout),
             );

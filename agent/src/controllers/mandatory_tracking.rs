@@ -19,7 +19,7 @@ pub(crate) async fn run(
             else => return,
         }
         let mut latest = reconciled.borrow_and_update().clone();
-        latest.ineligible = latest.ineligible.or_else(|| tracked.borrow().exclusion());
+        latest.ineligible = latest.ineligible.or_else(|| tracked.borrow().ineligible_reason());
         report.send_replace(latest);
     }
 }

@@ -1,4 +1,5 @@
-//! `lvsctl probe` on one director. IPVS chooses the real server of a probe, so each is also tested directly.
+//! Runs `lvsctl probe` on one director. IPVS chooses which real server gets a probe, so each server is also tested
+//! directly.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -18,97 +19,100 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::DataPath;
-use super::probes::TIMEOUT;
+use super::probes::SYN_TIMEOUT;
 
-/// Pairs of a VIP and a real server that one request tests.
-const PATHS: usize = 512;
+/// Maximum number of (VIP, real server) pairs that one request tests.
+const MAX_PATHS: usize = 512;
 
 impl DataPath {
-    /// No path if this director does not forward the service.
+    /// Tests each path of a service. The result is empty if this director does not forward the service.
     pub(crate) async fn probe_service(
         &self,
         request: &v1::ProbeServiceRequest,
     ) -> Result<Vec<v1::ProbedPath>, String> {
-        let mut memory = self.memory.lock().await;
-        self.configure(&mut memory);
-        let all = memory
+        let mut monitor_state = self.monitor_state.lock().await;
+        self.configure(&mut monitor_state);
+        let matching = monitor_state
             .monitor
             .listeners()
             .iter()
             .enumerate()
             .filter(|(_, it)| it.service.name == request.service);
         let listeners: Vec<(usize, Listener)> =
-            all.map(|(index, it)| (index, it.clone())).collect();
+            matching.map(|(index, it)| (index, it.clone())).collect();
         let (mut paths, mut pairs, mut due) = (Vec::new(), Vec::new(), Vec::new());
         for (index, listener) in &listeners {
-            paths.extend(
-                listener
-                    .without_servers()
-                    .map(|found| self.path(listener, None, Some(found), [false; 4])),
-            );
-            let servers = listener.servers.iter().filter(|it| is_named(it, &request.real_server));
+            paths.extend(listener.without_servers().map(|diagnosis| {
+                self.build_path_result(listener, None, Some(diagnosis), [false; 4])
+            }));
+            let servers =
+                listener.servers.iter().filter(|it| matches_filter(it, &request.real_server));
             pairs.extend(servers.map(|server| (*index, listener, server)));
             let count = (2 * listener.servers.len()).min(BATCH.div_ceil(listeners.len()));
             due.extend((0..count).filter_map(|_| Some((*index, listener.probe_address()?))));
         }
-        if pairs.len() > PATHS {
+        if pairs.len() > MAX_PATHS {
             return Err(format!(
-                "{} paths exceed the limit of {PATHS}: name a real server",
+                "{} paths exceed the limit of {MAX_PATHS}: name a real server",
                 pairs.len()
             ));
         }
-        let passages = Passages::default();
-        let tests: Vec<_> =
-            pairs.iter().map(|&(_, listener, server)| test(&passages, listener, server)).collect();
-        let (direct, through) =
-            tokio::join!(join_all(tests), self.probe_and_sample(&mut memory, &due));
-        let probes = through.map(|(_, probes)| probes).unwrap_or_default();
+        let vip_sockets = Passages::default();
+        let tests: Vec<_> = pairs
+            .iter()
+            .map(|&(_, listener, server)| test_directly(&vip_sockets, listener, server))
+            .collect();
+        let (direct, via_ipvs) =
+            tokio::join!(join_all(tests), self.probe_and_sample(&mut monitor_state, &due));
+        let probes = via_ipvs.map(|(_, probes)| probes).unwrap_or_default();
         for ((index, listener, server), mut evidence) in pairs.into_iter().zip(direct) {
-            let own = || {
+            let listener_probes = || {
                 due.iter()
                     .zip(&probes)
-                    .filter(|((of, _), _)| *of == index)
+                    .filter(|((probed_index, _), _)| *probed_index == index)
                     .filter_map(|(_, probe)| *probe)
             };
-            let forwarded =
-                own().any(|it| !it.has_failed() || matches!(it.scheduled, Scheduled::To(_)));
-            let concerns = |it: &Probe| it.scheduled == Scheduled::To(server.address) || !forwarded;
-            evidence.probe = own().filter(concerns).min_by_key(|it| it.has_failed());
-            evidence.clients = memory.monitor.clients(raw_now(), index, server.address);
-            evidence.no_listener = memory.has_no_listener(listener, server);
+            let forwarded = listener_probes()
+                .any(|it| !it.has_failed() || matches!(it.scheduled, Scheduled::To(_)));
+            let applies_to_server =
+                |it: &Probe| it.scheduled == Scheduled::To(server.address) || !forwarded;
+            evidence.probe =
+                listener_probes().filter(applies_to_server).min_by_key(|it| it.has_failed());
+            evidence.clients = monitor_state.monitor.clients(raw_now(), index, server.address);
+            evidence.no_listener = monitor_state.has_no_listener(listener, server);
             let (reply, accepts) =
                 (evidence.probe.map(|it| it.reply), evidence.direct == Some(Reply::Accepted));
             let arrives = forwarded || evidence.clients != Clients::Unknown;
-            let returns = evidence.clients == Clients::Served
+            let reply_arrives = evidence.clients == Clients::Served
                 || reply == Some(Reply::Accepted)
                 || (accepts && server.forwarding != Forwarding::Nat);
-            let shown = [
+            let confirmed_hops = [
                 arrives,
                 arrives,
-                returns || accepts || evidence.decapsulates == Some(true),
-                returns,
+                reply_arrives || accepts || evidence.decapsulates == Some(true),
+                reply_arrives,
             ];
-            paths.push(self.path(
+            paths.push(self.build_path_result(
                 listener,
                 Some(server),
                 diagnose(listener, server, evidence),
-                shown,
+                confirmed_hops,
             ));
         }
         Ok(paths)
     }
 
-    /// `shown`: for each hop, whether there is evidence that it works.
-    fn path(
+    /// Builds the result for one path. `confirmed` has, for each hop, whether there is evidence that it works.
+    fn build_path_result(
         &self,
         listener: &Listener,
         server: Option<&Server>,
-        found: Option<Diagnosis>,
-        shown: [bool; 4],
+        diagnosis: Option<Diagnosis>,
+        confirmed: [bool; 4],
     ) -> v1::ProbedPath {
-        let failed = found.as_ref().map(|it| it.hop);
-        let hop = |(hop, shown): (Hop, bool)| {
-            let passed = shown && failed.is_none_or(|failed| hop < failed);
+        let failed = diagnosis.as_ref().map(|it| it.hop);
+        let hop = |(hop, confirmed): (Hop, bool)| {
+            let passed = confirmed && failed.is_none_or(|failed| hop < failed);
             let result = if failed == Some(hop) {
                 "failed"
             } else if passed {
@@ -118,12 +122,12 @@ impl DataPath {
             };
             v1::ProbedHop { name: hop.name().to_owned(), result: result.to_owned() }
         };
-        let (cause, fix) = found.map(|it| (it.cause, it.fix)).unwrap_or_default();
+        let (cause, fix) = diagnosis.map(|it| (it.cause, it.fix)).unwrap_or_default();
         v1::ProbedPath {
             director: self.fleet.identity.name.clone(),
             vip: listener.vip.to_string(),
             real_server: server.map(|it| it.address.to_string()).unwrap_or_default(),
-            hops: Hop::ALL.into_iter().zip(shown).map(hop).collect(),
+            hops: Hop::ALL.into_iter().zip(confirmed).map(hop).collect(),
             failed_hop: failed.map_or("", Hop::name).to_owned(),
             cause,
             fix,
@@ -131,20 +135,21 @@ impl DataPath {
     }
 }
 
-fn is_named(server: &Server, name: &str) -> bool {
+fn matches_filter(server: &Server, name: &str) -> bool {
     name.is_empty()
         || name.parse() == Ok(server.address)
         || name.parse() == Ok(server.address.ip())
         || server.node.as_deref() == Some(name)
 }
 
-async fn test(passages: &Passages, listener: &Listener, server: &Server) -> Evidence {
+async fn test_directly(vip_sockets: &Passages, listener: &Listener, server: &Server) -> Evidence {
     let host = server.address.ip();
     let gateway = spawn_blocking(move || next_hop(host)?.gateway).await.unwrap_or_default();
     let port = listener.port().filter(|_| host.is_ipv6() == listener.vip.is_ipv6());
-    let direct = async { connect(passages, server, listener.arrival(server, port?)).await };
+    let direct = async { connect(vip_sockets, server, listener.arrival(server, port?)).await };
     let tunnelled = port.filter(|_| matches!(server.forwarding, Forwarding::Tunnel(_)));
-    let own_address = async { connect(passages, server, SocketAddr::new(host, tunnelled?)).await };
+    let own_address =
+        async { connect(vip_sockets, server, SocketAddr::new(host, tunnelled?)).await };
     let (direct, own_address) = tokio::join!(direct, own_address);
     Evidence {
         direct,
@@ -154,18 +159,18 @@ async fn test(passages: &Passages, listener: &Listener, server: &Server) -> Evid
     }
 }
 
-/// `None` if the connection cannot be attempted.
-async fn connect(passages: &Passages, server: &Server, to: SocketAddr) -> Option<Reply> {
+/// Connects to `to` on `server` and returns the reply to the SYN, or `None` if the connection cannot be attempted.
+async fn connect(vip_sockets: &Passages, server: &Server, to: SocketAddr) -> Option<Reply> {
     let attempt = async {
         if server.forwarding == Forwarding::Nat {
             return TcpStream::connect(to).await.map(drop);
         }
-        let way = ForwardingPath { vip: to.ip(), forwarding: server.forwarding };
+        let path = ForwardingPath { vip: to.ip(), forwarding: server.forwarding };
         let passage =
-            passages.open(way, server.address.ip()).await?.ok_or(ErrorKind::Unsupported)?;
+            vip_sockets.open(path, server.address.ip()).await?.ok_or(ErrorKind::Unsupported)?;
         Stream::connect(passage, to, getrandom::u64().map_err(io::Error::from)?).await.map(drop)
     };
-    match timeout(TIMEOUT, attempt).await.map(|ended| ended.map_err(|error| error.kind())) {
+    match timeout(SYN_TIMEOUT, attempt).await.map(|result| result.map_err(|error| error.kind())) {
         Ok(Ok(())) => Some(Reply::Accepted),
         Ok(Err(ErrorKind::ConnectionRefused)) => Some(Reply::Reset),
         Ok(Err(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable)) | Err(_) => {

@@ -1,4 +1,4 @@
-//! Asks another director to send SYNs through this one, and sends them for others.
+//! Requests SYN probes from another director, and sends such probes for other directors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,130 +15,150 @@ use lvsmesh_proto::internal::v1::{SendSynsRequest, SendSynsResponse, SynResult};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::{DataPath, Memory, sample};
+use super::{DataPath, MonitorState, sample};
 
-/// For a reply, with one retransmission.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+/// Time to wait for the reply to a SYN, which allows one retransmission.
+pub(super) const SYN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// As `SynResult.reply` numbers them.
-const REPLIES: [(u32, Reply); 4] =
+/// The wire values of `SynResult.reply`.
+const REPLY_CODES: [(u32, Reply); 4] =
     [(0, Reply::Timeout), (1, Reply::Accepted), (2, Reply::Untranslated), (3, Reply::Reset)];
 
-/// The addresses of an interface that are in a subnet, unlike VIPs.
-fn own_addresses(all: &[IpNet]) -> impl Iterator<Item = IpAddr> {
-    let in_subnet = all.iter().filter(|it| it.prefix_len() < it.max_prefix_len()).map(IpNet::addr);
+/// Returns an interface's addresses that belong to a subnet. This excludes VIPs and IPv6 link-local addresses.
+fn subnet_addresses(addresses: &[IpNet]) -> impl Iterator<Item = IpAddr> {
+    let in_subnet =
+        addresses.iter().filter(|it| it.prefix_len() < it.max_prefix_len()).map(IpNet::addr);
     in_subnet.filter(|it| !matches!(it, IpAddr::V6(it) if it.is_unicast_link_local()))
 }
 
 impl DataPath {
-    /// Probes these listeners, and then reads the table. `None` if it cannot be read.
+    /// Probes the `due` listeners, then samples the connection table. Returns `None` if the table cannot be read.
     pub(super) async fn probe_and_sample(
         &self,
-        memory: &mut Memory,
+        monitor_state: &mut MonitorState,
         due: &[(usize, SocketAddr)],
     ) -> Option<(Sample, Vec<Option<Probe>>)> {
         let state = self.fleet.applied_state();
-        let mut others: Vec<&Member> = state
+        let mut other_directors: Vec<&Member> = state
             .members()
             .filter(|it| it.is_director() && it.id != self.fleet.identity.id)
             .collect();
-        others.retain(|it| !state.events().reported_state().silent.contains(&it.id));
-        others.sort_by_key(|it| it.is_real_server());
-        let prober = others.get(memory.prober % others.len().max(1));
+        other_directors.retain(|it| !state.events().reported_state().silent.contains(&it.id));
+        other_directors.sort_by_key(|it| it.is_real_server());
+        let prober = other_directors.get(monitor_state.prober_index % other_directors.len().max(1));
         let mut batches: BTreeMap<(&str, bool), Vec<usize>> = BTreeMap::new();
-        for (place, (index, at)) in due.iter().enumerate() {
-            let group = state.document().vip(&memory.monitor.listeners()[*index].service.vip);
+        for (position, (index, address)) in due.iter().enumerate() {
+            let group =
+                state.document().vip(&monitor_state.monitor.listeners()[*index].service.vip);
             batches
-                .entry((group.map_or("", |it| &it.interface), at.is_ipv6()))
+                .entry((group.map_or("", |it| &it.interface), address.is_ipv6()))
                 .or_default()
-                .push(place);
+                .push(position);
         }
-        let mut asked = Vec::new();
-        for ((interface, _), places) in batches {
-            let targets = places.iter().map(|place| due[*place].1.to_string()).collect();
-            asked.push(async move { Some((places, self.ask(prober?, interface, targets).await?)) });
+        let mut requests = Vec::new();
+        for ((interface, _), positions) in batches {
+            let targets = positions.iter().map(|position| due[*position].1.to_string()).collect();
+            requests.push(async move {
+                Some((positions, self.request_syns(prober?, interface, targets).await?))
+            });
         }
-        let answers = join_all(asked).await;
-        memory.prober += usize::from(answers.iter().any(Option::is_none));
-        let replies: BTreeMap<usize, _> = answers
+        let responses = join_all(requests).await;
+        monitor_state.prober_index += usize::from(responses.iter().any(Option::is_none));
+        let replies: BTreeMap<usize, _> = responses
             .into_iter()
             .flatten()
-            .flat_map(|(places, all)| places.into_iter().zip(all))
+            .flat_map(|(positions, batch_replies)| positions.into_iter().zip(batch_replies))
             .collect();
-        memory.sources.extend(replies.values().map(|(source, _)| source.ip()));
+        monitor_state.probe_sources.extend(replies.values().map(|(source, _)| source.ip()));
         // Connection sync also copies the probes of other directors.
-        memory
-            .sources
+        monitor_state
+            .probe_sources
             .extend(state.members().filter(|it| it.is_director()).flat_map(|it| &it.addresses));
-        let sources = memory.sources.clone();
+        let sources = monitor_state.probe_sources.clone();
         let (sample, templates) = spawn_blocking(move || sample::read(&sources)).await.ok()??;
         self.observer.probe_templates.send_replace(templates);
-        let probes = due.iter().enumerate().map(|(place, (index, _))| {
-            let (source, reply) = replies.get(&place)?;
-            sample.probe(&memory.monitor.listeners()[*index], *source, *reply, &prober?.addresses)
+        let probes = due.iter().enumerate().map(|(position, (index, _))| {
+            let (source, reply) = replies.get(&position)?;
+            sample.probe(
+                &monitor_state.monitor.listeners()[*index],
+                *source,
+                *reply,
+                &prober?.addresses,
+            )
         });
         let probes = probes.collect();
         Some((sample, probes))
     }
 
-    /// `interface` is empty for a routed group, whose clients come from the BGP neighbors.
-    async fn ask(
+    /// Requests that `prober` send SYNs to `targets` through this director. `interface` is empty for a routed group,
+    /// whose clients come from the BGP neighbors.
+    async fn request_syns(
         &self,
         prober: &Member,
         interface: &str,
         targets: Vec<String>,
     ) -> Option<Vec<(SocketAddr, Reply)>> {
-        let named = (!interface.is_empty()).then(|| self.interfaces.local(interface).to_owned());
+        let interface_name =
+            (!interface.is_empty()).then(|| self.interfaces.local(interface).to_owned());
         let routers =
             [self.observer.routes.borrow().neighbors(), prober.addresses.clone()].concat();
-        let find = move || {
-            look_up(&named.or_else(|| Some(routers.into_iter().find_map(next_hop)?.interface))?)
-                .ok()
+        let find_link = move || {
+            look_up(
+                &interface_name
+                    .or_else(|| Some(routers.into_iter().find_map(next_hop)?.interface))?,
+            )
+            .ok()
         };
-        let link = spawn_blocking(find).await.ok()??;
-        let address = own_addresses(&link.addresses).next()?.to_string();
+        let link = spawn_blocking(find_link).await.ok()??;
+        let address = subnet_addresses(&link.addresses).next()?.to_string();
         let (request, mut peer) = (
             SendSynsRequest { address, mac: link.mac?.into(), targets },
             self.fleet.channels.peer_client(prober),
         );
-        let response = timeout(TIMEOUT + self.fleet.timeouts.answer, peer.send_syns(request))
+        let response = timeout(SYN_TIMEOUT + self.fleet.timeouts.answer, peer.send_syns(request))
             .await
             .ok()?
             .ok()?;
-        let read = |it: &SynResult| {
+        let decode_result = |it: &SynResult| {
             Some((
                 it.source.parse().ok()?,
-                REPLIES.iter().find(|(number, _)| *number == it.reply)?.1,
+                REPLY_CODES.iter().find(|(number, _)| *number == it.reply)?.1,
             ))
         };
-        response.into_inner().results.iter().map(read).collect()
+        response.into_inner().results.iter().map(decode_result).collect()
     }
 
-    /// `None` if the asking director is not on a segment of this one, or a target is not a VIP.
+    /// Sends SYNs through the requesting director. Returns `None` if it shares no segment with this director, or a
+    /// target is not a VIP.
     pub(crate) async fn send_syns(&self, request: SendSynsRequest) -> Option<SendSynsResponse> {
         let state = self.fleet.applied_state();
         let vips: BTreeSet<&IpAddr> =
             state.document().vips.iter().flat_map(|it| &it.addresses).collect();
-        let read =
+        let parse_target =
             |text: &String| text.parse().ok().filter(|it: &SocketAddr| vips.contains(&it.ip()));
         let targets: Vec<SocketAddr> =
-            request.targets.iter().take(BATCH).map(read).collect::<Option<_>>()?;
+            request.targets.iter().take(BATCH).map(parse_target).collect::<Option<_>>()?;
         let send = move || {
             let hop = next_hop(request.address.parse().ok()?).filter(|it| it.gateway.is_none())?;
             let (link, ipv6) = (look_up(&hop.interface).ok()?, targets.first()?.is_ipv6());
-            let source = own_addresses(&link.addresses).find(|it| it.is_ipv6() == ipv6)?;
+            let source = subnet_addresses(&link.addresses).find(|it| it.is_ipv6() == ipv6)?;
             let director = Neighbour { ifindex: link.index, mac: request.mac.try_into().ok()? };
-            let sent = send_syns(director, source, &targets, getrandom::u32().ok()?, TIMEOUT);
+            let sent = send_syns(director, source, &targets, getrandom::u32().ok()?, SYN_TIMEOUT);
             sent.inspect_err(|error| tracing::debug!(%error, "cannot probe another director")).ok()
         };
-        let write = |(source, reply): (SocketAddr, Reply)| {
+        let encode_result = |(source, reply): (SocketAddr, Reply)| {
             Some(SynResult {
                 source: source.to_string(),
-                reply: REPLIES.iter().find(|(_, it)| *it == reply)?.0,
+                reply: REPLY_CODES.iter().find(|(_, it)| *it == reply)?.0,
             })
         };
         Some(SendSynsResponse {
-            results: spawn_blocking(send).await.ok()??.into_iter().filter_map(write).collect(),
+            results: spawn_blocking(send)
+                .await
+                .ok()??
+                .into_iter()
+                .filter_map(encode_result)
+                .collect(),
         })
     }
 }

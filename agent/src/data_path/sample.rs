@@ -11,14 +11,15 @@ use lvsmesh_kernel::ipvs::{Connection, Connections};
 
 use crate::fleet::local_service_health::ProbeTemplates;
 
-/// Each read of the file walks the table from its start, so the cost grows faster than this.
-const ENTRIES: usize = 4096;
+/// Maximum number of entries in a sample. Each read of the file walks the table from its start, so the cost is
+/// superlinear.
+const MAX_ENTRIES: usize = 4096;
 
-/// Blocks. `sources`: the addresses of probes.
+/// Samples the table with blocking I/O. Also returns the persistence templates created by probes from `sources`.
 pub(super) fn read(sources: &BTreeSet<IpAddr>) -> Option<(Sample, ProbeTemplates)> {
     let (mut table, mut sample, mut templates) =
         (Connections::with_origin().ok()?, Sample::default(), ProbeTemplates::new());
-    for (connection, synced) in table.by_ref().take(ENTRIES) {
+    for (connection, synced) in table.by_ref().take(MAX_ENTRIES) {
         let Connection { protocol, client, virtual_address, destination, state, expires, .. } =
             connection;
         // A synced connection is evidence about another director.

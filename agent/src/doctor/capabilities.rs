@@ -1,4 +1,4 @@
-//! What this process may do.
+//! Reads this process's capabilities and resource limits.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -7,21 +7,24 @@ use lvsmesh_core::doctor::process_privileges::Process;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::unistd::geteuid;
 
-/// Capabilities(7).
+/// See capabilities(7).
 const CAP_SYS_NICE: u64 = 1 << 23;
-/// getrlimit(2): with this limit a thread may have the nice level -20.
-const FIRST: u64 = 40;
+/// The `RLIMIT_NICE` value that allows nice -20. See getrlimit(2).
+const RLIMIT_NICE_HIGHEST: u64 = 40;
 
 pub(super) fn read() -> Process {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    let capabilities = effective(&status);
-    let hard = |resource| getrlimit(resource).ok().map(|(_, hard)| hard);
-    let favoured = capabilities.map(|set| set & CAP_SYS_NICE != 0);
-    let limit = hard(Resource::RLIMIT_NICE).map(|limit| limit >= FIRST);
+    let capabilities = parse_effective_capabilities(&status);
+    let hard_limit = |resource| getrlimit(resource).ok().map(|(_, hard_limit)| hard_limit);
+    let has_cap_sys_nice = capabilities.map(|set| set & CAP_SYS_NICE != 0);
+    let rlimit_allows =
+        hard_limit(Resource::RLIMIT_NICE).map(|rlimit_allows| rlimit_allows >= RLIMIT_NICE_HIGHEST);
     Process {
         capabilities,
-        files: hard(Resource::RLIMIT_NOFILE),
-        may_come_first: favoured.zip(limit).map(|(favoured, limit)| favoured || limit),
+        files: hard_limit(Resource::RLIMIT_NOFILE),
+        may_come_first: has_cap_sys_nice
+            .zip(rlimit_allows)
+            .map(|(has_cap_sys_nice, rlimit_allows)| has_cap_sys_nice || rlimit_allows),
         ungated: None,
         read_only_sysctls: sysctls_are_read_only(),
     }
@@ -36,8 +39,8 @@ fn sysctls_are_read_only() -> bool {
     })
 }
 
-/// `CapEff: 000001ffffffffff` (proc_pid_status(5)).
-fn effective(status: &str) -> Option<u64> {
+/// Parses the effective capabilities from a line such as `CapEff: 000001ffffffffff`. See proc_pid_status(5).
+fn parse_effective_capabilities(status: &str) -> Option<u64> {
     let set = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
     u64::from_str_radix(set.trim(), 16).ok()
 }
@@ -48,9 +51,12 @@ mod tests {
 
     #[test]
     fn capabilities_are_read_from_the_status() {
-        assert_eq!(effective("Name:\tx\nCapEff:\t0000008000003000\n"), Some(0x80_0000_3000));
-        assert_eq!(effective(""), None);
-        let own = read();
-        assert!(own.capabilities.is_some() && own.files > Some(0), "{own:?}");
+        assert_eq!(
+            parse_effective_capabilities("Name:\tx\nCapEff:\t0000008000003000\n"),
+            Some(0x80_0000_3000)
+        );
+        assert_eq!(parse_effective_capabilities(""), None);
+        let process = read();
+        assert!(process.capabilities.is_some() && process.files > Some(0), "{process:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The directories that the agent writes to.
+//! Measures the directories that the agent writes to.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -8,28 +8,27 @@ use lvsmesh_core::doctor::disk::Disk;
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 use nix::sys::statvfs::statvfs;
 
-/// Of so many writes the one in the middle counts: others may be using the disk.
-const WRITES: usize = 7;
+/// Number of test writes. The median counts, because other programs may be using the disk.
+const FSYNC_SAMPLES: usize = 7;
 
-/// Looks at both, or at where they will be made.
+/// Inspects both directories, or their nearest existing ancestors.
 pub(super) fn read(data_dir: &Path, run_dir: &Path) -> Disk {
-    let (data, run) = (standing(data_dir), standing(run_dir));
+    let (data, run) = (nearest_existing_dir(data_dir), nearest_existing_dir(run_dir));
     let free = statvfs(data).ok();
     let free = free.map(|fs| fs.blocks_available() * fs.fragment_size());
-    let (refusal, fsync) = match write(data) {
-        Ok(span) => (None, Some(span)),
+    let (refusal, fsync) = match measure_fsync(data) {
+        Ok(latency) => (None, Some(latency)),
         Err(error) => (Some(error.to_string()), None),
     };
     let run_dir = (!is_in_memory(run)).then(|| run_dir.display().to_string());
     Disk { path: data.display().to_string(), refusal, free, fsync, run_dir }
 }
 
-/// The directory, or the nearest one above it that there is.
-fn standing(directory: &Path) -> &Path {
+fn nearest_existing_dir(directory: &Path) -> &Path {
     directory.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("/"))
 }
 
-/// Whether the directory is in memory, so that writing there never waits for a disk. Also `true` if that cannot be found out.
+/// Whether the directory is on a tmpfs or ramfs, so that writes never wait for a disk. Also `true` if `statfs` fails.
 #[must_use]
 pub fn is_in_memory(directory: &Path) -> bool {
     /// Linux, `include/uapi/linux/magic.h`.
@@ -37,18 +36,18 @@ pub fn is_in_memory(directory: &Path) -> bool {
     statfs(directory).map_or(true, |fs| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&fs.filesystem_type()))
 }
 
-/// How long a small write takes until it is safe, as one to the log does.
-fn write(directory: &Path) -> io::Result<Duration> {
+/// Returns the median time to write and sync one small block, like an append to the Raft log.
+fn measure_fsync(directory: &Path) -> io::Result<Duration> {
     let mut file = tempfile::Builder::new().prefix(".doctor-").tempfile_in(directory)?;
-    let mut spans = Vec::with_capacity(WRITES);
-    for _ in 0..WRITES {
-        let began = Instant::now();
+    let mut latencies = Vec::with_capacity(FSYNC_SAMPLES);
+    for _ in 0..FSYNC_SAMPLES {
+        let started_at = Instant::now();
         file.write_all(&[0; 4096])?;
         file.as_file().sync_data()?;
-        spans.push(began.elapsed());
+        latencies.push(started_at.elapsed());
     }
-    spans.sort_unstable();
-    Ok(spans[WRITES / 2])
+    latencies.sort_unstable();
+    Ok(latencies[FSYNC_SAMPLES / 2])
 }
 
 #[cfg(test)]
@@ -56,21 +55,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_directory_on_no_tmpfs_is_noticed() {
+    fn directory_outside_tmpfs_is_detected() {
         assert!(is_in_memory(Path::new("/dev/shm")));
         assert!(!is_in_memory(Path::new("/proc")));
         assert!(is_in_memory(Path::new("/nowhere")), "nothing is said of what cannot be looked at");
     }
 
     #[test]
-    fn a_directory_that_is_still_to_be_made_is_judged_by_the_one_above_it() {
-        let above = tempfile::tempdir().unwrap();
-        let disk = read(&above.path().join("lib/lvsmesh"), Path::new("/proc/lvsmesh"));
-        assert_eq!(disk.path, above.path().display().to_string());
+    fn missing_directory_is_measured_at_nearest_ancestor() {
+        let parent = tempfile::tempdir().unwrap();
+        let disk = read(&parent.path().join("lib/lvsmesh"), Path::new("/proc/lvsmesh"));
+        assert_eq!(disk.path, parent.path().display().to_string());
         assert!(disk.free.is_some() && disk.fsync.is_some() && disk.refusal.is_none(), "{disk:?}");
         assert_eq!(disk.run_dir.as_deref(), Some("/proc/lvsmesh"));
-        assert_eq!(above.path().read_dir().unwrap().count(), 0, "nothing is left behind");
-        let refused = read(Path::new("/proc/lvsmesh"), Path::new("/dev/shm"));
-        assert!(refused.refusal.is_some() && refused.run_dir.is_none(), "{refused:?}");
+        assert_eq!(parent.path().read_dir().unwrap().count(), 0, "nothing is left behind");
+        let read_only = read(Path::new("/proc/lvsmesh"), Path::new("/dev/shm"));
+        assert!(read_only.refusal.is_some() && read_only.run_dir.is_none(), "{read_only:?}");
     }
 }

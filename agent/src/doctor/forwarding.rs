@@ -1,4 +1,4 @@
-//! Faults on the way from this director to the real servers that show without traffic.
+//! Finds faults between this director and the real servers that are detectable without client traffic.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
@@ -13,25 +13,26 @@ use lvsmesh_core::state::State;
 use lvsmesh_kernel::interface::next_hop;
 use socket2::SockRef;
 
-/// Of findings, and of real servers that are asked for their MSS.
-const MOST: usize = 8;
+/// Maximum number of forwarding findings, and of real servers whose MSS is tested.
+const MAX_FINDINGS: usize = 8;
 
-/// Blocks.
+/// Checks the path to each real server, using blocking I/O.
 pub(super) fn examine(state: &State, interfaces: &[Interface]) -> Vec<Finding> {
     let (mut findings, mut seen, mut tunnels) = (Vec::new(), BTreeSet::new(), Vec::new());
     let listeners = listeners(state);
     for listener in &listeners {
-        let mut found = Vec::from_iter(listener.without_servers().filter(|_| listener.stranded));
+        let mut diagnoses =
+            Vec::from_iter(listener.without_servers().filter(|_| listener.stranded));
         for server in
             listener.servers.iter().filter(|it| seen.insert((it.address.ip(), it.forwarding)))
         {
             let Some(hop) = next_hop(server.address.ip()) else { continue };
-            found.extend(diagnose(
+            diagnoses.extend(diagnose(
                 listener,
                 server,
                 Evidence { gateway: hop.gateway, ..Evidence::default() },
             ));
-            // An agent on the real server knows its routes, and reports the MTU itself.
+            // A real server with an agent checks its own routes and reports MTU problems itself.
             let unmanaged =
                 server.node.is_none() && matches!(server.forwarding, Forwarding::Tunnel(_));
             tunnels.extend(
@@ -42,37 +43,37 @@ pub(super) fn examine(state: &State, interfaces: &[Interface]) -> Vec<Finding> {
             );
         }
         let name = &listener.service.name;
-        findings.extend(found.into_iter().map(|it| {
+        findings.extend(diagnoses.into_iter().map(|it| {
             Finding::fault(Check::Forwarding, format!("service {name}: {}", it.cause), it.fix)
         }));
     }
-    findings.truncate(MOST);
+    findings.truncate(MAX_FINDINGS);
     findings.extend(
         tunnels
             .into_iter()
-            .take(MOST)
-            .filter_map(|(listener, server, link)| tunnel_mtu(listener, server, link)),
+            .take(MAX_FINDINGS)
+            .filter_map(|(listener, server, link)| check_tunnel_mtu(listener, server, link)),
     );
     findings
 }
 
-fn tunnel_mtu(listener: &Listener, server: &Server, link: &Interface) -> Option<Finding> {
+fn check_tunnel_mtu(listener: &Listener, server: &Server, link: &Interface) -> Option<Finding> {
     let (Forwarding::Tunnel(encapsulation), host) = (server.forwarding, server.address.ip()) else {
         return None;
     };
     // Only the length of the headers matters.
     let inner = vec![0x45; if listener.vip.is_ipv6() { 60 } else { 40 }];
-    let fits =
+    let max_mss =
         link.mtu.checked_sub(wrap(encapsulation, host, host, &inner)?.len().try_into().ok()?)?;
     let stream = TcpStream::connect_timeout(
         &SocketAddr::new(host, listener.port()?),
         Duration::from_millis(250),
     )
     .ok()?;
-    (SockRef::from(&stream).tcp_mss().ok()?.min(1460) > fits).then(|| Finding::warning(
+    (SockRef::from(&stream).tcp_mss().ok()?.min(1460) > max_mss).then(|| Finding::warning(
         Check::Mtu,
         format!("{host} accepts segments that do not fit into its tunnel on {}: uploads hang where ICMP is \
                      filtered", link.name),
-        format!("raise the MTU, or on each route of {host}: `ip route change ... advmss {fits}`"),
+        format!("raise the MTU, or on each route of {host}: `ip route change ... advmss {max_mss}`"),
     ))
 }

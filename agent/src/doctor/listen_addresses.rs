@@ -1,4 +1,4 @@
-//! Whether the agent could listen where it is to.
+//! Checks whether the agent can bind its listen addresses.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -8,22 +8,25 @@ use lvsmesh_kernel::socket_listing;
 
 use crate::config::Listen;
 
-/// Tries each address for a moment, as the agent would take it.
+/// Briefly binds each address as the agent would, and returns those that fail.
 #[must_use]
 pub fn obstacles(listen: &Listen) -> Vec<Port> {
-    let tcp = |key, address| try_out(key, true, address, TcpListener::bind(address).map(drop));
-    let udp = |key, address| try_out(key, false, address, UdpSocket::bind(address).map(drop));
-    let page = listen.page.and_then(|page| tcp("listen.page", page));
-    let tried = [
-        page,
+    let tcp = |key, address| {
+        classify_bind_error(key, true, address, TcpListener::bind(address).map(drop))
+    };
+    let udp =
+        |key, address| classify_bind_error(key, false, address, UdpSocket::bind(address).map(drop));
+    let web_ui = listen.page.and_then(|web_ui| tcp("listen.page", web_ui));
+    let results = [
+        web_ui,
         tcp("listen.grpc", listen.grpc),
         udp("listen.lease", listen.lease),
         tcp("listen.metrics", listen.metrics),
     ];
-    tried.into_iter().flatten().collect()
+    results.into_iter().flatten().collect()
 }
 
-fn try_out(
+fn classify_bind_error(
     key: &'static str,
     tcp: bool,
     address: SocketAddr,
@@ -45,16 +48,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_the_way_is_named() {
+    fn bind_failures_name_their_cause() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let free = SocketAddr::from(([127, 0, 0, 1], 0));
-        let nowhere = SocketAddr::from(([192, 0, 2, 1], 7401));
+        let not_local = SocketAddr::from(([192, 0, 2, 1], 7401));
         let grpc = taken.local_addr().unwrap();
-        let found = obstacles(&Listen { grpc, lease: nowhere, metrics: free, page: None });
-        let [taken, nowhere] = found.as_slice() else { panic!("{found:?}") };
+        let ports = obstacles(&Listen { grpc, lease: not_local, metrics: free, page: None });
+        let [taken, not_local] = ports.as_slice() else { panic!("{ports:?}") };
         assert!(
             matches!(&taken.obstacle, Obstacle::Taken(Some((_, pid))) if *pid == std::process::id())
         );
-        assert_eq!((nowhere.key, &nowhere.obstacle), ("listen.lease", &Obstacle::NoAddress));
+        assert_eq!((not_local.key, &not_local.obstacle), ("listen.lease", &Obstacle::NoAddress));
     }
 }

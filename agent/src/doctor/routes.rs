@@ -8,26 +8,26 @@ use lvsmesh_core::state::State;
 use crate::fleet::route_announcement_status::OwnRoutes;
 
 pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Finding> {
-    let own = state
+    let own_routes = state
         .document()
         .routed()
         .filter(|vip| directors(state, vip).any(|it| it.member.name == node && !it.drained));
-    let own: Vec<&RouteReport> =
-        own.filter_map(|vip| Some(&routes.groups.get(&vip.name)?.report)).collect();
-    if own.is_empty() {
+    let own_routes: Vec<&RouteReport> =
+        own_routes.filter_map(|vip| Some(&routes.groups.get(&vip.name)?.report)).collect();
+    if own_routes.is_empty() {
         return Vec::new();
     }
-    let mut findings: Vec<Finding> = own.into_iter().filter_map(of_route).collect();
+    let mut findings: Vec<Finding> = own_routes.into_iter().filter_map(route_finding).collect();
     let remedy =
         "check the routing daemon with `birdc show protocols` or `vtysh -c 'show bgp summary'`";
     findings.extend(
-        routes.warnings().into_iter().map(|what| Finding::warning(Check::Bgp, what, remedy)),
+        routes.warnings().into_iter().map(|problem| Finding::warning(Check::Bgp, problem, remedy)),
     );
     if routes.sessions.is_none() {
-        let what = "the agent cannot tell whether a router receives its routes";
+        let problem = "the agent cannot tell whether a router receives its routes";
         findings.push(Finding::warning(
             Check::Bgp,
-            what,
+            problem,
             "set routing.bird or routing.frr in agent.toml",
         ));
     }
@@ -43,30 +43,30 @@ pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Find
         } else {
             "has BFD enabled, but the BFD session is not up"
         };
-        let what = format!(
+        let problem = format!(
             "BGP session {} {bfd}: if this machine dies, the router sends it traffic until the hold timer expires",
             session.name
         );
         findings.push(Finding::warning(
             Check::Bgp,
-            what,
+            problem,
             "enable BFD on this director and on the router",
         ));
     }
     findings
 }
 
-fn of_route(RouteReport { group, route, reason }: &RouteReport) -> Option<Finding> {
-    let what = format!("the route to vips/{group} is {}: {reason}", route.effective().name());
-    let recovers = "fix that cause; the director then becomes ready automatically";
+fn route_finding(RouteReport { group, route, reason }: &RouteReport) -> Option<Finding> {
+    let problem = format!("the route to vips/{group} is {}: {reason}", route.effective().name());
+    let remedy = "fix that cause; the director then becomes ready automatically";
     match route.announcement {
         _ if route.export.failure().is_some() => Some(Finding::fault(
             Check::Bgp,
-            what,
+            problem,
             "check that a BGP session is established and exports the addresses on the interfaces lvs-ready and lvs-spare",
         )),
-        Announcement::Withdrawn => Some(Finding::fault(Check::Bgp, what, recovers)),
-        Announcement::Spare => Some(Finding::warning(Check::Bgp, what, recovers)),
+        Announcement::Withdrawn => Some(Finding::fault(Check::Bgp, problem, remedy)),
+        Announcement::Spare => Some(Finding::warning(Check::Bgp, problem, remedy)),
         Announcement::Ready => None,
     }
 }

@@ -1,4 +1,4 @@
-//! The machine's files of sysctls, in the order in which they take effect (sysctl.d(5), sysctl(8)).
+//! Reads the machine's sysctl files in the order in which they take effect. See sysctl.d(5) and sysctl(8).
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use lvsmesh_common::text;
 use lvsmesh_core::doctor::sysctls::{self, Setting};
 
-/// Of files with one name, that in the first directory counts.
+/// A file overrides files with the same name in later directories.
 const DIRECTORIES: [&str; 5] = [
     "/etc/sysctl.d",
     "/run/sysctl.d",
@@ -15,12 +15,12 @@ const DIRECTORIES: [&str; 5] = [
     "/usr/lib/sysctl.d",
     "/lib/sysctl.d",
 ];
-/// Comes last, also where a link in a directory names it.
-const LAST: &str = "/etc/sysctl.conf";
+/// This file is applied last, even if a symlink in one of the directories points to it.
+const SYSCTL_CONF: &str = "/etc/sysctl.conf";
 
 pub(super) fn read() -> Vec<Setting> {
-    let mut files = files(&DIRECTORIES.map(Path::new));
-    let last = Path::new(LAST);
+    let mut files = list_conf_files(&DIRECTORIES.map(Path::new));
+    let last = Path::new(SYSCTL_CONF);
     files.retain(|file| file.canonicalize().ok() != last.canonicalize().ok());
     files.push(last.to_owned());
     let settings = files.iter().filter_map(|file| {
@@ -30,8 +30,8 @@ pub(super) fn read() -> Vec<Setting> {
     settings.flatten().collect()
 }
 
-/// By name, whatever the directory.
-fn files(directories: &[&Path]) -> Vec<PathBuf> {
+/// Returns the `.conf` files in `directories`, sorted by file name.
+fn list_conf_files(directories: &[&Path]) -> Vec<PathBuf> {
     let mut files = BTreeMap::<OsString, PathBuf>::new();
     for directory in directories {
         let Ok(entries) = directory.read_dir() else { continue };
@@ -50,16 +50,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_take_effect_by_name_and_hide_those_of_later_directories() {
-        let above = tempfile::tempdir().unwrap();
+    fn files_are_sorted_by_name_and_first_directory_wins() {
+        let root = tempfile::tempdir().unwrap();
         for file in ["a/50-x.conf", "b/50-x.conf", "b/10-y.conf", "a/99-z.conf", "a/README"] {
-            let path = above.path().join(file);
+            let path = root.path().join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();
         }
-        let [first, second] = ["a", "b"].map(|name| above.path().join(name));
-        let found = files(&[&first, &second, Path::new("/nowhere")]);
+        let [first, second] = ["a", "b"].map(|name| root.path().join(name));
+        let listed = list_conf_files(&[&first, &second, Path::new("/nowhere")]);
         let expected = ["b/10-y.conf", "a/50-x.conf", "a/99-z.conf"];
-        assert_eq!(found, expected.map(|file| above.path().join(file)));
+        assert_eq!(listed, expected.map(|file| root.path().join(file)));
     }
 }

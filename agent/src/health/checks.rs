@@ -1,4 +1,4 @@
-//! The checks of all real servers on this machine: makes a probe of each query that is due, and takes what it found.
+//! Builds a probe for each query that is due, and records the results in the scheduler.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,141 +21,143 @@ use super::remote_probe::RemoteProbe;
 use super::second_opinion::HedgedProbe;
 use crate::transport::channels::Channels;
 
-/// Of the descriptors that this process may open, probes take one in so many: the rest is for other agents, clients and the kernel.
-const SHARE: u64 = 2;
+/// Probes may use `1 / FD_LIMIT_DIVISOR` of the file descriptor limit. The rest is for other agents, clients and the
+/// kernel.
+const FD_LIMIT_DIVISOR: u64 = 2;
 
-/// Probes that become due within this time start together at its end: to wake up for each of a thousand a second costs more than to make it.
-const TOGETHER: Duration = Duration::from_millis(10);
+/// Probes due within one window start together at its end. At a thousand probes per second, a wakeup for each would
+/// cost more than the probe.
+const BATCH_WINDOW: Duration = Duration::from_millis(10);
 
-/// What probes need of this machine.
+/// The local resources that health checks need.
 #[derive(Clone, Debug)]
 pub struct CheckResources {
-    /// This node, whose addresses probes may come from.
+    /// This node's ID, which determines the possible source addresses of probes.
     pub own: NodeId,
-    /// Descriptors that this process may open.
+    /// The process's file descriptor limit.
     pub files: u64,
-    /// What checks may run.
+    /// The programs that command checks may run.
     pub programs: Arc<AllowedPrograms>,
-    /// To the agents that probe their own machines.
+    /// gRPC channels to the agents that probe their own machines.
     pub channels: Channels,
 }
 
 impl CheckResources {
-    /// How many probes may be under way.
-    pub(super) fn most(&self) -> usize {
-        usize::try_from(self.files / SHARE).unwrap_or(usize::MAX).max(1)
+    pub(super) fn max_in_flight(&self) -> usize {
+        usize::try_from(self.files / FD_LIMIT_DIVISOR).unwrap_or(usize::MAX).max(1)
     }
 }
 
-/// The checks of all real servers, and how to make their probes.
+/// The probe scheduler and the state needed to build its probes.
 pub(super) struct Checks {
-    pub(super) means: CheckResources,
-    /// This machine's addresses, as the fleet knows them.
-    own: Vec<IpAddr>,
-    origin: Instant,
-    pub(super) rounds: ProbeScheduler,
-    /// For probes through VIPs.
-    passages: Arc<Passages>,
-    /// What each check's settings ask for.
-    pub(super) prepared: BTreeMap<Arc<model::Check>, ProbeKind>,
-    /// Who could not make the last probe, and why: an agent, or this machine.
-    pub(super) trouble: BTreeMap<Option<SocketAddr>, String>,
+    pub(super) resources: CheckResources,
+    /// This machine's addresses in the replicated state.
+    local_addresses: Vec<IpAddr>,
+    started_at: Instant,
+    pub(super) scheduler: ProbeScheduler,
+    /// Shared sockets for probes through a VIP.
+    vip_sockets: Arc<Passages>,
+    /// The prepared probe for each check's settings.
+    pub(super) probe_kinds: BTreeMap<Arc<model::Check>, ProbeKind>,
+    /// The reason why the last probe could not run, by prober: an agent's address, or `None` for this machine.
+    pub(super) prober_errors: BTreeMap<Option<SocketAddr>, String>,
     pub(super) progress: Progress,
-    /// These checks decide for other directors too.
-    pub(super) decides: bool,
-    /// Weights that the fleet is yet to be told.
-    pub(super) ratings: BTreeMap<(String, SocketAddr), DynamicWeight>,
+    /// Whether the results apply to other directors too.
+    pub(super) is_authoritative: bool,
+    /// Dynamic weight changes that have not been proposed yet.
+    pub(super) pending_weights: BTreeMap<(String, SocketAddr), DynamicWeight>,
 }
 
 impl Checks {
-    pub(super) fn new(means: CheckResources, rounds: ProbeScheduler) -> Self {
+    pub(super) fn new(resources: CheckResources, scheduler: ProbeScheduler) -> Self {
         Self {
-            means,
-            own: Vec::new(),
-            origin: Instant::now(),
-            rounds,
-            passages: Arc::default(),
-            prepared: BTreeMap::new(),
-            trouble: BTreeMap::new(),
+            resources,
+            local_addresses: Vec::new(),
+            started_at: Instant::now(),
+            scheduler,
+            vip_sockets: Arc::default(),
+            probe_kinds: BTreeMap::new(),
+            prober_errors: BTreeMap::new(),
             progress: Progress::default(),
-            decides: false,
-            ratings: BTreeMap::new(),
+            is_authoritative: false,
+            pending_weights: BTreeMap::new(),
         }
     }
 
-    pub(super) fn has_news(&self) -> bool {
-        self.rounds.has_pending_changes() || !self.ratings.is_empty()
+    pub(super) fn has_pending_changes(&self) -> bool {
+        self.scheduler.has_pending_changes() || !self.pending_weights.is_empty()
     }
 
     pub(super) fn now(&self) -> Mono {
-        Mono(nanos(self.origin.elapsed()))
+        Mono(nanos(self.started_at.elapsed()))
     }
 
-    /// When the next probes are to be started.
+    /// Returns when the next batch of probes starts.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.rounds.deadline().map(|due| self.batch(due))
+        self.scheduler.deadline().map(|due| self.batch_start(due))
     }
 
-    /// When the batch starts to which a probe belongs that is due then.
-    pub(super) fn batch(&self, due: Mono) -> Instant {
-        self.origin + Duration::from_nanos(due.0.next_multiple_of(nanos(TOGETHER)))
+    /// Returns the start time of the batch that contains a probe due at `due`.
+    pub(super) fn batch_start(&self, due: Mono) -> Instant {
+        self.started_at + Duration::from_nanos(due.0.next_multiple_of(nanos(BATCH_WINDOW)))
     }
 
     pub(super) fn update(&mut self, state: &Arc<State>) {
         let now = self.now();
-        self.rounds.update(state, now);
-        let own = state.member(self.means.own);
-        self.own = own.map(|own| own.addresses.clone()).unwrap_or_default();
-        let mut before = std::mem::take(&mut self.prepared);
-        for settings in self.rounds.settings() {
-            if !self.prepared.contains_key(settings) {
-                let how = before.remove(settings);
-                let how = how.unwrap_or_else(|| ProbeKind::of(settings, &self.means.programs));
-                self.prepared.insert(Arc::clone(settings), how);
+        self.scheduler.update(state, now);
+        let member = state.member(self.resources.own);
+        self.local_addresses = member.map(|member| member.addresses.clone()).unwrap_or_default();
+        let mut previous = std::mem::take(&mut self.probe_kinds);
+        for settings in self.scheduler.settings() {
+            if !self.probe_kinds.contains_key(settings) {
+                let kind = previous.remove(settings);
+                let kind = kind
+                    .unwrap_or_else(|| ProbeKind::from_check(settings, &self.resources.programs));
+                self.probe_kinds.insert(Arc::clone(settings), kind);
             }
         }
-        self.progress.follow(state.revision());
+        self.progress.set_revision(state.revision());
     }
 
-    /// Whom to ask before a failure of that probe counts.
+    /// Returns the second opinion that must confirm a failure of this probe, if one is required.
     pub(super) fn second_opinion(&self, query: &Query) -> Option<HedgedProbe> {
-        let second = self.decides.then(|| self.rounds.second_opinion(query, self.means.own))??;
-        Some(HedgedProbe::new(second, query, &self.means.channels))
+        let request = self
+            .is_authoritative
+            .then(|| self.scheduler.second_opinion(query, self.resources.own))??;
+        Some(HedgedProbe::new(request, query, &self.resources.channels))
     }
 
-    /// Takes the probes that are due, but no more than `most`.
-    pub(super) fn start(&mut self, most: usize) -> Vec<(Query, Probe)> {
-        let queries = self.rounds.start(self.now(), most).into_iter();
+    /// Builds the probes that are due, at most `limit`.
+    pub(super) fn start(&mut self, limit: usize) -> Vec<(Query, Probe)> {
+        let queries = self.scheduler.start(self.now(), limit).into_iter();
         let probe = |query: Query| {
-            let how = match query.agent {
+            let kind = match query.agent {
                 Some(agent) => ProbeKind::Delegate(Arc::new(RemoteProbe::new(
-                    &self.means.channels,
+                    &self.resources.channels,
                     agent,
                     &query,
                 ))),
-                None => self
-                    .prepared
-                    .get(&query.settings)
-                    .cloned()
-                    .unwrap_or_else(|| ProbeKind::of(&query.settings, &self.means.programs)),
+                None => self.probe_kinds.get(&query.settings).cloned().unwrap_or_else(|| {
+                    ProbeKind::from_check(&query.settings, &self.resources.programs)
+                }),
             };
-            let probe = Probe::of(&query, how, &self.passages, &self.own);
+            let probe = Probe::from_query(&query, kind, &self.vip_sockets, &self.local_addresses);
             (query, probe)
         };
         queries.map(probe).collect()
     }
 
-    /// Takes what a probe found, and says of which real servers there is news.
-    pub(super) fn record(&mut self, query: &Query, found: ProbeResult) -> Vec<Change> {
+    /// Records a probe's outcome and returns the resulting health changes.
+    pub(super) fn record(&mut self, query: &Query, outcome: ProbeResult) -> Vec<Change> {
         let now = self.now();
         let prober = query.agent.map(|agent| agent.at);
-        let result = match found {
-            ProbeResult::Well => Ok(None),
-            ProbeResult::Weighs(weight) => Ok(Some(weight)),
+        let result = match outcome {
+            ProbeResult::Healthy => Ok(None),
+            ProbeResult::Weighted(weight) => Ok(Some(weight)),
             ProbeResult::Failed(fault) => Err(fault),
-            ProbeResult::Unasked(reason) => {
+            ProbeResult::NotRun(reason) => {
                 self.progress.record(query, Some(&reason));
-                if self.trouble.get(&prober) != Some(&reason) {
+                if self.prober_errors.get(&prober) != Some(&reason) {
                     match prober {
                         None => tracing::error!(
                             reason,
@@ -167,14 +169,14 @@ impl Checks {
                             "an agent cannot run the health check of its real server; keeping the last result"
                         ),
                     }
-                    self.trouble.insert(prober, reason);
+                    self.prober_errors.insert(prober, reason);
                 }
-                self.rounds.postpone(query, now);
+                self.scheduler.postpone(query, now);
                 return Vec::new();
             }
         };
         self.progress.record(query, None);
-        if let Some(reason) = self.trouble.remove(&prober) {
+        if let Some(reason) = self.prober_errors.remove(&prober) {
             match prober {
                 None => tracing::info!(reason, "health checks are running again"),
                 Some(agent) => {
@@ -183,10 +185,10 @@ impl Checks {
             }
         }
         if let Ok(weight) = result {
-            for rating in self.rounds.weight_changes(query, weight) {
-                self.ratings.insert((rating.pool.clone(), rating.real_server), rating);
+            for rating in self.scheduler.weight_changes(query, weight) {
+                self.pending_weights.insert((rating.pool.clone(), rating.real_server), rating);
             }
         }
-        self.rounds.record(query, &result.map(drop), now)
+        self.scheduler.record(query, &result.map(drop), now)
     }
 }

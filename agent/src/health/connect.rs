@@ -1,4 +1,4 @@
-//! What a probe can find, and the connection that most probes begin with.
+//! Probe results and targets, and the connection setup that most probes share.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,107 +17,105 @@ use super::source_address::ProbeSource;
 use super::tcp_self_connect;
 use crate::external_clients::tls::{Encryption, Unencrypted};
 
-/// What a probe has found, with the reason in a few words that are the same for the same trouble.
+/// The outcome of one probe. A reason is short, and identical for repeated failures with the same cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ProbeResult {
-    /// The real server answers as it should.
-    Well,
-    /// The same, and it is to have this weight.
-    Weighs(u32),
-    /// It does not.
+    Healthy,
+    /// Healthy, with a dynamic weight.
+    Weighted(u32),
     Failed(String),
-    /// This machine could not ask: it has no descriptor, port or memory left.
-    Unasked(String),
+    /// The probe could not run because of a local problem, such as a lack of descriptors, ports or memory.
+    NotRun(String),
 }
 
-/// Whom a probe asks.
+/// The destination, path and source of a probe.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
-    /// Whom it names: the real server, or the VIP that it has.
-    pub(super) at: SocketAddr,
-    /// For a VIP, the way to the real server.
-    pub(super) through: Option<Through>,
-    pub(super) leaving: ProbeSource,
+    /// The destination: the real server's address, or the VIP for a probe through the VIP.
+    pub(super) address: SocketAddr,
+    /// The path to the real server if `address` is a VIP.
+    pub(super) vip_path: Option<VipPath>,
+    pub(super) source: ProbeSource,
 }
 
-/// A way that clients' packets take.
+/// The path that client packets take from a VIP to one real server.
 #[derive(Clone, Debug)]
-pub(super) struct Through {
-    pub(super) passages: Arc<Passages>,
-    pub(super) way: ForwardingPath,
+pub(super) struct VipPath {
+    pub(super) vip_sockets: Arc<Passages>,
+    pub(super) forwarding_path: ForwardingPath,
     pub(super) real_server: IpAddr,
 }
 
 impl From<SocketAddr> for Target {
-    fn from(at: SocketAddr) -> Self {
-        Self { at, through: None, leaving: ProbeSource::default() }
+    fn from(address: SocketAddr) -> Self {
+        Self { address, vip_path: None, source: ProbeSource::default() }
     }
 }
 
-/// A connection, encrypted or not.
+/// A plain or TLS connection to a real server.
 pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + Send {
-    /// This machine's address.
-    fn own(&self) -> io::Result<IpAddr>;
+    fn local_ip(&self) -> io::Result<IpAddr>;
 }
 
 impl Connection for TcpStream {
-    fn own(&self) -> io::Result<IpAddr> {
+    fn local_ip(&self) -> io::Result<IpAddr> {
         Ok(self.local_addr()?.ip())
     }
 }
 
 impl Connection for Stream {
-    fn own(&self) -> io::Result<IpAddr> {
+    fn local_ip(&self) -> io::Result<IpAddr> {
         Ok(Self::own(self))
     }
 }
 
 impl Connection for TlsStream<Box<dyn Connection>> {
-    fn own(&self) -> io::Result<IpAddr> {
-        self.get_ref().0.own()
+    fn local_ip(&self) -> io::Result<IpAddr> {
+        self.get_ref().0.local_ip()
     }
 }
 
 pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, ProbeResult> {
     let connected: io::Result<Box<dyn Connection>> = async {
-        let mut at = target.at;
-        if let Some(Through { passages, way, real_server }) = &target.through {
-            if let Some(passage) = passages.open(*way, *real_server).await? {
+        let mut address = target.address;
+        if let Some(VipPath { vip_sockets, forwarding_path, real_server }) = &target.vip_path {
+            if let Some(passage) = vip_sockets.open(*forwarding_path, *real_server).await? {
                 let seed = getrandom::u64().map_err(io::Error::other)?;
-                return Ok(Box::new(Stream::connect(passage, at, seed).await?) as _);
+                return Ok(Box::new(Stream::connect(passage, address, seed).await?) as _);
             }
-            // This machine is the real server itself, and packets for the VIP stay here.
-            at.set_ip(*real_server);
+            // This machine is the real server, so packets for the VIP are delivered locally.
+            address.set_ip(*real_server);
         }
-        let socket = if at.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        target.leaving.prepare(&socket)?;
-        let stream = socket.connect(at).await?;
-        tcp_self_connect::refuse(&stream, at)?;
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        target.source.apply_to(&socket)?;
+        let stream = socket.connect(address).await?;
+        tcp_self_connect::reject_self_connect(&stream, address)?;
         Ok(Box::new(stream) as _)
     }
     .await;
-    connected.map_err(|error| unconnected(target.at, &error))
+    connected.map_err(|error| connect_failure(target.address, &error))
 }
 
-/// What it says that there is no connection to `at`.
-pub(super) fn unconnected(at: SocketAddr, error: &io::Error) -> ProbeResult {
-    fault(&format!("connecting to {at}"), error)
+/// Converts a failure to connect to `address` into a probe result.
+pub(super) fn connect_failure(address: SocketAddr, error: &io::Error) -> ProbeResult {
+    classify_error(&format!("connecting to {address}"), error)
 }
 
-pub(super) async fn open(
+pub(super) async fn connect_with_optional_tls(
     target: &Target,
     encryption: Option<&Encryption>,
 ) -> Result<Box<dyn Connection>, ProbeResult> {
     let plain = connect(target).await?;
     let Some(encryption) = encryption else { return Ok(plain) };
-    match encryption.on(plain, target.at).await {
+    match encryption.on(plain, target.address).await {
         Ok(encrypted) => Ok(Box::new(encrypted)),
-        Err(error @ Unencrypted::NoAuthorities) => Err(ProbeResult::Unasked(error.to_string())),
+        Err(error @ Unencrypted::NoAuthorities) => Err(ProbeResult::NotRun(error.to_string())),
         Err(error @ Unencrypted::Refused { .. }) => Err(ProbeResult::Failed(error.to_string())),
     }
 }
 
-/// Whom a request names: `www.example.org:8080`, `[2001:db8::3]:80`. `host`: the name that the document says, or an address in its place.
+/// Returns a request's authority, such as `www.example.org:8080` or `[2001:db8::3]:80`. `host` is the check's host name
+/// or IP address, and defaults to the target's address.
 pub(super) fn authority(host: Option<&str>, target: SocketAddr) -> String {
     match host.map(|host| (host, host.parse::<IpAddr>())) {
         None => target.to_string(),
@@ -126,25 +124,27 @@ pub(super) fn authority(host: Option<&str>, target: SocketAddr) -> String {
     }
 }
 
-/// A socket of UDP that sends to the target, and hears nobody else.
-pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, ProbeResult> {
-    let open = || {
-        let domain = Domain::for_address(target.at);
+/// Opens a UDP socket that is connected to the target, so that it receives only the target's datagrams.
+pub(super) async fn connect_udp(target: &Target) -> Result<UdpSocket, ProbeResult> {
+    let open_socket = || {
+        let domain = Domain::for_address(target.address);
         let socket = Socket::new(domain, Type::DGRAM.nonblocking().cloexec(), None)?;
-        target.leaving.prepare(&socket)?;
-        hear_errors(&socket, target.at.is_ipv6())?;
+        target.source.apply_to(&socket)?;
+        hear_errors(&socket, target.address.is_ipv6())?;
         UdpSocket::from_std(socket.into())
     };
-    let socket = open().map_err(|error| ProbeResult::Unasked(reason(&error)))?;
-    let target = target.at;
-    let connected =
-        socket.connect(target).await.and_then(|()| tcp_self_connect::refuse(&socket, target));
-    connected.map_err(|error| unconnected(target, &error))?;
+    let socket = open_socket().map_err(|error| ProbeResult::NotRun(error_text(&error)))?;
+    let target = target.address;
+    let connected = socket
+        .connect(target)
+        .await
+        .and_then(|()| tcp_self_connect::reject_self_connect(&socket, target));
+    connected.map_err(|error| connect_failure(target, &error))?;
     Ok(socket)
 }
 
-/// What an error says of the real server, or of this machine. `what`: what was done.
-pub(super) fn fault(what: &str, error: &io::Error) -> ProbeResult {
+/// Classifies an I/O error as a failure of the real server or a local problem. `action` describes the failed operation.
+pub(super) fn classify_error(action: &str, error: &io::Error) -> ProbeResult {
     match error.raw_os_error().map(Errno::from_raw) {
         // EAGAIN and EADDRNOTAVAIL: no port is left (connect(2)). EPERM: this machine's own firewall.
         Some(
@@ -155,13 +155,13 @@ pub(super) fn fault(what: &str, error: &io::Error) -> ProbeResult {
             | Errno::EAGAIN
             | Errno::EADDRNOTAVAIL
             | Errno::EPERM,
-        ) => ProbeResult::Unasked(reason(error)),
-        _ => ProbeResult::Failed(format!("{what}: {}", reason(error))),
+        ) => ProbeResult::NotRun(error_text(error)),
+        _ => ProbeResult::Failed(format!("{action}: {}", error_text(error))),
     }
 }
 
-/// Without the number: `Connection refused`.
-pub(super) fn reason(error: &io::Error) -> String {
+/// Returns the error text without the errno number, such as `Connection refused`.
+pub(super) fn error_text(error: &io::Error) -> String {
     let errno = error.raw_os_error().map(Errno::from_raw);
     errno.map_or_else(|| error.to_string(), |errno| errno.desc().to_owned())
 }
@@ -171,23 +171,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_this_machine_lacks_is_no_fault_of_the_real_server() {
-        let found = |errno: Errno| fault("asking", &errno.into());
-        assert_eq!(found(Errno::EMFILE), ProbeResult::Unasked("Too many open files".into()));
-        for own in
+    fn local_resource_errors_do_not_fail_real_server() {
+        let classify = |errno: Errno| classify_error("asking", &errno.into());
+        assert_eq!(classify(Errno::EMFILE), ProbeResult::NotRun("Too many open files".into()));
+        for local_error in
             [Errno::ENFILE, Errno::ENOBUFS, Errno::ENOMEM, Errno::EADDRNOTAVAIL, Errno::EPERM]
         {
-            assert!(matches!(found(own), ProbeResult::Unasked(_)), "{own}");
+            assert!(matches!(classify(local_error), ProbeResult::NotRun(_)), "{local_error}");
         }
-        for other in
+        for remote_error in
             [Errno::ECONNREFUSED, Errno::EHOSTUNREACH, Errno::ENETUNREACH, Errno::ETIMEDOUT]
         {
-            assert!(matches!(found(other), ProbeResult::Failed(_)), "{other}");
+            assert!(matches!(classify(remote_error), ProbeResult::Failed(_)), "{remote_error}");
         }
     }
 
     #[test]
-    fn a_request_names_the_host_and_the_port() {
+    fn authority_contains_host_and_port() {
         let v4 = SocketAddr::from(([192, 0, 2, 3], 80));
         let v6 = "[2001:db8::3]:80".parse().unwrap();
         #[rustfmt::skip]

@@ -1,4 +1,4 @@
-//! Which health checks have no result: not yet, or because they cannot run.
+//! Tracks the health checks that have no result yet or cannot run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,31 +11,31 @@ use crate::fleet::local_service_health::CheckProgress;
 /// Keeps a [`CheckProgress`] up to date, and clears it when this node stops checking.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// Why each cannot run.
+    /// The reason why each of these probes cannot run.
     unrunnable: BTreeMap<Query, String>,
-    /// The revision that the checks are those of.
+    /// The document revision that the checks come from.
     revision: u64,
-    /// What is shown may be out of date.
+    /// Whether the published progress may be out of date.
     stale: bool,
-    shown: watch::Sender<CheckProgress>,
+    sender: watch::Sender<CheckProgress>,
 }
 
 impl Progress {
-    pub(super) fn shown_in(shown: watch::Sender<CheckProgress>) -> Self {
-        Self { unrunnable: BTreeMap::new(), revision: 0, stale: true, shown }
+    pub(super) fn with_sender(sender: watch::Sender<CheckProgress>) -> Self {
+        Self { unrunnable: BTreeMap::new(), revision: 0, stale: true, sender }
     }
 
-    /// A probe has run, or could not for that reason.
+    /// Records that a probe ran (`None`), or the reason why it could not.
     pub(super) fn record(&mut self, query: &Query, reason: Option<&str>) {
-        let before = match reason {
+        let previous = match reason {
             Some(reason) => self.unrunnable.insert(query.clone(), reason.to_owned()),
             None => self.unrunnable.remove(query),
         };
-        self.stale |= before.as_deref() != reason;
+        self.stale |= previous.as_deref() != reason;
     }
 
-    /// The state has changed.
-    pub(super) const fn follow(&mut self, revision: u64) {
+    /// Sets the revision after a state change, and marks the progress as stale.
+    pub(super) const fn set_revision(&mut self, revision: u64) {
         (self.revision, self.stale) = (revision, true);
     }
 
@@ -43,19 +43,20 @@ impl Progress {
         self.stale
     }
 
-    pub(super) fn show(&mut self, rounds: &ProbeScheduler) {
-        self.unrunnable.retain(|query, _| rounds.subscribers(query).next().is_some());
+    pub(super) fn publish(&mut self, scheduler: &ProbeScheduler) {
+        self.unrunnable.retain(|query, _| scheduler.subscribers(query).next().is_some());
         let mut pools = BTreeMap::<&str, (BTreeSet<SocketAddr>, &String)>::new();
         for (query, reason) in &self.unrunnable {
-            for (pool, at) in rounds.subscribers(query) {
-                pools.entry(pool).or_insert((BTreeSet::new(), reason)).0.insert(at);
+            for (pool, address) in scheduler.subscribers(query) {
+                pools.entry(pool).or_insert((BTreeSet::new(), reason)).0.insert(address);
             }
         }
-        let unchecked =
-            pools.into_iter().map(|(pool, (all, why))| (pool.to_owned(), (all.len(), why.clone())));
-        let undecided = rounds.undecided();
+        let unchecked = pools.into_iter().map(|(pool, (servers, first_reason))| {
+            (pool.to_owned(), (servers.len(), first_reason.clone()))
+        });
+        let undecided = scheduler.undecided();
         self.stale = !undecided.is_empty();
-        self.shown.send_replace(CheckProgress {
+        self.sender.send_replace(CheckProgress {
             revision: Some(self.revision),
             undecided,
             unchecked: unchecked.collect(),
@@ -65,6 +66,6 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        self.shown.send_replace(CheckProgress::default());
+        self.sender.send_replace(CheckProgress::default());
     }
 }

@@ -1,4 +1,4 @@
-//! How a real server is probed. Each protocol has a file in `probe/`; [`ProbeKind`] chooses among them.
+//! Runs one probe of a real server. [`ProbeKind`] dispatches to the protocols in `probe/`.
 
 mod dns;
 pub(super) mod file;
@@ -19,51 +19,48 @@ use lvsmesh_kernel::vip_probe::Passages;
 use tokio::time::{Instant, timeout};
 
 use super::command::AllowedPrograms;
-use super::connect::{ProbeResult, Target, Through, open};
+use super::connect::{ProbeResult, Target, VipPath, connect_with_optional_tls};
 use super::remote_probe::RemoteProbe;
 use super::source_address::ProbeSource;
 use super::tcp_probe::TcpConnect;
 use crate::external_clients::tls::Encryption;
 use http_get::HttpProbe;
 
-/// What is to be probed, and how.
+/// A probe that is ready to run.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
-    pub(super) how: ProbeKind,
+    pub(super) kind: ProbeKind,
     pub(super) target: Target,
-    /// The probe has failed after this.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
 }
 
-/// What a check's settings ask for, prepared once for all its probes.
+/// A check's protocol and parameters, prepared once for all of its probes.
 #[derive(Clone, Debug)]
 pub(super) enum ProbeKind {
-    /// Opens a connection, with a TLS handshake or without, and closes it.
+    /// Opens a TCP connection, optionally performs a TLS handshake, and closes the connection.
     Connect(Option<Encryption>),
-    /// Asks for a page.
-    Page(Arc<HttpProbe>, Option<Encryption>),
-    /// Runs the program of that name; `dynamic`: its exit status may be a weight.
-    Command { allowed: Arc<AllowedPrograms>, name: String, dynamic: bool },
-    /// Reads that file.
+    Http(Arc<HttpProbe>, Option<Encryption>),
+    /// Runs the program `name`. With `dynamic`, its exit status may be a weight.
+    Command {
+        allowed: Arc<AllowedPrograms>,
+        name: String,
+        dynamic: bool,
+    },
     File(Arc<Path>),
-    /// Asks for a DNS record.
-    Lookup(Arc<dns::DnsProbe>),
-    /// Greets a mail server, under that name.
-    Mail(Option<String>),
-    /// Sends a datagram.
-    Datagram(Arc<udp::UdpProbe>),
-    /// Asks a gRPC server for its health.
-    Health(Arc<grpc::GrpcProbe>, Option<Encryption>),
-    /// Asks the machine for an echo.
+    Dns(Arc<dns::DnsProbe>),
+    /// Holds the name to send in `HELO`.
+    Smtp(Option<String>),
+    Udp(Arc<udp::UdpProbe>),
+    Grpc(Arc<grpc::GrpcProbe>, Option<Encryption>),
     Ping,
-    /// Has the real server's own agent probe.
+    /// Delegates the probe to the real server's own agent.
     Delegate(Arc<RemoteProbe>),
-    /// Does nothing: that is why.
-    Unable(ProbeResult),
+    /// The probe cannot run. Holds the result to report.
+    Unrunnable(ProbeResult),
 }
 
 impl ProbeKind {
-    pub(super) fn of(check: &Check, allowed: &Arc<AllowedPrograms>) -> Self {
+    pub(super) fn from_check(check: &Check, allowed: &Arc<AllowedPrograms>) -> Self {
         let encryption = check.kind.is_encrypted().then(|| Encryption {
             host: check.host.clone(),
             verify: check.verify,
@@ -73,7 +70,7 @@ impl ProbeKind {
             CheckKind::Tcp | CheckKind::Tls => Self::Connect(encryption),
             CheckKind::Http | CheckKind::Https => {
                 let page = check.page.clone().unwrap_or_default();
-                Self::Page(
+                Self::Http(
                     Arc::new(HttpProbe::new(check.host.clone(), page, Arc::clone(allowed))),
                     encryption,
                 )
@@ -88,141 +85,158 @@ impl ProbeKind {
             }
             CheckKind::Dns => {
                 let lookup = check.lookup.clone().unwrap_or_default();
-                Self::Lookup(Arc::new(dns::DnsProbe::from(&lookup)))
+                Self::Dns(Arc::new(dns::DnsProbe::from(&lookup)))
             }
-            CheckKind::Smtp => Self::Mail(check.helo.clone()),
+            CheckKind::Smtp => Self::Smtp(check.helo.clone()),
             CheckKind::Udp => {
                 let exchange = check.exchange.clone().unwrap_or_default();
-                Self::Datagram(Arc::new(udp::UdpProbe::from(&exchange)))
+                Self::Udp(Arc::new(udp::UdpProbe::from(&exchange)))
             }
             CheckKind::Grpc | CheckKind::Grpcs => {
                 let service = check.service.clone().unwrap_or_default();
-                let question = grpc::GrpcProbe { host: check.host.clone(), service };
-                Self::Health(Arc::new(question), encryption)
+                let grpc_probe = grpc::GrpcProbe { host: check.host.clone(), service };
+                Self::Grpc(Arc::new(grpc_probe), encryption)
             }
             CheckKind::Ping => Self::Ping,
         }
     }
 
-    /// What is done, for faults that do not say it themselves.
-    fn what(&self, target: SocketAddr) -> String {
+    /// Describes the probe, as a prefix for timeout messages.
+    fn describe(&self, target: SocketAddr) -> String {
         match self {
             Self::Connect(_) => format!("connecting to {target}"),
-            Self::Page(question, encryption) => question.url(target, encryption.is_some()),
+            Self::Http(probe, encryption) => probe.url(target, encryption.is_some()),
             Self::Command { name, .. } => format!("`{name}`"),
             Self::File(file) => format!("reading {}", file.display()),
-            Self::Lookup(question) => question.what(target),
-            Self::Mail(_) => smtp::what(target),
-            Self::Datagram(_) => udp::UdpProbe::what(target),
-            Self::Health(question, _) => question.what(target),
-            Self::Ping => ping::what(target),
-            Self::Delegate(_) | Self::Unable(_) => format!("a probe of {target}"),
+            Self::Dns(probe) => probe.describe(target),
+            Self::Smtp(_) => smtp::describe(target),
+            Self::Udp(_) => udp::UdpProbe::describe(target),
+            Self::Grpc(probe, _) => probe.describe(target),
+            Self::Ping => ping::describe(target),
+            Self::Delegate(_) | Self::Unrunnable(_) => format!("a probe of {target}"),
         }
     }
 
-    async fn ask(&self, target: &Target) -> ProbeResult {
+    async fn run(&self, target: &Target) -> ProbeResult {
         match self {
-            Self::Connect(encryption) => match open(target, encryption.as_ref()).await {
-                Ok(_) => ProbeResult::Well,
-                Err(found) => found,
-            },
-            Self::Page(question, encryption) => question.ask(target, encryption.as_ref()).await,
-            Self::Command { allowed, name, dynamic } => {
-                allowed.ask(name, target.at, *dynamic).await
+            Self::Connect(encryption) => {
+                match connect_with_optional_tls(target, encryption.as_ref()).await {
+                    Ok(_) => ProbeResult::Healthy,
+                    Err(result) => result,
+                }
             }
-            Self::File(file) => file::ask(file).await,
-            Self::Lookup(question) => question.ask(target).await,
-            Self::Mail(name) => smtp::ask(target, name.as_deref()).await,
-            Self::Datagram(question) => question.ask(target).await,
-            Self::Health(question, encryption) => question.ask(target, encryption.as_ref()).await,
-            Self::Ping => ping::ask(target.at).await,
-            Self::Delegate(context) => context.run().await,
-            Self::Unable(found) => found.clone(),
+            Self::Http(probe, encryption) => probe.run(target, encryption.as_ref()).await,
+            Self::Command { allowed, name, dynamic } => {
+                allowed.probe(name, target.address, *dynamic).await
+            }
+            Self::File(file) => file::run(file).await,
+            Self::Dns(probe) => probe.run(target).await,
+            Self::Smtp(name) => smtp::run(target, name.as_deref()).await,
+            Self::Udp(probe) => probe.run(target).await,
+            Self::Grpc(probe, encryption) => probe.run(target, encryption.as_ref()).await,
+            Self::Ping => ping::run(target.address).await,
+            Self::Delegate(remote) => remote.run().await,
+            Self::Unrunnable(result) => result.clone(),
         }
     }
 }
 
 impl Probe {
-    /// The probe for a query, by a machine that has the addresses `own`.
-    pub(super) fn of(
+    /// Builds the probe for `query` on a machine with `local_addresses`.
+    pub(super) fn from_query(
         query: &Query,
-        how: ProbeKind,
-        passages: &Arc<Passages>,
-        own: &[IpAddr],
+        kind: ProbeKind,
+        vip_sockets: &Arc<Passages>,
+        local_addresses: &[IpAddr],
     ) -> Self {
         let real_server = query.target.ip();
-        let through =
-            query.way.map(|way| Through { passages: Arc::clone(passages), way, real_server });
-        let (how, leaving) = match ProbeSource::of(&query.settings, real_server, own) {
-            Ok(leaving) => (how, leaving),
-            Err(why) => (ProbeKind::Unable(ProbeResult::Unasked(why)), ProbeSource::default()),
-        };
-        let at = SocketAddr::new(query.way.map_or(real_server, |way| way.vip), query.target.port());
-        Self { how, target: Target { at, through, leaving }, patience: query.settings.timeout }
+        let vip_path = query.way.map(|forwarding_path| VipPath {
+            vip_sockets: Arc::clone(vip_sockets),
+            forwarding_path,
+            real_server,
+        });
+        let (kind, source) =
+            match ProbeSource::select(&query.settings, real_server, local_addresses) {
+                Ok(source) => (kind, source),
+                Err(reason) => {
+                    (ProbeKind::Unrunnable(ProbeResult::NotRun(reason)), ProbeSource::default())
+                }
+            };
+        let address = SocketAddr::new(
+            query.way.map_or(real_server, |forwarding_path| forwarding_path.vip),
+            query.target.port(),
+        );
+        Self { kind, target: Target { address, vip_path, source }, timeout: query.settings.timeout }
     }
 
-    /// Whether a [`TcpConnect`] is all there is to it.
-    pub(super) fn only_connects(&self) -> bool {
-        matches!(self.how, ProbeKind::Connect(None)) && self.target.through.is_none()
+    /// Whether the probe is a plain TCP connect, which a [`TcpConnect`] can perform.
+    pub(super) fn is_plain_tcp(&self) -> bool {
+        matches!(self.kind, ProbeKind::Connect(None)) && self.target.vip_path.is_none()
     }
 
     pub(super) async fn run(&self) -> ProbeResult {
-        // On the heap: it is large, and each future around it would have room for it twice.
-        self.bounded(Box::pin(self.how.ask(&self.target))).await
+        // Boxed because the future is large, and each enclosing future would reserve its size twice.
+        self.with_timeout(Box::pin(self.kind.run(&self.target))).await
     }
 
-    /// What `asking` finds in the time that the probe has.
-    async fn bounded(&self, asking: impl Future<Output = ProbeResult>) -> ProbeResult {
-        let Self { ref how, ref target, patience } = *self;
-        let found = match timeout(patience, asking).await {
-            Ok(found) => found,
-            Err(_) if let ProbeKind::Delegate(context) = how => context.unanswered(patience),
-            Err(_) if matches!(how, ProbeKind::Datagram(question) if question.needs_no_answer()) => {
-                ProbeResult::Well
+    /// Awaits `probing` with the probe's timeout.
+    async fn with_timeout(&self, probing: impl Future<Output = ProbeResult>) -> ProbeResult {
+        let Self { ref kind, ref target, timeout: probe_timeout } = *self;
+        let result = match timeout(probe_timeout, probing).await {
+            Ok(result) => result,
+            Err(_) if let ProbeKind::Delegate(remote) = kind => {
+                remote.timeout_result(probe_timeout)
+            }
+            Err(_) if matches!(kind, ProbeKind::Udp(udp_probe) if udp_probe.is_reply_optional()) => {
+                ProbeResult::Healthy
             }
             Err(_) => ProbeResult::Failed(format!(
-                "{}: no response within {patience:?}",
-                how.what(target.at)
+                "{}: no response within {probe_timeout:?}",
+                kind.describe(target.address)
             )),
         };
-        match found {
-            // Its own address may well answer.
-            ProbeResult::Failed(fault) if target.through.is_some() => {
+        match result {
+            // Mention the VIP, because the server may still respond on its own address.
+            ProbeResult::Failed(fault) if target.vip_path.is_some() => {
                 ProbeResult::Failed(format!("through the VIP: {fault}"))
             }
-            found @ (ProbeResult::Well
-            | ProbeResult::Weighs(_)
+            result @ (ProbeResult::Healthy
+            | ProbeResult::Weighted(_)
             | ProbeResult::Failed(_)
-            | ProbeResult::Unasked(_)) => found,
+            | ProbeResult::NotRun(_)) => result,
         }
     }
 }
 
-/// Whether a probe of that check passes when its timeout ends.
-pub(super) fn passes_by_silence(check: &Check) -> bool {
+/// Whether a probe of `check` passes when it times out without a response.
+pub(super) fn passes_on_timeout(check: &Check) -> bool {
     check.kind == CheckKind::Udp
-        && udp::UdpProbe::from(&check.exchange.clone().unwrap_or_default()).needs_no_answer()
+        && udp::UdpProbe::from(&check.exchange.clone().unwrap_or_default()).is_reply_optional()
 }
 
-/// Makes a probe.
-pub(super) async fn made(probe: Probe) -> ProbeResult {
-    timely(probe.patience, probe.run()).await
+/// Runs a probe and discards a failure that local overload may have caused.
+pub(super) async fn run_probe(probe: Probe) -> ProbeResult {
+    discard_late_failure(probe.timeout, probe.run()).await
 }
 
-/// Finishes a probe that began as a knock.
-pub(super) async fn finished(probe: Probe, knock: TcpConnect) -> ProbeResult {
-    timely(probe.patience, probe.bounded(knock.answer())).await
+/// Completes a probe whose TCP connect is already in progress.
+pub(super) async fn finish_tcp_probe(probe: Probe, tcp_connect: TcpConnect) -> ProbeResult {
+    discard_late_failure(probe.timeout, probe.with_timeout(tcp_connect.finish())).await
 }
 
-/// Where even a probe's end came late by as much as it may take, this machine had no time for it, and the real server may be well.
-async fn timely(patience: Duration, probing: impl Future<Output = ProbeResult>) -> ProbeResult {
-    let started = Instant::now();
-    let found = probing.await;
-    if matches!(found, ProbeResult::Failed(_)) && started.elapsed() > patience * 2 {
-        return ProbeResult::Unasked(
+/// Discards a failure that took more than twice the timeout: this machine was overloaded, so the real server may be
+/// healthy.
+async fn discard_late_failure(
+    probe_timeout: Duration,
+    probing: impl Future<Output = ProbeResult>,
+) -> ProbeResult {
+    let started_at = Instant::now();
+    let result = probing.await;
+    if matches!(result, ProbeResult::Failed(_)) && started_at.elapsed() > probe_timeout * 2 {
+        return ProbeResult::NotRun(
             "probe result ignored: this machine was too overloaded to run the health check on time"
                 .to_owned(),
         );
     }
-    found
+    result
 }

@@ -1,4 +1,5 @@
-//! Probes for the leader: this machine (`remote_probe.rs` asks), or a real server that the leader does not reach (`second_opinion.rs` asks).
+//! Handles the leader's probe requests: probes of this machine (sent by `remote_probe.rs`) and second opinions (sent by
+//! `second_opinion.rs`).
 
 use std::sync::Arc;
 
@@ -9,35 +10,40 @@ use lvsmesh_proto::v1;
 
 use super::command::AllowedPrograms;
 use super::connect::ProbeResult;
-use super::probe::{Probe, ProbeKind, made};
+use super::probe::{Probe, ProbeKind, run_probe};
 use super::remote_probe::RemoteProbe;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 
-/// Of the time that a probe may take, the agent has so many quarters: it is to say itself that it got no answer.
-const QUARTERS: u32 = 3;
+/// The agent's share of the probe timeout, in quarters. The rest is left for reporting a timeout to the leader.
+const AGENT_TIMEOUT_QUARTERS: u32 = 3;
 
-/// Makes the probe that another agent asks for, if it goes to this machine.
-pub async fn answer(
+/// Runs a probe for another agent. Rejects a target that is not an address of this machine.
+pub async fn handle_probe_request(
     fleet: &FleetHandle,
     allowed: &Arc<AllowedPrograms>,
     request: ProbeRequest,
 ) -> Result<ProbeResponse, CallError> {
-    let (check, real_server) = read(&fleet.identity.fleet, request)?;
+    let (check, real_server) = parse_request(&fleet.identity.fleet, request)?;
     let state = fleet.applied_state();
-    let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
-    if !own.contains(&real_server.address) {
-        return Err(wrong(format!("{} is not an address of this node", real_server.address)));
+    let local_addresses = state
+        .member(fleet.identity.id)
+        .map_or(&[][..], |local_addresses| &local_addresses.addresses);
+    if !local_addresses.contains(&real_server.address) {
+        return Err(invalid_pool(format!(
+            "{} is not an address of this node",
+            real_server.address
+        )));
     }
     let probe = Probe {
-        how: ProbeKind::of(&check, allowed),
+        kind: ProbeKind::from_check(&check, allowed),
         target: real_server.socket_addr().into(),
-        patience: check.timeout * QUARTERS / 4,
+        timeout: check.timeout * AGENT_TIMEOUT_QUARTERS / 4,
     };
-    Ok(response(made(probe).await))
+    Ok(to_response(run_probe(probe).await))
 }
 
-/// Repeats one of the leader's probes, as this node's own state describes it.
+/// Repeats one of the leader's probes, using the check's definition in this node's own state.
 pub async fn second_opinion(
     fleet: &FleetHandle,
     allowed: &Arc<AllowedPrograms>,
@@ -45,56 +51,64 @@ pub async fn second_opinion(
 ) -> Result<ProbeResponse, CallError> {
     let SecondOpinionRequest { pool, real_server, position } = request;
     let state = fleet.applied_state();
-    // It may have the address that the leader knows for a dead director.
+    // This node may have taken over the address that the leader has for a dead director.
     if !state.member(fleet.identity.id).is_some_and(|own| own.is_director()) {
         return Err(CallError::NotDirector { action: "give a second opinion".to_owned() });
     }
-    let all = real_server.parse().ok().and_then(|at| queries(&state, pool, at));
-    let query = all.and_then(|all| all.into_iter().nth(usize::try_from(*position).ok()?));
+    let server_queries =
+        real_server.parse().ok().and_then(|address| queries(&state, pool, address));
+    let query = server_queries.and_then(|server_queries| {
+        server_queries.into_iter().nth(usize::try_from(*position).ok()?)
+    });
     let query = query.ok_or_else(|| CallError::Field {
         field: "real_server",
         reason: format!(
             "pool {pool} does not have the requested health check for real server {real_server}"
         ),
     })?;
-    let how = match query.agent {
+    let kind = match query.agent {
         Some(agent) => {
             ProbeKind::Delegate(Arc::new(RemoteProbe::new(&fleet.channels, agent, &query)))
         }
-        None => ProbeKind::of(&query.settings, allowed),
+        None => ProbeKind::from_check(&query.settings, allowed),
     };
     let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
-    Ok(response(made(Probe::of(&query, how, &Arc::default(), own)).await))
+    Ok(to_response(run_probe(Probe::from_query(&query, kind, &Arc::default(), own)).await))
 }
 
-fn response(found: ProbeResult) -> ProbeResponse {
-    match found {
-        ProbeResult::Well => ProbeResponse::default(),
-        ProbeResult::Weighs(weight) => {
+fn to_response(result: ProbeResult) -> ProbeResponse {
+    match result {
+        ProbeResult::Healthy => ProbeResponse::default(),
+        ProbeResult::Weighted(weight) => {
             ProbeResponse { weight: Some(weight), ..ProbeResponse::default() }
         }
         ProbeResult::Failed(fault) => ProbeResponse { fault, ..ProbeResponse::default() },
-        ProbeResult::Unasked(unasked) => ProbeResponse { unasked, ..ProbeResponse::default() },
+        ProbeResult::NotRun(reason) => {
+            ProbeResponse { unasked: reason, ..ProbeResponse::default() }
+        }
     }
 }
 
-/// By the rules of a document.
-fn read(fleet: &str, request: ProbeRequest) -> Result<(Check, RealServer), CallError> {
+/// Extracts the check and the real server from a request, validating them as a document.
+fn parse_request(fleet: &str, request: ProbeRequest) -> Result<(Check, RealServer), CallError> {
     let document = v1::Document {
         fleet: Some(v1::Fleet { name: fleet.to_owned(), ..v1::Fleet::default() }),
         pools: request.pool.into_iter().collect(),
         ..v1::Document::default()
     };
-    let document = Document::try_from(document).map_err(|error| wrong(error.to_string()))?;
+    let document = Document::try_from(document).map_err(|error| invalid_pool(error.to_string()))?;
     let pool = document.pools.first().map(|pool| (pool.checks.as_slice(), &pool.source));
     match pool {
         Some(([check], PoolSource::Listed(listed))) if let [real_server] = listed.as_slice() => {
             Ok((check.clone(), *real_server))
         }
-        _ => Err(wrong("expected one health check and one real server".to_owned())),
+        _ => Err(invalid_pool("expected one health check and one real server".to_owned())),
     }
 }
 
-fn wrong(reason: String) -> CallError {
+fn invalid_pool(reason: String) -> CallError {
     CallError::Field { field: "pool", reason }
 }
+
+#[doc(hidden)]
+pub use handle_probe_request as answer;

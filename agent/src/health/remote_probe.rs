@@ -1,4 +1,4 @@
-//! Has the agent of a real server probe its own machine.
+//! Delegates a probe to the agent on the real server's machine.
 
 use std::error::Error;
 use std::io;
@@ -12,7 +12,7 @@ use tonic::Status;
 use super::connect::ProbeResult;
 use crate::transport::channels::{Channels, one_line};
 
-/// What an agent is asked for.
+/// A probe request and the agent that runs it.
 #[derive(Clone, Debug)]
 pub(super) struct RemoteProbe {
     channels: Channels,
@@ -29,46 +29,47 @@ impl RemoteProbe {
         Self { channels: channels.clone(), delegate, request }
     }
 
-    /// What is found if nobody answers in time.
-    pub(super) fn unanswered(&self, patience: Duration) -> ProbeResult {
-        silence(self.delegate, format!("its agent did not respond within {patience:?}"))
+    /// Returns the result for an agent that did not respond within `timeout`.
+    pub(super) fn timeout_result(&self, timeout: Duration) -> ProbeResult {
+        unresponsive_result(self.delegate, format!("its agent did not respond within {timeout:?}"))
     }
 
     pub(super) async fn run(&self) -> ProbeResult {
-        let answer = self.channels.peer_client(self.delegate.at).probe(self.request.clone()).await;
-        let status = match answer {
-            Ok(answer) => return found(answer.into_inner()),
+        let response =
+            self.channels.peer_client(self.delegate.at).probe(self.request.clone()).await;
+        let status = match response {
+            Ok(response) => return response_to_result(response.into_inner()),
             Err(status) => status,
         };
-        let dead = cause(&status).is_some_and(|error| {
+        let is_unreachable = io_cause(&status).is_some_and(|error| {
             use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
             matches!(error.kind(), HostUnreachable | NetworkUnreachable | TimedOut)
         });
-        match dead {
-            true => silence(self.delegate, "its agent is unreachable".to_owned()),
-            // Its machine lives, and the agent may be back in a moment.
-            false => ProbeResult::Unasked(one_line(&status)),
+        match is_unreachable {
+            true => unresponsive_result(self.delegate, "its agent is unreachable".to_owned()),
+            // The machine is alive, and its agent may be restarting.
+            false => ProbeResult::NotRun(one_line(&status)),
         }
     }
 }
 
-/// A machine that nobody else probes is dead if nothing comes from it.
-fn silence(delegate: Delegate, fault: String) -> ProbeResult {
-    if delegate.alone { ProbeResult::Failed(fault) } else { ProbeResult::Unasked(fault) }
+/// Returns the result for an unresponsive agent: a failure only if no director also probes the machine.
+fn unresponsive_result(delegate: Delegate, fault: String) -> ProbeResult {
+    if delegate.alone { ProbeResult::Failed(fault) } else { ProbeResult::NotRun(fault) }
 }
 
-/// The error of the system that a call has failed for.
-fn cause(status: &Status) -> Option<&io::Error> {
+/// Returns the I/O error that caused a gRPC call to fail, if any.
+fn io_cause(status: &Status) -> Option<&io::Error> {
     let mut errors = std::iter::successors(status.source(), |&error| error.source());
     errors.find_map(<dyn Error>::downcast_ref)
 }
 
-pub(super) fn found(answer: ProbeResponse) -> ProbeResult {
-    match answer {
-        ProbeResponse { unasked, .. } if !unasked.is_empty() => ProbeResult::Unasked(unasked),
+pub(super) fn response_to_result(response: ProbeResponse) -> ProbeResult {
+    match response {
+        ProbeResponse { unasked: reason, .. } if !reason.is_empty() => ProbeResult::NotRun(reason),
         ProbeResponse { fault, .. } if !fault.is_empty() => {
             ProbeResult::Failed(format!("its agent: {fault}"))
         }
-        ProbeResponse { weight, .. } => weight.map_or(ProbeResult::Well, ProbeResult::Weighs),
+        ProbeResponse { weight, .. } => weight.map_or(ProbeResult::Healthy, ProbeResult::Weighted),
     }
 }

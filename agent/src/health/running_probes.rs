@@ -1,4 +1,4 @@
-//! The probes that are under way: starts those that are due, and records what they find.
+//! Starts the probes that are due, and records their results.
 
 use lvsmesh_core::health_probes::{Change, Query};
 use tokio::task::JoinSet;
@@ -6,80 +6,89 @@ use tokio::time::{Instant, sleep_until};
 
 use super::checks::Checks;
 use super::connect::ProbeResult;
-use super::probe::{Probe, finished, made};
+use super::probe::{Probe, finish_tcp_probe, run_probe};
 use super::tcp_probe::TcpConnect;
 
-/// Dropping it ends them all.
+/// The probes in flight. Dropping the value cancels them.
 pub(super) struct InFlight {
-    /// So many at once; others that are due wait.
-    most: usize,
+    /// Maximum number of concurrent probes. Further due probes wait.
+    max_in_flight: usize,
     tasks: JoinSet<(Query, ProbeResult)>,
-    /// Those of the last batch that only connect. On a LAN they are answered before the next batch starts; the rest then become tasks.
-    knocks: Vec<(Query, Probe, TcpConnect)>,
-    /// When the knocks are looked at, if there are any.
-    look: Option<Instant>,
+    /// Plain TCP connects of the last batch. On a LAN they complete before the next batch starts. Those that do not
+    /// become tasks.
+    tcp_connects: Vec<(Query, Probe, TcpConnect)>,
+    /// When to poll `tcp_connects`. `None` if there are none.
+    poll_at: Option<Instant>,
 }
 
 impl InFlight {
-    pub(super) fn new(most: usize) -> Self {
-        Self { most, tasks: JoinSet::new(), knocks: Vec::new(), look: None }
+    pub(super) fn new(max_in_flight: usize) -> Self {
+        Self { max_in_flight, tasks: JoinSet::new(), tcp_connects: Vec::new(), poll_at: None }
     }
 
-    /// Waits until a probe is due or has ended, and deals with it. Returns the real servers of which there is news. Cancelling it loses nothing.
+    /// Waits until a probe is due or finishes, handles that event, and returns the health changes. Cancel-safe.
     pub(super) async fn step(&mut self, checks: &mut Checks) -> Vec<Change> {
-        let wake = self.look.or_else(|| checks.deadline().filter(|_| self.tasks.len() < self.most));
+        let wake_at = self
+            .poll_at
+            .or_else(|| checks.deadline().filter(|_| self.tasks.len() < self.max_in_flight));
         let mut changes = Vec::new();
         tokio::select! {
             biased;
-            Some(probed) = self.tasks.join_next() => match probed {
-                Ok((query, found)) => changes = checks.record(&query, found),
+            Some(joined) = self.tasks.join_next() => match joined {
+                Ok((query, result)) => changes = checks.record(&query, result),
                 Err(error) => tracing::error!(%error, "a health check task panicked"),
             },
-            () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
-                self.collect(checks, &mut changes);
-                self.start(checks, &mut changes);
+            () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
+                self.poll_tcp_connects(checks, &mut changes);
+                self.start_due_probes(checks, &mut changes);
             }
             else => std::future::pending().await,
         }
         changes
     }
 
-    fn collect(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
-        if self.knocks.is_empty() {
+    fn poll_tcp_connects(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
+        if self.tcp_connects.is_empty() {
             return;
         }
-        let answers = TcpConnect::answers(self.knocks.iter().map(|(.., knock)| knock));
-        for ((query, probe, knock), answer) in
-            std::mem::take(&mut self.knocks).into_iter().zip(answers)
+        let results =
+            TcpConnect::poll_all(self.tcp_connects.iter().map(|(.., tcp_connect)| tcp_connect));
+        for ((query, probe, tcp_connect), polled) in
+            std::mem::take(&mut self.tcp_connects).into_iter().zip(results)
         {
-            match answer {
-                Some(found) => changes.extend(self.settle(checks, query, found)),
-                None => self.spawn(checks, query, finished(probe, knock)),
+            match polled {
+                Some(result) => changes.extend(self.record_inline_result(checks, query, result)),
+                None => self.spawn(checks, query, finish_tcp_probe(probe, tcp_connect)),
             }
         }
     }
 
-    fn start(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
-        for (query, probe) in checks.start(self.most - self.tasks.len()) {
-            if !probe.only_connects() {
-                self.spawn(checks, query, made(probe));
+    fn start_due_probes(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
+        for (query, probe) in checks.start(self.max_in_flight - self.tasks.len()) {
+            if !probe.is_plain_tcp() {
+                self.spawn(checks, query, run_probe(probe));
                 continue;
             }
-            match TcpConnect::at(&probe.target) {
-                Ok(knock) => self.knocks.push((query, probe, knock)),
-                Err(found) => changes.extend(self.settle(checks, query, found)),
+            match TcpConnect::start(&probe.target) {
+                Ok(tcp_connect) => self.tcp_connects.push((query, probe, tcp_connect)),
+                Err(result) => changes.extend(self.record_inline_result(checks, query, result)),
             }
         }
-        self.look = (!self.knocks.is_empty()).then(|| checks.batch(checks.now()));
+        self.poll_at = (!self.tcp_connects.is_empty()).then(|| checks.batch_start(checks.now()));
     }
 
-    /// Records a result that took no task, unless it is a failure that needs a second opinion.
-    fn settle(&mut self, checks: &mut Checks, query: Query, found: ProbeResult) -> Vec<Change> {
-        if matches!(found, ProbeResult::Failed(_)) && checks.second_opinion(&query).is_some() {
-            self.spawn(checks, query, std::future::ready(found));
+    /// Records a result obtained without a task. A failure that needs a second opinion spawns a task instead.
+    fn record_inline_result(
+        &mut self,
+        checks: &mut Checks,
+        query: Query,
+        result: ProbeResult,
+    ) -> Vec<Change> {
+        if matches!(result, ProbeResult::Failed(_)) && checks.second_opinion(&query).is_some() {
+            self.spawn(checks, query, std::future::ready(result));
             return Vec::new();
         }
-        checks.record(&query, found)
+        checks.record(&query, result)
     }
 
     fn spawn(
@@ -89,7 +98,7 @@ impl InFlight {
         probe: impl Future<Output = ProbeResult> + Send + 'static,
     ) {
         match checks.second_opinion(&query) {
-            Some(second) => self.tasks.spawn(async move { (query, second.beside(probe).await) }),
+            Some(hedged) => self.tasks.spawn(async move { (query, hedged.run(probe).await) }),
             None => self.tasks.spawn(async move { (query, probe.await) }),
         };
     }

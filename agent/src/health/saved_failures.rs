@@ -1,4 +1,5 @@
-//! Saves this director's own health check failures in `run_dir`, so that a restart does not send traffic to real servers that it cannot reach.
+//! Saves this director's own health check failures in `run_dir`, so that a restart does not send traffic to real
+//! servers that it cannot reach.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,19 +12,20 @@ use lvsmesh_core::health_probes::RoutedResults;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-const FILE: &str = "local-failures.json";
+const FILE_NAME: &str = "local-failures.json";
 
-/// The failure of each real server, by pool.
+/// The file's format: the failure reason of each real server, by pool.
 type Stored = BTreeMap<String, BTreeMap<SocketAddr, String>>;
 
-/// What the previous run saved. A missing or damaged file counts as empty: the health checks find the failures again.
+/// Loads the failures that the previous run saved. A missing or damaged file counts as empty, because the health checks
+/// detect the failures again.
 pub(crate) fn load(run_dir: &Path) -> LocalFailures {
-    let bytes = std::fs::read(run_dir.join(FILE)).unwrap_or_default();
+    let bytes = std::fs::read(run_dir.join(FILE_NAME)).unwrap_or_default();
     let stored: Stored = serde_json::from_slice(&bytes).unwrap_or_default();
     stored
         .into_iter()
         .map(|(pool, failed)| {
-            (pool, failed.into_iter().map(|(at, why)| (at, why.into())).collect())
+            (pool, failed.into_iter().map(|(address, reason)| (address, reason.into())).collect())
         })
         .collect()
 }
@@ -34,7 +36,7 @@ pub(crate) async fn run(
     mut results: watch::Receiver<RoutedResults>,
     shutdown: CancellationToken,
 ) {
-    let follow = async {
+    let save_changes = async {
         let mut saved = Arc::new(load(&run_dir));
         while results.wait_for(|it| it.failures != saved).await.is_ok() {
             saved = Arc::clone(&results.borrow().failures);
@@ -43,19 +45,22 @@ pub(crate) async fn run(
             }
         }
     };
-    shutdown.run_until_cancelled(follow).await;
+    shutdown.run_until_cancelled(save_changes).await;
 }
 
 async fn save(run_dir: &Path, failures: &LocalFailures) -> io::Result<()> {
     let stored: Stored = failures
         .iter()
         .map(|(pool, failed)| {
-            (pool.clone(), failed.iter().map(|(at, why)| (*at, why.to_string())).collect())
+            (
+                pool.clone(),
+                failed.iter().map(|(address, reason)| (*address, reason.to_string())).collect(),
+            )
         })
         .collect();
-    let temporary = run_dir.join(format!("{FILE}.new"));
+    let temporary = run_dir.join(format!("{FILE_NAME}.new"));
     tokio::fs::write(&temporary, serde_json::to_vec(&stored)?).await?;
-    tokio::fs::rename(temporary, run_dir.join(FILE)).await
+    tokio::fs::rename(temporary, run_dir.join(FILE_NAME)).await
 }
 
 #[cfg(test)]
@@ -69,7 +74,7 @@ mod tests {
         let failures = LocalFailures::from([("web".to_owned(), failed.into())]);
         save(directory.path(), &failures).await.unwrap();
         assert_eq!(load(directory.path()), failures);
-        std::fs::write(directory.path().join(FILE), "{\"web").unwrap();
+        std::fs::write(directory.path().join(FILE_NAME), "{\"web").unwrap();
         assert!(load(directory.path()).is_empty());
     }
 }

@@ -1,4 +1,5 @@
-//! Asks the other directors to repeat a probe that fails or is slow. [`lvsmesh_core::health_probes::SecondOpinion`] says which probes, and whom.
+//! Requests that other directors repeat a failed or slow probe. [`lvsmesh_core::health_probes::SecondOpinion`] selects
+//! the probes and the directors.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,93 +13,105 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connect::ProbeResult;
-use super::probe::passes_by_silence;
-use super::remote_probe::found;
+use super::probe::passes_on_timeout;
+use super::remote_probe::response_to_result;
 use crate::transport::channels::Channels;
 
 /// A probe that the other directors repeat if it fails or is slow.
 pub(super) struct HedgedProbe {
     channels: Channels,
-    second: SecondOpinion,
+    second_opinion: SecondOpinion,
     timing: Timing,
 }
 
-/// Both count from the start of the leader's own probe.
+/// Hedging delays, measured from the start of the leader's own probe.
 #[derive(Clone, Copy)]
 struct Timing {
-    /// The others are asked when the probe has failed, or after this.
+    /// Time after which the other directors are queried, unless the local probe fails earlier.
     head_start: Duration,
-    /// Their answers count until then.
-    limit: Duration,
+    /// Time after which the other directors' responses are ignored.
+    response_timeout: Duration,
 }
 
 impl Timing {
-    fn of(check: &Check) -> Self {
+    fn for_check(check: &Check) -> Self {
         let timeout = check.timeout;
-        match passes_by_silence(check) {
+        match passes_on_timeout(check) {
             // Each director's probe takes the whole timeout to pass.
-            true => Self { head_start: timeout * 3, limit: timeout * 3 },
-            // A silent real server is removed no later than without a second opinion.
-            false => Self { head_start: timeout / 4, limit: timeout },
+            true => Self { head_start: timeout * 3, response_timeout: timeout * 3 },
+            // An unresponsive real server is removed no later than without a second opinion.
+            false => Self { head_start: timeout / 4, response_timeout: timeout },
         }
     }
 }
 
 impl HedgedProbe {
-    pub(super) fn new(second: SecondOpinion, query: &Query, channels: &Channels) -> Self {
-        Self { channels: channels.clone(), second, timing: Timing::of(&query.settings) }
+    pub(super) fn new(second_opinion: SecondOpinion, query: &Query, channels: &Channels) -> Self {
+        Self {
+            channels: channels.clone(),
+            second_opinion,
+            timing: Timing::for_check(&query.settings),
+        }
     }
 
-    /// The result of `own`, unless that fails and the probe passes on another director.
-    pub(super) async fn beside(self, own: impl Future<Output = ProbeResult>) -> ProbeResult {
-        let SecondOpinion { pool, real_server, position, directors } = &self.second;
-        let ask = |&director| {
+    /// Returns the result of `local_probe`, unless it fails or is slow and the probe passes on another director.
+    pub(super) async fn run(self, local_probe: impl Future<Output = ProbeResult>) -> ProbeResult {
+        let SecondOpinion { pool, real_server, position, directors } = &self.second_opinion;
+        let query_director = |&director| {
             let request = SecondOpinionRequest {
                 pool: pool.clone(),
                 real_server: real_server.to_string(),
                 position: *position as u64,
             };
             let mut peer = self.channels.peer_client(director);
-            async move { peer.second_opinion(request).await.ok().map(|it| found(it.into_inner())) }
+            async move {
+                peer.second_opinion(request)
+                    .await
+                    .ok()
+                    .map(|it| response_to_result(it.into_inner()))
+            }
         };
-        let others = async { first_pass(directors.iter().map(ask).collect()).await };
-        hedge(own, others, self.timing).await
+        let remote_probes =
+            async { first_success(directors.iter().map(query_director).collect()).await };
+        hedge(local_probe, remote_probes, self.timing).await
     }
 }
 
-async fn first_pass(
-    mut answers: FuturesUnordered<impl Future<Output = Option<ProbeResult>>>,
+async fn first_success(
+    mut responses: FuturesUnordered<impl Future<Output = Option<ProbeResult>>>,
 ) -> Option<ProbeResult> {
     loop {
-        if let passed @ Some(ProbeResult::Well | ProbeResult::Weighs(_)) = answers.next().await? {
+        if let passed @ Some(ProbeResult::Healthy | ProbeResult::Weighted(_)) =
+            responses.next().await?
+        {
             return passed;
         }
     }
 }
 
 async fn hedge(
-    own: impl Future<Output = ProbeResult>,
-    others: impl Future<Output = Option<ProbeResult>>,
-    Timing { head_start, limit }: Timing,
+    local_probe: impl Future<Output = ProbeResult>,
+    remote_probes: impl Future<Output = Option<ProbeResult>>,
+    Timing { head_start, response_timeout }: Timing,
 ) -> ProbeResult {
-    let (deadline, failed) = (Instant::now() + limit, Notify::new());
-    let mut own = pin!(own);
-    let mut others = pin!(async {
+    let (deadline, failed) = (Instant::now() + response_timeout, Notify::new());
+    let mut local_probe = pin!(local_probe);
+    let mut remote_probes = pin!(async {
         let _failed_or_slow = timeout(head_start, failed.notified()).await;
-        timeout_at(deadline, others).await.ok().flatten()
+        timeout_at(deadline, remote_probes).await.ok().flatten()
     });
     tokio::select! {
         biased;
-        result = &mut own => {
+        result = &mut local_probe => {
             if !matches!(result, ProbeResult::Failed(_)) {
                 return result;
             }
             failed.notify_one();
-            others.await.unwrap_or(result)
+            remote_probes.await.unwrap_or(result)
         }
-        passed = &mut others => match passed {
+        passed = &mut remote_probes => match passed {
             Some(passed) => passed,
-            None => own.await,
+            None => local_probe.await,
         },
     }
 }
@@ -113,48 +126,55 @@ mod tests {
 
     use super::*;
 
-    const LONG: Timing =
-        Timing { head_start: Duration::from_secs(900), limit: Duration::from_secs(3600) };
-    const SHORT: Timing =
-        Timing { head_start: Duration::from_millis(50), limit: Duration::from_millis(200) };
+    const LONG_TIMING: Timing = Timing {
+        head_start: Duration::from_secs(900),
+        response_timeout: Duration::from_secs(3600),
+    };
+    const SHORT_TIMING: Timing = Timing {
+        head_start: Duration::from_millis(50),
+        response_timeout: Duration::from_millis(200),
+    };
 
-    fn failed(why: &str) -> ProbeResult {
-        ProbeResult::Failed(why.to_owned())
+    fn failed(reason: &str) -> ProbeResult {
+        ProbeResult::Failed(reason.to_owned())
     }
 
     #[tokio::test]
-    async fn only_a_probe_that_passes_elsewhere_overrules_a_failure() {
-        let unasked = ProbeResult::Unasked("no descriptors".to_owned());
-        for (answers, expected) in [
-            (vec![Some(failed("other")), None, Some(ProbeResult::Well)], ProbeResult::Well),
-            (vec![Some(ProbeResult::Weighs(3))], ProbeResult::Weighs(3)),
-            (vec![Some(failed("other")), Some(unasked), None], failed("own")),
+    async fn only_success_on_another_director_overrides_local_failure() {
+        let not_run = ProbeResult::NotRun("no descriptors".to_owned());
+        for (responses, expected) in [
+            (vec![Some(failed("other")), None, Some(ProbeResult::Healthy)], ProbeResult::Healthy),
+            (vec![Some(ProbeResult::Weighted(3))], ProbeResult::Weighted(3)),
+            (vec![Some(failed("other")), Some(not_run), None], failed("own")),
         ] {
-            let others = first_pass(answers.into_iter().map(ready).collect());
-            assert_eq!(hedge(ready(failed("own")), others, LONG).await, expected);
+            let remote_probes = first_success(responses.into_iter().map(ready).collect());
+            assert_eq!(hedge(ready(failed("own")), remote_probes, LONG_TIMING).await, expected);
         }
     }
 
     #[tokio::test]
-    async fn a_probe_that_passes_asks_nobody() {
+    async fn local_success_does_not_query_other_directors() {
         let others = async { unreachable!("another director was asked") };
-        assert_eq!(hedge(ready(ProbeResult::Well), others, LONG).await, ProbeResult::Well);
+        assert_eq!(
+            hedge(ready(ProbeResult::Healthy), others, LONG_TIMING).await,
+            ProbeResult::Healthy
+        );
     }
 
     #[tokio::test]
-    async fn a_udp_probe_without_a_reply_passes_elsewhere_after_its_whole_timeout() {
+    async fn second_opinion_waits_for_udp_probe_that_passes_on_timeout() {
         let check = Check { timeout: Duration::from_millis(200), ..Check::new(CheckKind::Udp) };
-        let answered = Instant::now() + check.timeout * 2;
-        let others = sleep_until(answered).map(|()| Some(ProbeResult::Well));
-        let found = hedge(ready(failed("own")), others, Timing::of(&check)).await;
-        assert_eq!(found, ProbeResult::Well);
+        let responds_at = Instant::now() + check.timeout * 2;
+        let remote_probes = sleep_until(responds_at).map(|()| Some(ProbeResult::Healthy));
+        let result = hedge(ready(failed("own")), remote_probes, Timing::for_check(&check)).await;
+        assert_eq!(result, ProbeResult::Healthy);
     }
 
     #[tokio::test]
-    async fn a_silent_director_is_not_waited_for() {
-        let answers = [pending().boxed(), ready(Some(ProbeResult::Well)).boxed()];
-        let others = first_pass(answers.into_iter().collect());
-        assert_eq!(hedge(pending(), others, SHORT).await, ProbeResult::Well);
-        assert_eq!(hedge(ready(failed("own")), pending(), SHORT).await, failed("own"));
+    async fn unresponsive_director_does_not_block_result() {
+        let responses = [pending().boxed(), ready(Some(ProbeResult::Healthy)).boxed()];
+        let remote_probes = first_success(responses.into_iter().collect());
+        assert_eq!(hedge(pending(), remote_probes, SHORT_TIMING).await, ProbeResult::Healthy);
+        assert_eq!(hedge(ready(failed("own")), pending(), SHORT_TIMING).await, failed("own"));
     }
 }

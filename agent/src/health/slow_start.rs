@@ -1,6 +1,5 @@
-//! Gives real servers that are back their weight step by step, on the leader.
-//!
-//! *In*: the state. *Out*: [`Command::Shares`]. [`lvsmesh_core::health_probes::SlowStart`] says when.
+//! Raises the weight of recovered real servers step by step, by proposing [`Command::Shares`].
+//! [`lvsmesh_core::health_probes::SlowStart`] schedules the steps.
 
 use std::time::Duration;
 
@@ -15,27 +14,28 @@ use crate::fleet::leader_task::{self, Proposer};
 use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 
-/// Runs while this node leads or holds, until `shutdown` is cancelled.
-pub async fn run(serving: ServedState, shutdown: CancellationToken) {
-    leader_task::run_while(ServedState::runs_health_checks, serving, shutdown, lead).await;
+/// Runs slow start while this node is the leader or the holder, until `shutdown` is cancelled.
+pub async fn run(served_state: ServedState, shutdown: CancellationToken) {
+    leader_task::run_while(ServedState::runs_health_checks, served_state, shutdown, propose_steps)
+        .await;
 }
 
-async fn lead<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
-    let (origin, mut easing) = (Instant::now(), SlowStart::default());
-    let now = || Mono(nanos(origin.elapsed()));
+async fn propose_steps<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
+    let (started_at, mut slow_start) = (Instant::now(), SlowStart::default());
+    let now = || Mono(nanos(started_at.elapsed()));
     state.mark_changed();
     loop {
-        let due = easing.deadline().map(|due| origin + Duration::from_nanos(due.0));
+        let due = slow_start.deadline().map(|due| started_at + Duration::from_nanos(due.0));
         tokio::select! {
             biased;
             changed = state.changed() => {
                 if changed.is_err() {
                     return;
                 }
-                easing.update(&state.borrow_and_update().state, now());
+                slow_start.update(&state.borrow_and_update().state, now());
             }
-            () = sleep_until(due.unwrap_or(origin)), if due.is_some() => {
-                if let Err(error) = proposer.propose(Command::Shares(easing.take_due_steps(now()))).await {
+            () = sleep_until(due.unwrap_or(started_at)), if due.is_some() => {
+                if let Err(error) = proposer.propose(Command::Shares(slow_start.take_due_steps(now()))).await {
                     tracing::debug!(%error, "cannot commit a slow start step, retrying");
                 }
             }

@@ -1,9 +1,9 @@
-//! Probes real servers on directors that do not lead, a tenth as often as the leader does: so it shows which of them is cut off before it holds the VIPs.
+//! Probes real servers from standbys, a tenth as often as the leader, to detect a director that is cut off before it
+//! holds the VIPs.
 //!
-//! With routed VIP groups the leader runs it too, because a second opinion can overrule its own probes.
+//! With routed VIP groups the leader runs this task too, because a second opinion can override its own probes.
 //!
-//! *In*: the pools that ask for checks, and the results of probes. *Out*: an [`HealthView`], which this node tells whoever asks for its status, and the
-//! [`RoutedResults`] for its own table and routes.
+//! Publishes a [`HealthView`] for this node's status, and the [`RoutedResults`] for its IPVS table and routes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,61 +20,65 @@ use crate::fleet::served_state::ServedState;
 use crate::fleet::watch_channel::send_if_changed;
 use crate::raft::Applied;
 
-/// How often what was found is compared with what the fleet knows.
-const LOOK: Duration = Duration::from_secs(1);
+/// Interval between comparisons of the local results with the replicated state.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Probes while this node's results are not the fleet's, until `shutdown` is cancelled.
+/// Probes while this director's own results may differ from the replicated state, until `shutdown` is cancelled.
 pub async fn run(
-    serving: ServedState,
-    means: CheckResources,
-    shown: Arc<watch::Sender<HealthView>>,
-    routed: watch::Sender<RoutedResults>,
+    served_state: ServedState,
+    resources: CheckResources,
+    health_view: Arc<watch::Sender<HealthView>>,
+    routed_results: watch::Sender<RoutedResults>,
     shutdown: CancellationToken,
 ) {
-    let watch = async {
+    let task = async {
         loop {
-            until_needed(&serving, means.own, true).await;
-            let checks = Checks::new(means.clone(), ProbeScheduler::for_standby(means.most()));
+            wait_until_needed(&served_state, resources.own, true).await;
+            let checks = Checks::new(
+                resources.clone(),
+                ProbeScheduler::for_standby(resources.max_in_flight()),
+            );
             tokio::select! {
                 biased;
-                () = until_needed(&serving, means.own, false) => {}
-                () = follow(serving.subscribe(), checks, means.most(), &shown, &routed) => return,
+                () = wait_until_needed(&served_state, resources.own, false) => {}
+                () = probe_and_publish(served_state.subscribe(), checks, resources.max_in_flight(), &health_view, &routed_results) => return,
             }
-            shown.send_replace(HealthView::default());
-            routed.send_replace(RoutedResults::default());
+            health_view.send_replace(HealthView::default());
+            routed_results.send_replace(RoutedResults::default());
         }
     };
-    shutdown.run_until_cancelled(watch).await;
+    shutdown.run_until_cancelled(task).await;
 }
 
-async fn until_needed(serving: &ServedState, own: NodeId, wanted: bool) {
-    let mut state = serving.subscribe();
+/// Waits until the need for standby probing equals `wanted`.
+async fn wait_until_needed(served_state: &ServedState, node_id: NodeId, wanted: bool) {
+    let mut state = served_state.subscribe();
     loop {
-        let now = Arc::clone(&state.borrow_and_update().state);
-        let director = now.member(own).is_some_and(Member::is_director);
-        let routed = now.document().routed().next().is_some();
-        let decides = serving.runs_health_checks();
-        if (director && (routed || !decides)) == wanted {
+        let current = Arc::clone(&state.borrow_and_update().state);
+        let is_director = current.member(node_id).is_some_and(Member::is_director);
+        let has_routed_groups = current.document().routed().next().is_some();
+        let runs_checks = served_state.runs_health_checks();
+        if (is_director && (has_routed_groups || !runs_checks)) == wanted {
             return;
         }
         tokio::select! {
             Ok(()) = state.changed() => {}
-            () = serving.wait_until(ServedState::runs_health_checks, !decides) => {}
+            () = served_state.wait_until(ServedState::runs_health_checks, !runs_checks) => {}
         }
     }
 }
 
-/// Returns when the state will never change again.
-async fn follow(
+/// Runs the probes and publishes their results. Returns when the state channel closes.
+async fn probe_and_publish(
     mut state: watch::Receiver<Applied>,
     mut checks: Checks,
-    most: usize,
-    shown: &watch::Sender<HealthView>,
-    routed: &watch::Sender<RoutedResults>,
+    max_in_flight: usize,
+    health_view: &watch::Sender<HealthView>,
+    routed_results: &watch::Sender<RoutedResults>,
 ) {
-    let mut probes = InFlight::new(most);
-    let mut opinions = HealthViewTracker::default();
-    let mut looks = interval(LOOK);
+    let mut probes = InFlight::new(max_in_flight);
+    let mut tracker = HealthViewTracker::default();
+    let mut ticker = interval(COMPARE_INTERVAL);
     state.mark_changed();
     loop {
         tokio::select! {
@@ -86,11 +90,11 @@ async fn follow(
                 let state = state.borrow_and_update().state.clone();
                 checks.update(&state);
             }
-            _ = looks.tick() => {
-                let opinion = opinions.update(&checks.rounds, checks.now());
-                send_if_changed(shown, opinion);
-                let earlier = Arc::clone(&routed.borrow().failures);
-                send_if_changed(routed, opinions.routed(&checks.rounds, &earlier, checks.now()));
+            _ = ticker.tick() => {
+                let view = tracker.update(&checks.scheduler, checks.now());
+                send_if_changed(health_view, view);
+                let previous_failures = Arc::clone(&routed_results.borrow().failures);
+                send_if_changed(routed_results, tracker.routed(&checks.scheduler, &previous_failures, checks.now()));
             }
             _changes = probes.step(&mut checks) => {}
         }
@@ -106,47 +110,47 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{LVS_2, TestFleet, document};
-    use crate::health::tests::means;
+    use crate::health::tests::check_resources;
 
     #[tokio::test]
-    async fn a_director_that_reaches_what_the_leader_does_not_says_so() {
+    async fn standby_reports_server_that_only_it_reaches() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let soon = Duration::from_millis(100);
+        let address = listener.local_addr().unwrap();
+        let short_delay = Duration::from_millis(100);
         let check = Check {
-            interval: soon,
-            delay_before_retry: soon,
-            timeout: soon,
+            interval: short_delay,
+            delay_before_retry: short_delay,
+            timeout: short_delay,
             retries: 0,
             ..Check::new(CheckKind::Tcp)
         };
         let mut document = document();
-        let real_servers = vec![RealServer::new(at.ip(), at.port(), 1)];
+        let real_servers = vec![RealServer::new(address.ip(), address.port(), 1)];
         document.pools = vec![Pool { checks: vec![check], ..Pool::new("web", real_servers) }];
         let mut fleet = TestFleet::with(document);
         let (sender, state) = watch::channel(fleet.applied());
-        let checks = Checks::new(means(LVS_2), ProbeScheduler::for_standby(99));
-        let shown = watch::Sender::new(HealthView::default());
-        let mut seen = shown.subscribe();
-        let duty = tokio::spawn(async move {
-            follow(state, checks, 9, &shown, &watch::Sender::default()).await;
+        let checks = Checks::new(check_resources(LVS_2), ProbeScheduler::for_standby(99));
+        let health_view = watch::Sender::new(HealthView::default());
+        let mut view_rx = health_view.subscribe();
+        let task = tokio::spawn(async move {
+            probe_and_publish(state, checks, 9, &health_view, &watch::Sender::default()).await;
         });
-        let mut wait = async |what: fn(&HealthView) -> bool| {
-            let seen = timeout(Duration::from_secs(60), seen.wait_for(what)).await;
-            seen.expect("the opinion changes").unwrap().clone()
+        let mut wait_for_view = async |predicate: fn(&HealthView) -> bool| {
+            let view_rx = timeout(Duration::from_secs(60), view_rx.wait_for(predicate)).await;
+            view_rx.expect("the opinion changes").unwrap().clone()
         };
-        let _probed = wait(|opinion| opinion.probed == 1).await;
+        let _probed = wait_for_view(|view| view.probed == 1).await;
         for (fault, reaches) in [(Some("no route"), true), (None, false)] {
             let (pool, fault) = ("web".to_owned(), fault.map(Into::into));
-            fleet.run(Command::Health(vec![HealthChange { pool, real_server: at, fault }]));
+            fleet.run(Command::Health(vec![HealthChange { pool, real_server: address, fault }]));
             sender.send_replace(fleet.applied());
-            let opinion = match reaches {
-                true => wait(|opinion| opinion.reached.count == 1).await,
-                false => wait(|opinion| opinion.describe().is_none()).await,
+            let view = match reaches {
+                true => wait_for_view(|view| view.reached.count == 1).await,
+                false => wait_for_view(|view| view.describe().is_none()).await,
             };
-            assert_eq!(opinion.finds_leader_cut_off(), reaches);
-            assert_eq!(opinion.missed.count, 0);
+            assert_eq!(view.finds_leader_cut_off(), reaches);
+            assert_eq!(view.missed.count, 0);
         }
-        duty.abort();
+        task.abort();
     }
 }

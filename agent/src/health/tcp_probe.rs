@@ -1,6 +1,7 @@
-//! The probe of a plain TCP check: a connection that is closed as soon as it stands.
+//! Plain TCP health check: connects, and closes the connection as soon as it is established.
 //!
-//! A director makes thousands of them a second, so a knock needs no task, timer or place in the runtime's epoll set unless its answer is late.
+//! A director sends thousands of these probes per second, so a connect needs no task, timer or epoll registration
+//! unless the handshake is slow.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,74 +12,81 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 
-use super::connect::{ProbeResult, Target, reason, unconnected};
+use super::connect::{ProbeResult, Target, connect_failure, error_text};
 use super::tcp_self_connect;
 
-/// A connection that has been asked for. Dropping it closes it with a FIN: servers log resets.
+/// A non-blocking TCP connect in progress. Dropping it closes the connection with a FIN, because servers log resets.
 #[derive(Debug)]
 pub(super) struct TcpConnect {
     socket: Socket,
-    at: SocketAddr,
+    address: SocketAddr,
 }
 
 impl TcpConnect {
-    /// Sends the SYN, and does not wait.
-    pub(super) fn at(target: &Target) -> Result<Self, ProbeResult> {
-        let at = target.at;
-        let open = || -> io::Result<Socket> {
-            let socket = Socket::new(Domain::for_address(at), Type::STREAM.nonblocking(), None)?;
-            target.leaving.prepare(&socket)?;
+    /// Sends the SYN without waiting for a response.
+    pub(super) fn start(target: &Target) -> Result<Self, ProbeResult> {
+        let address = target.address;
+        let open_socket = || -> io::Result<Socket> {
+            let socket =
+                Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+            target.source.apply_to(&socket)?;
             // The handshake's last ACK then travels with the FIN: one packet less, and the server wakes once.
             socket.set_tcp_quickack(false)?;
-            match socket.connect(&at.into()) {
+            match socket.connect(&address.into()) {
                 Err(error) if error.raw_os_error() != Some(Errno::EINPROGRESS as i32) => Err(error),
-                Ok(()) | Err(_) => tcp_self_connect::refuse(&socket, at).map(|()| socket),
+                Ok(()) | Err(_) => {
+                    tcp_self_connect::reject_self_connect(&socket, address).map(|()| socket)
+                }
             }
         };
-        open().map(|socket| Self { socket, at }).map_err(|error| unconnected(at, &error))
+        open_socket()
+            .map(|socket| Self { socket, address })
+            .map_err(|error| connect_failure(address, &error))
     }
 
-    /// What each has found so far, in their order, by one system call. `None`: no answer yet.
-    pub(super) fn answers<'a>(
-        knocks: impl Iterator<Item = &'a Self> + Clone,
+    /// Polls all connects with one system call, and returns their results in order. `None` marks a handshake in
+    /// progress.
+    pub(super) fn poll_all<'a>(
+        connects: impl Iterator<Item = &'a Self> + Clone,
     ) -> Vec<Option<ProbeResult>> {
-        let ask = |knock: &'a Self| PollFd::new(knock.socket.as_fd(), PollFlags::POLLOUT);
-        let mut asked: Vec<PollFd<'_>> = knocks.clone().map(ask).collect();
-        // If this fails, none has an answer yet.
-        let _answered = poll(&mut asked, PollTimeout::ZERO);
-        let answer = |(knock, asked): (&Self, PollFd<'_>)| {
-            let events = asked.revents().filter(|events| !events.is_empty())?;
+        let to_poll_fd =
+            |connect: &'a Self| PollFd::new(connect.socket.as_fd(), PollFlags::POLLOUT);
+        let mut poll_fds: Vec<PollFd<'_>> = connects.clone().map(to_poll_fd).collect();
+        // If `poll` fails, all connects count as still in progress.
+        let _ready = poll(&mut poll_fds, PollTimeout::ZERO);
+        let to_result = |(connect, poll_fds): (&Self, PollFd<'_>)| {
+            let events = poll_fds.revents().filter(|events| !events.is_empty())?;
             Some(if events == PollFlags::POLLOUT {
-                ProbeResult::Well
+                ProbeResult::Healthy
             } else {
-                outcome(&knock.socket, knock.at)
+                handshake_result(&connect.socket, connect.address)
             })
         };
-        knocks.zip(asked).map(answer).collect()
+        connects.zip(poll_fds).map(to_result).collect()
     }
 
-    /// Waits for the answer.
-    pub(super) async fn answer(self) -> ProbeResult {
-        let answered = async {
+    /// Waits for the handshake to finish.
+    pub(super) async fn finish(self) -> ProbeResult {
+        let handshake = async {
             let stream = TcpStream::from_std(self.socket.into())?;
             stream.writable().await?;
-            Ok(outcome(&SockRef::from(&stream), self.at))
+            Ok(handshake_result(&SockRef::from(&stream), self.address))
         };
-        answered.await.unwrap_or_else(|error| ProbeResult::Unasked(reason(&error)))
+        handshake.await.unwrap_or_else(|error| ProbeResult::NotRun(error_text(&error)))
     }
 }
 
-/// How the handshake with `at` has ended.
-fn outcome(socket: &Socket, at: SocketAddr) -> ProbeResult {
+/// Returns the result of the finished handshake with `address`.
+fn handshake_result(socket: &Socket, address: SocketAddr) -> ProbeResult {
     use io::ErrorKind::{BrokenPipe, ConnectionReset};
     match socket.take_error() {
-        Ok(None) => ProbeResult::Well,
-        // The server took the connection and has ended it already.
+        Ok(None) => ProbeResult::Healthy,
+        // The server accepted the connection and has already closed it.
         Ok(Some(error)) if matches!(error.kind(), ConnectionReset | BrokenPipe) => {
-            ProbeResult::Well
+            ProbeResult::Healthy
         }
-        Ok(Some(error)) => unconnected(at, &error),
-        Err(error) => ProbeResult::Unasked(reason(&error)),
+        Ok(Some(error)) => connect_failure(address, &error),
+        Err(error) => ProbeResult::NotRun(error_text(&error)),
     }
 }
 
@@ -90,15 +98,15 @@ mod tests {
 
     use super::*;
 
-    /// A port of loopback; with a backlog it listens.
-    fn port(backlog: Option<i32>) -> (Socket, Target) {
+    /// Binds a loopback port, and listens on it if `backlog` is set.
+    fn bind_loopback(backlog: Option<i32>) -> (Socket, Target) {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         if let Some(backlog) = backlog {
             socket.listen(backlog).unwrap();
         }
-        let at = socket.local_addr().unwrap().as_socket().unwrap();
-        (socket, at.into())
+        let address = socket.local_addr().unwrap().as_socket().unwrap();
+        (socket, address.into())
     }
 
     fn wait_for(socket: &Socket, events: PollFlags) {
@@ -106,40 +114,42 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_knock_gets_its_own_answer_and_a_late_one_is_waited_for() {
-        let (open, closed, full) = (port(Some(9)), port(None), port(Some(0)));
-        let _first = TcpStream::connect(full.1.at).unwrap();
+    async fn each_connect_gets_its_own_result_and_slow_one_is_awaited() {
+        let (open, closed, full) =
+            (bind_loopback(Some(9)), bind_loopback(None), bind_loopback(Some(0)));
+        let _first = TcpStream::connect(full.1.address).unwrap();
         wait_for(&full.0, PollFlags::POLLIN);
-        let knocks = [&open, &closed, &full].map(|(_, target)| TcpConnect::at(target).unwrap());
-        knocks[..2].iter().for_each(|knock| wait_for(&knock.socket, PollFlags::POLLOUT));
+        let connects =
+            [&open, &closed, &full].map(|(_, target)| TcpConnect::start(target).unwrap());
+        connects[..2].iter().for_each(|connect| wait_for(&connect.socket, PollFlags::POLLOUT));
         let refused =
-            ProbeResult::Failed(format!("connecting to {}: Connection refused", closed.1.at));
+            ProbeResult::Failed(format!("connecting to {}: Connection refused", closed.1.address));
         assert_eq!(
-            TcpConnect::answers(knocks.iter()),
-            [Some(ProbeResult::Well), Some(refused.clone()), None]
+            TcpConnect::poll_all(connects.iter()),
+            [Some(ProbeResult::Healthy), Some(refused.clone()), None]
         );
 
-        // Now there is room when the SYN is sent again.
-        let _taken = full.0.accept().unwrap();
-        let [.., late] = knocks;
-        assert_eq!(late.answer().await, ProbeResult::Well);
-        assert_eq!(TcpConnect::at(&closed.1).unwrap().answer().await, refused);
+        // Make room in the backlog for the retransmitted SYN.
+        let _accepted = full.0.accept().unwrap();
+        let [.., late] = connects;
+        assert_eq!(late.finish().await, ProbeResult::Healthy);
+        assert_eq!(TcpConnect::start(&closed.1).unwrap().finish().await, refused);
     }
 
     #[tokio::test]
-    async fn a_server_sees_an_orderly_end() {
-        let (listener, target) = port(Some(9));
-        assert_eq!(TcpConnect::at(&target).unwrap().answer().await, ProbeResult::Well);
+    async fn probe_closes_connection_with_fin() {
+        let (listener, target) = bind_loopback(Some(9));
+        assert_eq!(TcpConnect::start(&target).unwrap().finish().await, ProbeResult::Healthy);
         wait_for(&listener, PollFlags::POLLIN);
         assert_eq!(listener.accept().unwrap().0.read(&mut [0]).unwrap(), 0);
     }
 
     #[test]
-    fn a_server_that_takes_the_connection_and_resets_it_is_up() {
-        let (listener, target) = port(Some(9));
-        let knock = TcpConnect::at(&target).unwrap();
+    fn reset_after_accept_counts_as_healthy() {
+        let (listener, target) = bind_loopback(Some(9));
+        let connect = TcpConnect::start(&target).unwrap();
         listener.accept().unwrap().0.set_linger(Some(Duration::ZERO)).unwrap();
-        wait_for(&knock.socket, PollFlags::POLLHUP);
-        assert_eq!(TcpConnect::answers([&knock].into_iter()), [Some(ProbeResult::Well)]);
+        wait_for(&connect.socket, PollFlags::POLLHUP);
+        assert_eq!(TcpConnect::poll_all([&connect].into_iter()), [Some(ProbeResult::Healthy)]);
     }
 }

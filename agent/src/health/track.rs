@@ -1,4 +1,4 @@
-//! Follows what `track` of `agent.toml` names. The results are part of the ranking of directors.
+//! Monitors the items in the `track` section of `agent.toml`. The results affect the ranking of directors.
 
 mod process;
 pub mod results;
@@ -19,8 +19,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::command::{AllowedPrograms, found};
-use super::connect::{ProbeResult, reason};
+use super::command::{AllowedPrograms, exit_to_result};
+use super::connect::{ProbeResult, error_text};
 use super::probe::file;
 use super::tcp_self_connect;
 use super::track::results::Reading;
@@ -30,50 +30,50 @@ use crate::config::{Target, Tracker};
 use crate::reconcile::Links;
 use crate::scripts::{Runner, ScriptError};
 
-/// A file whose weighted number is this low is a fault, as in keepalived.
-const LOWEST: i32 = -254;
+/// Lower limit of a tracked file's weighted value. Reaching it is a fault, as in keepalived.
+const MIN_FILE_WEIGHT: i32 = -254;
 
-/// Runs until `shutdown` is cancelled.
+/// Monitors the tracked items of `config` until `shutdown` is cancelled.
 pub async fn run(
     config: Arc<Config>,
     tracked: watch::Sender<Tracked>,
     links: watch::Receiver<Links>,
     shutdown: CancellationToken,
 ) {
-    shutdown.run_until_cancelled(follow(watch::channel(config).1, tracked, links)).await;
+    shutdown.run_until_cancelled(monitor_items(watch::channel(config).1, tracked, links)).await;
 }
 
-/// Follows the items of each new configuration. Those that a reload leaves unchanged are not interrupted.
-pub(crate) async fn follow(
+/// Monitors the tracked items of each new configuration. A reload does not interrupt unchanged items.
+pub(crate) async fn monitor_items(
     mut configs: watch::Receiver<Arc<Config>>,
     tracked: watch::Sender<Tracked>,
     links: watch::Receiver<Links>,
 ) {
-    let mut followers = FuturesUnordered::new();
+    let mut monitors = FuturesUnordered::new();
     let mut running: BTreeMap<String, AbortHandle> = BTreeMap::new();
     let mut config = Arc::clone(&configs.borrow_and_update());
     loop {
         for (name, tracker) in &config.track.items {
             running.entry(name.clone()).or_insert_with(|| {
-                let follower = Follower {
-                    runner: Runner::below(&config.run_dir),
-                    allowed: AllowedPrograms::of("track", &config.track.programs),
+                let monitor = ItemMonitor {
+                    runner: Runner::in_run_dir(&config.run_dir),
+                    allowed: AllowedPrograms::from_section("track", &config.track.programs),
                     tracked: &tracked,
                     links: &links,
                     name: name.clone(),
                     tracker: tracker.clone(),
-                    runner_lost: None,
+                    runner_unreachable_since: None,
                     pids: Vec::new(),
-                    number: 0,
+                    weighted_value: 0,
                 };
-                let (future, handle) = abortable(follower.follow());
-                followers.push(future);
+                let (future, handle) = abortable(monitor.run());
+                monitors.push(future);
                 handle
             });
         }
         tokio::select! {
             Ok(()) = configs.changed() => {}
-            Some(_) = followers.next() => continue,
+            Some(_) = monitors.next() => continue,
             else => std::future::pending().await,
         }
         let previous = std::mem::replace(&mut config, Arc::clone(&configs.borrow_and_update()));
@@ -84,38 +84,40 @@ pub(crate) async fn follow(
                     && config.track.programs != previous.track.programs)
             {
                 running.remove(name).iter().for_each(AbortHandle::abort);
-                tracked.send_if_modified(|all| new.is_none() && all.0.remove(name).is_some());
+                tracked.send_if_modified(|readings| {
+                    new.is_none() && readings.0.remove(name).is_some()
+                });
             }
         }
     }
 }
 
-struct Follower<'a> {
+struct ItemMonitor<'a> {
     runner: Runner,
     allowed: AllowedPrograms,
     tracked: &'a watch::Sender<Tracked>,
     links: &'a watch::Receiver<Links>,
     name: String,
     tracker: Tracker,
-    /// Since when the script runner has been unreachable.
-    runner_lost: Option<Instant>,
-    /// The processes that matched last time.
+    runner_unreachable_since: Option<Instant>,
+    /// The processes that matched in the last check.
     pids: Vec<u32>,
-    /// A file's number times its weight.
-    number: i32,
+    /// A tracked file's value times its weight.
+    weighted_value: i32,
 }
 
-impl Follower<'_> {
-    async fn follow(mut self) {
+impl ItemMonitor<'_> {
+    async fn run(mut self) {
         let Tracker { interval, fall, rise, .. } = self.tracker;
         let settings =
             model::Check { retries: fall - 1, rise, ..model::Check::new(CheckKind::Command) };
         let unprobed = Unhealthy::Unprobed.to_string();
-        let starting = self.tracked.borrow().0.get(&self.name).is_some_and(Reading::is_pending);
+        let is_starting = self.tracked.borrow().0.get(&self.name).is_some_and(Reading::is_pending);
         let mut result = self.probe().await;
-        // After a reload, the last reading has stood until now, and the first result decides.
-        let known = if starting { Some(&unprobed) } else { result.as_ref().err() };
-        let mut check = Check::new(Arc::new(settings), known.map(String::as_str), raw_now());
+        // After a reload, the previous reading applied until now, and the first result takes effect immediately.
+        let initial_fault = if is_starting { Some(&unprobed) } else { result.as_ref().err() };
+        let mut check =
+            Check::new(Arc::new(settings), initial_fault.map(String::as_str), raw_now());
         loop {
             check.start();
             check.record(result, raw_now());
@@ -127,16 +129,21 @@ impl Follower<'_> {
         }
     }
 
-    /// A script runner that restarts gets one interval plus timeout before its absence is a failure.
+    /// Checks the item with a timeout. An unreachable script runner gets one interval plus the timeout to restart
+    /// before that counts as a failure.
     async fn probe(&mut self) -> Result<(), String> {
-        let Tracker { interval, timeout: limit, .. } = self.tracker;
+        let Tracker { interval, timeout: probe_timeout, .. } = self.tracker;
         loop {
-            let lost = self.runner_lost.take();
-            let result = timeout(limit, self.look()).await;
-            self.runner_lost = self.runner_lost.map(|now| lost.unwrap_or(now));
-            if self.runner_lost.is_none_or(|since| since.elapsed() >= interval + limit) {
+            let unreachable_since = self.runner_unreachable_since.take();
+            let result = timeout(probe_timeout, self.check_once()).await;
+            self.runner_unreachable_since =
+                self.runner_unreachable_since.map(|now| unreachable_since.unwrap_or(now));
+            if self
+                .runner_unreachable_since
+                .is_none_or(|since| since.elapsed() >= interval + probe_timeout)
+            {
                 return result.unwrap_or_else(|_| {
-                    Err(format!("`{}`: timed out after {limit:?}", self.name))
+                    Err(format!("`{}`: timed out after {probe_timeout:?}", self.name))
                 });
             }
             sleep(Duration::from_millis(50)).await;
@@ -144,7 +151,7 @@ impl Follower<'_> {
     }
 
     fn publish(&self, fault: Option<&str>) {
-        let (name, reading) = (&self.name, self.reading(fault));
+        let (name, reading) = (&self.name, self.to_reading(fault));
         if self.tracked.borrow().0.get(name) == Some(&reading) {
             return;
         }
@@ -156,10 +163,10 @@ impl Follower<'_> {
         } else {
             tracing::info!(name, "a tracked program is passing");
         }
-        self.tracked.send_modify(|all| drop(all.0.insert(name.clone(), reading)));
+        self.tracked.send_modify(|readings| drop(readings.0.insert(name.clone(), reading)));
     }
 
-    fn reading(&self, fault: Option<&str>) -> Reading {
+    fn to_reading(&self, fault: Option<&str>) -> Reading {
         let Tracker { target, weight, mandatory, .. } = &self.tracker;
         let noun = match target {
             Target::Command | Target::Script(_) => "program",
@@ -170,12 +177,12 @@ impl Follower<'_> {
         };
         match (fault, target) {
             (None, Target::File(path)) => {
-                let why = format!(
+                let message = format!(
                     "the tracked file {} lowers the priority by {}",
                     path.display(),
-                    -self.number
+                    -self.weighted_value
                 );
-                Reading::Adds(self.number, (self.number < 0).then_some(why))
+                Reading::Adds(self.weighted_value, (self.weighted_value < 0).then_some(message))
             }
             (None, _) => Reading::Adds((*weight).max(0), None),
             (Some(fault), _) if *mandatory => {
@@ -185,30 +192,30 @@ impl Follower<'_> {
                 Reading::Fails(format!("a tracked {noun} fails: {fault}"))
             }
             (Some(fault), _) => {
-                let why = format!("a tracked {noun} with weight {weight} fails: {fault}");
-                Reading::Adds((*weight).min(0), Some(why))
+                let message = format!("a tracked {noun} with weight {weight} fails: {fault}");
+                Reading::Adds((*weight).min(0), Some(message))
             }
         }
     }
 
-    async fn look(&mut self) -> Result<(), String> {
+    async fn check_once(&mut self) -> Result<(), String> {
         let name = &self.name;
-        // One that cannot be started vouches for nothing.
-        let passed = |found| match found {
-            ProbeResult::Well | ProbeResult::Weighs(_) => Ok(()),
-            ProbeResult::Failed(why) | ProbeResult::Unasked(why) => Err(why),
+        // A program that cannot start counts as failed.
+        let to_result = |result| match result {
+            ProbeResult::Healthy | ProbeResult::Weighted(_) => Ok(()),
+            ProbeResult::Failed(cause) | ProbeResult::NotRun(cause) => Err(cause),
         };
         match &self.tracker.target {
-            Target::Command => passed(self.allowed.run(name, &[], false).await),
+            Target::Command => to_result(self.allowed.run(name, &[], false).await),
             Target::Script(_) => {
-                let ended = self.runner.track(name).await;
-                self.runner_lost =
-                    matches!(ended, Err(ScriptError::Unreachable { .. })).then(Instant::now);
-                passed(found(name, ended.map_err(|error| error.to_string()), false))
+                let exit = self.runner.run_track_script(name).await;
+                self.runner_unreachable_since =
+                    matches!(exit, Err(ScriptError::Unreachable { .. })).then(Instant::now);
+                to_result(exit_to_result(name, exit.map_err(|error| error.to_string()), false))
             }
             Target::Process(wanted) => {
-                let (process, known) = (wanted.clone(), std::mem::take(&mut self.pids));
-                self.pids = spawn_blocking(move || process::running(&process, known))
+                let (process, known_pids) = (wanted.clone(), std::mem::take(&mut self.pids));
+                self.pids = spawn_blocking(move || process::find_matching(&process, known_pids))
                     .await
                     .unwrap_or_default();
                 let count = u32::try_from(self.pids.len()).unwrap_or(u32::MAX);
@@ -218,14 +225,16 @@ impl Follower<'_> {
             }
             Target::File(path) => {
                 let (value, weight) =
-                    (file::number(&path.as_path().into()).await?, self.tracker.weight);
-                let product =
-                    value.saturating_mul(weight.into()).clamp(LOWEST.into(), (-LOWEST).into());
-                self.number = i32::try_from(product).unwrap_or_default();
-                let fails = if weight == 0 { value != 0 } else { self.number == LOWEST };
+                    (file::read_number(&path.as_path().into()).await?, self.tracker.weight);
+                let product = value
+                    .saturating_mul(weight.into())
+                    .clamp(MIN_FILE_WEIGHT.into(), (-MIN_FILE_WEIGHT).into());
+                self.weighted_value = i32::try_from(product).unwrap_or_default();
+                let fails =
+                    if weight == 0 { value != 0 } else { self.weighted_value == MIN_FILE_WEIGHT };
                 if fails { Err(format!("{} contains {value}", path.display())) } else { Ok(()) }
             }
-            // The links are empty until they have been read.
+            // The link table is empty until it has first been read from the kernel.
             Target::Interface(interface) => match self
                 .links
                 .clone()
@@ -241,8 +250,8 @@ impl Follower<'_> {
             Target::Port(address) => {
                 let connected = TcpStream::connect(address).await;
                 connected
-                    .and_then(|stream| tcp_self_connect::refuse(&stream, *address))
-                    .map_err(|error| format!("connecting to {address}: {}", reason(&error)))
+                    .and_then(|stream| tcp_self_connect::reject_self_connect(&stream, *address))
+                    .map_err(|error| format!("connecting to {address}: {}", error_text(&error)))
             }
         }
     }

@@ -25,7 +25,7 @@ use crate::fleet::notify_results::NotifyResults;
 use crate::health::track::results::Tracked;
 use crate::reconcile::NodeReport;
 use crate::scripts::Runner;
-use crate::scripts::program::{Running, prepare};
+use crate::scripts::program::{KillOnDrop, build_command};
 use fifo::Fifo;
 use inputs::Inputs;
 
@@ -204,9 +204,9 @@ impl Caller {
                 let runs = scripts.iter().filter_map(|(name, script)| {
                     let state = words.strip_prefix(script.subject.as_slice())?.first()?.clone();
                     let (hooks, name, words) = (self.hooks.clone(), name.clone(), words.clone());
-                    let runner = Runner::below(&config.run_dir);
+                    let runner = Runner::in_run_dir(&config.run_dir);
                     script.on.contains(&state).then_some(async move {
-                        if let Some(result) = runner.notify(&name, &state, 0).await {
+                        if let Some(result) = runner.run_notify_script(&name, &state, 0).await {
                             record(&hooks, &format!("notify.script.{name}"), &words, result);
                         }
                     })
@@ -233,8 +233,8 @@ fn record(hooks: &Hooks, script: &str, words: &[String], result: Result<(), Stri
 }
 
 async fn execute(command: &[String], arguments: &[String], end: Instant) -> Result<(), String> {
-    let mut running =
-        Running::start(&mut prepare(command, arguments)).map_err(|error| error.to_string())?;
+    let mut running = KillOnDrop::start(&mut build_command(command, arguments))
+        .map_err(|error| error.to_string())?;
     let status = timeout_at(end, running.0.wait()).await.map_err(|_| "timed out and was killed")?;
     let status = status.map_err(|error| error.to_string())?;
     if status.success() { Ok(()) } else { Err(status.to_string()) }

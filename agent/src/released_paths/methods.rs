@@ -20,12 +20,14 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::{NodeError, NodeResponses};
 use crate::fleet::removal_detection::{MembershipState, NonMember};
+use crate::health::track::results::Tracked;
 use crate::lease::{LeaseCommand, LeaseInputs};
 use crate::node::identity::{Identity, IdentityError};
 use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::raft::node::Node;
 use crate::raft::storage::{LogMetadata, LogStore};
 use crate::raft::{Directive, RaftHandle, RaftStatus};
+use crate::scripts::Runner;
 
 #[doc(hidden)]
 impl Api {
@@ -155,6 +157,13 @@ impl MembershipState {
 }
 
 #[doc(hidden)]
+impl Tracked {
+    pub fn doubt(&self) -> Option<String> {
+        self.unready_reason()
+    }
+}
+
+#[doc(hidden)]
 impl LeaseInputs {
     pub fn order(&self, order: LeaseCommand) {
         self.send_command(order)
@@ -228,5 +237,12 @@ impl RaftStatus {
 impl LogMetadata {
     pub fn clone_singles(&self) -> Self {
         self.clone_without_lists()
+    }
+}
+
+#[doc(hidden)]
+impl Runner {
+    pub fn below(run_dir: &Path) -> Self {
+        Self::in_run_dir(run_dir)
     }
 }

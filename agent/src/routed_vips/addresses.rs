@@ -1,4 +1,4 @@
-//! Keeps the addresses of the three devices, and renews those that expire.
+//! Maintains the addresses on the three dummy devices (local, spare and ready), and renews those that expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,35 +17,37 @@ use crate::fleet::route_announcement_status::OwnRoute;
 use crate::fleet::watch_channel::send_if_changed;
 use crate::reconcile::RoutedRound;
 
-/// A ready address lasts five times as long.
-const RENEWAL: Duration = Duration::from_secs(1);
+/// Interval between address renewals. A ready address has five times this lifetime.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs as long as the reconciler.
-pub(super) async fn keep(shared: &Shared) {
-    let (mut rounds, mut probed) = (shared.task.rounds.clone(), shared.task.probed.clone());
-    let (mut exports, mut unordered) = (shared.exports.subscribe(), shared.unordered.subscribe());
+/// Maintains the addresses until the reconciler stops.
+pub(super) async fn maintain_addresses(shared: &Shared) {
+    let (mut rounds, mut probe_results) =
+        (shared.handles.rounds.clone(), shared.handles.probe_results.clone());
+    let (mut exports, mut order_checks) =
+        (shared.exports.subscribe(), shared.order_checks.subscribe());
     // Until the reconciler has read the kernel, the devices stay as the last run left them.
     if rounds.wait_for(Option::is_some).await.is_err() {
         return;
     }
-    let mut keeper = RouteController {
+    let mut controller = RouteController {
         shared,
         announcers: BTreeMap::new(),
         assigned: None,
-        refused: BTreeMap::new(),
-        due: Instant::now(),
+        assign_errors: BTreeMap::new(),
+        renew_at: Instant::now(),
     };
     loop {
-        // Whatever woke this loop, a round that has ended counts.
-        let (round, new) = {
+        // Pick up a finished round regardless of which event woke the loop.
+        let (round, is_new_round) = {
             let latest = rounds.borrow_and_update();
             (latest.clone(), latest.has_changed())
         };
         let Some(round) = round else { return };
-        if new {
+        if is_new_round {
             shared.freshness.send_modify(|freshness| freshness.reconciled(round.state.applied()));
         }
-        keeper.step(&round).await;
+        controller.step(&round).await;
         tokio::select! {
             changed = rounds.changed() => {
                 if changed.is_err() {
@@ -54,9 +56,9 @@ pub(super) async fn keep(shared: &Shared) {
                 rounds.mark_changed();
             }
             Ok(()) = exports.changed() => {}
-            Ok(()) = unordered.changed() => {}
-            Ok(()) = probed.changed() => {}
-            () = sleep_until(keeper.due), if !round.tables.is_empty() || keeper.assigned.is_none() => {}
+            Ok(()) = order_checks.changed() => {}
+            Ok(()) = probe_results.changed() => {}
+            () = sleep_until(controller.renew_at), if !round.tables.is_empty() || controller.assigned.is_none() => {}
         }
     }
 }
@@ -64,49 +66,52 @@ pub(super) async fn keep(shared: &Shared) {
 struct RouteController<'a> {
     shared: &'a Shared,
     announcers: BTreeMap<String, Announcer>,
-    /// What the devices were last given; `None`: unknown.
+    /// The addresses last assigned to the devices. `None` if unknown.
     assigned: Option<Assignment>,
-    /// By group: why the kernel did not take its addresses.
-    refused: BTreeMap<String, String>,
-    /// The next renewal.
-    due: Instant,
+    /// By group: the reason why the kernel rejected its addresses.
+    assign_errors: BTreeMap<String, String>,
+    renew_at: Instant,
 }
 
 impl RouteController<'_> {
     async fn step(&mut self, round: &RoutedRound) {
-        self.meet(round).await;
-        let rates = self.shared.task.routes.borrow().packet_rates.clone();
+        self.sync_announcers(round).await;
+        let rates = self.shared.handles.routes.borrow().packet_rates.clone();
         let idle = rates
             .into_iter()
             .filter_map(|(group, rate)| rate.ok()?.idle.then_some(group))
             .collect();
         let decisions = self.decide(round, &idle);
-        let of = |least| {
+        let announced_at_least = |minimum| {
             decisions
                 .values()
-                .filter(|it| it.announcement >= least)
+                .filter(|it| it.announcement >= minimum)
                 .flat_map(|it| it.addresses.clone())
                 .collect()
         };
         let local = round.tables.values().flat_map(|table| table.local.clone()).collect();
-        let wanted = [local, of(Announcement::Spare), of(Announcement::Ready)];
-        if self.assigned.as_ref() != Some(&wanted)
-            || (!decisions.is_empty() && Instant::now() >= self.due)
+        let desired = [
+            local,
+            announced_at_least(Announcement::Spare),
+            announced_at_least(Announcement::Ready),
+        ];
+        if self.assigned.as_ref() != Some(&desired)
+            || (!decisions.is_empty() && Instant::now() >= self.renew_at)
         {
-            self.due = Instant::now() + RENEWAL;
-            self.assign(round, wanted).await;
+            self.renew_at = Instant::now() + RENEWAL_INTERVAL;
+            self.assign_addresses(round, desired).await;
         }
-        self.show(decisions, &idle);
+        self.publish_routes(decisions, &idle);
     }
 
-    /// Keeps one announcer for each group.
-    async fn meet(&mut self, round: &RoutedRound) {
+    /// Creates and removes announcers, so that each group has one.
+    async fn sync_announcers(&mut self, round: &RoutedRound) {
         self.announcers.retain(|group, _| round.tables.contains_key(group));
         if self.announcers.len() == round.tables.len() {
             return;
         }
         if self.announcers.is_empty() {
-            // No leader was asked while there was no routed group.
+            // No heartbeats were sent while there was no routed group, so restart the staleness timers.
             self.shared.freshness.send_replace(Freshness::new(raw_now()));
         }
         let [.., ready] =
@@ -124,16 +129,17 @@ impl RouteController<'_> {
         round: &RoutedRound,
         idle: &BTreeSet<String>,
     ) -> BTreeMap<String, Decision> {
-        let (fleet, state, now) = (&self.shared.task.fleet, &round.state, raw_now());
-        let (own, freshness) = (&fleet.identity, *self.shared.freshness.borrow());
+        let (fleet, state, now) = (&self.shared.handles.fleet, &round.state, raw_now());
+        let (identity, freshness) = (&fleet.identity, *self.shared.freshness.borrow());
         let removed = fleet.membership.non_member().is_some()
-            || fleet.applied_state().member(own.id).is_none();
+            || fleet.applied_state().member(identity.id).is_none();
         let excluded = removed
             .then(|| "it is no longer a fleet member".to_owned())
-            .or_else(|| self.shared.task.tracked.borrow().exclusion());
-        let lost = freshness.has_lost_leader(now) || fleet.raft.fault().is_some();
-        let doubt = freshness.stale_reason(now).map(str::to_owned).or_else(|| self.local_doubt());
-        let pending = self.shared.task.tracked.borrow().doubt();
+            .or_else(|| self.shared.handles.tracked.borrow().ineligible_reason());
+        let is_log_unavailable = freshness.has_lost_leader(now) || fleet.raft.fault().is_some();
+        let demotion_reason =
+            freshness.stale_reason(now).map(str::to_owned).or_else(|| self.local_fault());
+        let pending = self.shared.handles.tracked.borrow().unready_reason();
         let pending = pending
             .as_deref()
             .or((!freshness.has_caught_up()).then_some("it is catching up with the leader"));
@@ -144,26 +150,32 @@ impl RouteController<'_> {
             else {
                 continue;
             };
-            let reach = self.shared.task.probed.borrow().groups.get(&vip.name).cloned();
+            let reach = self.shared.handles.probe_results.borrow().groups.get(&vip.name).cloned();
             let (cut_off, unprobed) = match &reach {
                 Some(Reach::Good) => (None, None),
-                Some(Reach::Pending(why)) => (None, Some(why.as_str())),
-                Some(Reach::CutOff(why)) => (Some(why.as_str()), None),
+                Some(Reach::Pending(detail)) => (None, Some(detail.as_str())),
+                Some(Reach::CutOff(detail)) => (Some(detail.as_str()), None),
                 None => (None, Some("its health checks have not started yet")),
             };
             let inputs = Inputs {
                 table,
-                included: state.member(own.id).is_some_and(|it| vip.routed.includes(it)),
+                included: state.member(identity.id).is_some_and(|it| vip.routed.includes(it)),
                 unserved: vip.routed.unserved,
                 warm_up: vip.routed.warm_up(state.document().fleet.ipvs.sync.is_some()),
-                doubt: doubt.as_deref(),
+                doubt: demotion_reason.as_deref(),
                 cut_off,
-                pool_failed: self.shared.task.probed.borrow().with_failed_pool.contains(&vip.name),
+                pool_failed: self
+                    .shared
+                    .handles
+                    .probe_results
+                    .borrow()
+                    .with_failed_pool
+                    .contains(&vip.name),
                 pending: pending.or(unprobed),
-                in_order: self.shared.unordered.borrow().get(&vip.name) == Some(&true),
-                drain: state.routes().drains.get(&own.name),
+                in_order: self.shared.order_checks.borrow().get(&vip.name) == Some(&true),
+                drain: state.routes().drains.get(&identity.name),
                 idle: idle.contains(&vip.name),
-                relieved: !lost && has_other_ready_director(state, vip, own.id),
+                relieved: !is_log_unavailable && has_other_ready_director(state, vip, identity.id),
             };
             let decision = match excluded.clone() {
                 Some(reason) => Decision { reason, ..Decision::default() },
@@ -171,35 +183,35 @@ impl RouteController<'_> {
             };
             decisions.insert(vip.name.clone(), decision);
         }
-        fleet.serving.set_detached(lost && !removed && !decisions.is_empty());
+        fleet.serving.set_detached(is_log_unavailable && !removed && !decisions.is_empty());
         let awaiting = decisions.iter().filter(|(_, it)| it.awaits_order);
         send_if_changed(
-            &self.shared.unordered,
+            &self.shared.order_checks,
             awaiting.map(|(group, _)| (group.clone(), false)).collect(),
         );
         decisions
     }
 
-    /// What would make a holder hand over.
-    fn local_doubt(&self) -> Option<String> {
-        let fitness = self.shared.task.fleet.local.fitness();
+    /// Returns a local fault that makes this director's route spare. The same faults make a holder hand over.
+    fn local_fault(&self) -> Option<String> {
+        let fitness = self.shared.handles.fleet.local.fitness();
 
-        let tracked = self.shared.task.tracked.borrow().fault();
+        let tracked = self.shared.handles.tracked.borrow().fault();
         tracked
             .or(fitness.score.lowered)
             .or(fitness.log.map(|fault| format!("its Raft log cannot be written: {fault}")))
     }
 
-    async fn assign(&mut self, round: &RoutedRound, wanted: Assignment) {
+    async fn assign_addresses(&mut self, round: &RoutedRound, desired: Assignment) {
         let outcome = async {
             let kernel = Addresses::open()?;
             match round.tables.is_empty() {
                 true => dummy_devices::remove(&kernel).await.map(|()| BTreeMap::new()),
                 false => {
-                    if *self.shared.frr_10.borrow() {
+                    if *self.shared.is_frr_10.borrow() {
                         dummy_devices::adapt_to_frr_10(&kernel).await?;
                     }
-                    dummy_devices::assign(&kernel, &wanted).await
+                    dummy_devices::assign(&kernel, &desired).await
                 }
             }
         };
@@ -207,21 +219,21 @@ impl RouteController<'_> {
         if let (Err(error), true) = (&outcome, round.tables.is_empty()) {
             tracing::warn!(error = chain(error), "cannot remove the devices of routed VIP groups");
         }
-        let refused = round.tables.iter().filter_map(|(group, table)| {
+        let errors = round.tables.iter().filter_map(|(group, table)| {
             let error = outcome
                 .as_ref()
-                .map_or_else(Some, |refused| table.local.iter().find_map(|it| refused.get(it)));
-            Some((group.clone(), explain(error?)))
+                .map_or_else(Some, |errors| table.local.iter().find_map(|it| errors.get(it)));
+            Some((group.clone(), describe_error(error?)))
         });
-        self.refused = refused.collect();
-        // Without groups there is no renewal that would try again.
-        self.assigned = (outcome.is_ok() || !round.tables.is_empty()).then_some(wanted);
+        self.assign_errors = errors.collect();
+        // Without groups no renewal would retry, so leave a failed assignment unknown.
+        self.assigned = (outcome.is_ok() || !round.tables.is_empty()).then_some(desired);
     }
 
-    fn show(&self, decisions: BTreeMap<String, Decision>, idle: &BTreeSet<String>) {
+    fn publish_routes(&self, decisions: BTreeMap<String, Decision>, idle: &BTreeSet<String>) {
         let exports = self.shared.exports.borrow().clone();
         let route = |(group, mut decision): (String, Decision)| {
-            if let Some(reason) = self.refused.get(&group) {
+            if let Some(reason) = self.assign_errors.get(&group) {
                 decision = Decision {
                     reason: reason.clone(),
                     addresses: BTreeSet::new(),
@@ -241,10 +253,10 @@ impl RouteController<'_> {
             (group, OwnRoute { report, addresses, rank, idle })
         };
         let groups: BTreeMap<String, OwnRoute> = decisions.into_iter().map(route).collect();
-        self.shared.task.routes.send_if_modified(|known| {
+        self.shared.handles.routes.send_if_modified(|published| {
             for (vip, OwnRoute { report, .. }) in &groups {
                 let state = report.route.effective();
-                if known.groups.get(vip).is_none_or(|it| it.report.route.effective() != state) {
+                if published.groups.get(vip).is_none_or(|it| it.report.route.effective() != state) {
                     tracing::info!(
                         vip,
                         reason = report.reason,
@@ -253,15 +265,15 @@ impl RouteController<'_> {
                     );
                 }
             }
-            known.groups != groups && {
-                known.groups = groups;
+            published.groups != groups && {
+                published.groups = groups;
                 true
             }
         });
     }
 }
 
-fn explain(error: &KernelError) -> String {
+fn describe_error(error: &KernelError) -> String {
     let hint = if error.errno() == Some(Errno::EOPNOTSUPP) { "; run `modprobe dummy`" } else { "" };
     format!("{}{hint}", chain(error))
 }

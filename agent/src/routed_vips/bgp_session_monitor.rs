@@ -1,4 +1,4 @@
-//! Reads the routing daemon's sessions and version. It never changes the daemon.
+//! Polls the routing daemon for its sessions and version. Never changes the daemon's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,28 +18,29 @@ use crate::config::RoutingDaemon;
 use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::fleet::watch_channel::send_if_changed;
 
-const INTERVAL: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks at each interval, and when other addresses are announced.
-pub(super) async fn follow(shared: &Shared) {
-    let Some(daemon) = &shared.task.daemon else { return };
+/// Polls the daemon at each interval, and whenever the announced addresses change.
+pub(super) async fn poll_sessions(shared: &Shared) {
+    let Some(daemon) = &shared.handles.daemon else { return };
     let mut monitors = BTreeMap::<String, [ExportMonitor; 2]>::new();
     loop {
-        shared.until_needed().await;
-        let groups = announced(&shared.task.routes.borrow());
+        shared.wait_for_routed_group().await;
+        let groups = announced_addresses(&shared.handles.routes.borrow());
         monitors.retain(|group, _| groups.contains_key(group));
         let batches = groups.iter().flat_map(|(group, addresses)| {
             let [ipv4, ipv6] = monitors.entry(group.clone()).or_default();
             &ipv4.batch(&addresses[0]) | &ipv6.batch(&addresses[1])
         });
-        let sessions = read(shared, daemon, &batches.collect()).await;
-        let by_family = shared.task.fleet.applied_state().allows(Feature::PathReports);
+        let sessions = query_daemon(shared, daemon, &batches.collect()).await;
+        let by_family = shared.handles.fleet.applied_state().allows(Feature::PathReports);
         let export = |(group, addresses): (&String, &[BTreeSet<IpAddr>; 2])| {
             let Ok(sessions) = &sessions else { return (group.clone(), Export::Unknown) };
             let families = monitors.entry(group.clone()).or_default().iter_mut().zip(addresses);
-            let exports = families.filter_map(|(monitor, own)| {
-                Some(monitor.check_exports(raw_now(), own, sessions)).filter(|_| !own.is_empty())
+            let exports = families.filter_map(|(monitor, family_addresses)| {
+                Some(monitor.check_exports(raw_now(), family_addresses, sessions))
+                    .filter(|_| !family_addresses.is_empty())
             });
             let export = exports.reduce(Export::of_both).unwrap_or_default();
             (
@@ -48,17 +49,17 @@ pub(super) async fn follow(shared: &Shared) {
             )
         };
         send_if_changed(&shared.exports, groups.iter().map(export).collect());
-        shared.task.routes.send_modify(|routes| routes.sessions = Some(sessions));
-        shared.pause(INTERVAL, &groups, announced).await;
+        shared.handles.routes.send_modify(|routes| routes.sessions = Some(sessions));
+        shared.wait_for_route_change(POLL_INTERVAL, &groups, announced_addresses).await;
         // The last group may be gone.
-        shared.task.routes.send_if_modified(|routes| {
+        shared.handles.routes.send_if_modified(|routes| {
             routes.groups.is_empty() && routes.sessions.take().is_some()
         });
     }
 }
 
-/// By group: the IPv4 and the IPv6 addresses.
-fn announced(routes: &OwnRoutes) -> BTreeMap<String, [BTreeSet<IpAddr>; 2]> {
+/// Returns each group's announced IPv4 and IPv6 addresses.
+fn announced_addresses(routes: &OwnRoutes) -> BTreeMap<String, [BTreeSet<IpAddr>; 2]> {
     routes
         .groups
         .iter()
@@ -68,7 +69,7 @@ fn announced(routes: &OwnRoutes) -> BTreeMap<String, [BTreeSet<IpAddr>; 2]> {
         .collect()
 }
 
-async fn read(
+async fn query_daemon(
     shared: &Shared,
     daemon: &RoutingDaemon,
     addresses: &BTreeSet<IpAddr>,
@@ -77,18 +78,20 @@ async fn read(
         RoutingDaemon::Bird(path) => ("BIRD", path, "bird"),
         RoutingDaemon::Frr(path) => ("FRR", path, "frrvty"),
     };
-    let ask = async {
+    let query = async {
         let mut socket = UnixStream::connect(path).await?;
         match daemon {
-            RoutingDaemon::Bird(_) => bird::sessions(socket, addresses).await,
+            RoutingDaemon::Bird(_) => bird::query_sessions(socket, addresses).await,
             RoutingDaemon::Frr(_) => {
-                send_if_changed(&shared.frr_10, frr::is_10_or_later(&mut socket).await?);
-                frr::sessions(&mut socket, addresses).await
+                send_if_changed(&shared.is_frr_10, frr::is_10_or_later(&mut socket).await?);
+                frr::query_sessions(&mut socket, addresses).await
             }
         }
     };
-    timeout(TIMEOUT, ask).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(
-        |error| {
+    timeout(QUERY_TIMEOUT, query)
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .map_err(|error| {
             let denied = error.kind() == io::ErrorKind::PermissionDenied;
             let hint = if denied {
                 format!("; add SupplementaryGroups={group} to lvs-agent.service")
@@ -96,6 +99,5 @@ async fn read(
                 String::new()
             };
             format!("cannot query {name} at {}: {error}{hint}", path.display())
-        },
-    )
+        })
 }

@@ -1,4 +1,5 @@
-//! BIRD's control socket. A reply is lines that begin with a four-digit code and `-`, or with a space; its last line has a code and a space.
+//! Client for BIRD's control socket. Each reply line starts with a four-digit code and `-`, or with a space. The last
+//! line starts with a code and a space.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,34 +10,34 @@ use lvsmesh_core::routed_vips::{Bfd, Session};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-/// Bytes of one reply: enough for thousands of sessions.
-const LIMIT: u64 = 8 << 20;
+/// Maximum size of one reply in bytes, enough for thousands of sessions.
+const MAX_REPLY_LEN: u64 = 8 << 20;
 
-/// The code of a protocol's first line.
-const PROTOCOL: &str = "1002";
-/// The code of a route.
-const ROUTE: &str = "1007";
+/// The reply code of a protocol's first line.
+const PROTOCOL_CODE: &str = "1002";
+const ROUTE_CODE: &str = "1007";
 
 /// Each line's code and text.
 type Reply = Vec<(String, String)>;
 
-pub(super) async fn sessions(
+pub(super) async fn query_sessions(
     socket: UnixStream,
     addresses: &BTreeSet<IpAddr>,
 ) -> io::Result<Vec<Session>> {
     let mut socket = BufReader::new(socket);
-    reply(&mut socket).await?;
-    ask(&mut socket, "restrict").await?;
-    let protocols = ask(&mut socket, "show protocols all").await?;
-    let mut sessions = parse(&protocols, &ask(&mut socket, "show bfd sessions").await?);
+    read_reply(&mut socket).await?;
+    run_command(&mut socket, "restrict").await?;
+    let protocols = run_command(&mut socket, "show protocols all").await?;
+    let mut sessions =
+        parse_sessions(&protocols, &run_command(&mut socket, "show bfd sessions").await?);
     for session in sessions.iter_mut().filter(|it| it.is_established()) {
         for address in addresses {
-            let routes = ask(
+            let routes = run_command(
                 &mut socket,
                 &format!("show route {} export '{}'", IpNet::from(*address), session.name),
             )
             .await?;
-            if routes.iter().any(|(code, _)| code == ROUTE) {
+            if routes.iter().any(|(code, _)| code == ROUTE_CODE) {
                 session.exports.insert(*address);
             }
         }
@@ -44,26 +45,26 @@ pub(super) async fn sessions(
     Ok(sessions)
 }
 
-async fn ask(socket: &mut BufReader<UnixStream>, command: &str) -> io::Result<Reply> {
+async fn run_command(socket: &mut BufReader<UnixStream>, command: &str) -> io::Result<Reply> {
     socket.write_all(format!("{command}\n").as_bytes()).await?;
-    reply(socket).await
+    read_reply(socket).await
 }
 
-async fn reply(socket: &mut BufReader<UnixStream>) -> io::Result<Reply> {
-    let (mut socket, mut reply) = (socket.take(LIMIT), Reply::new());
+async fn read_reply(socket: &mut BufReader<UnixStream>) -> io::Result<Reply> {
+    let (mut socket, mut reply) = (socket.take(MAX_REPLY_LEN), Reply::new());
     loop {
         let mut line = Vec::new();
         if socket.read_until(b'\n', &mut line).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if push(&mut reply, &String::from_utf8_lossy(&line)) {
+        if push_line(&mut reply, &String::from_utf8_lossy(&line)) {
             return Ok(reply);
         }
     }
 }
 
-/// Adds a line, and returns whether it is the last.
-fn push(reply: &mut Reply, line: &str) -> bool {
+/// Appends a line to `reply`, and returns whether it is the last line.
+fn push_line(reply: &mut Reply, line: &str) -> bool {
     let coded =
         line.split_at_checked(4).filter(|(code, _)| code.bytes().all(|it| it.is_ascii_digit()));
     let (code, text) = match coded {
@@ -74,8 +75,8 @@ fn push(reply: &mut Reply, line: &str) -> bool {
     coded.is_some_and(|(_, rest)| !rest.starts_with('-'))
 }
 
-/// The BGP sessions with a neighbor. A protocol that only accepts dynamic neighbors has none.
-fn parse(protocols: &Reply, bfd: &Reply) -> Vec<Session> {
+/// Parses the BGP sessions that have a neighbor. A protocol that only accepts dynamic neighbors has none.
+fn parse_sessions(protocols: &Reply, bfd: &Reply) -> Vec<Session> {
     let bfd = |neighbor: &str| {
         let rows = bfd.iter().map(|(_, text)| text.split_whitespace().collect::<Vec<_>>());
         let states = rows.filter(|row| row.first() == Some(&neighbor));
@@ -86,7 +87,7 @@ fn parse(protocols: &Reply, bfd: &Reply) -> Vec<Session> {
     };
     let (mut sessions, mut name, mut state) = (Vec::new(), "", "");
     for (code, text) in protocols {
-        if code == PROTOCOL {
+        if code == PROTOCOL_CODE {
             name = text.split_whitespace().next().unwrap_or_default();
         } else if let Some(value) = text.strip_prefix("BGP state:") {
             state = value.trim();
@@ -110,15 +111,15 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> (Reply, bool) {
+    fn parse_reply(text: &str) -> (Reply, bool) {
         let mut reply = Reply::new();
-        let ended = text.lines().any(|line| push(&mut reply, line));
+        let ended = text.lines().any(|line| push_line(&mut reply, line));
         (reply, ended)
     }
 
     #[test]
-    fn sessions_have_their_state_and_bfd() {
-        let (protocols, ended) = read(
+    fn sessions_are_parsed_with_bgp_and_bfd_state() {
+        let (protocols, ended) = parse_reply(
             "2002-Name       Proto      Table      State  Since         Info\n\
              1002-ready      Direct     ---        up     10:00:00.000  \n\
              1006-  Channel ipv4\n \n\
@@ -131,21 +132,21 @@ mod tests {
              0000 \n",
         );
         assert!(ended);
-        let (bfd, _) = read(
+        let (bfd, _) = parse_reply(
             "1020-bfd1:\n IP address  Interface  State\n fe80::1  eth0  Up  10:00:01.000  0.300  0.900\n0000 \n",
         );
-        let found: Vec<_> = parse(&protocols, &bfd)
+        let summaries: Vec<_> = parse_sessions(&protocols, &bfd)
             .into_iter()
             .map(|it| format!("{} {} {}", it.name, it.state, it.bfd.name()))
             .collect();
-        assert_eq!(found, ["left Established up", "right Active off"]);
+        assert_eq!(summaries, ["left Established up", "right Active off"]);
     }
 
     proptest! {
         #[test]
-        fn no_reply_panics(lines in proptest::collection::vec("([0-9]{0,5}[- é]?)(BGP state:|Neighbor address:)?.{0,12}", 0..8)) {
-            let (reply, _) = read(&lines.join("\n"));
-            prop_assert!(parse(&reply, &reply).len() <= lines.len());
+        fn arbitrary_reply_does_not_panic(lines in proptest::collection::vec("([0-9]{0,5}[- é]?)(BGP state:|Neighbor address:)?.{0,12}", 0..8)) {
+            let (reply, _) = parse_reply(&lines.join("\n"));
+            prop_assert!(parse_sessions(&reply, &reply).len() <= lines.len());
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A director's heartbeat to the leader. It carries the routes for the log, and its answer shows that there is a quorum and how far the log is.
+//! A director's heartbeat to the leader. The request carries the director's routes. The response proves that there is a
+//! quorum and has the leader's applied index.
 
 use std::time::Duration;
 
@@ -14,36 +15,41 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::route_announcement_status::OwnRoutes;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// For the answer, which may wait for a commit.
-const TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for the response, which may wait for a commit.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Reports at each interval and after each change.
-pub(super) async fn send(shared: &Shared) {
-    let fleet = &shared.task.fleet;
+/// Sends a heartbeat at each interval and after each route change.
+pub(super) async fn send_heartbeats(shared: &Shared) {
+    let fleet = &shared.handles.fleet;
     let reports =
         |routes: &OwnRoutes| routes.groups.values().map(|it| it.report.clone()).collect::<Vec<_>>();
     loop {
-        shared.until_needed().await;
-        let sent = reports(&shared.task.routes.borrow());
+        shared.wait_for_routed_group().await;
+        let sent = reports(&shared.handles.routes.borrow());
         let request = RouteReports {
             node: fleet.identity.id.0,
             reports: sent.iter().map(Into::into).collect(),
         };
-        if let Ok(Some(answer)) = timeout(TIMEOUT, call(fleet, request)).await {
-            shared
-                .freshness
-                .send_modify(|freshness| freshness.record_leader_index(raw_now(), answer.applied));
+        if let Ok(Some(response)) =
+            timeout(RESPONSE_TIMEOUT, report_to_leader(fleet, request)).await
+        {
+            shared.freshness.send_modify(|freshness| {
+                freshness.record_leader_index(raw_now(), response.applied)
+            });
         }
-        shared.pause(INTERVAL, &sent, reports).await;
+        shared.wait_for_route_change(HEARTBEAT_INTERVAL, &sent, reports).await;
     }
 }
 
-async fn call(fleet: &FleetHandle, request: RouteReports) -> Option<ReportRoutesResponse> {
+async fn report_to_leader(
+    fleet: &FleetHandle,
+    request: RouteReports,
+) -> Option<ReportRoutesResponse> {
     let leader = fleet.raft.status.borrow().leader?;
     if leader == fleet.identity.id {
-        return accept(fleet, request).await.ok();
+        return handle_heartbeat(fleet, request).await.ok();
     }
     let address = fleet.applied_state().member(leader)?.grpc;
     fleet
@@ -55,8 +61,8 @@ async fn call(fleet: &FleetHandle, request: RouteReports) -> Option<ReportRoutes
         .map(tonic::Response::into_inner)
 }
 
-/// On the leader: commits what is new.
-pub(crate) async fn accept(
+/// Handles a heartbeat on the leader, and commits the routes that changed.
+pub(crate) async fn handle_heartbeat(
     fleet: &FleetHandle,
     request: RouteReports,
 ) -> Result<ReportRoutesResponse, CallError> {

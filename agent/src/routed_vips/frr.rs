@@ -1,4 +1,4 @@
-//! The vty socket of FRR's bgpd. A command ends with a NUL; its reply ends with three NULs and a status byte.
+//! Client for the vty socket of FRR's bgpd. A command ends with a NUL, and its reply with three NULs and a status byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,8 +11,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-/// Bytes of one reply: enough for a thousand sessions.
-const LIMIT: u64 = 8 << 20;
+/// Maximum size of one reply in bytes, enough for a thousand sessions.
+const MAX_REPLY_LEN: u64 = 8 << 20;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -26,7 +26,7 @@ struct BfdInfo {
     status: String,
 }
 
-/// Versions differ in whether the prefix or its best path lists the neighbors.
+/// A prefix in FRR's JSON output. Depending on the FRR version, either the prefix or its best path lists the neighbors.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Prefix {
@@ -34,12 +34,13 @@ struct Prefix {
     paths: Vec<Self>,
 }
 
-pub(super) async fn sessions(
+pub(super) async fn query_sessions(
     socket: &mut UnixStream,
     addresses: &BTreeSet<IpAddr>,
 ) -> io::Result<Vec<Session>> {
     let mut socket = BufReader::new(socket);
-    let neighbors: BTreeMap<String, Neighbor> = ask(&mut socket, "show bgp neighbors json").await?;
+    let neighbors: BTreeMap<String, Neighbor> =
+        query_json(&mut socket, "show bgp neighbors json").await?;
     let session = |(name, Neighbor { bgp_state, peer_bfd_info }): (String, Neighbor)| {
         let bfd = peer_bfd_info
             .map_or(Bfd::Off, |it| if it.status == "Up" { Bfd::Up } else { Bfd::Down });
@@ -54,13 +55,17 @@ pub(super) async fn sessions(
     let mut sessions: Vec<Session> = neighbors.into_iter().map(session).collect();
     for address in addresses {
         let family = if address.is_ipv6() { "ipv6" } else { "ipv4" };
-        let prefix: Prefix =
-            ask(&mut socket, &format!("show bgp {family} unicast {} json", IpNet::from(*address)))
-                .await?;
-        let reaches = |name: &String| {
+        let prefix: Prefix = query_json(
+            &mut socket,
+            &format!("show bgp {family} unicast {} json", IpNet::from(*address)),
+        )
+        .await?;
+        let is_advertised_to = |name: &String| {
             prefix.paths.iter().chain([&prefix]).any(|it| it.advertised_to.contains_key(name))
         };
-        for session in sessions.iter_mut().filter(|it| it.is_established() && reaches(&it.name)) {
+        for session in
+            sessions.iter_mut().filter(|it| it.is_established() && is_advertised_to(&it.name))
+        {
             session.exports.insert(*address);
         }
     }
@@ -69,15 +74,18 @@ pub(super) async fn sessions(
 
 /// Whether `show version` begins with `FRRouting 10.` or later.
 pub(super) async fn is_10_or_later(socket: &mut UnixStream) -> io::Result<bool> {
-    let reply = run(&mut BufReader::new(socket), "show version").await?;
+    let reply = run_command(&mut BufReader::new(socket), "show version").await?;
     Ok(String::from_utf8_lossy(&reply).split([' ', '.']).nth(1).and_then(|it| it.parse().ok())
         >= Some(10_u32))
 }
 
-async fn run(socket: &mut BufReader<&mut UnixStream>, command: &str) -> io::Result<Vec<u8>> {
+async fn run_command(
+    socket: &mut BufReader<&mut UnixStream>,
+    command: &str,
+) -> io::Result<Vec<u8>> {
     socket.write_all(format!("{command}\0").as_bytes()).await?;
     let mut text = Vec::new();
-    socket.take(LIMIT).read_until(0, &mut text).await?;
+    socket.take(MAX_REPLY_LEN).read_until(0, &mut text).await?;
     if text.pop() != Some(0) {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -85,11 +93,11 @@ async fn run(socket: &mut BufReader<&mut UnixStream>, command: &str) -> io::Resu
     Ok(text)
 }
 
-async fn ask<T: DeserializeOwned>(
+async fn query_json<T: DeserializeOwned>(
     socket: &mut BufReader<&mut UnixStream>,
     command: &str,
 ) -> io::Result<T> {
-    serde_json::from_slice(&run(socket, command).await?).map_err(|error| {
+    serde_json::from_slice(&run_command(socket, command).await?).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
             format!("unexpected reply to `{command}`: {error}"),

@@ -11,72 +11,78 @@ use tokio::time::{Instant, sleep};
 use super::task_context::Shared;
 use crate::controllers::hash_scheduler_sync::{self, Comparison};
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Between two comparisons while no table changes.
-const ROUTINE: Duration = Duration::from_secs(10);
+/// Interval between comparisons while no IPVS table changes.
+const PERIODIC_COMPARE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Compares before a group becomes ready, after its table has changed, and routinely.
-pub(super) async fn follow(shared: &Shared) {
-    let (mut compared, mut due) = (Instant::now(), BTreeSet::new());
-    let mut digests = shared.task.hash_order.report.borrow().hashed.clone();
+/// Compares a group's order before the group becomes ready, after its table changes, and periodically.
+pub(super) async fn sync_order(shared: &Shared) {
+    let (mut compared_at, mut changed_groups) = (Instant::now(), BTreeSet::new());
+    let mut digests = shared.handles.hash_order.report.borrow().hashed.clone();
     loop {
-        shared.until_needed().await;
-        sleep(LOOK).await;
-        let (state, awaiting) = (shared.task.fleet.applied_state(), shared.awaiting_order());
-        let routine = compared.elapsed() >= ROUTINE;
-        if routine {
-            compared = Instant::now();
+        shared.wait_for_routed_group().await;
+        sleep(POLL_INTERVAL).await;
+        let (state, awaiting) = (shared.handles.fleet.applied_state(), shared.awaiting_order());
+        let is_periodic = compared_at.elapsed() >= PERIODIC_COMPARE_INTERVAL;
+        if is_periodic {
+            compared_at = Instant::now();
         }
         for vip in state.document().routed() {
-            let awaits = awaiting.contains(&vip.name);
-            let equal =
-                (awaits || routine || due.contains(&vip.name)) && align(shared, &state, vip).await;
-            if equal && awaits {
-                shared.unordered.send_modify(|all| {
-                    all.get_mut(&vip.name).into_iter().for_each(|done| *done = true);
+            let awaits_order = awaiting.contains(&vip.name);
+            let in_order = (awaits_order || is_periodic || changed_groups.contains(&vip.name))
+                && align_order(shared, &state, vip).await;
+            if in_order && awaits_order {
+                shared.order_checks.send_modify(|order_checks| {
+                    order_checks.get_mut(&vip.name).into_iter().for_each(|done| *done = true);
                 });
             }
         }
-        // At the next look, when the other directors have made the same change.
-        let before =
-            std::mem::replace(&mut digests, shared.task.hash_order.report.borrow().hashed.clone());
-        let rounds = shared.task.rounds.borrow();
+        // Compare changed groups at the next poll, when the other directors have made the same change.
+        let previous_digests = std::mem::replace(
+            &mut digests,
+            shared.handles.hash_order.report.borrow().hashed.clone(),
+        );
+        let rounds = shared.handles.rounds.borrow();
         let tables = rounds.iter().flat_map(|round| &round.tables);
-        due = tables
-            .filter(|(_, it)| it.services.iter().any(|key| before.get(key) != digests.get(key)))
+        changed_groups = tables
+            .filter(|(_, it)| {
+                it.services.iter().any(|key| previous_digests.get(key) != digests.get(key))
+            })
             .map(|(group, _)| group.clone())
             .collect();
     }
 }
 
-/// Copies the order of the director with the highest rank. Returns whether the group is known to be in that order already.
-async fn align(shared: &Shared, state: &State, vip: &Vip) -> bool {
+/// Copies the order of the director with the highest rank. Returns whether the group was already known to be in that
+/// order.
+async fn align_order(shared: &Shared, state: &State, vip: &Vip) -> bool {
     let mut survey = OrderSurvey::default();
     for director in by_seniority(state, vip) {
-        survey.record(compare(shared, director, &vip.name).await.map(|it| (it.rank, it)));
+        survey.record(compare_with(shared, director, &vip.name).await.map(|it| (it.rank, it)));
         if survey.found_ready() {
             break;
         }
     }
-    let (conclusive, own) =
-        (survey.is_conclusive(), shared.task.routes.borrow().order_rank(&vip.name));
-    let Some(best) = survey.choose(own) else { return false };
+    let (conclusive, own_rank) =
+        (survey.is_conclusive(), shared.handles.routes.borrow().order_rank(&vip.name));
+    let Some(best) = survey.choose(own_rank) else { return false };
     let in_order = conclusive && best.reinsertions.is_empty();
-    best.adopt_order(&shared.task.put_back).await;
+    best.adopt_order(&shared.handles.put_back).await;
     in_order
 }
 
-/// `None` if the director does not answer.
-async fn compare(shared: &Shared, director: &Member, vip: &str) -> Option<Comparison> {
-    let task = &shared.task;
-    if director.id == task.fleet.identity.id {
+/// Compares this director's order with `director`'s. Returns `None` if that director does not respond.
+async fn compare_with(shared: &Shared, director: &Member, vip: &str) -> Option<Comparison> {
+    let handles = &shared.handles;
+    if director.id == handles.fleet.identity.id {
         return Some(Comparison {
-            rank: task.routes.borrow().order_rank(vip),
+            rank: handles.routes.borrow().order_rank(vip),
             reinsertions: Vec::new(),
         });
     }
-    let outcome = hash_scheduler_sync::compare_order(&task.hash_order, director, Some(vip)).await;
+    let outcome =
+        hash_scheduler_sync::compare_order(&handles.hash_order, director, Some(vip)).await;
     outcome.unwrap_or_else(|fault| {
         tracing::debug!(
             vip,

@@ -11,22 +11,22 @@ use tokio::time::sleep;
 
 use super::task_context::Shared;
 
-pub(super) async fn measure(shared: &Shared) {
+pub(super) async fn measure_rates(shared: &Shared) {
     let mut meters: BTreeMap<String, PacketMeter> = BTreeMap::new();
     loop {
-        shared.until_needed().await;
+        shared.wait_for_routed_group().await;
         let counters = read_counters().await;
-        let round = shared.task.rounds.borrow().clone();
+        let round = shared.handles.rounds.borrow().clone();
         // The meter of a group that is gone or cannot be sampled is dropped.
         let mut previous = std::mem::take(&mut meters);
-        shared.task.routes.send_modify(|routes| {
+        shared.handles.routes.send_modify(|routes| {
             routes.packet_rates.clear();
             for (group, table) in round.iter().flat_map(|round| &round.tables) {
                 let ready = routes
                     .groups
                     .get(group)
                     .is_none_or(|it| it.report.route.announcement == Announcement::Ready);
-                let rate = of_group(&counters, table).map(|counters| {
+                let rate = group_counters(&counters, table).map(|counters| {
                     let meter = previous.remove(group).unwrap_or_default();
                     meters.entry(group.clone()).or_insert(meter).sample(counters, ready)
                 });
@@ -37,19 +37,21 @@ pub(super) async fn measure(shared: &Shared) {
     }
 }
 
-fn of_group(
-    all: &Result<PacketCounters, String>,
+fn group_counters(
+    all_counters: &Result<PacketCounters, String>,
     table: &GroupTable,
 ) -> Result<PacketCounters, String> {
-    match all {
-        Ok(all) => {
-            Ok(table.services.iter().filter_map(|key| Some((*key, *all.get(key)?))).collect())
-        }
+    match all_counters {
+        Ok(all_counters) => Ok(table
+            .services
+            .iter()
+            .filter_map(|key| Some((*key, *all_counters.get(key)?)))
+            .collect()),
         // There is nothing to count, as on a kernel without IPVS.
         Err(_) if table.services.is_empty() || table.forwarded.is_empty() => {
             Ok(PacketCounters::new())
         }
-        Err(why) => Err(why.clone()),
+        Err(reason) => Err(reason.clone()),
     }
 }
 
@@ -61,5 +63,5 @@ async fn read_counters() -> Result<PacketCounters, String> {
     }
     let services = async { Ipvs::open().await?.services_with_statistics().await };
     let services = services.await.map_err(|error| chain(&error))?;
-    Ok(services.into_iter().map(|(key, (_, counted))| (key, counted.packets_in)).collect())
+    Ok(services.into_iter().map(|(key, (_, statistics))| (key, statistics.packets_in)).collect())
 }

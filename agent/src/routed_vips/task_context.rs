@@ -1,4 +1,5 @@
-//! What the loops of this module work with. They run side by side, so that no slow peer or daemon delays a renewal.
+//! State shared by the loops for routed VIP groups. The loops run concurrently, so that a slow peer or daemon cannot
+//! delay an address renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,51 +17,51 @@ use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::health::track::results::Tracked;
 use crate::reconcile::{ReorderRequest, RoutedRound};
 
-/// The task's handles.
+/// The channels and handles that connect the routed VIP task to the rest of the agent.
 #[derive(Debug)]
 pub(crate) struct RoutedVips {
     pub(crate) fleet: FleetHandle,
     pub(crate) rounds: watch::Receiver<Option<RoutedRound>>,
     pub(crate) tracked: watch::Sender<Tracked>,
-    pub(crate) probed: watch::Receiver<RoutedResults>,
+    pub(crate) probe_results: watch::Receiver<RoutedResults>,
     pub(crate) daemon: Option<RoutingDaemon>,
     pub(crate) hash_order: HashOrder,
     pub(crate) put_back: mpsc::Sender<ReorderRequest>,
-    /// For status, metrics and the doctor.
+    /// This director's routes, published for status, metrics and the doctor.
     pub(crate) routes: watch::Sender<OwnRoutes>,
 }
 
 pub(super) struct Shared {
-    pub(super) task: RoutedVips,
-    /// The routing daemon is FRR 10 or later.
-    pub(super) frr_10: watch::Sender<bool>,
+    pub(super) handles: RoutedVips,
+    /// Whether the routing daemon is FRR 10 or later.
+    pub(super) is_frr_10: watch::Sender<bool>,
     pub(super) freshness: watch::Sender<Freshness>,
-    /// By group.
+    /// The export status of each group.
     pub(super) exports: watch::Sender<BTreeMap<String, Export>>,
-    /// Groups that are ready but for the comparison of their order, each with whether that is done now.
-    pub(super) unordered: watch::Sender<BTreeMap<String, bool>>,
+    /// Groups that need only the comparison of their real server order to become ready. The value is true once it has
+    /// succeeded.
+    pub(super) order_checks: watch::Sender<BTreeMap<String, bool>>,
 }
 
 impl Shared {
-    /// Returns once there is a routed group.
-    pub(super) async fn until_needed(&self) {
+    pub(super) async fn wait_for_routed_group(&self) {
         // The sender lives as long as `self`.
-        drop(self.task.routes.subscribe().wait_for(|routes| !routes.groups.is_empty()).await);
+        drop(self.handles.routes.subscribe().wait_for(|routes| !routes.groups.is_empty()).await);
     }
 
-    /// Waits for `pause`, or until `part` of the routes is no longer `known`.
-    pub(super) async fn pause<T: PartialEq>(
+    /// Waits until `project` of the routes differs from `current`, for at most `max_wait`.
+    pub(super) async fn wait_for_route_change<T: PartialEq>(
         &self,
-        pause: Duration,
-        known: &T,
-        part: impl Fn(&OwnRoutes) -> T,
+        max_wait: Duration,
+        current: &T,
+        project: impl Fn(&OwnRoutes) -> T,
     ) {
-        let mut routes = self.task.routes.subscribe();
-        drop(timeout(pause, routes.wait_for(|routes| part(routes) != *known)).await);
+        let mut routes = self.handles.routes.subscribe();
+        drop(timeout(max_wait, routes.wait_for(|routes| project(routes) != *current)).await);
     }
 
     pub(super) fn awaiting_order(&self) -> BTreeSet<String> {
-        self.unordered
+        self.order_checks
             .borrow()
             .iter()
             .filter(|(_, done)| !**done)

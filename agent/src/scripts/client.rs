@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::program::Ended;
 use super::protocol::{self, Request, Response};
 
-/// How long a runner may take to restart.
-const RESTART: Duration = Duration::from_secs(3);
+/// Maximum time to wait for a script runner that is restarting.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a script did not run.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +19,7 @@ pub enum ScriptError {
     /// `lvs-scripts.service` is not running.
     #[error("cannot reach the script runner at {}: {error}; see `systemctl status lvs-scripts`", socket.display())]
     Unreachable { socket: PathBuf, error: io::Error },
-    /// The runner's own message.
+    /// The runner rejected the request. Holds its error message.
     #[error("{0}")]
     Refused(String),
     /// The runner reported neither a result nor an error.
@@ -29,33 +29,35 @@ pub enum ScriptError {
     NotStarted,
 }
 
-/// The way to this machine's script runner.
+/// A client for this machine's script runner. Holds the path of the runner's socket.
 #[derive(Clone, Debug)]
 pub struct Runner(PathBuf);
 
 impl Runner {
     #[must_use]
-    pub fn below(run_dir: &Path) -> Self {
-        Self(protocol::socket(run_dir))
+    pub fn in_run_dir(run_dir: &Path) -> Self {
+        Self(protocol::socket_path(run_dir))
     }
 
-    /// Has a script run. If the future is dropped, the script is killed, except a notify script without `ensure`.
+    /// Runs a script through the runner. Dropping the future kills the script, unless it is a notify script without
+    /// `ensure`.
     ///
     /// # Errors
     ///
-    /// Why the script was not started.
+    /// Fails if the runner is unreachable or does not start the script.
     pub async fn run(&self, request: &Request) -> Result<Ended, ScriptError> {
-        // A check must learn of a missing runner before its own timeout, which would count against the real server.
-        let patience =
-            if matches!(request, Request::Check { .. }) { Duration::ZERO } else { RESTART };
-        self.ask(request, patience).await?.ok_or(ScriptError::NotStarted)
+        // A check must detect a missing runner before its own timeout, which would count as a failure of the real
+        // server.
+        let connect_timeout =
+            if matches!(request, Request::Check { .. }) { Duration::ZERO } else { RESTART_TIMEOUT };
+        self.send_request(request, connect_timeout).await?.ok_or(ScriptError::NotStarted)
     }
 
     /// Runs a notify script. An exit status other than 0 is an error.
     ///
     /// Returns `None` if the result is unknown: the runner stopped after it had read the request, as it does in an
     /// upgrade. The script keeps running then.
-    pub(crate) async fn notify(
+    pub(crate) async fn run_notify_script(
         &self,
         name: &str,
         state: &str,
@@ -80,41 +82,46 @@ impl Runner {
     }
 
     /// Runs a tracked script, without waiting for a runner that is restarting.
-    pub(crate) async fn track(&self, name: &str) -> Result<Ended, ScriptError> {
-        self.ask(&Request::Track { name: name.to_owned() }, Duration::ZERO)
+    pub(crate) async fn run_track_script(&self, name: &str) -> Result<Ended, ScriptError> {
+        self.send_request(&Request::Track { name: name.to_owned() }, Duration::ZERO)
             .await?
             .ok_or(ScriptError::NotStarted)
     }
 
     /// Sends [`Request::Reload`].
     pub(crate) async fn reload(&self) -> Result<(), String> {
-        let response = timeout(RESTART * 2, self.ask(&Request::Reload, RESTART)).await;
+        let response =
+            timeout(RESTART_TIMEOUT * 2, self.send_request(&Request::Reload, RESTART_TIMEOUT))
+                .await;
         response
             .map_err(|_| "the script runner does not respond")?
             .map(drop)
             .map_err(|error| error.to_string())
     }
 
-    /// Sends [`Request::Started`]. A runner that starts later reads the file anyway.
+    /// Sends [`Request::Started`]. Errors are ignored, because a runner that starts later reads `agent.toml` anyway.
     pub(crate) async fn agent_started(&self) {
-        drop(timeout(RESTART, self.ask(&Request::Started, Duration::ZERO)).await);
+        drop(timeout(RESTART_TIMEOUT, self.send_request(&Request::Started, Duration::ZERO)).await);
     }
 
-    /// Why some script could not be started.
+    /// Verifies all scripts, and returns an error message if the runner is unreachable or would refuse one.
     pub async fn fault(&self) -> Option<String> {
-        self.ask(&Request::Verify, RESTART).await.err().map(|error| error.to_string())
+        self.send_request(&Request::Verify, RESTART_TIMEOUT)
+            .await
+            .err()
+            .map(|error| error.to_string())
     }
 
-    async fn ask(
+    async fn send_request(
         &self,
         request: &Request,
-        patience: Duration,
+        connect_timeout: Duration,
     ) -> Result<Option<Ended>, ScriptError> {
-        let until = Instant::now() + patience;
+        let deadline = Instant::now() + connect_timeout;
         let exchange = async {
             let mut stream = loop {
                 match UnixStream::connect(&self.0).await {
-                    Err(_) if Instant::now() < until => sleep(Duration::from_millis(50)).await,
+                    Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(50)).await,
                     connected => break connected?,
                 }
             };

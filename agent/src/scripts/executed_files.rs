@@ -1,4 +1,5 @@
-//! Finds the files that a command executes, as far as its words show: behind wrappers, interpreters and `sh -c`.
+//! Finds the files that a command executes, as far as its arguments show, including behind wrappers, interpreters and
+//! `sh -c`.
 //! Other arguments are data, such as a PID file, which other users may legitimately write.
 
 use std::fs::File;
@@ -10,7 +11,7 @@ use super::permissions::locate;
 
 const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "ksh", "zsh", ".", "source"];
 
-/// Each with the options after which no argument is a script file.
+/// Each interpreter, with the short options after which no argument is a script file.
 const INTERPRETERS: [(&str, &str); 8] = [
     ("python", "cm"),
     ("perl", "eE"),
@@ -28,26 +29,25 @@ const WRAPPERS: [&str; 13] = [
     "time", "exec", "command",
 ];
 
-/// Shell words that a command follows.
+/// Shell keywords that precede a command.
 const KEYWORDS: [&str; 9] = ["if", "then", "elif", "else", "while", "until", "do", "!", "{"];
 
-/// Ends the search in a script that names itself as its interpreter.
+/// Recursion limit, which ends the search for a script that names itself as its interpreter.
 const MAX_DEPTH: usize = 8;
 
-/// The existing files that `words` would execute.
-pub(super) fn of(words: &[String]) -> Vec<PathBuf> {
+/// Returns the existing files that the command `argv` would execute.
+pub(super) fn find(argv: &[String]) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    collect(words, MAX_DEPTH, &mut files);
+    collect(argv, MAX_DEPTH, &mut files);
     files
 }
 
-fn collect(words: &[String], depth: usize, files: &mut Vec<PathBuf>) {
-    let (Some((first, arguments)), Some(depth)) = (words.split_first(), depth.checked_sub(1))
-    else {
+fn collect(argv: &[String], depth: usize, files: &mut Vec<PathBuf>) {
+    let (Some((first, arguments)), Some(depth)) = (argv.split_first(), depth.checked_sub(1)) else {
         return;
     };
-    if let Some(path) = executable(first) {
-        let interpreter = shebang(&path).unwrap_or_default();
+    if let Some(path) = find_executable(first) {
+        let interpreter = read_shebang(&path).unwrap_or_default();
         files.push(path);
         collect(&interpreter, depth, files);
     }
@@ -57,14 +57,14 @@ fn collect(words: &[String], depth: usize, files: &mut Vec<PathBuf>) {
     let inline =
         INTERPRETERS.iter().find(|(it, _)| *it == unversioned).map(|(_, options)| *options);
     if WRAPPERS.contains(&name) {
-        let start = arguments.iter().position(|word| executable(word).is_some());
+        let start = arguments.iter().position(|word| find_executable(word).is_some());
         collect(&arguments[start.unwrap_or(arguments.len())..], depth, files);
     } else if let Some(inline) = inline.or(is_shell.then_some("c")) {
         let mut arguments = arguments.iter();
         while let Some(word) = arguments.next() {
             if has_option(word, inline) {
                 let text = arguments.find(|word| is_shell && !word.starts_with('-'));
-                for command in commands(text.map_or("", String::as_str)) {
+                for command in split_commands(text.map_or("", String::as_str)) {
                     collect(&command, depth, files);
                 }
                 return;
@@ -78,7 +78,8 @@ fn collect(words: &[String], depth: usize, files: &mut Vec<PathBuf>) {
     }
 }
 
-/// Whether `word` is a group of short options with one of these. What follows `-I`, `-M`, `-W` or `-X` is its value.
+/// Whether `word` is a group of short options that contains one of `options`. Letters after `-I`, `-M`, `-W` or `-X`
+/// are that option's value.
 fn has_option(word: &str, options: &str) -> bool {
     let letters = word.strip_prefix('-').unwrap_or_default().chars();
     letters
@@ -86,21 +87,21 @@ fn has_option(word: &str, options: &str) -> bool {
         .any(|c| options.contains(c))
 }
 
-fn executable(word: &str) -> Option<PathBuf> {
+fn find_executable(word: &str) -> Option<PathBuf> {
     let path = Path::new("/").join(locate(word).ok()?);
     path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0).then_some(path)
 }
 
-fn shebang(path: &Path) -> Option<Vec<String>> {
+fn read_shebang(path: &Path) -> Option<Vec<String>> {
     let mut head = Vec::new();
     File::open(path).ok()?.take(256).read_to_end(&mut head).ok()?;
     let text = String::from_utf8_lossy(head.strip_prefix(b"#!")?);
     Some(text.lines().next()?.split_whitespace().map(str::to_owned).collect())
 }
 
-/// The simple commands of shell text, without expansions.
-fn commands(text: &str) -> Vec<Vec<String>> {
-    let (mut all, mut command, mut word) = (Vec::new(), Vec::new(), String::new());
+/// Splits shell text into simple commands, without performing expansions.
+fn split_commands(text: &str) -> Vec<Vec<String>> {
+    let (mut parsed, mut command, mut word) = (Vec::new(), Vec::new(), String::new());
     let (mut chars, mut quote) = (text.chars().chain(['\n']), None);
     while let Some(c) = chars.next() {
         let ends_command = ";&|()`\n".contains(c);
@@ -110,12 +111,12 @@ fn commands(text: &str) -> Vec<Vec<String>> {
             c if quote.is_some() => word.push(c),
             '\'' | '"' => quote = Some(c),
             c if ends_command || c.is_whitespace() || "<>".contains(c) => {
-                let done = std::mem::take(&mut word);
-                let is_prefix =
-                    command.is_empty() && (KEYWORDS.contains(&done.as_str()) || done.contains('='));
-                command.extend((!done.is_empty() && !is_prefix).then_some(done));
+                let token = std::mem::take(&mut word);
+                let is_prefix = command.is_empty()
+                    && (KEYWORDS.contains(&token.as_str()) || token.contains('='));
+                command.extend((!token.is_empty() && !is_prefix).then_some(token));
                 if ends_command {
-                    all.push(std::mem::take(&mut command));
+                    parsed.push(std::mem::take(&mut command));
                 } else if !c.is_whitespace() {
                     command.push(c.to_string());
                 }
@@ -123,5 +124,5 @@ fn commands(text: &str) -> Vec<Vec<String>> {
             c => word.push(c),
         }
     }
-    all
+    parsed
 }

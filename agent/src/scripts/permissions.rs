@@ -1,4 +1,4 @@
-//! Whether a file can be changed only by those who may: root, and the user that it runs as.
+//! Checks that only root and the user that runs a script can modify it.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -9,35 +9,40 @@ use nix::unistd::geteuid;
 use super::program::PATH;
 use super::writers::{self, is_sticky};
 
-/// The path of a program, which may be a name in `PATH`.
+/// Resolves a program to its path. A name without a slash is looked up in `PATH`.
 pub(super) fn locate(program: &str) -> Result<PathBuf, String> {
     if program.contains('/') {
         return Ok(program.into());
     }
-    let mut places = PATH.split(':').map(|directory| Path::new(directory).join(program));
-    places.find(|path| path.is_file()).ok_or_else(|| format!("`{program}` is not in {PATH}"))
+    let mut candidates = PATH.split(':').map(|directory| Path::new(directory).join(program));
+    candidates.find(|path| path.is_file()).ok_or_else(|| format!("`{program}` is not in {PATH}"))
 }
 
-/// Refuses a file that others than root and `user` could change or replace, at its given path or behind symbolic links.
-/// Stricter than [`writers::check`]: the mode and the owner count even if nobody can make use of them at the moment.
-pub(super) fn protected(file: &Path, user: u32) -> Result<(), String> {
+/// Rejects a file that anyone except root and `user` could modify or replace, at its given path or behind symbolic
+/// links. Stricter than [`writers::check`]: the mode and the owner count even if no user can currently exploit them.
+pub(super) fn check_protected(file: &Path, user: u32) -> Result<(), String> {
     let unreadable = |error: std::io::Error| format!("{}: {error}", file.display());
-    let real = fs::canonicalize(file).map_err(unreadable)?;
-    for path in real.ancestors().chain(file.ancestors()) {
-        let status = fs::symlink_metadata(path).map_err(unreadable)?;
-        let shown = path.display();
-        if !trusted(user).contains(&status.uid()) {
-            return Err(format!("{shown} belongs to another user; run `chown -h root {shown}`"));
+    let canonical = fs::canonicalize(file).map_err(unreadable)?;
+    for path in canonical.ancestors().chain(file.ancestors()) {
+        let metadata = fs::symlink_metadata(path).map_err(unreadable)?;
+        let display_path = path.display();
+        if !trusted_uids(user).contains(&metadata.uid()) {
+            return Err(format!(
+                "{display_path} belongs to another user; run `chown -h root {display_path}`"
+            ));
         }
-        let shared = status.mode() & if status.gid() == 0 { 0o002 } else { 0o022 } != 0;
-        if shared && !status.is_symlink() && !is_sticky(&status) {
-            return Err(format!("other users can write {shown}; run `chmod go-w {shown}`"));
+        let writable_by_others =
+            metadata.mode() & if metadata.gid() == 0 { 0o002 } else { 0o022 } != 0;
+        if writable_by_others && !metadata.is_symlink() && !is_sticky(&metadata) {
+            return Err(format!(
+                "other users can write {display_path}; run `chmod go-w {display_path}`"
+            ));
         }
     }
-    writers::check(file, &trusted(user))
+    writers::check(file, &trusted_uids(user))
 }
 
-/// Who may modify the files of a script that runs as `user`.
-pub(super) fn trusted(user: u32) -> [u32; 3] {
+/// Returns the UIDs that may modify the files of a script that runs as `user`.
+pub(super) fn trusted_uids(user: u32) -> [u32; 3] {
     [0, user, geteuid().as_raw()]
 }

@@ -1,4 +1,4 @@
-//! Runs programs of this machine's administrator, who named them in `agent.toml`.
+//! Runs the programs that the administrator configured in `agent.toml`.
 
 use std::io;
 use std::pin::pin;
@@ -12,54 +12,54 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Of a program's output, a line is shown up to this length.
-pub(crate) const LINE: usize = 200;
+/// Maximum number of bytes kept from each of a program's output streams.
+pub(crate) const MAX_OUTPUT_LEN: usize = 200;
 
-/// What a program has started may keep its output open; that is waited for no longer than this.
-const REST: Duration = Duration::from_millis(100);
+/// Maximum time to wait for output after a program exits, because its children may keep the pipes open.
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Where they find other programs. Of the agent's environment, which has systemd's sockets in it, they get nothing.
+/// The `PATH` of started programs. They inherit nothing from the agent's environment, which contains systemd's sockets.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A program that is ready to be started, in a process group of its own: what it has started can be ended with it.
-pub(crate) fn prepare(program: &[String], arguments: &[String]) -> Command {
-    let mut words = program.iter().chain(arguments);
-    // Nothing is found under an empty name, which the configuration refuses.
-    let mut command = Command::new(words.next().map_or("", String::as_str));
-    command.args(words).env_clear().env("PATH", PATH).current_dir("/");
+/// Builds a command with a clean environment and its own process group, so that its children can be killed with it.
+pub(crate) fn build_command(program: &[String], arguments: &[String]) -> Command {
+    let mut argv = program.iter().chain(arguments);
+    // Configuration validation rejects an empty command. An empty name would fail to spawn.
+    let mut command = Command::new(argv.next().map_or("", String::as_str));
+    command.args(argv).env_clear().env("PATH", PATH).current_dir("/");
     command.stdin(Stdio::null()).process_group(0);
     command
 }
 
-/// A started program that is killed, with all that it has started, unless it ends before this is dropped.
+/// A child process whose whole process group is killed on drop, unless the child has already exited.
 #[derive(Debug)]
-pub(crate) struct Running(pub(crate) Child);
+pub(crate) struct KillOnDrop(pub(crate) Child);
 
-impl Running {
+impl KillOnDrop {
     pub(crate) fn start(command: &mut Command) -> io::Result<Self> {
         command.spawn().map(Self)
     }
 }
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // There is no id any more once its end was seen.
+        // `id` returns `None` once the child has been reaped.
         if let Some(id) = self.0.id().and_then(|id| i32::try_from(id).ok()) {
             let _gone = killpg(Pid::from_raw(id), Signal::SIGKILL);
         }
     }
 }
 
-/// How a program ended.
+/// A program's exit status and output summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ended {
-    /// `None`: by a signal.
+    /// The exit code, or `None` if a signal ended the program.
     pub code: Option<i32>,
     /// The exit status, with the first lines of standard output and standard error.
     pub report: String,
 }
 
-/// The output of a program that is still open.
+/// The output pipes of a program that are still open.
 struct Pipes {
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
@@ -75,35 +75,36 @@ impl Pipes {
 impl Drop for Pipes {
     fn drop(&mut self) {
         if self.discard_on_drop {
-            discard(self.stdout.take());
-            discard(self.stderr.take());
+            discard_output(self.stdout.take());
+            discard_output(self.stderr.take());
         }
     }
 }
 
-/// Runs a program to its end. If the future is dropped before, the program is killed.
-pub(crate) async fn finish(mut command: Command) -> io::Result<Ended> {
-    let mut running = Running::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
+/// Runs a program to completion. Dropping the future kills the program.
+pub(crate) async fn run_to_completion(mut command: Command) -> io::Result<Ended> {
+    let mut running = KillOnDrop::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
     let pipes = Pipes::take_from(&mut running.0, false);
-    wait_for(&mut running.0, pipes).await
+    wait_with_output(&mut running.0, pipes).await
 }
 
-/// Runs a program to its end. If the future is dropped before, the program keeps running and can still write.
-pub(super) async fn finish_detached(mut command: Command) -> io::Result<Ended> {
+/// Runs a program to completion. If the future is dropped, the program keeps running and can still write output.
+pub(super) async fn run_detached(mut command: Command) -> io::Result<Ended> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let pipes = Pipes::take_from(&mut child, true);
-    wait_for(&mut child, pipes).await
+    wait_with_output(&mut child, pipes).await
 }
 
-async fn wait_for(child: &mut Child, mut pipes: Pipes) -> io::Result<Ended> {
+async fn wait_with_output(child: &mut Child, mut pipes: Pipes) -> io::Result<Ended> {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let status = {
         let Pipes { stdout, stderr, .. } = &mut pipes;
-        let mut reading =
-            pin!(async { tokio::join!(read(stdout, &mut out), read(stderr, &mut err)) });
+        let mut reading = pin!(async {
+            tokio::join!(drain_pipe(stdout, &mut out), drain_pipe(stderr, &mut err))
+        });
         tokio::select! {
             status = child.wait() => {
-                let _read = timeout(REST, reading).await;
+                let _read = timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
                 status
             }
             _ = &mut reading => child.wait().await,
@@ -115,27 +116,29 @@ async fn wait_for(child: &mut Child, mut pipes: Pipes) -> io::Result<Ended> {
     Ok(Ended { code: status.code(), report: lines.join(": ") })
 }
 
-/// Reads to the end, so that the program is not held up, and keeps the beginning. A pipe that has ended is taken away.
-async fn read(pipe: &mut Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+/// Reads to EOF, so that the program does not block, and keeps the first bytes in `kept`. Sets `pipe` to `None` at EOF.
+async fn drain_pipe(pipe: &mut Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
     let Some(output) = pipe else { return };
     let mut buffer = [0; 4096];
     while let Ok(count @ 1..) = output.read(&mut buffer).await {
-        let room = LINE.saturating_sub(kept.len()).min(count);
-        kept.extend_from_slice(buffer.get(..room).unwrap_or_default());
+        let free_len = MAX_OUTPUT_LEN.saturating_sub(kept.len()).min(count);
+        kept.extend_from_slice(buffer.get(..free_len).unwrap_or_default());
     }
     *pipe = None;
 }
 
-/// A daemon that a script has started would die of SIGPIPE if nobody read its output. This reader ends with the daemon, not with this process.
-fn discard(pipe: Option<impl TryInto<Stdio>>) {
+/// Hands the pipe to a `cat` process, because a daemon that a script started would die of SIGPIPE without a reader.
+/// That process exits with the daemon, not with this process.
+fn discard_output(pipe: Option<impl TryInto<Stdio>>) {
     let Some(pipe) = pipe.and_then(|pipe| pipe.try_into().ok()) else { return };
-    if let Err(error) = prepare(&["cat".to_owned()], &[]).stdin(pipe).stdout(Stdio::null()).spawn()
+    if let Err(error) =
+        build_command(&["cat".to_owned()], &[]).stdin(pipe).stdout(Stdio::null()).spawn()
     {
         tracing::warn!(%error, "cannot start `cat` to discard the output of a script's background process; that process may be killed by SIGPIPE");
     }
 }
 
-/// The first line, without what a terminal would obey.
+/// Returns the first line of `output`, without control characters.
 pub(crate) fn first_line(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     text.trim_start()

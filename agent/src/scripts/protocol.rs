@@ -1,4 +1,5 @@
-//! What the agent and the script runner say to each other: a line of JSON each way, on a connection of its own.
+//! The protocol between the agent and the script runner: one connection per request, and one line of JSON in each
+//! direction.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,31 +12,31 @@ use tokio::net::UnixStream;
 
 use super::program::Ended;
 
-/// No line is longer.
-const LONGEST: u64 = 64 << 10;
+/// Maximum length of a message in bytes.
+const MAX_MESSAGE_LEN: u64 = 64 << 10;
 
-/// What the agent may ask for. `name` is a script's in `agent.toml`.
+/// A request from the agent to the script runner. `name` is a script's name in `agent.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
-    /// Run one of `checks.script`.
+    /// Runs a script from `checks.script`.
     Check { name: String, real_server: SocketAddr },
-    /// Run one of `track.script`.
+    /// Runs a script from `track.script`.
     Track { name: String },
-    /// Run one of `notify.script`. The state must be one that it is for.
+    /// Runs a script from `notify.script`. The script must be configured for `state`.
     Notify { name: String, state: String, priority: u8 },
-    /// Run nothing; refuse if any script would be refused.
+    /// Runs nothing, and fails if any script would be rejected.
     Verify,
-    /// Read `agent.toml` again, unless it or any of its scripts would be refused.
+    /// Reloads `agent.toml`, unless the file or any of its scripts would be rejected.
     Reload,
-    /// The agent has started: read `agent.toml` again, as soon as the file is acceptable.
+    /// Reports that the agent has started. The runner reloads `agent.toml` as soon as the file is acceptable.
     Started,
 }
 
-/// How the script ended, or why it was not started.
+/// The script's exit status, or the reason why it was not started. `Ok(None)` if the request runs no script.
 pub(super) type Response = Result<Option<Ended>, String>;
 
-pub(super) fn socket(run_dir: &Path) -> PathBuf {
+pub(super) fn socket_path(run_dir: &Path) -> PathBuf {
     run_dir.join("scripts.sock")
 }
 
@@ -45,7 +46,7 @@ pub(crate) async fn send(stream: &mut UnixStream, message: &impl Serialize) -> i
 
 pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     let mut line = String::new();
-    if BufReader::new(stream.take(LONGEST)).read_line(&mut line).await? == 0 {
+    if BufReader::new(stream.take(MAX_MESSAGE_LEN)).read_line(&mut line).await? == 0 {
         return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed"));
     }
     Ok(serde_json::from_str(&line)?)

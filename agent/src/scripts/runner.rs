@@ -1,4 +1,4 @@
-//! `lvs-agent scripts`: starts the scripts of `agent.toml` when the agent asks.
+//! The script runner, `lvs-agent scripts`. Starts the scripts in `agent.toml` at the agent's request.
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -18,84 +18,85 @@ use super::protocol::{self, Request, Response};
 use super::{executed_files, permissions, program, writers};
 use crate::config::{Config, Script, Target};
 
-/// Why the runner does not run.
+/// An error that keeps the script runner from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum RunnerError {
-    /// `agent.toml` is invalid, or not root's alone.
+    /// `agent.toml` is invalid, or users other than root can modify it.
     #[error("{0}")]
     Config(String),
-    /// The socket.
+    /// The runner cannot listen on its socket.
     #[error("cannot listen on {}", .0.display())]
     Listen(PathBuf, #[source] io::Error),
 }
 
-/// Serves until the process is ended; returns at once if there are no scripts.
+/// Serves requests until the process is terminated. Returns immediately if no scripts are configured.
 ///
 /// # Errors
 ///
-/// If it cannot start.
+/// Fails if the configuration is rejected or the socket cannot be bound.
 pub async fn serve(path: &Path) -> Result<(), RunnerError> {
-    let ready = || drop(sd_notify::notify(&[NotifyState::Ready]));
-    // About an invalid file the agent has more to say.
+    let notify_ready = || drop(sd_notify::notify(&[NotifyState::Ready]));
+    // If the file is invalid, the agent reports the errors in more detail.
     if Config::outline(path).is_ok_and(|config| config.scripts().next().is_none()) {
-        ready();
+        notify_ready();
         return Ok(());
     }
-    let config = load(path).map_err(RunnerError::Config)?;
-    let socket = protocol::socket(&config.run_dir);
+    let config = load_config(path).map_err(RunnerError::Config)?;
+    let socket = protocol::socket_path(&config.run_dir);
     let listener = listen(&socket).map_err(|error| RunnerError::Listen(socket, error))?;
-    ready();
-    let loaded = Arc::new(Mutex::new(Loaded { path: path.to_owned(), config, refusal: None }));
+    notify_ready();
+    let loaded =
+        Arc::new(Mutex::new(LoadedConfig { path: path.to_owned(), config, load_error: None }));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        tokio::spawn(answer(stream, Arc::clone(&loaded)));
+        tokio::spawn(handle_connection(stream, Arc::clone(&loaded)));
     }
 }
 
-/// The configuration in use. It changes when the agent's does.
-struct Loaded {
+/// The configuration in use. It is reloaded when the agent starts or reloads.
+struct LoadedConfig {
     path: PathBuf,
     config: Arc<Config>,
-    /// Why the file that the agent has started with is not loaded yet.
-    refusal: Option<String>,
+    /// The reason why the file that the agent started with is not loaded yet.
+    load_error: Option<String>,
 }
 
-impl Loaded {
-    fn for_request(&mut self, request: &Request) -> Result<Arc<Config>, String> {
+impl LoadedConfig {
+    fn config_for_request(&mut self, request: &Request) -> Result<Arc<Config>, String> {
         if *request == Request::Reload {
-            let fresh = load(&self.path)?;
-            faults(&fresh).next().map_or(Ok(()), Err)?;
-            (self.config, self.refusal) = (fresh, None);
-        } else if *request == Request::Started || self.refusal.is_some() {
-            self.refusal = load(&self.path).map(|fresh| self.config = fresh).err();
+            let fresh = load_config(&self.path)?;
+            script_errors(&fresh).next().map_or(Ok(()), Err)?;
+            (self.config, self.load_error) = (fresh, None);
+        } else if *request == Request::Started || self.load_error.is_some() {
+            self.load_error = load_config(&self.path).map(|fresh| self.config = fresh).err();
         }
-        let refusal = self.refusal.clone().filter(|_| *request == Request::Verify);
-        refusal.map_or_else(|| Ok(Arc::clone(&self.config)), Err)
+        let load_error = self.load_error.clone().filter(|_| *request == Request::Verify);
+        load_error.map_or_else(|| Ok(Arc::clone(&self.config)), Err)
     }
 }
 
-fn load(path: &Path) -> Result<Arc<Config>, String> {
+fn load_config(path: &Path) -> Result<Arc<Config>, String> {
     let path = std::path::absolute(path).map_err(|error| error.to_string())?;
-    permissions::protected(&path, 0)?;
+    permissions::check_protected(&path, 0)?;
     Config::outline(&path).map(Arc::new).map_err(|error| chain(&error))
 }
 
-/// Why the runner would refuse the configuration at `path`, or scripts in it; one line each.
+/// Returns the reasons why the runner would reject the configuration at `path` or its scripts, one line each.
 #[must_use]
-pub fn refused(path: &Path) -> Vec<String> {
+pub fn config_errors(path: &Path) -> Vec<String> {
     if Config::outline(path).is_ok_and(|config| config.scripts().next().is_none()) {
         return Vec::new();
     }
-    load(path).map_or_else(|error| vec![error], |config| faults(&config).collect())
+    load_config(path).map_or_else(|error| vec![error], |config| script_errors(&config).collect())
 }
 
-fn faults(config: &Config) -> impl Iterator<Item = String> {
-    config
-        .scripts()
-        .filter_map(|(key, script)| command(script, &[]).err().map(|why| format!("{key}: {why}")))
+fn script_errors(config: &Config) -> impl Iterator<Item = String> {
+    config.scripts().filter_map(|(key, script)| {
+        checked_command(script, &[]).err().map(|reason| format!("{key}: {reason}"))
+    })
 }
 
 fn listen(socket: &Path) -> io::Result<UnixListener> {
@@ -109,33 +110,33 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn answer(mut stream: UnixStream, loaded: Arc<Mutex<Loaded>>) {
+async fn handle_connection(mut stream: UnixStream, loaded: Arc<Mutex<LoadedConfig>>) {
     if !stream.peer_cred().is_ok_and(|peer| peer.uid() == geteuid().as_raw()) {
         return;
     }
-    let response = respond(&mut stream, &loaded).await;
+    let response = handle_request(&mut stream, &loaded).await;
     // The agent may have stopped waiting.
     drop(protocol::send(&mut stream, &response).await);
 }
 
-async fn respond(stream: &mut UnixStream, loaded: &Mutex<Loaded>) -> Response {
+async fn handle_request(stream: &mut UnixStream, loaded: &Mutex<LoadedConfig>) -> Response {
     let request =
         protocol::receive(stream).await.map_err(|error| format!("invalid request: {error}"))?;
-    let config = loaded.lock().await.for_request(&request)?;
-    let is_plain =
+    let config = loaded.lock().await.config_for_request(&request)?;
+    let lacks_ensure =
         |name: &String| config.notify_scripts.get(name).is_some_and(|it| it.ensure.is_none());
-    let outlives_caller = matches!(&request, Request::Notify { name, .. } if is_plain(name));
+    let outlives_caller = matches!(&request, Request::Notify { name, .. } if lacks_ensure(name));
     tokio::select! {
-        response = run(&config, &request, outlives_caller) => response,
+        response = execute(&config, &request, outlives_caller) => response,
         _ = stream.read_u8(), if !outlives_caller => Ok(None),
     }
 }
 
-/// `detached`: the script also outlives this process.
-async fn run(config: &Config, request: &Request, detached: bool) -> Response {
+/// Executes `request`. With `detached`, the script also outlives this process.
+async fn execute(config: &Config, request: &Request, detached: bool) -> Response {
     let (section, name, script, values) = match request {
         Request::Reload | Request::Started => return Ok(None),
-        Request::Verify => return faults(config).next().map_or(Ok(None), Err),
+        Request::Verify => return script_errors(config).next().map_or(Ok(None), Err),
         Request::Check { name, real_server } => {
             let values = vec![
                 ("{address}", real_server.ip().to_string()),
@@ -150,34 +151,35 @@ async fn run(config: &Config, request: &Request, detached: bool) -> Response {
             ("track", name, script, Vec::new())
         }
         Request::Notify { name, state, priority } => {
-            let found = config.notify_scripts.get(name);
-            if found.is_some_and(|it| !it.on.contains(state)) {
+            let notify_script = config.notify_scripts.get(name);
+            if notify_script.is_some_and(|it| !it.on.contains(state)) {
                 return Err(format!(
                     "notify.script.{name} is not configured to run in the state {state:?}"
                 ));
             }
-            let instance = config.instance(found.and_then(|it| it.vip()).unwrap_or_default());
+            let instance =
+                config.instance(notify_script.and_then(|it| it.vip()).unwrap_or_default());
             let values = vec![
                 ("{state}", state.clone()),
                 ("{priority}", priority.to_string()),
                 ("{instance}", instance.to_owned()),
             ];
-            ("notify", name, found.map(|it| &it.script), values)
+            ("notify", name, notify_script.map(|it| &it.script), values)
         }
     };
     let key = format!("{section}.script.{}", name.escape_debug());
     let script = script.ok_or_else(|| format!("agent.toml has no {key}"))?;
-    let command = command(script, &values).map_err(|why| format!("{key}: {why}"))?;
-    let ended = if detached {
-        program::finish_detached(command).await
+    let command = checked_command(script, &values).map_err(|reason| format!("{key}: {reason}"))?;
+    let exit = if detached {
+        program::run_detached(command).await
     } else {
-        program::finish(command).await
+        program::run_to_completion(command).await
     };
-    ended.map(Some).map_err(|error| format!("{key}: {error}"))
+    exit.map(Some).map_err(|error| format!("{key}: {error}"))
 }
 
-/// The script with its placeholders filled in, if it may be run.
-fn command(script: &Script, values: &[(&str, String)]) -> Result<Command, String> {
+/// Checks a script's permissions and builds its command, with the placeholders replaced by `values`.
+fn checked_command(script: &Script, values: &[(&str, String)]) -> Result<Command, String> {
     let user = script.users.iter().find_map(|name| User::from_name(name).ok().flatten());
     let user = user.ok_or_else(|| format!("no user `{}`", script.users.join("` or `")))?;
     let group = match &script.group {
@@ -189,7 +191,7 @@ fn command(script: &Script, values: &[(&str, String)]) -> Result<Command, String
     let (name, arguments) = script.command.split_first().ok_or("no program")?;
     let path = permissions::locate(name)?;
     for file in script.interpreted().into_iter().chain([path.as_path()]) {
-        permissions::protected(file, user.uid.as_raw())?;
+        permissions::check_protected(file, user.uid.as_raw())?;
     }
     if fs::metadata(&path).is_ok_and(|file| file.mode() & 0o111 == 0) {
         return Err(format!("{} is not executable", path.display()));
@@ -201,10 +203,10 @@ fn command(script: &Script, values: &[(&str, String)]) -> Result<Command, String
     };
     let arguments: Vec<String> = arguments.iter().map(fill).collect();
     let program = [path.display().to_string()];
-    for file in executed_files::of(&[&program[..], &arguments].concat()) {
-        writers::check(&file, &permissions::trusted(user.uid.as_raw()))?;
+    for file in executed_files::find(&[&program[..], &arguments].concat()) {
+        writers::check(&file, &permissions::trusted_uids(user.uid.as_raw()))?;
     }
-    let mut command = program::prepare(&program, &arguments);
+    let mut command = program::build_command(&program, &arguments);
     if geteuid().is_root() {
         command.uid(user.uid.as_raw()).gid(group.as_raw());
     }

@@ -8,24 +8,25 @@ use tempfile::TempDir;
 use super::*;
 use crate::config::Config;
 
-/// A runner for that configuration, in which `DIR` is its directory. `DIR/say` prints its arguments to standard error and fails.
-async fn runner(config: &str) -> (TempDir, Runner) {
+/// Starts a runner with `config`, in which `DIR` is replaced by a temporary directory. The script `DIR/say` prints its
+/// arguments to standard error and fails.
+async fn start_runner(config: &str) -> (TempDir, Runner) {
     let directory = tempfile::tempdir().unwrap();
-    let (path, say) = (directory.path().join("agent.toml"), directory.path().join("say"));
-    fs::write(&say, "#!/bin/sh\nprintf '<%s>' \"$@\" >&2; exit 3\n").unwrap();
+    let (path, script) = (directory.path().join("agent.toml"), directory.path().join("say"));
+    fs::write(&script, "#!/bin/sh\nprintf '<%s>' \"$@\" >&2; exit 3\n").unwrap();
     let config =
         format!("run_dir = 'DIR'\n{config}").replace("DIR", &directory.path().to_string_lossy());
     fs::write(&path, config).unwrap();
-    for file in [directory.path(), &path, &say] {
+    for file in [directory.path(), &path, &script] {
         fs::set_permissions(file, Permissions::from_mode(0o755)).unwrap();
     }
     tokio::spawn(async move { serve(&path).await.unwrap() });
-    let runner = Runner::below(directory.path());
+    let runner = Runner::in_run_dir(directory.path());
     assert_eq!(runner.fault().await, None);
     (directory, runner)
 }
 
-fn notify(name: &str, state: &str) -> Request {
+fn notify_request(name: &str, state: &str) -> Request {
     Request::Notify { name: name.into(), state: state.into(), priority: 90 }
 }
 
@@ -36,54 +37,61 @@ notify.script.up = { vip = 'web', on = ['master'], command = ['DIR/say', '{insta
 
 #[tokio::test]
 async fn placeholders_are_filled_and_a_failure_shows_standard_error() {
-    let (_directory, runner) = runner(SCRIPTS).await;
+    let (_directory, runner) = start_runner(SCRIPTS).await;
     let check = Request::Check { name: "db".into(), real_server: "[::1]:3306".parse().unwrap() };
     assert_eq!(runner.run(&check).await.unwrap().report, "exit status: 3: <-h::1><a b><3306>");
-    let told = runner.run(&notify("up", "MASTER")).await.unwrap();
-    assert_eq!(told.report, "exit status: 3: <VI 1;x><MASTER><90>");
+    let exit = runner.run(&notify_request("up", "MASTER")).await.unwrap();
+    assert_eq!(exit.report, "exit status: 3: <VI 1;x><MASTER><90>");
 }
 
 #[tokio::test]
-async fn a_notify_result_is_unknown_only_if_the_runner_stops_after_reading_the_request() {
-    let (_directory, runner) = runner(SCRIPTS).await;
-    assert!(matches!(runner.notify("up", "MASTER", 90).await, Some(Err(_))));
+async fn notify_result_is_unknown_only_if_runner_stops_after_reading_request() {
+    let (_directory, runner) = start_runner(SCRIPTS).await;
+    assert!(matches!(runner.run_notify_script("up", "MASTER", 90).await, Some(Err(_))));
 
     let directory = tempfile::tempdir().unwrap();
-    let listener = tokio::net::UnixListener::bind(protocol::socket(directory.path())).unwrap();
+    let listener = tokio::net::UnixListener::bind(protocol::socket_path(directory.path())).unwrap();
     tokio::spawn(async move {
         protocol::receive::<Request>(&mut listener.accept().await.unwrap().0).await.unwrap();
         listener.accept().await.unwrap().0.readable().await.unwrap();
     });
-    let runner = Runner::below(directory.path());
-    assert_eq!(runner.notify("up", "MASTER", 90).await, None);
-    assert!(matches!(runner.notify("up", "MASTER", 90).await, Some(Err(_))));
+    let runner = Runner::in_run_dir(directory.path());
+    assert_eq!(runner.run_notify_script("up", "MASTER", 90).await, None);
+    assert!(matches!(runner.run_notify_script("up", "MASTER", 90).await, Some(Err(_))));
 }
 
 #[tokio::test]
 async fn only_listed_scripts_run_and_only_in_their_role() {
-    let (directory, runner) = runner(SCRIPTS).await;
+    let (directory, runner) = start_runner(SCRIPTS).await;
     let socket = fs::metadata(directory.path().join("scripts.sock")).unwrap();
     assert_eq!(socket.permissions().mode() & 0o777, 0o600);
-    for (request, why) in [
+    for (request, expected) in [
         (Request::Track { name: "up".into() }, "agent.toml has no track.script.up"),
-        (notify("db", "MASTER"), "agent.toml has no notify.script.db"),
+        (notify_request("db", "MASTER"), "agent.toml has no notify.script.db"),
         (
-            notify("up", "BACKUP; id"),
+            notify_request("up", "BACKUP; id"),
             "notify.script.up is not configured to run in the state \"BACKUP; id\"",
         ),
     ] {
-        assert_eq!(runner.run(&request).await.unwrap_err().to_string(), why);
+        assert_eq!(runner.run(&request).await.unwrap_err().to_string(), expected);
     }
 }
 
 #[tokio::test]
-async fn what_others_can_write_is_refused() {
-    let (directory, runner) = runner(SCRIPTS).await;
+async fn files_writable_by_other_users_are_rejected() {
+    let (directory, runner) = start_runner(SCRIPTS).await;
     for file in [directory.path().join("say"), directory.path().to_owned()] {
         fs::set_permissions(&file, Permissions::from_mode(0o757)).unwrap();
-        let why = format!("other users can write {};", file.display());
-        assert!(runner.run(&notify("up", "MASTER")).await.unwrap_err().to_string().contains(&why));
-        assert!(runner.fault().await.unwrap().contains(&why));
+        let expected = format!("other users can write {};", file.display());
+        assert!(
+            runner
+                .run(&notify_request("up", "MASTER"))
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains(&expected)
+        );
+        assert!(runner.fault().await.unwrap().contains(&expected));
         fs::set_permissions(&file, Permissions::from_mode(0o755)).unwrap();
     }
     let config = directory.path().join("agent.toml");
@@ -92,8 +100,8 @@ async fn what_others_can_write_is_refused() {
 }
 
 #[tokio::test]
-async fn a_daemon_outlives_its_script_and_a_check_that_hangs_is_killed() {
-    let (directory, runner) = runner(
+async fn daemon_outlives_its_script_and_hung_script_is_killed() {
+    let (directory, runner) = start_runner(
         "track.script.daemon = { user = 'root', command = ['sh', '-c', '(sleep 1; echo late; touch DIR/lives) &'] }
          track.script.hangs = { user = 'root', command = ['sh', '-c', 'sleep 0.9; touch DIR/hung'] }",
     )
@@ -101,17 +109,17 @@ async fn a_daemon_outlives_its_script_and_a_check_that_hangs_is_killed() {
     let hangs = Request::Track { name: "hangs".into() };
     assert!(tokio::time::timeout(Duration::from_millis(100), runner.run(&hangs)).await.is_err());
     assert_eq!(runner.run(&Request::Track { name: "daemon".into() }).await.unwrap().code, Some(0));
-    let lives = async {
+    let wait_for_daemon = async {
         while !directory.path().join("lives").exists() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), lives).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(30), wait_for_daemon).await.unwrap();
     assert!(!directory.path().join("hung").exists());
 }
 
 #[test]
-fn placeholders_stay_out_of_shell_text() {
+fn placeholder_in_shell_text_or_program_path_is_rejected() {
     let fault = |command: &str| {
         let text = format!(
             "name = 'a'\nroles = ['director']\naddresses = ['10.0.0.1']\nchecks.script.a.command = {command}"
@@ -133,8 +141,9 @@ fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-/// Why a track script with that command is refused; empty if it is not. `DIR` stands for the directory in both.
-fn refusal(directory: &Path, command: &str) -> String {
+/// Returns why a track script with `command` is rejected, or an empty string. `DIR` stands for `directory` in the
+/// command and the result.
+fn rejection_reason(directory: &Path, command: &str) -> String {
     let (config, dir) = (directory.join("other.toml"), directory.to_str().unwrap());
     fs::write(
         &config,
@@ -142,12 +151,12 @@ fn refusal(directory: &Path, command: &str) -> String {
     )
     .unwrap();
     chmod(&config, 0o644);
-    refused(&config).concat().replace(dir, "DIR")
+    config_errors(&config).concat().replace(dir, "DIR")
 }
 
 #[tokio::test]
 async fn files_behind_interpreters_and_wrappers_are_checked_but_data_files_are_not() {
-    let (directory, _runner) = runner(SCRIPTS).await;
+    let (directory, _runner) = start_runner(SCRIPTS).await;
     let dir = directory.path();
     for (name, text) in [
         ("python3.11", String::new()),
@@ -173,31 +182,31 @@ async fn files_behind_interpreters_and_wrappers_are_checked_but_data_files_are_n
         ("['sh', '-c', 'kill -0 $(cat DIR/say) >DIR/say; echo \"a; DIR/say\"']", false),
     ] {
         chmod(&dir.join("say"), 0o755);
-        assert_eq!(refusal(dir, command), "", "{command}");
+        assert_eq!(rejection_reason(dir, command), "", "{command}");
         chmod(&dir.join("say"), 0o757);
         assert_eq!(
-            refusal(dir, command).contains("other users can write DIR/say"),
+            rejection_reason(dir, command).contains("other users can write DIR/say"),
             executes,
             "{command}"
         );
     }
     chmod(dir, 0o700);
-    assert_eq!(refusal(dir, "['DIR/perl', 'DIR/say']"), "", "nobody else can reach it");
+    assert_eq!(rejection_reason(dir, "['DIR/perl', 'DIR/say']"), "", "nobody else can reach it");
 }
 
 #[tokio::test]
-async fn every_link_and_the_acl_are_checked() {
-    let (directory, _runner) = runner(SCRIPTS).await;
+async fn every_symlink_and_the_acl_are_checked() {
+    let (directory, _runner) = start_runner(SCRIPTS).await;
     let dir = directory.path();
     fs::create_dir(dir.join("shared")).unwrap();
     symlink("../say", dir.join("shared/second")).unwrap();
     symlink(dir.join("shared/second"), dir.join("first")).unwrap();
     chmod(&dir.join("shared"), 0o777);
-    assert!(refusal(dir, "['DIR/first']").contains("other users can write DIR/shared"));
+    assert!(rejection_reason(dir, "['DIR/first']").contains("other users can write DIR/shared"));
     chmod(&dir.join("shared"), 0o755);
-    assert_eq!(refusal(dir, "['DIR/first']"), "");
+    assert_eq!(rejection_reason(dir, "['DIR/first']"), "");
 
-    for (user, refused) in [(0, false), (54321, true)] {
+    for (user, is_rejected) in [(0, false), (54321, true)] {
         // Owner, one user, group, mask, others.
         let entries: [(u16, u16, u32); 5] =
             [(1, 7, 0), (2, 7, user), (4, 5, 0), (0x10, 7, 0), (0x20, 5, 0)];
@@ -213,15 +222,15 @@ async fn every_link_and_the_acl_are_checked() {
         )
         .unwrap();
         assert_eq!(
-            refusal(dir, "['env', 'DIR/say']").contains("other users can write DIR/say"),
-            refused
+            rejection_reason(dir, "['env', 'DIR/say']").contains("other users can write DIR/say"),
+            is_rejected
         );
     }
 }
 
 #[tokio::test]
-async fn a_refused_configuration_is_loaded_once_it_is_repaired() {
-    let (directory, runner) = runner(SCRIPTS).await;
+async fn rejected_configuration_is_loaded_after_repair() {
+    let (directory, runner) = start_runner(SCRIPTS).await;
     let config = directory.path().join("agent.toml");
     fs::write(
         &config,

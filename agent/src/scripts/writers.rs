@@ -1,4 +1,4 @@
-//! Whether another unprivileged user can really modify a file, or anything on the way to it.
+//! Checks whether another unprivileged user can actually modify a file or any component of its path.
 
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Group, User};
 
-/// The kernel's limit.
+/// The kernel's limit on symbolic links in one path lookup.
 const MAX_LINKS: usize = 40;
 
 // Entries of `system.posix_acl_access`, <linux/posix_acl.h>.
@@ -16,15 +16,15 @@ const ACL_GROUP_OBJ: u16 = 0x04;
 const ACL_GROUP: u16 = 0x08;
 const ACL_WRITE: u8 = 0x02;
 
-/// Red Hat puts these into group 0. Nothing runs as them.
+/// Red Hat puts these accounts into group 0, but no process runs as them.
 const UNUSED_ACCOUNTS: [&str; 4] = ["sync", "shutdown", "halt", "operator"];
 
-/// Resolves `file` one component at a time, and refuses the first that a user outside `trusted` can modify.
+/// Resolves `file` one component at a time, and fails at the first component that a user outside `trusted` can modify.
 pub(super) fn check(file: &Path, trusted: &[u32]) -> Result<(), String> {
     let components = |path: &Path| path.iter().rev().map(OsString::from).collect::<Vec<_>>();
     let (mut remaining, mut path, mut links) = (components(file), PathBuf::from("/"), 0);
-    // Directories that nobody else can enter.
-    let mut private: Vec<PathBuf> = Vec::new();
+    // Directories that only their owner can enter.
+    let mut private_dirs: Vec<PathBuf> = Vec::new();
     while let Some(component) = remaining.pop() {
         if component == ".." {
             path.pop();
@@ -33,52 +33,60 @@ pub(super) fn check(file: &Path, trusted: &[u32]) -> Result<(), String> {
         let in_shared_directory = fs::metadata(&path).is_ok_and(|parent| is_sticky(&parent));
         path.push(component);
         let unreadable = |error: std::io::Error| format!("{}: {error}", path.display());
-        let status = fs::symlink_metadata(&path).map_err(unreadable)?;
-        // A link's owner can replace it only there.
-        let matters = !status.is_symlink() || in_shared_directory;
-        if matters && !private.iter().any(|directory| path.starts_with(directory)) {
-            check_one(&path, &status, trusted)?;
+        let metadata = fs::symlink_metadata(&path).map_err(unreadable)?;
+        // A symlink's owner matters only in a sticky directory, where the owner can replace it.
+        let must_check = !metadata.is_symlink() || in_shared_directory;
+        if must_check && !private_dirs.iter().any(|directory| path.starts_with(directory)) {
+            check_component(&path, &metadata, trusted)?;
         }
-        if status.is_symlink() {
+        if metadata.is_symlink() {
             links += 1;
             if links > MAX_LINKS {
                 return Err(format!("{}: too many symbolic links", file.display()));
             }
             remaining.extend(components(&fs::read_link(&path).map_err(unreadable)?));
             path.pop();
-        } else if status.is_dir() && status.mode() & 0o011 == 0 {
-            private.push(path.clone());
+        } else if metadata.is_dir() && metadata.mode() & 0o011 == 0 {
+            private_dirs.push(path.clone());
         }
     }
     Ok(())
 }
 
-/// In a sticky directory only an entry's owner can replace it.
-pub(super) fn is_sticky(status: &Metadata) -> bool {
-    status.is_dir() && status.mode() & 0o1000 != 0
+/// Whether this is a sticky directory, in which only an entry's owner can replace the entry.
+pub(super) fn is_sticky(metadata: &Metadata) -> bool {
+    metadata.is_dir() && metadata.mode() & 0o1000 != 0
 }
 
-fn check_one(path: &Path, status: &Metadata, trusted: &[u32]) -> Result<(), String> {
-    let shown = path.display();
-    if !trusted.contains(&status.uid()) {
-        return Err(format!("{shown} belongs to another user; run `chown -h root {shown}`"));
+fn check_component(path: &Path, metadata: &Metadata, trusted: &[u32]) -> Result<(), String> {
+    let display_path = path.display();
+    if !trusted.contains(&metadata.uid()) {
+        return Err(format!(
+            "{display_path} belongs to another user; run `chown -h root {display_path}`"
+        ));
     }
     let untrusted = |(tag, id): (u16, u32)| match tag {
         ACL_USER => !trusted.contains(&id),
-        ACL_GROUP => has_other_member(id, trusted),
-        ACL_GROUP_OBJ => has_other_member(status.gid(), trusted),
+        ACL_GROUP => has_untrusted_member(id, trusted),
+        ACL_GROUP_OBJ => has_untrusted_member(metadata.gid(), trusted),
         _ => false,
     };
-    // With an ACL the group bits are its mask, so `chmod` repairs that too.
-    let by_group = || status.mode() & 0o020 != 0 && write_entries(path).into_iter().any(untrusted);
-    if !status.is_symlink() && !is_sticky(status) && (status.mode() & 0o002 != 0 || by_group()) {
-        return Err(format!("other users can write {shown}; run `chmod go-w {shown}`"));
+    // With an ACL, the group bits are the ACL mask, so `chmod go-w` fixes that case too.
+    let is_group_writable =
+        || metadata.mode() & 0o020 != 0 && writable_acl_entries(path).into_iter().any(untrusted);
+    if !metadata.is_symlink()
+        && !is_sticky(metadata)
+        && (metadata.mode() & 0o002 != 0 || is_group_writable())
+    {
+        return Err(format!(
+            "other users can write {display_path}; run `chmod go-w {display_path}`"
+        ));
     }
     Ok(())
 }
 
-/// Tag and ID of the ACL entries that allow writing; without an ACL, the owning group.
-fn write_entries(path: &Path) -> Vec<(u16, u32)> {
+/// Returns the tag and ID of each ACL entry that allows writing. Without an ACL, returns the owning group.
+fn writable_acl_entries(path: &Path) -> Vec<(u16, u32)> {
     let mut acl = vec![0; 1 << 16];
     let Ok(length) = rustix::fs::lgetxattr(path, "system.posix_acl_access", &mut acl[..]) else {
         return vec![(ACL_GROUP_OBJ, 0)];
@@ -91,7 +99,7 @@ fn write_entries(path: &Path) -> Vec<(u16, u32)> {
     entries.iter().filter_map(entry).collect()
 }
 
-fn has_other_member(gid: u32, trusted: &[u32]) -> bool {
+fn has_untrusted_member(gid: u32, trusted: &[u32]) -> bool {
     let listed = Group::from_gid(Gid::from_raw(gid))
         .ok()
         .flatten()
@@ -114,7 +122,7 @@ fn primary_members(passwd: &str, gid: u32) -> impl Iterator<Item = u32> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn group_0_counts_only_with_a_real_user() {
+    fn unused_system_accounts_do_not_count_as_group_members() {
         let passwd = "root:x:0:0::/:\nhalt:x:7:0::/:\napp:x:1001:0::/:\nada:x:1000:1000::/:\n";
         assert_eq!(super::primary_members(passwd, 0).collect::<Vec<_>>(), [0, 1001]);
     }

@@ -223,7 +223,7 @@ impl LocalStatus for LocalNode {
             hears_member: lease_status.hears_member,
             unserved_addresses: lease_status.unserved_addresses.into_iter().collect(),
             routes: routes.to_proto().collect(),
-            doubt: tracked.doubt().unwrap_or_default(),
+            doubt: tracked.unready_reason().unwrap_or_default(),
             interfaces: member
                 .filter(|own| own.is_director())
                 .map_or_else(Vec::new, |_| usable_interface_names(&self.config.interfaces)),
@@ -236,7 +236,7 @@ impl LocalStatus for LocalNode {
         let connected = self.observer.connected.borrow().clone();
         let programs = match tracked.fault() {
             Some(fault) => Programs::Fail(fault),
-            None if tracked.doubt().is_some() => Programs::Unknown,
+            None if tracked.unready_reason().is_some() => Programs::Unknown,
             None => Programs::Pass,
         };
         let real_servers = self.own_health_view().unwrap_or_default();

@@ -28,7 +28,7 @@ pub(super) fn missing_files(config: &Config, document: &Document) -> Vec<String>
     let files: BTreeSet<&str> = sources.collect();
     let secrets = Secrets::below(&config.secrets);
 
-    let programs = programs.into_iter().filter_map(|name| allowed.unrunnable(name));
+    let programs = programs.into_iter().filter_map(|name| allowed.startup_error(name));
     let files = files
         .into_iter()
         .filter(|file| !Path::new(file).exists())

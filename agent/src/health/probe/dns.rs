@@ -1,4 +1,5 @@
-//! Asks a name server for a record over UDP. It is well if it answers that question without an error; the records are not looked at.
+//! DNS health check over UDP. The server is healthy if it answers the query without an error. The records are not
+//! inspected.
 
 use std::net::SocketAddr;
 
@@ -8,14 +9,14 @@ use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use lvsmesh_core::model::{Lookup, RecordType};
 use lvsmesh_kernel::datagram_error_queue::receive;
 
-use crate::health::connect::{ProbeResult, Target, datagrams, fault};
+use crate::health::connect::{ProbeResult, Target, classify_error, connect_udp};
 
-/// RFC 1035 §4.2.1: answers to a question without EDNS have no more bytes. What comes after is cut off.
-const MOST: usize = 512;
+/// Maximum size of a response without EDNS (RFC 1035 §4.2.1). Longer responses are truncated.
+const MAX_RESPONSE_LEN: usize = 512;
 
 impl From<&Lookup> for DnsProbe {
     fn from(lookup: &Lookup) -> Self {
-        // The document's rules have read the name before.
+        // Document validation has already parsed the name.
         let mut name = Name::from_ascii(&lookup.name).unwrap_or_else(|_| Name::root());
         name.set_fqdn(true);
         let record = match lookup.record {
@@ -36,45 +37,46 @@ impl From<&Lookup> for DnsProbe {
 pub(in crate::health) struct DnsProbe(Query);
 
 impl DnsProbe {
-    /// `asking 10.0.0.3:53 for www.example.org. A`.
-    pub(super) fn what(&self, target: SocketAddr) -> String {
+    /// Describes the probe, as in `querying 10.0.0.3:53 for www.example.org. A`.
+    pub(super) fn describe(&self, target: SocketAddr) -> String {
         format!("querying {target} for {} {}", self.0.name(), self.0.query_type())
     }
 
-    pub(super) async fn ask(&self, target: &Target) -> ProbeResult {
-        let what = self.what(target.at);
-        // It gets a random id.
+    pub(super) async fn run(&self, target: &Target) -> ProbeResult {
+        let action = self.describe(target.address);
+        // `Message::query` picks a random ID.
         let mut message = Message::query();
         message.metadata.recursion_desired = true;
         message.add_query(self.0.clone());
         let bytes = match message.to_vec() {
             Ok(bytes) => bytes,
-            Err(error) => return ProbeResult::Unasked(format!("{what}: {error}")),
+            Err(error) => return ProbeResult::NotRun(format!("{action}: {error}")),
         };
-        let socket = match datagrams(target).await {
+        let socket = match connect_udp(target).await {
             Ok(socket) => socket,
-            Err(found) => return found,
+            Err(result) => return result,
         };
         if let Err(error) = socket.send(&bytes).await {
-            return fault(&what, &error);
+            return classify_error(&action, &error);
         }
-        let mut answer = [0; MOST];
+        let mut response = [0; MAX_RESPONSE_LEN];
         loop {
-            let length = match receive(&socket, &mut answer).await {
+            let length = match receive(&socket, &mut response).await {
                 Ok(length) => length,
-                Err(error) => return fault(&what, &error),
+                Err(error) => return classify_error(&action, &error),
             };
-            match self.judge(&answer[..length], message.metadata.id) {
+            match self.check_response(&response[..length], message.metadata.id) {
                 None => {}
-                Some(Ok(())) => return ProbeResult::Well,
-                Some(Err(reason)) => return ProbeResult::Failed(format!("{what}: {reason}")),
+                Some(Ok(())) => return ProbeResult::Healthy,
+                Some(Err(reason)) => return ProbeResult::Failed(format!("{action}: {reason}")),
             }
         }
     }
 
-    /// What an answer says; `None`: it belongs to no question of that id, and the right one may still come.
-    fn judge(&self, answer: &[u8], id: u16) -> Option<Result<(), String>> {
-        let mut decoder = BinDecoder::new(answer);
+    /// Validates a response. Returns `None` for a datagram that does not have the ID `id`, because the real response
+    /// may still arrive.
+    fn check_response(&self, response: &[u8], id: u16) -> Option<Result<(), String>> {
+        let mut decoder = BinDecoder::new(response);
         let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
         if metadata.id != id {
             return None;
@@ -82,13 +84,13 @@ impl DnsProbe {
         if metadata.message_type != MessageType::Response {
             return Some(Err("it sent the DNS query back instead of a response".to_owned()));
         }
-        // Some errors come without the question.
+        // Some error responses omit the question section, so check the code first.
         if metadata.response_code != ResponseCode::NoError {
             return Some(Err(metadata.response_code.to_string()));
         }
-        let answered = counts.queries == 1
+        let matches_query = counts.queries == 1
             && Query::read(&mut decoder).is_ok_and(|question| question == self.0);
-        Some(if answered {
+        Some(if matches_query {
             Ok(())
         } else {
             Err("the response does not match the query".to_owned())
@@ -108,107 +110,111 @@ mod tests {
     use super::*;
     use crate::health::probe::{Probe, ProbeKind};
 
-    /// Answers each question with these datagrams.
-    async fn answering(answers: fn(Message) -> Vec<Vec<u8>>) -> SocketAddr {
+    /// Starts a server that replies to each query with the datagrams from `respond`.
+    async fn spawn_server(respond: fn(Message) -> Vec<Vec<u8>>) -> SocketAddr {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let at = socket.local_addr().unwrap();
+        let address = socket.local_addr().unwrap();
         tokio::spawn(async move {
-            let mut question = [0; MOST];
-            while let Ok((length, from)) = socket.recv_from(&mut question).await {
-                for answer in answers(Message::from_vec(&question[..length]).unwrap()) {
-                    let _sent = socket.send_to(&answer, from).await;
+            let mut query = [0; MAX_RESPONSE_LEN];
+            while let Ok((length, from)) = socket.recv_from(&mut query).await {
+                for response in respond(Message::from_vec(&query[..length]).unwrap()) {
+                    let _sent = socket.send_to(&response, from).await;
                 }
             }
         });
-        at
+        address
     }
 
-    async fn probe(at: SocketAddr, patience: Duration) -> ProbeResult {
+    async fn probe(address: SocketAddr, timeout: Duration) -> ProbeResult {
         let lookup = Lookup { name: "www.lab.test".into(), record: RecordType::A };
         let check = Check { lookup: Some(lookup), ..Check::new(CheckKind::Dns) };
-        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
-            .run()
-            .await
+        Probe {
+            kind: ProbeKind::from_check(&check, &Arc::default()),
+            target: address.into(),
+            timeout,
+        }
+        .run()
+        .await
     }
 
-    fn answer(mut question: Message) -> Message {
-        question.metadata.message_type = MessageType::Response;
-        question
+    fn response_to(mut query: Message) -> Message {
+        query.metadata.message_type = MessageType::Response;
+        query
     }
 
-    fn bytes(message: &Message) -> Vec<u8> {
+    fn encode(message: &Message) -> Vec<u8> {
         message.to_vec().unwrap()
     }
 
     #[tokio::test]
-    async fn only_an_answer_to_the_question_counts() {
+    async fn only_matching_response_without_error_passes() {
         let long = Duration::from_secs(20);
         let brief = Duration::from_millis(300);
-        type Answers = fn(Message) -> Vec<Vec<u8>>;
+        type Responder = fn(Message) -> Vec<Vec<u8>>;
         #[rustfmt::skip]
-        let cases: [(&str, Answers, Duration, Option<&str>); 9] = [
-            ("good",             |q| vec![bytes(&answer(q))],                                            long,  None),
-            ("larger than it may be", |q| { let mut a = bytes(&answer(q)); a.resize(4000, 1); vec![a] },  long,  None),
-            ("good after junk",  |q| { let good = bytes(&answer(q)); vec![vec![], vec![7; 11], vec![7; 400], good] }, long, None),
-            ("refused",          |q| { let mut a = answer(q); a.metadata.response_code = ResponseCode::Refused; a.queries.clear(); vec![bytes(&a)] },
+        let cases: [(&str, Responder, Duration, Option<&str>); 9] = [
+            ("good",             |q| vec![encode(&response_to(q))],                                            long,  None),
+            ("larger than it may be", |q| { let mut a = encode(&response_to(q)); a.resize(4000, 1); vec![a] },  long,  None),
+            ("good after junk",  |q| { let good = encode(&response_to(q)); vec![vec![], vec![7; 11], vec![7; 400], good] }, long, None),
+            ("refused",          |q| { let mut a = response_to(q); a.metadata.response_code = ResponseCode::Refused; a.queries.clear(); vec![encode(&a)] },
                                                                                                          long,  Some("Query Refused")),
-            ("no such name",     |q| { let mut a = answer(q); a.metadata.response_code = ResponseCode::NXDomain; vec![bytes(&a)] },
+            ("no such name",     |q| { let mut a = response_to(q); a.metadata.response_code = ResponseCode::NXDomain; vec![encode(&a)] },
                                                                                                          long,  Some("Non-Existent Domain")),
-            ("another question", |q| { let mut a = answer(q); a.queries[0].set_name(Name::root()); vec![bytes(&a)] },
+            ("another question", |q| { let mut a = response_to(q); a.queries[0].set_name(Name::root()); vec![encode(&a)] },
                                                                                                          long,  Some("the response does not match the query")),
-            ("an echo",          |q| vec![bytes(&q)],                                                    long,  Some("it sent the DNS query back instead of a response")),
-            ("another id",       |q| { let mut a = answer(q); a.metadata.id ^= 1; vec![bytes(&a)] },     brief, Some("no response within 300ms")),
+            ("an echo",          |q| vec![encode(&q)],                                                    long,  Some("it sent the DNS query back instead of a response")),
+            ("another id",       |q| { let mut a = response_to(q); a.metadata.id ^= 1; vec![encode(&a)] },     brief, Some("no response within 300ms")),
             ("silence",          |_| vec![],                                                             brief, Some("no response within 300ms")),
         ];
-        for (why, answers, patience, fault) in cases {
-            let at = answering(answers).await;
-            let expected = fault.map_or(ProbeResult::Well, |fault| {
-                ProbeResult::Failed(format!("querying {at} for www.lab.test. A: {fault}"))
+        for (case, respond, timeout, fault) in cases {
+            let address = spawn_server(respond).await;
+            let expected = fault.map_or(ProbeResult::Healthy, |fault| {
+                ProbeResult::Failed(format!("querying {address} for www.lab.test. A: {fault}"))
             });
-            assert_eq!(probe(at, patience).await, expected, "{why}");
+            assert_eq!(probe(address, timeout).await, expected, "{case}");
         }
     }
 
     #[tokio::test]
-    async fn junk_without_end_is_no_answer() {
-        let at = answering(|_| vec![vec![9; 300]; 2000]).await;
-        let found = probe(at, Duration::from_millis(300)).await;
+    async fn flood_of_junk_datagrams_times_out() {
+        let address = spawn_server(|_| vec![vec![9; 300]; 2000]).await;
+        let result = probe(address, Duration::from_millis(300)).await;
         assert!(
-            matches!(found, ProbeResult::Failed(fault) if fault.contains("no response within"))
+            matches!(result, ProbeResult::Failed(fault) if fault.contains("no response within"))
         );
     }
 
     #[tokio::test]
-    async fn a_closed_port_is_told_at_once() {
+    async fn closed_port_fails_immediately() {
         let port = crate::fixtures::ReservedPort::new();
-        let at = port.address();
-        let fault = format!("querying {at} for www.lab.test. A: Connection refused");
-        assert_eq!(probe(at, Duration::from_secs(20)).await, ProbeResult::Failed(fault));
+        let address = port.address();
+        let fault = format!("querying {address} for www.lab.test. A: Connection refused");
+        assert_eq!(probe(address, Duration::from_secs(20)).await, ProbeResult::Failed(fault));
     }
 
     proptest! {
         #[test]
-        fn bytes_that_were_changed_are_never_taken_for_an_answer_to_something_else(
+        fn mutated_response_passes_only_if_id_and_question_match(
             changes in proptest::collection::vec((0usize..60, any::<u8>()), 0..4),
             length in 0usize..80,
         ) {
             let lookup = Lookup { name: "www.lab.test".into(), record: RecordType::A };
-            let question = DnsProbe::from(&lookup);
+            let dns_probe = DnsProbe::from(&lookup);
             let mut message = Message::response(7, hickory_resolver::proto::op::OpCode::Query);
-            message.add_query(question.0.clone());
-            let sound = bytes(&message);
-            let mut changed = sound.clone();
-            for (place, byte) in changes {
-                if let Some(old) = changed.get_mut(place) {
+            message.add_query(dns_probe.0.clone());
+            let original = encode(&message);
+            let mut changed = original.clone();
+            for (index, byte) in changes {
+                if let Some(old) = changed.get_mut(index) {
                     *old = byte;
                 }
             }
             changed.truncate(length);
-            if question.judge(&changed, 7) == Some(Ok(())) {
-                // Id, question, and that it is an answer without an error.
-                prop_assert_eq!(&changed[..2], &sound[..2]);
+            if dns_probe.check_response(&changed, 7) == Some(Ok(())) {
+                // The ID and question are intact, and the flags mark a response without an error.
+                prop_assert_eq!(&changed[..2], &original[..2]);
                 prop_assert!(changed[2] & 0x80 != 0 && changed[3] & 0x0f == 0);
-                prop_assert!(changed[12..sound.len()].eq_ignore_ascii_case(&sound[12..]));
+                prop_assert!(changed[12..original.len()].eq_ignore_ascii_case(&original[12..]));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Asks a gRPC server for its health, as `grpc.health.v1` has it.
+//! gRPC health check, using the `grpc.health.v1` protocol.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,26 +13,28 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::external_clients::http2_executor::Tasks;
 use crate::external_clients::tls::Encryption;
-use crate::health::connect::{Connection, ProbeResult, Target, authority, open};
+use crate::health::connect::{
+    Connection, ProbeResult, Target, authority, connect_with_optional_tls,
+};
 use crate::scripts::program::first_line;
 
-/// Bytes of an answer, which has one number in it.
-const ANSWER: usize = 1 << 10;
+/// Maximum size in bytes of the response, which contains only a status code.
+const MAX_RESPONSE_LEN: usize = 1 << 10;
 
-/// Bytes of all its headers.
-const HEADERS: u32 = 16 << 10;
+/// Maximum total size in bytes of the response headers.
+const MAX_HEADER_LIST_LEN: u32 = 16 << 10;
 
 /// The server and service of a gRPC health check.
 #[derive(Clone, Debug)]
 pub(in crate::health) struct GrpcProbe {
-    /// `None`: its address.
+    /// Host name for the request's authority. `None` uses the server's address.
     pub(super) host: Option<String>,
-    /// Empty: the whole server.
+    /// An empty name checks the whole server.
     pub(super) service: String,
 }
 
 impl GrpcProbe {
-    pub(super) fn what(&self, target: SocketAddr) -> String {
+    pub(super) fn describe(&self, target: SocketAddr) -> String {
         if self.service.is_empty() {
             format!("gRPC health of {target}")
         } else {
@@ -40,40 +42,41 @@ impl GrpcProbe {
         }
     }
 
-    pub(super) async fn ask(
+    pub(super) async fn run(
         &self,
         target: &Target,
         encryption: Option<&Encryption>,
     ) -> ProbeResult {
-        let connection = match open(target, encryption).await {
+        let connection = match connect_with_optional_tls(target, encryption).await {
             Ok(connection) => connection,
-            Err(found) => return found,
+            Err(result) => return result,
         };
-        let target = target.at;
-        let failed = |reason: &str| ProbeResult::Failed(format!("{}: {reason}", self.what(target)));
+        let target = target.address;
+        let failed =
+            |reason: &str| ProbeResult::Failed(format!("{}: {reason}", self.describe(target)));
         let scheme = if encryption.is_some() { "https" } else { "http" };
         let authority = authority(self.host.as_deref(), target);
         let origin: Uri = match format!("{scheme}://{authority}/").parse() {
             Ok(origin) => origin,
             Err(error) => return failed(&error.to_string()),
         };
-        // They end with this call, whatever the other end does.
+        // The HTTP/2 tasks end with this call, regardless of the peer.
         let tasks = Tasks::default();
-        let channel = match channel(connection, origin, &tasks).await {
+        let channel = match http2_channel(connection, origin, &tasks).await {
             Ok(channel) => channel,
             Err(error) => return failed(&lvsmesh_kernel::chain(&error)),
         };
-        let mut client = HealthClient::new(channel).max_decoding_message_size(ANSWER);
+        let mut client = HealthClient::new(channel).max_decoding_message_size(MAX_RESPONSE_LEN);
         let request = HealthCheckRequest { service: self.service.clone() };
-        match client.check(request).await.map(|answer| answer.into_inner().status()) {
-            Ok(status) if status as i32 == ServingStatus::Serving as i32 => ProbeResult::Well,
+        match client.check(request).await.map(|response| response.into_inner().status()) {
+            Ok(status) if status as i32 == ServingStatus::Serving as i32 => ProbeResult::Healthy,
             Ok(status) => failed(status.as_str_name()),
-            Err(status) => failed(&reason(&status)),
+            Err(status) => failed(&describe_status(&status)),
         }
     }
 }
 
-fn reason(status: &Status) -> String {
+fn describe_status(status: &Status) -> String {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have words of their own")]
     match status.code() {
         Code::Unimplemented => "the server does not implement grpc.health.v1.Health".to_owned(),
@@ -82,8 +85,8 @@ fn reason(status: &Status) -> String {
     }
 }
 
-/// HTTP/2 over a connection that is there.
-async fn channel(
+/// Builds an HTTP/2 channel over an established connection.
+async fn http2_channel(
     connection: Box<dyn Connection>,
     origin: Uri,
     tasks: &Tasks,
@@ -93,10 +96,10 @@ async fn channel(
         let connection = connection.take().map(TokioIo::new);
         async { connection.ok_or_else(|| io::Error::other("the connection was closed")) }
     });
-    // An `https` here would have tonic make a handshake of its own.
+    // With `https`, tonic would perform its own TLS handshake.
     Endpoint::from_static("http://real-server")
         .origin(origin)
-        .http2_max_header_list_size(HEADERS)
+        .http2_max_header_list_size(MAX_HEADER_LIST_LEN)
         .executor(tasks.executor())
         .connect_with_connector(connector)
         .await
@@ -116,44 +119,48 @@ mod tests {
     use super::*;
     use crate::health::probe::{Probe, ProbeKind};
 
-    async fn probe(at: SocketAddr, service: Option<&str>, patience: Duration) -> ProbeResult {
+    async fn probe(address: SocketAddr, service: Option<&str>, timeout: Duration) -> ProbeResult {
         let service = service.map(ToOwned::to_owned);
         let check = Check { service, ..Check::new(CheckKind::Grpc) };
-        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
-            .run()
-            .await
+        Probe {
+            kind: ProbeKind::from_check(&check, &Arc::default()),
+            target: address.into(),
+            timeout,
+        }
+        .run()
+        .await
     }
 
     async fn listen() -> (TcpListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        (listener, at)
+        let address = listener.local_addr().unwrap();
+        (listener, address)
     }
 
     #[tokio::test]
-    async fn a_server_is_well_if_it_says_that_it_serves() {
+    async fn only_serving_status_passes() {
         let (reporter, service) = tonic_health::server::health_reporter();
         reporter.set_service_status("shop.v1.Orders", ServingStatus::NotServing).await;
-        let (listener, at) = listen().await;
+        let (listener, address) = listen().await;
         let server = tonic::transport::Server::builder().add_service(service);
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
 
-        let of = |service: &str, fault: &str| {
-            ProbeResult::Failed(format!("gRPC health of {service} at {at}: {fault}"))
+        let failure = |service: &str, fault: &str| {
+            ProbeResult::Failed(format!("gRPC health of {service} at {address}: {fault}"))
         };
         let long = Duration::from_secs(20);
-        assert_eq!(probe(at, None, long).await, ProbeResult::Well);
-        let found = probe(at, Some("shop.v1.Orders"), long).await;
-        assert_eq!(found, of("shop.v1.Orders", "NOT_SERVING"));
-        let found = probe(at, Some("shop.v1.Else"), long).await;
-        assert_eq!(found, of("shop.v1.Else", "the server does not know this service"));
+        assert_eq!(probe(address, None, long).await, ProbeResult::Healthy);
+        let result = probe(address, Some("shop.v1.Orders"), long).await;
+        assert_eq!(result, failure("shop.v1.Orders", "NOT_SERVING"));
+        let result = probe(address, Some("shop.v1.Else"), long).await;
+        assert_eq!(result, failure("shop.v1.Else", "the server does not know this service"));
     }
 
-    /// SETTINGS without any, and their acknowledgement (RFC 9113 §6.5).
-    const HELLO: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0];
+    /// An empty SETTINGS frame and a SETTINGS acknowledgement (RFC 9113 §6.5).
+    const SERVER_PREFACE: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 4, 1, 0, 0, 0, 0];
 
     #[tokio::test]
-    async fn a_server_that_lies_or_never_ends_is_down_in_time_and_leaves_nothing_behind() {
+    async fn misbehaving_server_fails_in_time_and_connection_is_closed() {
         // PING, and a DATA frame for a call that has no headers.
         let ping: Vec<u8> = [&[0, 0, 8, 6, 0, 0, 0, 0, 0][..], &[7; 8]].concat();
         let data = [&[0, 0, 5, 0, 1, 0, 0, 0, 1][..], &[0; 5]].concat();
@@ -162,52 +169,53 @@ mod tests {
             ("it says nothing",             vec![],                                     true),
             ("it closes at once",           vec![],                                     false),
             ("it speaks HTTP/1",            b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec(), false),
-            ("it greets and is silent",     HELLO.to_vec(),                             true),
-            ("it greets and closes",        HELLO.to_vec(),                             false),
-            ("an answer without headers",   [HELLO, &data].concat(),                    true),
-            ("pings without end",           [HELLO, &ping.repeat(100_000)].concat(),    true),
+            ("it greets and is silent",     SERVER_PREFACE.to_vec(),                             true),
+            ("it greets and closes",        SERVER_PREFACE.to_vec(),                             false),
+            ("an answer without headers",   [SERVER_PREFACE, &data].concat(),                    true),
+            ("pings without end",           [SERVER_PREFACE, &ping.repeat(100_000)].concat(),    true),
         ];
-        for (why, answer, keeps) in cases {
-            let (listener, at) = listen().await;
-            let ended = tokio::spawn(async move {
+        for (case, response, keep_open) in cases {
+            let (listener, address) = listen().await;
+            let server_task = tokio::spawn(async move {
                 let (mut connection, _) = listener.accept().await.unwrap();
-                let _written = connection.write_all(&answer).await;
-                if keeps {
-                    // Ends when the other end has closed.
+                let _written = connection.write_all(&response).await;
+                if keep_open {
+                    // Returns when the client closes the connection.
                     let _read = connection.read_to_end(&mut Vec::new()).await;
                 }
             });
-            let found = probe(at, None, Duration::from_millis(300)).await;
-            assert!(matches!(found, ProbeResult::Failed(_)), "{why}: {found:?}");
-            let ended = tokio::time::timeout(Duration::from_secs(20), ended).await;
-            ended.unwrap_or_else(|_| panic!("{why}: the connection is still there")).unwrap();
+            let result = probe(address, None, Duration::from_millis(300)).await;
+            assert!(matches!(result, ProbeResult::Failed(_)), "{case}: {result:?}");
+            let server_task = tokio::time::timeout(Duration::from_secs(20), server_task).await;
+            server_task
+                .unwrap_or_else(|_| panic!("{case}: the connection is still there"))
+                .unwrap();
         }
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-        /// Frames that nobody has asked for are no answer.
         #[test]
-        fn a_server_is_not_well_by_chance(
+        fn random_http2_frames_never_pass(
             frames in proptest::collection::vec((0_u8..10, any::<u8>(), 0_u8..3, proptest::collection::vec(any::<u8>(), 0..40)), 0..6),
         ) {
-            let mut answer = HELLO.to_vec();
+            let mut response = SERVER_PREFACE.to_vec();
             for (kind, flags, stream, payload) in frames {
                 let length = u8::try_from(payload.len()).unwrap();
-                answer.extend([0, 0, length, kind, flags, 0, 0, 0, stream]);
-                answer.extend(payload);
+                response.extend([0, 0, length, kind, flags, 0, 0, 0, stream]);
+                response.extend(payload);
             }
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let found = runtime.block_on(async {
-                let (listener, at) = listen().await;
+            let result = runtime.block_on(async {
+                let (listener, address) = listen().await;
                 tokio::spawn(async move {
                     let (mut connection, _) = listener.accept().await.unwrap();
-                    let _written = connection.write_all(&answer).await;
+                    let _written = connection.write_all(&response).await;
                 });
-                probe(at, None, Duration::from_secs(20)).await
+                probe(address, None, Duration::from_secs(20)).await
             });
-            prop_assert!(matches!(found, ProbeResult::Failed(_)), "{:?}", found);
+            prop_assert!(matches!(result, ProbeResult::Failed(_)), "{:?}", result);
         }
     }
 }

@@ -1,28 +1,28 @@
-//! Pings a machine: it is well if it sends an ICMP echo.
+//! Ping health check: the machine is healthy if it replies to an ICMP echo request.
 
 use std::net::SocketAddr;
 
 use lvsmesh_kernel::icmp_echo::EchoSocket;
 
-use crate::health::connect::{ProbeResult, fault, reason};
+use crate::health::connect::{ProbeResult, classify_error, error_text};
 
-pub(super) fn what(target: SocketAddr) -> String {
+pub(super) fn describe(target: SocketAddr) -> String {
     format!("ping of {}", target.ip())
 }
 
-pub(super) async fn ask(target: SocketAddr) -> ProbeResult {
+pub(super) async fn run(target: SocketAddr) -> ProbeResult {
     let socket = match EchoSocket::open(target.is_ipv6()) {
         Ok(socket) => socket,
-        Err(error) => return ProbeResult::Unasked(format!("ping: {}", reason(&error))),
+        Err(error) => return ProbeResult::NotRun(format!("ping: {}", error_text(&error))),
     };
-    // Without randomness an answer to the probe before could be taken for one to this.
-    let number = match getrandom::u32() {
-        Ok(number) => number,
-        Err(error) => return ProbeResult::Unasked(error.to_string()),
+    // A random value keeps a late reply to the previous probe from matching this one.
+    let nonce = match getrandom::u32() {
+        Ok(nonce) => nonce,
+        Err(error) => return ProbeResult::NotRun(error.to_string()),
     };
-    match socket.ask(target.ip(), number).await {
-        Ok(()) => ProbeResult::Well,
-        Err(error) => fault(&what(target), &error),
+    match socket.ask(target.ip(), nonce).await {
+        Ok(()) => ProbeResult::Healthy,
+        Err(error) => classify_error(&describe(target), &error),
     }
 }
 
@@ -37,17 +37,17 @@ mod tests {
     use crate::health::probe::{Probe, ProbeKind};
 
     #[tokio::test]
-    async fn this_machine_answers_itself_or_may_not_ask() {
+    async fn loopback_ping_passes_or_is_not_run_without_permission() {
         for target in ["127.0.0.1:1", "[::1]:1"] {
-            let how = ProbeKind::of(&Check::new(CheckKind::Ping), &Arc::default());
+            let kind = ProbeKind::from_check(&Check::new(CheckKind::Ping), &Arc::default());
             let target = target.parse::<SocketAddr>().unwrap();
-            let found =
-                Probe { how, target: target.into(), patience: Duration::from_secs(20) }.run().await;
+            let result =
+                Probe { kind, target: target.into(), timeout: Duration::from_secs(20) }.run().await;
             let expected = match EchoSocket::open(target.is_ipv6()) {
-                Ok(_) => ProbeResult::Well,
-                Err(_) => ProbeResult::Unasked("ping: Operation not permitted".to_owned()),
+                Ok(_) => ProbeResult::Healthy,
+                Err(_) => ProbeResult::NotRun("ping: Operation not permitted".to_owned()),
             };
-            assert_eq!(found, expected);
+            assert_eq!(result, expected);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Greets a mail server, as keepalived's SMTP_CHECK does: it is well if it greets with 220, answers `HELO` with 250, and answers `QUIT`.
+//! SMTP health check, like keepalived's SMTP_CHECK. The server must greet with 220, reply to `HELO` with 250, and reply
+//! to `QUIT`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,88 +10,88 @@ use tokio::io::{
 use crate::health::connect::{ProbeResult, Target, connect};
 use crate::scripts::program::first_line;
 
-/// Of all that the server says. RFC 5321 §4.5.3.1.5 allows 512 bytes a line, and some greet with many.
-const MOST: u64 = 16 << 10;
+/// Maximum total bytes read from the server. RFC 5321 §4.5.3.1.5 allows 512 bytes per line, and some greetings have
+/// many lines.
+const MAX_SESSION_LEN: u64 = 16 << 10;
 
-/// Of a line, as much is shown.
-const SHOWN: usize = 200;
+/// Maximum number of bytes of a reply line that are quoted in a failure reason.
+const MAX_QUOTED_LEN: usize = 200;
 
-pub(super) fn what(target: SocketAddr) -> String {
+pub(super) fn describe(target: SocketAddr) -> String {
     format!("SMTP with {target}")
 }
 
-/// `name`: what the server is told that this machine is called.
-pub(super) async fn ask(target: &Target, name: Option<&str>) -> ProbeResult {
+/// Runs the SMTP dialogue. `name` is the host name to send in `HELO`.
+pub(super) async fn run(target: &Target, name: Option<&str>) -> ProbeResult {
     let connection = match connect(target).await {
         Ok(connection) => connection,
-        Err(found) => return found,
+        Err(result) => return result,
     };
-    // RFC 5321 §4.1.4: who has no name gives its address.
-    let name = match (name, connection.own()) {
+    // RFC 5321 §4.1.4: a client without a name sends an address literal.
+    let name = match (name, connection.local_ip()) {
         (Some(name), _) => name.to_owned(),
-        (None, Ok(IpAddr::V4(own))) => format!("[{own}]"),
-        (None, Ok(IpAddr::V6(own))) => format!("[IPv6:{own}]"),
-        (None, Err(error)) => return ProbeResult::Unasked(error.to_string()),
+        (None, Ok(IpAddr::V4(local_ip))) => format!("[{local_ip}]"),
+        (None, Ok(IpAddr::V6(local_ip))) => format!("[IPv6:{local_ip}]"),
+        (None, Err(error)) => return ProbeResult::NotRun(error.to_string()),
     };
-    let (answers, mut questions) = split(connection);
-    let mut answers = BufReader::new(answers.take(MOST));
-    let talk = async {
-        expect(&mut answers, "its greeting", Some(220)).await?;
-        // Whether it can still be written to shows in what is read.
-        let _sent = questions.write_all(format!("HELO {name}\r\n").as_bytes()).await;
-        expect(&mut answers, "its reply to HELO", Some(250)).await?;
-        let _sent = questions.write_all(b"QUIT\r\n").await;
-        expect(&mut answers, "its reply to QUIT", None).await
+    let (reader, mut writer) = split(connection);
+    let mut reader = BufReader::new(reader.take(MAX_SESSION_LEN));
+    let dialogue = async {
+        expect_reply(&mut reader, "its greeting", Some(220)).await?;
+        // Write errors are ignored, because the next read detects a broken connection.
+        let _sent = writer.write_all(format!("HELO {name}\r\n").as_bytes()).await;
+        expect_reply(&mut reader, "its reply to HELO", Some(250)).await?;
+        let _sent = writer.write_all(b"QUIT\r\n").await;
+        expect_reply(&mut reader, "its reply to QUIT", None).await
     };
-    match talk.await {
-        Ok(()) => ProbeResult::Well,
-        Err(reason) => ProbeResult::Failed(format!("{}: {reason}", what(target.at))),
+    match dialogue.await {
+        Ok(()) => ProbeResult::Healthy,
+        Err(reason) => ProbeResult::Failed(format!("{}: {reason}", describe(target.address))),
     }
 }
 
-/// Reads one answer, which may have several lines, and checks its code.
-async fn expect(
-    answers: &mut BufReader<impl AsyncRead + Unpin>,
-    which: &str,
+/// Reads one reply, which may span several lines, and checks its code. `label` names the reply in errors.
+async fn expect_reply(
+    reader: &mut BufReader<impl AsyncRead + Unpin>,
+    label: &str,
     code: Option<u16>,
 ) -> Result<(), String> {
     loop {
         let mut line = Vec::new();
-        let read = answers.read_until(b'\n', &mut line).await;
+        let read = reader.read_until(b'\n', &mut line).await;
         if read.is_err() || line.last() != Some(&b'\n') {
-            return Err(format!("{which} is incomplete"));
+            return Err(format!("{label} is incomplete"));
         }
-        let shown = || first_line(&line[..line.len().min(SHOWN)]);
-        match Line::of(&line) {
-            None => return Err(format!("{which} is not valid SMTP: `{}`", shown())),
+        let quoted_line = || first_line(&line[..line.len().min(MAX_QUOTED_LEN)]);
+        match ReplyLine::parse(&line) {
+            None => return Err(format!("{label} is not valid SMTP: `{}`", quoted_line())),
             Some(line) if code.is_some_and(|code| code != line.code) => {
-                return Err(format!("{which} is `{}`", shown()));
+                return Err(format!("{label} is `{}`", quoted_line()));
             }
-            Some(Line { last: true, .. }) => return Ok(()),
-            Some(Line { last: false, .. }) => {}
+            Some(ReplyLine { is_last: true, .. }) => return Ok(()),
+            Some(ReplyLine { is_last: false, .. }) => {}
         }
     }
 }
 
-/// One line of an answer (RFC 5321 §4.2).
+/// One line of an SMTP reply (RFC 5321 §4.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Line {
+struct ReplyLine {
     code: u16,
-    /// Whether none of the same answer follows.
-    last: bool,
+    is_last: bool,
 }
 
-impl Line {
-    fn of(line: &[u8]) -> Option<Self> {
+impl ReplyLine {
+    fn parse(line: &[u8]) -> Option<Self> {
         let (code, rest) = line.split_at_checked(3)?;
         let code =
             std::str::from_utf8(code).ok().filter(|_| code.iter().all(u8::is_ascii_digit))?;
-        let last = match rest.first()? {
+        let is_last = match rest.first()? {
             b'-' => false,
             b' ' | b'\r' | b'\n' => true,
             _ => return None,
         };
-        Some(Self { code: code.parse().ok()?, last })
+        Some(Self { code: code.parse().ok()?, is_last })
     }
 }
 
@@ -107,44 +108,49 @@ mod tests {
     use super::*;
     use crate::health::probe::{Probe, ProbeKind};
 
-    /// Says one of these at the beginning and after each line, and then keeps the connection or closes it. Gives back what it was told.
-    async fn talking(answers: &[&str], keeps: bool) -> (SocketAddr, JoinHandle<String>) {
-        let answers: Vec<String> = answers.iter().map(ToString::to_string).collect();
+    /// Starts a server that sends one of `replies` on connect and after each received line. It then closes the
+    /// connection unless `extend_filter_deadline` is set. The task returns the received text.
+    async fn spawn_server(replies: &[&str], keep_open: bool) -> (SocketAddr, JoinHandle<String>) {
+        let replies: Vec<String> = replies.iter().map(ToString::to_string).collect();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let heard = tokio::spawn(async move {
+        let address = listener.local_addr().unwrap();
+        let received = tokio::spawn(async move {
             let (connection, _) = listener.accept().await.unwrap();
-            let (questions, mut says) = connection.into_split();
-            let mut questions = BufReader::new(questions);
-            let mut heard = String::new();
-            for (index, answer) in answers.iter().enumerate() {
-                let _sent = says.write_all(answer.as_bytes()).await;
-                if keeps || index + 1 < answers.len() {
-                    let _read = questions.read_line(&mut heard).await;
+            let (reader, mut writer) = connection.into_split();
+            let mut reader = BufReader::new(reader);
+            let mut received = String::new();
+            for (index, reply) in replies.iter().enumerate() {
+                let _sent = writer.write_all(reply.as_bytes()).await;
+                if keep_open || index + 1 < replies.len() {
+                    let _read = reader.read_line(&mut received).await;
                 }
             }
-            if keeps {
-                // Until the other end gives up.
-                let _read = questions.read_line(&mut heard).await;
+            if keep_open {
+                // Wait until the client closes the connection.
+                let _read = reader.read_line(&mut received).await;
             }
-            heard
+            received
         });
-        (at, heard)
+        (address, received)
     }
 
-    async fn probe(at: SocketAddr, helo: Option<&str>, patience: Duration) -> ProbeResult {
+    async fn probe(address: SocketAddr, helo: Option<&str>, timeout: Duration) -> ProbeResult {
         let check = Check { helo: helo.map(ToOwned::to_owned), ..Check::new(CheckKind::Smtp) };
-        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
-            .run()
-            .await
+        Probe {
+            kind: ProbeKind::from_check(&check, &Arc::default()),
+            target: address.into(),
+            timeout,
+        }
+        .run()
+        .await
     }
 
     #[tokio::test]
-    async fn a_mail_server_is_well_if_it_greets_back() {
+    async fn check_passes_only_after_valid_greeting_helo_and_quit() {
         let long = Duration::from_secs(20);
         let brief = Duration::from_millis(300);
-        const LONG: &str = "220-still greeting, with a line that has some length\r\n";
-        let (greeting, line) = (LONG.repeat(400), "x".repeat(20_000));
+        const GREETING_LINE: &str = "220-still greeting, with a line that has some length\r\n";
+        let (greeting, line) = (GREETING_LINE.repeat(400), "x".repeat(20_000));
         #[rustfmt::skip]
         let cases: [(&[&str], bool, Duration, Option<&str>); 13] = [
             (&["220 mail\r\n", "250 hello\r\n", "221 bye\r\n"],            false, long,  None),
@@ -161,36 +167,39 @@ mod tests {
             (&[],                                                          true,  brief, Some("no response within 300ms")),
             (&["220 mail\r\n", "250-and\r\n"],                             true,  brief, Some("no response within 300ms")),
         ];
-        for (answers, keeps, patience, fault) in cases {
-            let (at, _heard) = talking(answers, keeps).await;
-            let expected = fault.map_or(ProbeResult::Well, |fault| {
-                ProbeResult::Failed(format!("SMTP with {at}: {fault}"))
+        for (replies, keep_open, timeout, fault) in cases {
+            let (address, _received) = spawn_server(replies, keep_open).await;
+            let expected = fault.map_or(ProbeResult::Healthy, |fault| {
+                ProbeResult::Failed(format!("SMTP with {address}: {fault}"))
             });
-            let found = probe(at, None, patience).await;
-            assert_eq!(found, expected, "{:?}", answers.first().map(|it| &it[..it.len().min(40)]));
+            let result = probe(address, None, timeout).await;
+            assert_eq!(result, expected, "{:?}", replies.first().map(|it| &it[..it.len().min(40)]));
         }
     }
 
     #[tokio::test]
-    async fn it_is_told_a_name_or_an_address() {
-        for (helo, told) in [(Some("lvs.example.org"), "lvs.example.org"), (None, "[127.0.0.1]")] {
-            let (at, heard) = talking(&["220 a\r\n", "250 b\r\n", "221 c\r\n"], false).await;
-            assert_eq!(probe(at, helo, Duration::from_secs(20)).await, ProbeResult::Well);
-            assert_eq!(heard.await.unwrap(), format!("HELO {told}\r\nQUIT\r\n"));
+    async fn helo_sends_configured_name_or_local_address() {
+        for (helo, expected) in
+            [(Some("lvs.example.org"), "lvs.example.org"), (None, "[127.0.0.1]")]
+        {
+            let (address, received) =
+                spawn_server(&["220 a\r\n", "250 b\r\n", "221 c\r\n"], false).await;
+            assert_eq!(probe(address, helo, Duration::from_secs(20)).await, ProbeResult::Healthy);
+            assert_eq!(received.await.unwrap(), format!("HELO {expected}\r\nQUIT\r\n"));
         }
     }
 
     proptest! {
         #[test]
-        fn a_line_has_a_code_or_is_refused(line in proptest::collection::vec(any::<u8>(), 0..9), code in 0u16..1000) {
-            if let Some(read) = Line::of(&line) {
+        fn reply_line_requires_three_digit_code(line in proptest::collection::vec(any::<u8>(), 0..9), code in 0u16..1000) {
+            if let Some(parsed) = ReplyLine::parse(&line) {
                 prop_assert!(line[..3].iter().all(u8::is_ascii_digit));
-                prop_assert!(read.code < 1000);
+                prop_assert!(parsed.code < 1000);
             }
-            let with = |rest: &str| Line::of(format!("{code:03}{rest}").as_bytes());
-            prop_assert_eq!(with(" x\r\n"), Some(Line { code, last: true }));
-            prop_assert_eq!(with("-x\r\n"), Some(Line { code, last: false }));
-            prop_assert_eq!(with("0 x\r\n"), None);
+            let parse_with_suffix = |rest: &str| ReplyLine::parse(format!("{code:03}{rest}").as_bytes());
+            prop_assert_eq!(parse_with_suffix(" x\r\n"), Some(ReplyLine { code, is_last: true }));
+            prop_assert_eq!(parse_with_suffix("-x\r\n"), Some(ReplyLine { code, is_last: false }));
+            prop_assert_eq!(parse_with_suffix("0 x\r\n"), None);
         }
     }
 }

@@ -1,36 +1,39 @@
-//! Finds tracked processes in `/proc`. Blocks.
+//! Finds tracked processes in `/proc`, using blocking I/O.
 
 use std::fs;
 
 use crate::config::Process;
 
-/// The kernel keeps so many bytes of a process's name.
-const NAME: usize = 15;
+/// Maximum length in bytes of a process name in the kernel.
+const MAX_COMM_LEN: usize = 15;
 
-/// The matching processes. While enough of those `known` still run, and there is no upper limit, no others are looked at.
-pub(super) fn running(wanted: &Process, mut known: Vec<u32>) -> Vec<u32> {
-    known.retain(|pid| is(wanted, *pid));
+/// Returns the PIDs of matching processes. Skips the scan of `/proc` if enough of `known_pids` still run and the quorum
+/// has no upper limit.
+pub(super) fn find_matching(wanted: &Process, mut known_pids: Vec<u32>) -> Vec<u32> {
+    known_pids.retain(|pid| process_matches(wanted, *pid));
     if *wanted.quorum.end() == u32::MAX
-        && u32::try_from(known.len()).is_ok_and(|count| wanted.quorum.contains(&count))
+        && u32::try_from(known_pids.len()).is_ok_and(|count| wanted.quorum.contains(&count))
     {
-        return known;
+        return known_pids;
     }
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .filter(|pid| is(wanted, *pid))
+        .filter(|pid| process_matches(wanted, *pid))
         .collect()
 }
 
-fn is(wanted: &Process, pid: u32) -> bool {
+fn process_matches(wanted: &Process, pid: u32) -> bool {
     let read = |file: &str| fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
     let name = wanted.name.as_bytes();
-    if !wanted.full_command && read("comm").trim_ascii_end() != &name[..name.len().min(NAME)] {
+    if !wanted.full_command
+        && read("comm").trim_ascii_end() != &name[..name.len().min(MAX_COMM_LEN)]
+    {
         return false;
     }
     let line = String::from_utf8_lossy(&read("cmdline")).into_owned();
-    let words: Vec<&str> = line.split_terminator('\0').collect();
-    let Some((program, arguments)) = words.split_first() else {
+    let argv: Vec<&str> = line.split_terminator('\0').collect();
+    let Some((program, arguments)) = argv.split_first() else {
         // Kernel threads, such as nfsd, and zombies have no command line.
         return !wanted.full_command
             && has_arguments(wanted, &[])
@@ -39,15 +42,16 @@ fn is(wanted: &Process, pid: u32) -> bool {
     (!wanted.full_command || *program == wanted.name) && has_arguments(wanted, arguments)
 }
 
-/// The state follows the name, which may itself contain parentheses.
+/// Whether a `/proc/PID/stat` line shows a process that is not a zombie or dead. The state follows the name, which may
+/// itself contain parentheses.
 fn is_alive(stat: &str) -> bool {
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }
 
-fn has_arguments(wanted: &Process, given: &[&str]) -> bool {
+fn has_arguments(wanted: &Process, actual: &[&str]) -> bool {
     let Some(arguments) = &wanted.arguments else { return true };
-    let (given, arguments) = (given.join("\0"), arguments.join("\0"));
-    match (given.strip_prefix(&arguments), wanted.matching.as_str()) {
+    let (actual, arguments) = (actual.join("\0"), arguments.join("\0"));
+    match (actual.strip_prefix(&arguments), wanted.matching.as_str()) {
         (None, _) => false,
         (Some(rest), "exact") => rest.is_empty(),
         (Some(rest), "initial") => rest.is_empty() || rest.starts_with('\0'),
@@ -60,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_found_by_name_and_arguments_until_it_is_a_zombie() {
+    fn process_matches_by_name_and_arguments_until_it_is_a_zombie() {
         let mut child =
             std::process::Command::new("sleep").args(["600.731", "12"]).spawn().unwrap();
         let finds = |pid: u32, arguments: &[&str], matching: &str| {
@@ -72,25 +76,25 @@ mod tests {
                 matching: matching.into(),
                 quorum: 1..=9,
             };
-            running(&wanted, Vec::new()).contains(&pid)
+            find_matching(&wanted, Vec::new()).contains(&pid)
         };
         let pid = child.id();
-        let soon = |found: bool| {
+        let wait_until_found_is = |found: bool| {
             (0..500).any(|_| {
                 std::thread::sleep(std::time::Duration::from_millis(10));
                 finds(pid, &["600.731", "12"], "exact") == found
             })
         };
-        assert!(soon(true));
+        assert!(wait_until_found_is(true));
         assert!(!finds(pid, &["600.731"], "exact") && finds(pid, &["600.731"], "initial"));
         assert!(!finds(pid, &["600.7"], "initial") && finds(pid, &["600.7"], "partial"));
         child.kill().unwrap();
-        assert!(soon(false));
+        assert!(wait_until_found_is(false));
         child.wait().unwrap();
     }
 
     #[test]
-    fn a_kernel_thread_is_no_zombie() {
+    fn kernel_thread_is_not_treated_as_zombie() {
         assert_eq!(["9 (nfsd) S 2", "9 (a) S) Z 1", ""].map(is_alive), [true, false, false]);
         let wanted = Process {
             name: "kthreadd".into(),
@@ -101,7 +105,7 @@ mod tests {
         };
         // A PID namespace shows no kernel threads.
         assert_eq!(
-            is(&wanted, 2),
+            process_matches(&wanted, 2),
             fs::read_to_string("/proc/2/comm").is_ok_and(|name| name == "kthreadd\n")
         );
     }

@@ -1,4 +1,4 @@
-//! What the things in `track` of `agent.toml` say of this director.
+//! Results of the items in the `track` section of `agent.toml`, and their effect on this director's ranking.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use lvsmesh_core::director_ranking::Score;
 
 use crate::config::Track;
 
-/// What one of them says.
+/// The current result of one tracked item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// It has neither failed nor passed often enough since the agent started.
+    /// The item has neither passed nor failed often enough since the agent started.
     Pending,
-    /// So much is added to the priority; with the reason, if that is less than it could be.
+    /// The item adds this value to the priority. Includes a reason if the value is below the item's best.
     Adds(i32, Option<String>),
-    /// It fails, and has no weight.
+    /// The item fails and has no weight. Holds the reason.
     Fails(String),
-    /// It is mandatory, and fails for this reason or has no result yet.
+    /// A mandatory item makes this director ineligible. Holds the failure reason, or `None` if there is no result yet.
     Excludes(Option<String>),
 }
 
@@ -25,17 +25,17 @@ impl Reading {
     }
 }
 
-/// The readings by name.
+/// The result of each tracked item, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracked(pub BTreeMap<String, Reading>);
 
 impl Tracked {
-    /// Before any of them has run.
+    /// Creates a pending result for each name.
     pub fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
         Self(names.map(|name| (name.clone(), Reading::Pending)).collect())
     }
 
-    /// The same, with mandatory items.
+    /// Creates the results at startup, when mandatory items still make this director ineligible.
     pub(crate) fn initial(track: &Track) -> Self {
         let reading =
             |mandatory: bool| if mandatory { Reading::Excludes(None) } else { Reading::Pending };
@@ -48,74 +48,74 @@ impl Tracked {
         )
     }
 
-    /// Why this director must not hold the VIPs.
-    pub(crate) fn exclusion(&self) -> Option<String> {
+    /// Returns why this director is not eligible to hold the VIPs, if a mandatory item has not passed.
+    pub(crate) fn ineligible_reason(&self) -> Option<String> {
         self.0.iter().find_map(|(name, reading)| {
-            let Reading::Excludes(why) = reading else { return None };
-            Some(why.clone().unwrap_or_else(|| {
+            let Reading::Excludes(reason) = reading else { return None };
+            Some(reason.clone().unwrap_or_else(|| {
                 format!("the mandatory tracked item `{name}` has not passed yet")
             }))
         })
     }
 
-    pub(crate) fn awaits_mandatory(&self) -> bool {
+    pub(crate) fn has_pending_mandatory_item(&self) -> bool {
         self.0.values().any(|reading| *reading == Reading::Excludes(None))
     }
 
     /// Replaces the `ensure` scripts that count as failing items. Returns whether anything has changed.
     pub(crate) fn set_failing_scripts(&mut self, scripts: BTreeMap<String, String>) -> bool {
-        let before = self.0.clone();
+        let previous = self.0.clone();
         self.0.retain(|name, _| !name.starts_with("notify.script."));
-        self.0.extend(scripts.into_iter().map(|(key, why)| (key, Reading::Fails(why))));
-        self.0 != before
+        self.0.extend(scripts.into_iter().map(|(key, reason)| (key, Reading::Fails(reason))));
+        self.0 != previous
     }
 
-    /// Why this director should give the VIPs away.
+    /// Returns why this director should relinquish the VIPs: the first unweighted or mandatory item that fails.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
         self.faults().next().cloned()
     }
 
-    /// Why it should not be given them.
+    /// Returns why this director should not receive the VIPs: a fault, or an item without a result.
     #[must_use]
-    pub fn doubt(&self) -> Option<String> {
+    pub fn unready_reason(&self) -> Option<String> {
         let pending = self.0.iter().find(|(_, reading)| reading.is_pending());
         self.fault().or_else(|| {
             pending.map(|(name, _)| format!("the tracked program `{name}` has not passed yet"))
         })
     }
 
-    /// One line for each that fails, with or without a weight.
+    /// Returns one warning for each failing item, weighted or not.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.faults().chain(self.weights().filter_map(|(_, why)| why)).cloned().collect()
+        self.faults().chain(self.weights().filter_map(|(_, reason)| reason)).cloned().collect()
     }
 
-    /// Each item by name, with the reason if it fails.
+    /// Returns each item's name, and its failure reason if it fails.
     pub(crate) fn failures(&self) -> BTreeMap<String, Option<String>> {
         let failure = |reading: &Reading| match reading {
             Reading::Pending => None,
-            Reading::Adds(_, why) | Reading::Excludes(why) => why.clone(),
-            Reading::Fails(why) => Some(why.clone()),
+            Reading::Adds(_, reason) | Reading::Excludes(reason) => reason.clone(),
+            Reading::Fails(reason) => Some(reason.clone()),
         };
         self.0.iter().map(|(name, reading)| (name.clone(), failure(reading))).collect()
     }
 
-    /// For a director with that priority.
+    /// Returns the ranking score of a director with the configured `priority`.
     #[must_use]
     pub fn score(&self, priority: Option<u8>) -> Score {
         Score {
             failing: u32::try_from(self.faults().count()).unwrap_or(u32::MAX),
             priority,
             adjustment: self.weights().map(|(weight, _)| weight).sum(),
-            lowered: self.weights().find_map(|(_, why)| why.cloned()),
+            lowered: self.weights().find_map(|(_, reason)| reason.cloned()),
         }
     }
 
     fn faults(&self) -> impl Iterator<Item = &String> {
         self.0.values().filter_map(|it| {
-            if let Reading::Fails(why) | Reading::Excludes(Some(why)) = it {
-                Some(why)
+            if let Reading::Fails(reason) | Reading::Excludes(Some(reason)) = it {
+                Some(reason)
             } else {
                 None
             }
@@ -124,7 +124,11 @@ impl Tracked {
 
     fn weights(&self) -> impl Iterator<Item = (i32, Option<&String>)> {
         self.0.values().filter_map(|it| {
-            if let Reading::Adds(weight, why) = it { Some((*weight, why.as_ref())) } else { None }
+            if let Reading::Adds(weight, reason) = it {
+                Some((*weight, reason.as_ref()))
+            } else {
+                None
+            }
         })
     }
 }

@@ -42,7 +42,7 @@ struct Driver {
     runs: JoinSet<(String, u64, Result<(), String>)>,
 }
 
-/// Runs until `shutdown` is cancelled. Once `stopping` is set, scripts get only `STOP`, as under keepalived.
+/// Runs until `shutdown` is cancelled. Once `stopping` is set, scripts get only `STOP_TIMEOUT`, as under keepalived.
 pub(super) async fn run(
     hooks: Hooks,
     stopping: watch::Receiver<bool>,
@@ -183,8 +183,11 @@ async fn call(hooks: Hooks, script: String, part: Part, priority: u8) -> Result<
     let config = Arc::clone(&hooks.config.borrow());
     let ensure = config.notify_scripts.get(&script).and_then(|it| it.ensure);
     let limit = ensure.map_or(Duration::MAX, |it| it.timeout);
-    let (runner, priority) = (Runner::below(&config.run_dir), hooks.priority().unwrap_or(priority));
-    let result = match timeout(limit, runner.notify(&script, part.name(), priority)).await {
+    let (runner, priority) =
+        (Runner::in_run_dir(&config.run_dir), hooks.priority().unwrap_or(priority));
+    let result = match timeout(limit, runner.run_notify_script(&script, part.name(), priority))
+        .await
+    {
         Ok(Some(result)) => result,
         // The script is repeated until it succeeds, which clears this.
         Ok(None) if ensure.is_some() => Err("the script runner stopped before it ended".to_owned()),

@@ -43,7 +43,7 @@ impl Inputs {
 
     /// Until the kernel was read, a node that could hold looks like one that could not.
     pub(super) async fn started(&mut self) {
-        drop(self.tracked.wait_for(|tracked| !tracked.awaits_mandatory()).await);
+        drop(self.tracked.wait_for(|tracked| !tracked.has_pending_mandatory_item()).await);
         if self.tracked.borrow().fault().is_none() {
             drop(timeout(START, self.report.wait_for(|report| report.ineligible.is_none())).await);
         }
