@@ -27,9 +27,9 @@ use crate::fleet_id::FleetId;
 use crate::health::Unhealthy;
 use crate::model::{Document, DocumentDelta, NodeId, NodeName, RealServer, Role};
 use crate::pki::ca_rotation::RotationStep;
-use crate::pki::join_tokens::{MOST_TOKENS, Token, TokenRefusal};
+use crate::pki::join_tokens::{MAX_TOKENS, Token, TokenRefusal};
 use crate::pki::lease_keys::KeyStep;
-use crate::pki::operators::{MOST_OPERATORS, Operator};
+use crate::pki::operators::{MAX_OPERATORS, Operator};
 use crate::version::{Feature, OLDEST};
 
 /// The payload of a log entry. Applying it is total and deterministic; see [`crate::state::State::apply`].
@@ -279,7 +279,7 @@ pub struct Enrol {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     pub node: NodeId,
-    /// [`crate::plan::RealServerSide::digest`] of the plan that the report refers to.
+    /// [`crate::plan::RealServerConfig::digest`] of the plan that the report refers to.
     pub digest: u64,
     /// `None` if the settings are applied and verified; otherwise a one-line reason.
     pub fault: Option<String>,
@@ -394,9 +394,9 @@ pub enum Rejection {
         /// The requested operator name or certificate ID.
         which: String,
     },
-    #[error("the limit of {MOST_OPERATORS} operator certificates is reached")]
+    #[error("the limit of {MAX_OPERATORS} operator certificates is reached")]
     TooManyOperators,
-    #[error("the limit of {MOST_TOKENS} join tokens is reached")]
+    #[error("the limit of {MAX_TOKENS} join tokens is reached")]
     TooManyTokens,
     /// The revision was already confirmed or rolled back, or never awaited confirmation.
     #[error("revision {revision} is not awaiting confirmation")]

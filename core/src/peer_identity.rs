@@ -1,6 +1,7 @@
-//! Decides who a peer is, before anything in its request or response is used.
+//! Identifies a peer before anything in its request or response is used.
 //!
-//! The order is fleet ID, membership, recorded key, role, epoch. A mismatch never changes this node's own membership.
+//! The checks run in this order: fleet ID, membership, recorded key, role, epoch. A mismatch never changes this node's
+//! own membership.
 
 #[cfg(test)]
 mod tests;
@@ -15,58 +16,55 @@ use crate::state::State;
 /// A node certificate that the TLS handshake has verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeCertificate {
-    /// The node's name.
     pub name: String,
-    /// The hash of its public key.
+    /// Fingerprint of the node's public key.
     pub key: [u8; 32],
-    /// Only the built-in CA of 0.3.0 and later includes it.
+    /// The node ID in the certificate. Only the built-in CA of 0.3.0 and later includes it.
     pub node: Option<NodeId>,
 }
 
-/// What a peer presents. Agents before 0.3.0 send their ID and epoch only in Raft batches and greetings.
+/// The identity that a peer claims. Agents before 0.3.0 send their ID and epoch only in Raft batches and greetings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
-    /// `None` if it has not applied one.
+    /// `None` if the peer has not applied a fleet ID.
     pub fleet_id: Option<FleetId>,
-    /// Its node ID.
     pub node: Option<NodeId>,
-    /// How often its fleet was recovered from a survivor.
+    /// Number of times the peer's fleet was recovered from a surviving node.
     pub epoch: Option<u64>,
     /// `None` without TLS.
     pub certificate: Option<NodeCertificate>,
 }
 
-/// What this node knows of its fleet.
+/// This node's view of its fleet.
 #[derive(Clone, Debug, Default)]
 pub struct FleetView {
-    /// This node.
+    /// This node's ID.
     pub own: NodeId,
-    /// Its epoch.
+    /// This node's epoch.
     pub epoch: u64,
     /// The applied state.
     pub state: Arc<State>,
-    /// Raft's voters.
     pub voters: BTreeSet<NodeId>,
-    /// Removed nodes that Raft's configuration still has.
+    /// Removed nodes that are still in the Raft configuration.
     pub departing: BTreeSet<NodeId>,
-    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// This node has just heard a known leader, or leads other voters. It needs no unknown node to catch up.
+    /// Whether this node recently received a message from a known leader, or leads other voters. If so, it does not
+    /// need an unknown node to catch up.
     pub up_to_date: bool,
 }
 
-/// What a peer is to this node.
+/// A peer's role from this node's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerRole {
     /// A member that can hold the VIPs.
     Director,
     /// A real server that votes.
     Witness,
-    /// Any other member.
+    /// A real server that does not vote.
     RealServer,
-    /// Removed, but its vote may be needed to commit that.
+    /// A removed node whose vote may still be needed to commit the removal.
     Departing,
-    /// Admitted in an entry that this node has not applied. It may be the leader.
+    /// A node admitted by a log entry that this node has not applied yet. It may be the leader.
     Unapplied,
     /// An agent before 0.3.0 in a fleet without TLS.
     Anonymous,
@@ -75,9 +73,9 @@ pub enum PeerRole {
 /// A peer that passed the checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identified {
-    /// Known for every member.
+    /// The peer's node ID. Always set for a member.
     pub node: Option<NodeId>,
-    /// Decides what it may call.
+    /// Determines which RPCs the peer may call.
     pub role: PeerRole,
 }
 
@@ -87,10 +85,10 @@ pub enum Mismatch {
     /// The fleet IDs differ.
     #[error("it belongs to another fleet of the same name: {SECOND_INIT}")]
     OtherFleet,
-    /// It was removed, or replaced under a new ID.
+    /// The peer was removed, or replaced under a new ID.
     #[error("node {0} was removed from the fleet")]
     Removed(NodeId),
-    /// No applied entry has admitted it.
+    /// No applied log entry has admitted the peer.
     #[error("the node is not known as a fleet member")]
     Unassigned,
     /// The name, key or ID in the certificate belongs to another node.
@@ -98,34 +96,29 @@ pub enum Mismatch {
         "the certificate is not that of node {0}: another node may have taken over its address or name"
     )]
     Certificate(NodeId),
-    /// The fleet was recovered without it.
+    /// The fleet was recovered without the peer.
     #[error("the node is from epoch {0}, and the fleet was recovered from a surviving node since")]
     Superseded(u64),
-    /// It claims an epoch that this node does not know.
+    /// The peer claims a later epoch than this node's.
     #[error("the node claims the unknown epoch {0}")]
     LaterEpoch(u64),
-    /// The call reached another node than intended.
+    /// The call reached a different node than intended.
     #[error("node {found} now has the address of node {expected}")]
-    OtherNode {
-        /// The node that was called.
-        expected: NodeId,
-        /// The node that answered.
-        found: NodeId,
-    },
+    OtherNode { expected: NodeId, found: NodeId },
 }
 
-/// The likely cause of two fleets with one name, and the repair.
+/// Error hint with the likely cause of two fleets having the same name, and the fix.
 pub const SECOND_INIT: &str =
     "if `lvs-agent init` ran there again, stop its agent, run `lvs-agent leave`, and join it";
 
 impl Identified {
-    /// Whether it may make calls other than Raft's.
+    /// Whether the peer may call RPCs other than Raft's.
     #[must_use]
     pub const fn is_member(self) -> bool {
         !matches!(self.role, PeerRole::Departing | PeerRole::Unapplied)
     }
 
-    /// Whether it may make the calls of a director.
+    /// Whether the peer may call director-only RPCs.
     #[must_use]
     pub const fn is_director(self) -> bool {
         matches!(self.role, PeerRole::Director | PeerRole::Anonymous)
@@ -143,14 +136,14 @@ impl FleetView {
             return Err(Mismatch::OtherFleet);
         }
         match (self.identify_node(claim.node, claim.certificate.as_ref()), claim.epoch) {
-            // Recovery removes all other members, and they need its instructions.
+            // Recovery removes all other members. Report the epoch first, because that error explains what to do.
             (_, Some(epoch)) if epoch < self.epoch => Err(Mismatch::Superseded(epoch)),
             (Ok(_), Some(epoch)) if epoch > self.epoch => Err(Mismatch::LaterEpoch(epoch)),
             (result, _) => result,
         }
     }
 
-    /// Checks membership, key and role only: for a TLS handshake, and for a client that uses a node's certificate.
+    /// Checks only membership, key and role. Used for TLS handshakes and for clients that use a node's certificate.
     ///
     /// # Errors
     ///
@@ -161,10 +154,12 @@ impl FleetView {
         certificate: Option<&NodeCertificate>,
     ) -> Result<Identified, Mismatch> {
         let state = &self.state;
-        let all = || state.members().chain(state.departed());
-        let certified = certificate.and_then(|it| it.node);
-        let named = || certificate.and_then(|it| all().find(|member| member.name == it.name));
-        let Some(id) = claimed.or(certified).or_else(|| named().map(|member| member.id)) else {
+        let all_nodes = || state.members().chain(state.departed());
+        let certified_id = certificate.and_then(|it| it.node);
+        let find_by_name =
+            || certificate.and_then(|it| all_nodes().find(|member| member.name == it.name));
+        let Some(id) = claimed.or(certified_id).or_else(|| find_by_name().map(|member| member.id))
+        else {
             return match certificate {
                 None => Ok(Identified { node: None, role: PeerRole::Anonymous }),
                 Some(_) if self.up_to_date => Err(Mismatch::Unassigned),
@@ -178,27 +173,27 @@ impl FleetView {
             Some(false) => PeerRole::RealServer,
             None if self.departing.contains(&id) => PeerRole::Departing,
             None if id < state.next_id() => return Err(Mismatch::Removed(id)),
-            None if certified.is_none() && self.up_to_date => return Err(Mismatch::Unassigned),
+            None if certified_id.is_none() && self.up_to_date => return Err(Mismatch::Unassigned),
             None => PeerRole::Unapplied,
         };
-        let matches = certificate.is_none_or(|certificate| {
-            let known = member.or_else(|| state.departed().find(|member| member.id == id));
+        let certificate_matches = certificate.is_none_or(|certificate| {
+            let record = member.or_else(|| state.departed().find(|member| member.id == id));
             let key_matches = match state.join_tokens().key(id) {
                 Some(key) => *key == certificate.key,
                 None => state.join_tokens().keys().all(|(_, key)| *key != certificate.key),
             };
             key_matches
-                && known.is_none_or(|member| member.name == certificate.name)
-                && certified.is_none_or(|certified| certified == id)
+                && record.is_none_or(|member| member.name == certificate.name)
+                && certified_id.is_none_or(|certified_id| certified_id == id)
         });
-        if matches {
+        if certificate_matches {
             Ok(Identified { node: Some(id), role })
         } else {
             Err(Mismatch::Certificate(id))
         }
     }
 
-    /// Whether to accept log entries from that peer. A lagging node may have missed a real server's promotion.
+    /// Whether to accept log entries from `peer`. A lagging node may have missed a real server's promotion.
     #[must_use]
     pub fn may_lead(&self, peer: Identified) -> bool {
         peer.role != PeerRole::RealServer || !self.up_to_date

@@ -1,4 +1,4 @@
-//! Replicated state of the built-in CA: join tokens, operator certificates, and the rotation of the CA and of lease keys.
+//! Replicated state of the built-in CA: join tokens, operator certificates, and CA and lease key rotation.
 
 pub mod ca_rotation;
 pub mod join_tokens;

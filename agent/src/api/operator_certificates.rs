@@ -208,7 +208,8 @@ pub(super) async fn revoke(
             || async {
                 let which = message.which.clone();
                 let state = pki.fleet.applied_state();
-                let operators = state.operators().called(&which).map(Into::into).collect();
+                let operators =
+                    state.operators().find_by_name_or_id(&which).map(Into::into).collect();
                 let description = format!("operator revoke {which}");
                 pki.fleet
                     .propose_audited(&context, description, Command::RevokeOperator { which })

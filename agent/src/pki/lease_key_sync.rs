@@ -38,7 +38,7 @@ async fn follow(pki: &Pki) {
         }
         // Ids rise: a node does not need an older key than those that it has.
         let newest = ring.ids().into_iter().max().unwrap_or(0);
-        let lacks = agreed.named().find(|key| key.id > newest);
+        let lacks = agreed.required_keys().find(|key| key.id > newest);
         let done = match lacks {
             Some(key) => match fetch(pki, key).await {
                 Ok(()) => continue,

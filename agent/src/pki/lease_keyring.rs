@@ -67,7 +67,7 @@ impl LeaseKeyring {
     /// The keys that count by what the fleet has agreed on, the one first that seals.
     #[must_use]
     pub fn arranged(&self, agreed: &LeaseKeys) -> Vec<LeaseKey> {
-        agreed.arranged(self.ids()).into_iter().filter_map(|id| self.key(id)).collect()
+        agreed.active_ids(self.ids()).into_iter().filter_map(|id| self.key(id)).collect()
     }
 
     /// Keeps one more key. It is on the disk when this returns.

@@ -135,7 +135,7 @@ async fn replace_lease_key(
 
 /// Makes a key, and keeps it here, from where the others fetch it.
 fn make(pki: &Pki, state: &State) -> Result<KeyName, String> {
-    let named = state.lease_keys().named().map(|key| key.id);
+    let named = state.lease_keys().required_keys().map(|key| key.id);
     let newest = pki.lease_keyring.ids().into_iter().chain(named).max().unwrap_or(0);
     let LeaseKey { secret, .. } = random_key().map_err(|error| error.to_string())?;
     let key = LeaseKey { id: newest + 1, secret };

@@ -49,7 +49,7 @@ pub(super) fn found(
     keys.entrust(issuer)?;
 
     let mut doors = JoinTokens::default();
-    doors.keep(FIRST_NODE, request.fingerprint());
+    doors.record_key(FIRST_NODE, request.fingerprint());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     let mut invitations = Vec::new();

@@ -341,7 +341,7 @@ fn alone(mut state: State, own: NodeId, index: u64) -> Result<State, Inconsisten
     let excess = parts.departed.len().saturating_sub(MAX_FORMER_MEMBERS);
     parts.departed.drain(..excess);
     parts.readiness.retain(|readiness| readiness.node == own);
-    parts.doors.forget_others(own);
+    parts.doors.remove_other_keys(own);
     // This machine gets a new key, which nobody else knows.
     let made_after = parts.departed.last().map(|member| member.id);
     parts.lease_keys = LeaseKeys { made_after, ..LeaseKeys::default() };

@@ -281,7 +281,7 @@ mod tests {
 
         // With the built-in CA, an operator's certificate must be in the replicated state.
         let mut join_tokens = JoinTokens::default();
-        join_tokens.keep(LVS_1, [7; 32]);
+        join_tokens.record_key(LVS_1, [7; 32]);
         let operator = Operator {
             name: "ada".into(),
             role: OperatorRole::Viewer,

@@ -232,7 +232,7 @@ mod tests {
         // Nobody keeps a record of certificates from files.
         assert!(ada().may_look(&fleet.state, 999) && !ada().may_look(&fleet.state, 1000));
         let mut doors = JoinTokens::default();
-        doors.keep(LVS_1, [7; 32]);
+        doors.record_key(LVS_1, [7; 32]);
         fleet.state = fleet.state.clone().with_join_tokens(doors);
         assert!(!ada().may_look(&fleet.state, 1));
         let operator = Operator {

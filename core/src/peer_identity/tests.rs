@@ -8,19 +8,19 @@ use crate::model::Role;
 use crate::pki::join_tokens::JoinTokens;
 
 /// Director 1, witness 2, real server 3, and the removed node 4. Each key consists of its node's ID.
-fn view(up_to_date: bool) -> FleetView {
+fn sample_view(up_to_date: bool) -> FleetView {
     let candidate = |id: u8, role: Role| {
-        let at = SocketAddr::from(([192, 0, 2, id], 7400));
+        let address = SocketAddr::from(([192, 0, 2, id], 7400));
         Candidate {
             name: format!("n{id}"),
             roles: [role].into(),
-            addresses: vec![at.ip()],
-            grpc: at,
-            lease: at,
+            addresses: vec![address.ip()],
+            grpc: address,
+            lease: address,
         }
     };
     let mut keys = JoinTokens::default();
-    (1..=4).for_each(|id: u8| keys.keep(NodeId(id.into()), [id; 32]));
+    (1..=4).for_each(|id: u8| keys.record_key(NodeId(id.into()), [id; 32]));
     let mut state = State::init("lab", candidate(1, Role::Director)).with_join_tokens(keys);
     for id in 2..=4 {
         state.apply(id.into(), Command::Admit(candidate(id, Role::RealServer)));
@@ -58,16 +58,17 @@ fn membership_and_key_are_checked_before_the_epoch() {
             epoch: Some(epoch),
             certificate: Some(certificate),
         };
-        let role = |up_to_date: bool| view(up_to_date).identify(&claim).map(|peer| peer.role);
+        let role =
+            |up_to_date: bool| sample_view(up_to_date).identify(&claim).map(|peer| peer.role);
         assert_eq!((role(true), role(false)), (current, lagging), "{claim:?}");
     }
 }
 
 #[test]
-fn only_an_upgraded_fleet_has_members_without_its_id() {
+fn missing_fleet_id_is_compatible_only_with_upgraded_fleets() {
     let (new, upgraded) = (Some(FleetId::for_new_fleet(7)), Some(FleetId::for_upgraded_fleet(8)));
     let other = Some(FleetId::for_upgraded_fleet(20));
-    for (one, another, same) in [
+    for (first, second, is_compatible) in [
         (None, None, true),
         (None, upgraded, true),
         (new, new, true),
@@ -75,13 +76,13 @@ fn only_an_upgraded_fleet_has_members_without_its_id() {
         (new, upgraded, false),
         (upgraded, other, false),
     ] {
-        for (own, fleet_id) in [(one, another), (another, one)] {
-            let mut view = view(true);
+        for (own, fleet_id) in [(first, second), (second, first)] {
+            let mut view = sample_view(true);
             view.state = Arc::new(State::clone(&view.state).with_fleet_id(own));
             let claim = Claim { fleet_id, node: Some(NodeId(1)), ..Claim::default() };
             assert_eq!(
                 view.identify(&claim).err(),
-                (!same).then_some(OtherFleet),
+                (!is_compatible).then_some(OtherFleet),
                 "{own:?}, {fleet_id:?}"
             );
         }

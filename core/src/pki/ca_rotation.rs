@@ -1,132 +1,129 @@
-//! Which authority signs the fleet's certificates, and how far its replacement by another one is.
+//! CA rotation state machine.
 //!
-//! *In*: what the fleet has agreed on, and what each member says of itself. *Out*: the next step, or whom it waits for. Certificates of authorities are
-//! public; their keys are on directors, and never here.
+//! Computes the next step, or the members that block it, from the replicated state and each member's reported progress.
+//! The state holds only the public CA certificates. The CA keys stay on the directors.
 //!
 //! ```text
-//!   Begin ──> Trust ── every member trusts the new one ──> Sign ── every certificate is by the new one ──> Finish
-//!             the old one signs                            the new one signs                               the old one is gone
+//!   Begin ──> Trust ── all members trust the new CA ──> Sign ── all certificates are reissued ──> Finish
+//!             the old CA signs                          the new CA signs                          old CA dropped
 //! ```
 
 use std::collections::BTreeSet;
 
 use crate::model::{Member, NodeId};
 
-/// By which an authority is known: the beginning of the SHA-256 of its public key, which tokens have, too.
+/// Identifies a CA: the first 20 bytes of the SHA-256 of its public key. Join tokens include it.
 pub type Pin = [u8; 20];
 
-/// An authority, as everybody may see it.
+/// The public part of a CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authority {
-    /// Tells it from others.
     pub pin: Pin,
-    /// PEM.
+    /// PEM-encoded CA certificate.
     pub certificate: String,
 }
 
-/// The authorities of a fleet that makes its own certificates, as replicated.
+/// Replicated CA state of a fleet that uses the built-in CA.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Authorities {
-    /// `None` until the first replacement: the one that the fleet was started with is in each member's files alone.
+    /// The current CA. `None` until the first rotation, because the initial CA is stored only in each member's files.
     pub current: Option<Authority>,
-    /// A replacement that is under way.
+    /// The rotation in progress, if any.
     pub rotation: Option<Rotation>,
 }
 
-/// One authority takes the place of another.
+/// A CA rotation in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// The new one.
+    /// The new CA.
     pub next: Authority,
-    /// Whether the new one signs.
+    /// Whether the new CA already signs certificates.
     pub signs: bool,
-    /// Members that are not waited for. They have to join again if they come back too late.
+    /// Members that the rotation does not wait for. They must join again if they return too late.
     pub without: BTreeSet<NodeId>,
-    /// Who wanted it.
+    /// The user who started the rotation.
     pub author: String,
-    /// When, in milliseconds since 1970; for people.
+    /// Start time in Unix milliseconds, for display only.
     pub unix_ms: u64,
 }
 
-/// One step, as the log has it.
+/// A CA rotation step, as stored in the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RotationStep {
-    /// A new authority is there, which everybody is to trust beside the one that signs. Before the new one signs, another one may take its place.
+    /// Adds a new CA, which all members must trust alongside the signing CA. Another `Begin` may replace the new CA as
+    /// long as it does not sign yet.
     Begin {
-        /// The one that signs.
+        /// The signing CA.
         current: Authority,
-        /// The new one.
         next: Authority,
-        /// Who wants it.
         author: String,
-        /// When, in milliseconds since 1970.
+        /// Start time in Unix milliseconds.
         unix_ms: u64,
     },
-    /// These members are not waited for.
+    /// Stops waiting for these members.
     Without(BTreeSet<NodeId>),
-    /// The new one signs from now on.
+    /// Makes the new CA the signing CA.
     Sign(Pin),
-    /// The old one is not trusted any more.
+    /// Ends the rotation. The old CA is no longer trusted.
     Finish(Pin),
 }
 
-/// What a step means for certificates and tokens that there are.
+/// Effect of a rotation step on existing certificates and join tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Nothing.
     None,
-    /// Another authority signs. Tokens name the old one, and are void.
-    Signs,
-    /// What the old authority has signed is void.
-    Ended,
+    /// The new CA signs. Existing join tokens pin the old CA and become invalid.
+    SignerChanged,
+    /// Certificates signed by the old CA become invalid.
+    OldCaRetired,
 }
 
-/// What a member has said of itself.
+/// Rotation progress reported by a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeProgress {
-    /// It trusts the new authority.
+    /// Whether the member trusts the new CA.
     pub trusts: bool,
-    /// It has the new authority's key.
+    /// Whether the member has the new CA's key.
     pub has_key: bool,
-    /// Its certificate is by the new authority.
+    /// Whether the member's certificate was issued by the new CA.
     pub certified: bool,
 }
 
 /// Why a member blocks the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RotationBlocker {
-    /// It does not answer.
+    /// The member is unreachable.
     Silent,
-    /// It does not trust the new authority yet.
+    /// The member does not trust the new CA yet.
     Trust,
-    /// It is a director without the new authority's key.
+    /// The member is a director and lacks the new CA's key.
     Key,
-    /// Its certificate is still by the old one.
+    /// The member's certificate is still from the old CA.
     Certificate,
 }
 
-/// What is to be done now.
+/// The leader's next action in a CA rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing: no replacement is under way.
+    /// No rotation is in progress.
     Nothing,
-    /// That step.
+    /// Propose this step.
     Take(RotationStep),
-    /// To wait for these members.
+    /// Wait for these members.
     Wait(Vec<(NodeId, RotationBlocker)>),
-    /// To begin again: every director that is waited for answers, and none has the new authority's key.
+    /// Restart with another new CA, because all awaited directors are reachable and none has the new CA's key.
     Again,
 }
 
 impl Authorities {
-    /// The one that signs; `None`: see [`Self::current`].
+    /// Returns the signing CA, or `None` before the first rotation (see [`Self::current`]).
     #[must_use]
     pub fn signer(&self) -> Option<&Authority> {
         let next = self.rotation.as_ref().filter(|rotation| rotation.signs);
         next.map(|rotation| &rotation.next).or(self.current.as_ref())
     }
 
-    /// Every one that members are to trust, the one that signs first.
+    /// Returns the CAs that members must trust, the signing CA first.
     #[must_use]
     pub fn trusted(&self) -> Vec<&Authority> {
         let next = self.rotation.as_ref().map(|rotation| &rotation.next);
@@ -137,56 +134,63 @@ impl Authorities {
         all
     }
 
-    /// Takes a step, if it follows the last one.
-    pub(crate) fn take(&mut self, turn: RotationStep) -> Effect {
-        match (turn, &mut self.rotation) {
+    /// Applies a rotation step. A step that is out of order is ignored.
+    pub(crate) fn apply_step(&mut self, step: RotationStep) -> Effect {
+        match (step, &mut self.rotation) {
             (RotationStep::Begin { .. }, Some(rotation)) if rotation.signs => {}
-            (RotationStep::Begin { current, next, author, unix_ms }, before) => {
-                let without = before.take().map(|before| before.without).unwrap_or_default();
+            (RotationStep::Begin { current, next, author, unix_ms }, in_progress) => {
+                let without =
+                    in_progress.take().map(|in_progress| in_progress.without).unwrap_or_default();
                 self.current = Some(current);
-                *before = Some(Rotation { next, signs: false, without, author, unix_ms });
+                *in_progress = Some(Rotation { next, signs: false, without, author, unix_ms });
             }
             (RotationStep::Without(more), Some(rotation)) => rotation.without.extend(more),
             (RotationStep::Sign(pin), Some(rotation))
                 if rotation.next.pin == pin && !rotation.signs =>
             {
                 rotation.signs = true;
-                return Effect::Signs;
+                return Effect::SignerChanged;
             }
             (RotationStep::Finish(pin), Some(rotation))
                 if rotation.next.pin == pin && rotation.signs =>
             {
                 self.current = self.rotation.take().map(|rotation| rotation.next);
-                return Effect::Ended;
+                return Effect::OldCaRetired;
             }
             (RotationStep::Without(_) | RotationStep::Sign(_) | RotationStep::Finish(_), _) => {}
         }
         Effect::None
     }
 
-    /// The next step. `said`: what each member says of itself, `None` if it does not answer.
+    /// Returns the leader's next action, given each member's reported `progress` (`None` if it is unreachable).
     #[must_use]
-    pub fn next<'a>(&self, said: impl Iterator<Item = (&'a Member, Option<NodeProgress>)>) -> Next {
+    pub fn next<'a>(
+        &self,
+        progress: impl Iterator<Item = (&'a Member, Option<NodeProgress>)>,
+    ) -> Next {
         let Some(rotation) = &self.rotation else { return Next::Nothing };
-        let (mut lacking, mut keys, mut silent_directors) = (Vec::new(), 0, 0);
-        for (member, said) in said {
-            let (director, spared) = (member.is_director(), rotation.without.contains(&member.id));
-            let lack = match said {
+        let (mut blockers, mut key_holders, mut unreachable_directors) = (Vec::new(), 0, 0);
+        for (member, progress) in progress {
+            let (is_director, is_skipped) =
+                (member.is_director(), rotation.without.contains(&member.id));
+            let blocker = match progress {
                 None => Some(RotationBlocker::Silent),
-                Some(said) if rotation.signs => {
-                    (!said.certified).then_some(RotationBlocker::Certificate)
+                Some(progress) if rotation.signs => {
+                    (!progress.certified).then_some(RotationBlocker::Certificate)
                 }
-                Some(said) if !said.trusts => Some(RotationBlocker::Trust),
-                Some(said) => (director && !said.has_key).then_some(RotationBlocker::Key),
+                Some(progress) if !progress.trusts => Some(RotationBlocker::Trust),
+                Some(progress) => {
+                    (is_director && !progress.has_key).then_some(RotationBlocker::Key)
+                }
             };
-            keys += usize::from(said.is_some_and(|said| said.has_key));
-            silent_directors += usize::from(director && said.is_none() && !spared);
-            lacking.extend(lack.filter(|_| !spared).map(|lack| (member.id, lack)));
+            key_holders += usize::from(progress.is_some_and(|progress| progress.has_key));
+            unreachable_directors += usize::from(is_director && progress.is_none() && !is_skipped);
+            blockers.extend(blocker.filter(|_| !is_skipped).map(|blocker| (member.id, blocker)));
         }
         let pin = rotation.next.pin;
-        match (rotation.signs, keys) {
-            (false, 0) if silent_directors == 0 => Next::Again,
-            _ if !lacking.is_empty() => Next::Wait(lacking),
+        match (rotation.signs, key_holders) {
+            (false, 0) if unreachable_directors == 0 => Next::Again,
+            _ if !blockers.is_empty() => Next::Wait(blockers),
             (false, _) => Next::Take(RotationStep::Sign(pin)),
             (true, _) => Next::Take(RotationStep::Finish(pin)),
         }
@@ -208,85 +212,85 @@ mod tests {
         Authority { pin: [number; 20], certificate: number.to_string() }
     }
 
-    fn begin(next: u8) -> RotationStep {
+    fn begin_step(next: u8) -> RotationStep {
         let (current, next) = (authority(1), authority(next));
         RotationStep::Begin { current, next, author: "local/lvs-1".into(), unix_ms: 7 }
     }
 
     fn member(id: u64, role: Role) -> Member {
-        let at: SocketAddr = "192.0.2.1:7400".parse().unwrap();
+        let address: SocketAddr = "192.0.2.1:7400".parse().unwrap();
         Member {
             id: NodeId(id),
             name: format!("n{id}"),
             roles: [role].into(),
-            addresses: vec![at.ip()],
-            grpc: at,
-            lease: at,
+            addresses: vec![address.ip()],
+            grpc: address,
+            lease: address,
         }
     }
 
     #[test]
-    fn each_step_waits_for_every_member_and_names_those_it_waits_for() {
+    fn each_step_waits_for_all_members_and_reports_blockers() {
         let members = [member(1, Role::Director), member(2, Role::RealServer)];
         let (director, server) = (NodeId(1), NodeId(2));
         let trusts = NodeProgress { trusts: true, ..NodeProgress::default() };
-        let entrusted = NodeProgress { has_key: true, ..trusts };
-        let done = NodeProgress { certified: true, ..entrusted };
+        let with_key = NodeProgress { has_key: true, ..trusts };
+        let done = NodeProgress { certified: true, ..with_key };
         let mut authorities = Authorities::default();
-        let next = |authorities: &Authorities, said: [Option<NodeProgress>; 2]| {
-            authorities.next(members.iter().zip(said))
+        let next = |authorities: &Authorities, progress: [Option<NodeProgress>; 2]| {
+            authorities.next(members.iter().zip(progress))
         };
         assert_eq!(next(&authorities, [None, None]), Next::Nothing);
-        assert_eq!(authorities.take(begin(2)), Effect::None);
+        assert_eq!(authorities.apply_step(begin_step(2)), Effect::None);
         assert_eq!(authorities.signer(), Some(&authority(1)));
         #[rustfmt::skip]
         let cases = [
             // director             real server             next
             ([None,                 Some(trusts)],          Next::Wait(vec![(director, RotationBlocker::Silent)])),
             ([Some(trusts),         Some(trusts)],          Next::Again),
-            ([Some(entrusted),      Some(NodeProgress::default())], Next::Wait(vec![(server, RotationBlocker::Trust)])),
-            ([Some(entrusted),      None],                  Next::Wait(vec![(server, RotationBlocker::Silent)])),
-            ([Some(entrusted),      Some(trusts)],          Next::Take(RotationStep::Sign([2; 20]))),
+            ([Some(with_key),      Some(NodeProgress::default())], Next::Wait(vec![(server, RotationBlocker::Trust)])),
+            ([Some(with_key),      None],                  Next::Wait(vec![(server, RotationBlocker::Silent)])),
+            ([Some(with_key),      Some(trusts)],          Next::Take(RotationStep::Sign([2; 20]))),
         ];
-        for (said, expected) in cases {
-            assert_eq!(next(&authorities, said), expected, "{said:?}");
+        for (progress, expected) in cases {
+            assert_eq!(next(&authorities, progress), expected, "{progress:?}");
         }
-        assert_eq!(authorities.take(RotationStep::Sign([2; 20])), Effect::Signs);
+        assert_eq!(authorities.apply_step(RotationStep::Sign([2; 20])), Effect::SignerChanged);
         assert_eq!(authorities.trusted(), [&authority(2), &authority(1)]);
         let waiting = Next::Wait(vec![(server, RotationBlocker::Certificate)]);
         assert_eq!(next(&authorities, [Some(done), Some(trusts)]), waiting);
         let waiting = Next::Wait(vec![(server, RotationBlocker::Silent)]);
         assert_eq!(next(&authorities, [Some(done), None]), waiting);
-        authorities.take(RotationStep::Without([server].into()));
+        authorities.apply_step(RotationStep::Without([server].into()));
         assert_eq!(
             next(&authorities, [Some(done), None]),
             Next::Take(RotationStep::Finish([2; 20]))
         );
-        assert_eq!(authorities.take(RotationStep::Finish([2; 20])), Effect::Ended);
+        assert_eq!(authorities.apply_step(RotationStep::Finish([2; 20])), Effect::OldCaRetired);
         assert_eq!(authorities, Authorities { current: Some(authority(2)), rotation: None });
     }
 
     #[test]
-    fn no_step_is_left_out_and_none_is_taken_back() {
+    fn out_of_order_steps_are_ignored() {
         let mut authorities = Authorities::default();
-        authorities.take(RotationStep::Sign([2; 20]));
-        authorities.take(begin(2));
-        authorities.take(RotationStep::Finish([2; 20]));
-        authorities.take(RotationStep::Sign([3; 20]));
+        authorities.apply_step(RotationStep::Sign([2; 20]));
+        authorities.apply_step(begin_step(2));
+        authorities.apply_step(RotationStep::Finish([2; 20]));
+        authorities.apply_step(RotationStep::Sign([3; 20]));
         assert!(authorities.rotation.as_ref().is_some_and(|rotation| !rotation.signs));
-        // Its key was lost.
-        authorities.take(begin(3));
+        // The new CA's key was lost, so the rotation restarts.
+        authorities.apply_step(begin_step(3));
         assert_eq!(authorities.trusted(), [&authority(1), &authority(3)]);
-        authorities.take(RotationStep::Sign([3; 20]));
-        authorities.take(begin(4));
+        authorities.apply_step(RotationStep::Sign([3; 20]));
+        authorities.apply_step(begin_step(4));
         assert_eq!(authorities.signer(), Some(&authority(3)));
     }
 
     #[test]
-    fn nobody_signs_with_a_key_that_nobody_has() {
+    fn rotation_restarts_if_no_director_has_the_new_key() {
         let mut authorities = Authorities::default();
-        authorities.take(begin(2));
-        authorities.take(RotationStep::Without([NodeId(1)].into()));
+        authorities.apply_step(begin_step(2));
+        authorities.apply_step(RotationStep::Without([NodeId(1)].into()));
         let member = member(1, Role::Director);
         assert_eq!(authorities.next([(&member, None)].into_iter()), Next::Again);
     }

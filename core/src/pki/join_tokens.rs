@@ -1,7 +1,7 @@
-//! Who may put a machine into a fleet that makes its own certificates: tokens, and the keys of the machines that joined with them.
+//! Join tokens of a fleet that uses the built-in CA, and the key fingerprints of the nodes that have joined.
 //!
-//! *In*: a token as the fleet remembers it, and a machine that shows it. *Out*: whether the machine may join, or what the token does not allow. The
-//! secret is checked before: whoever reads this state cannot make a token of it.
+//! Decides whether a token allows a machine to join. The caller verifies the secret first. Only its hash is stored, so
+//! a token cannot be reconstructed from this state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,44 +10,44 @@ use ipnet::IpNet;
 
 use crate::model::{NodeId, Role};
 
-/// What the fleet remembers of a token.
+/// The replicated record of a join token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// Names it, in lists and in its text; no secret.
+    /// Public identifier, shown in listings and included in the token string.
     pub id: String,
-    /// What becomes of the secret when it is hashed.
+    /// Hash of the token's secret.
     pub hash: [u8; 32],
-    /// What a machine that joins with it does, unless it says otherwise; at least one.
+    /// Roles that a joining machine gets unless it requests others. Never empty.
     pub roles: BTreeSet<Role>,
-    /// How many machines may still join with it.
+    /// Number of remaining uses.
     pub uses: u32,
-    /// From then on it is good for nothing, in milliseconds since 1970.
+    /// Expiry time in Unix milliseconds.
     pub end_ms: u64,
-    /// What a machine's name has to look like, where `*` stands for any characters; empty: any.
+    /// Pattern that the machine's name must match, with `*` as a wildcard. Empty allows any name.
     pub names: String,
-    /// From where a machine has to ask.
+    /// Network that the join request must come from.
     pub from: Option<IpNet>,
-    /// Who made it.
+    /// The user who created the token.
     pub author: String,
 }
 
-/// As many tokens are remembered.
-pub const MOST_TOKENS: usize = 100;
+/// Maximum number of stored tokens.
+pub const MAX_TOKENS: usize = 100;
 
-/// A token that has ended is remembered for so long, so that whoever still shows it is told.
-const REMEMBERED_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+/// How long an expired token is kept, so that a join attempt gets "expired" instead of "not found".
+const EXPIRED_RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Tokens and keys, as replicated.
+/// Replicated join tokens and member key fingerprints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinTokens {
-    /// By id.
+    /// Tokens by ID.
     tokens: BTreeMap<String, Token>,
-    /// Of members only: what a machine's key is known by.
+    /// Public key fingerprints of the current members.
     keys: BTreeMap<NodeId, [u8; 32]>,
 }
 
 impl JoinTokens {
-    /// As they were written down. Whether each key is a member's is for the caller to check.
+    /// Rebuilds the state from stored records. The caller must check that each key belongs to a member.
     #[must_use]
     pub fn restored(
         tokens: impl IntoIterator<Item = Token>,
@@ -57,179 +57,157 @@ impl JoinTokens {
         Self { tokens, keys: keys.into_iter().collect() }
     }
 
-    /// Whether there is nothing in it, as in every fleet whose certificates are not its own.
+    /// Whether there are no tokens and no keys, which is always true with an external CA.
     #[must_use]
     pub fn are_unused(&self) -> bool {
         self.tokens.is_empty() && self.keys.is_empty()
     }
 
-    /// All tokens, by id.
+    /// Returns all tokens, ordered by ID.
     pub fn tokens(&self) -> impl ExactSizeIterator<Item = &Token> {
         self.tokens.values()
     }
 
-    /// The token with that id.
     #[must_use]
     pub fn token(&self, id: &str) -> Option<&Token> {
         self.tokens.get(id)
     }
 
-    /// All keys, by node.
+    /// Returns the members' key fingerprints, ordered by node ID.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = (NodeId, &[u8; 32])> {
         self.keys.iter().map(|(id, key)| (*id, key))
     }
 
-    /// What the key of that node is known by.
+    /// Returns the key fingerprint recorded for `node`.
     #[must_use]
     pub fn key(&self, node: NodeId) -> Option<&[u8; 32]> {
         self.keys.get(&node)
     }
 
-    /// Remembers a token, and forgets those that ended long ago. `false`: there are too many, and this one is not remembered.
+    /// Drops long-expired tokens and stores `token`. Returns `false`, without storing it, if the limit is reached.
     pub fn create(&mut self, token: Token, now_ms: u64) -> bool {
-        self.tokens.retain(|_, old| now_ms < old.end_ms.saturating_add(REMEMBERED_MS));
-        let room = self.tokens.len() < MOST_TOKENS;
-        if room {
+        self.tokens.retain(|_, old| now_ms < old.end_ms.saturating_add(EXPIRED_RETENTION_MS));
+        let has_room = self.tokens.len() < MAX_TOKENS;
+        if has_room {
             self.tokens.insert(token.id.clone(), token);
         }
-        room
+        has_room
     }
 
     /// At the limit, evicts the expired and used tokens, which are kept only for better error messages.
     pub(crate) fn make_room(&mut self, now_ms: u64) {
-        if self.tokens.len() >= MOST_TOKENS {
+        if self.tokens.len() >= MAX_TOKENS {
             self.tokens.retain(|_, token| token.uses > 0 && now_ms < token.end_ms);
         }
     }
 
-    /// Forgets a token.
+    /// Revokes a token by deleting it.
     ///
     /// # Errors
     ///
-    /// If there is none with that id.
+    /// If no token has this ID.
     pub fn revoke(&mut self, id: &str) -> Result<(), TokenRefusal> {
         self.tokens.remove(id).map(drop).ok_or_else(|| TokenRefusal::Unknown { id: id.to_owned() })
     }
 
-    /// Forgets every token.
     pub(crate) fn revoke_all(&mut self) {
         self.tokens.clear();
     }
 
-    /// Lets a machine in with the token of that id, one time less from then on. `replaced`: what the member does that has its name; that, too, the token
-    /// has to allow.
+    /// Consumes one use of token `id` to admit a machine. If the machine replaces a member of the same name,
+    /// `replaced_roles` has that member's roles, which the token must allow too.
     ///
     /// # Errors
     ///
-    /// If the token does not allow it; then nothing has changed.
-    pub fn enter(
+    /// If the token does not allow the join. The state is then unchanged.
+    pub fn redeem(
         &mut self,
         id: &str,
         bearer: Bearer<'_>,
-        replaced: Option<&BTreeSet<Role>>,
+        replaced_roles: Option<&BTreeSet<Role>>,
         now_ms: u64,
     ) -> Result<(), TokenRefusal> {
         let unknown = || TokenRefusal::Unknown { id: id.to_owned() };
         let token = self.tokens.get_mut(id).ok_or_else(unknown)?;
-        for roles in [Some(bearer.roles), replaced].into_iter().flatten() {
+        for roles in [Some(bearer.roles), replaced_roles].into_iter().flatten() {
             token.admits(Bearer { roles, ..bearer }, now_ms)?;
         }
         token.uses -= 1;
         Ok(())
     }
 
-    /// Puts a member's key on record.
-    pub fn keep(&mut self, node: NodeId, key: [u8; 32]) {
+    /// Records a member's key fingerprint.
+    pub fn record_key(&mut self, node: NodeId, key: [u8; 32]) {
         self.keys.insert(node, key);
     }
 
-    /// Forgets the key of a node that is no member any more.
-    pub fn forget(&mut self, node: NodeId) {
+    /// Removes the key fingerprint of a node that is no longer a member.
+    pub fn remove_key(&mut self, node: NodeId) {
         self.keys.remove(&node);
     }
 
-    /// Forgets every key but that of one node.
-    pub fn forget_others(&mut self, node: NodeId) {
-        self.keys.retain(|known, _| *known == node);
+    /// Removes all key fingerprints except that of `node`.
+    pub fn remove_other_keys(&mut self, node: NodeId) {
+        self.keys.retain(|id, _| *id == node);
     }
 }
 
-/// A machine that shows a token.
+/// A machine that presents a join token.
 #[derive(Clone, Copy, Debug)]
 pub struct Bearer<'a> {
-    /// The name that it wants.
+    /// Requested node name.
     pub name: &'a str,
-    /// What it wants to do.
+    /// Requested roles.
     pub roles: &'a BTreeSet<Role>,
-    /// Where it asks from.
+    /// Source address of the request.
     pub from: Option<IpAddr>,
 }
 
-/// What a token does not allow.
+/// Why a join token was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenRefusal {
-    /// No token has that id.
     #[error("join token {id} not found: it was revoked, or expired long ago")]
-    Unknown {
-        /// As it was shown.
-        id: String,
-    },
-    /// The id is right and the secret is not.
+    Unknown { id: String },
     #[error("wrong secret for join token {id}")]
-    Secret {
-        /// The token's.
-        id: String,
-    },
-    /// It is too late.
+    Secret { id: String },
+    /// The token has expired.
     #[error("join token {id} has expired")]
-    Ended {
-        /// The token's.
-        id: String,
-    },
-    /// As many machines as may have joined with it.
+    Ended { id: String },
     #[error("join token {id} has no uses left")]
-    UsedUp {
-        /// The token's.
-        id: String,
-    },
-    /// It is for machines that do something else.
+    UsedUp { id: String },
+    /// The token does not allow the requested roles.
     #[error("join token {id} is for {allowed}, not for {wanted}")]
     Roles {
-        /// The token's.
         id: String,
-        /// `a realserver`.
+        /// The token's roles as text, such as `a realserver`.
         allowed: String,
-        /// `a director`.
+        /// The requested roles as text, such as `a director`.
         wanted: String,
     },
-    /// It is for machines of other names.
+    /// The machine's name does not match the token's pattern.
     #[error("join token {id} is for machines named {names}, not for `{name}`")]
     Name {
-        /// The token's.
         id: String,
-        /// The pattern.
+        /// The token's name pattern.
         names: String,
-        /// The machine's.
         name: String,
     },
-    /// It is for machines of another network.
+    /// The request came from outside the token's network.
     #[error("join token {id} is for machines in {allowed}, which does not include {from}")]
     Network {
-        /// The token's.
         id: String,
-        /// Where the machine had to be.
         allowed: IpNet,
-        /// Where it is, or `the machine`.
+        /// The request's source address, or `the machine` if it is unknown.
         from: String,
     },
 }
 
 impl Token {
-    /// Whether that machine may join with it now.
+    /// Checks that `bearer` may join with this token at `now_ms`.
     ///
     /// # Errors
     ///
-    /// If the token does not allow it.
+    /// If the token has expired, is used up, or does not allow the roles, name or source address.
     pub fn admits(&self, bearer: Bearer<'_>, now_ms: u64) -> Result<(), TokenRefusal> {
         let id = || self.id.clone();
         if now_ms >= self.end_ms {
@@ -239,10 +217,10 @@ impl Token {
             return Err(TokenRefusal::UsedUp { id: id() });
         }
         if !self.allows(bearer.roles) {
-            let (allowed, wanted) = (who(&self.roles), who(bearer.roles));
+            let (allowed, wanted) = (describe_roles(&self.roles), describe_roles(bearer.roles));
             return Err(TokenRefusal::Roles { id: id(), allowed, wanted });
         }
-        if !self.names.is_empty() && !matches(&self.names, bearer.name) {
+        if !self.names.is_empty() && !matches_pattern(&self.names, bearer.name) {
             let (names, name) = (self.names.clone(), bearer.name.to_owned());
             return Err(TokenRefusal::Name { id: id(), names, name });
         }
@@ -257,43 +235,47 @@ impl Token {
         }
     }
 
-    /// Whether machines that do that may join with it. A director has the key that makes every certificate, so whoever may add one may add any machine.
+    /// Whether the token allows these roles. A director token allows all roles, because a director has the CA key and
+    /// can issue any certificate.
     #[must_use]
     pub fn allows(&self, roles: &BTreeSet<Role>) -> bool {
         self.roles.contains(&Role::Director) || roles.is_subset(&self.roles)
     }
 }
 
-fn who(roles: &BTreeSet<Role>) -> String {
-    let each = roles.iter().map(|role| match role {
+fn describe_roles(roles: &BTreeSet<Role>) -> String {
+    let descriptions = roles.iter().map(|role| match role {
         Role::Director => "a director",
         Role::RealServer => "a realserver",
     });
-    each.collect::<Vec<_>>().join(" and ")
+    descriptions.collect::<Vec<_>>().join(" and ")
 }
 
-/// Whether the pattern, in which `*` stands for any characters, fits the whole text.
-fn matches(pattern: &str, text: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
-    let Some(mut left) = text.strip_prefix(start) else { return false };
+/// Whether `pattern`, with `*` as a wildcard, matches all of `text`.
+fn matches_pattern(pattern: &str, text: &str) -> bool {
+    let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == text };
+    let Some(mut remaining) = text.strip_prefix(prefix) else { return false };
     let mut parts: Vec<&str> = rest.split('*').collect();
-    let end = parts.pop().unwrap_or_default();
+    let suffix = parts.pop().unwrap_or_default();
     for part in parts {
-        let Some(at) = left.find(part) else { return false };
-        left = &left[at + part.len()..];
+        let Some(index) = remaining.find(part) else { return false };
+        remaining = &remaining[index + part.len()..];
     }
-    left.ends_with(end)
+    remaining.ends_with(suffix)
 }
 
 // Names of earlier releases.
 #[doc(hidden)]
 pub use JoinTokens as Doors;
 
+#[doc(hidden)]
+pub use MAX_TOKENS as MOST_TOKENS;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn token() -> Token {
+    fn sample_token() -> Token {
         Token {
             id: "abcd".into(),
             hash: [7; 32],
@@ -307,21 +289,21 @@ mod tests {
     }
 
     #[test]
-    fn what_a_token_does_not_allow_is_refused_by_name() {
-        let (director, server) = (BTreeSet::from([Role::Director]), token().roles);
-        let here = Some(IpAddr::from([192, 0, 2, 9]));
-        let away = Some(IpAddr::from([198, 51, 100, 9]));
-        let used = Token { uses: 0, ..token() };
+    fn each_violated_restriction_has_its_own_error() {
+        let (director, server) = (BTreeSet::from([Role::Director]), sample_token().roles);
+        let inside = Some(IpAddr::from([192, 0, 2, 9]));
+        let outside = Some(IpAddr::from([198, 51, 100, 9]));
+        let used = Token { uses: 0, ..sample_token() };
         #[rustfmt::skip]
         let cases = [
             // token    name        roles       from    at      refused
-            (&token(),  "web-1",    &server,    here,   999,    None),
-            (&token(),  "web-1",    &server,    here,   1000,   Some("join token abcd has expired")),
-            (&used,     "web-1",    &server,    here,   999,    Some("join token abcd has no uses left")),
-            (&token(),  "web-1",    &director,  here,   999,    Some("join token abcd is for a realserver, not for a director")),
-            (&token(),  "db-1",     &server,    here,   999,    Some("join token abcd is for machines named web-*, not for `db-1`")),
-            (&token(),  "web-1",    &server,    away,   999,    Some("join token abcd is for machines in 192.0.2.0/24, which does not include 198.51.100.9")),
-            (&token(),  "web-1",    &server,    None,   999,    Some("join token abcd is for machines in 192.0.2.0/24, which does not include the machine")),
+            (&sample_token(),  "web-1",    &server,    inside,   999,    None),
+            (&sample_token(),  "web-1",    &server,    inside,   1000,   Some("join token abcd has expired")),
+            (&used,     "web-1",    &server,    inside,   999,    Some("join token abcd has no uses left")),
+            (&sample_token(),  "web-1",    &director,  inside,   999,    Some("join token abcd is for a realserver, not for a director")),
+            (&sample_token(),  "db-1",     &server,    inside,   999,    Some("join token abcd is for machines named web-*, not for `db-1`")),
+            (&sample_token(),  "web-1",    &server,    outside,   999,    Some("join token abcd is for machines in 192.0.2.0/24, which does not include 198.51.100.9")),
+            (&sample_token(),  "web-1",    &server,    None,   999,    Some("join token abcd is for machines in 192.0.2.0/24, which does not include the machine")),
         ];
         for (token, name, roles, from, now, expected) in cases {
             let refused = token.admits(Bearer { name, roles, from }, now).err();
@@ -330,50 +312,53 @@ mod tests {
     }
 
     #[test]
-    fn a_token_lets_in_as_many_machines_as_it_says_and_never_in_a_directors_place() {
-        let mut doors = JoinTokens::default();
-        assert!(doors.are_unused());
-        assert!(doors.create(Token { uses: 2, ..token() }, 0));
-        let (server, director) = (token().roles, BTreeSet::from([Role::Director]));
+    fn real_server_token_has_limited_uses_and_cannot_replace_a_director() {
+        let mut join_tokens = JoinTokens::default();
+        assert!(join_tokens.are_unused());
+        assert!(join_tokens.create(Token { uses: 2, ..sample_token() }, 0));
+        let (server, director) = (sample_token().roles, BTreeSet::from([Role::Director]));
         let from = Some(IpAddr::from([192, 0, 2, 9]));
         let bearer = Bearer { name: "web-1", roles: &server, from };
-        let refused = doors.enter("abcd", bearer, Some(&director), 0).unwrap_err();
+        let refused = join_tokens.redeem("abcd", bearer, Some(&director), 0).unwrap_err();
         assert!(matches!(refused, TokenRefusal::Roles { .. }), "{refused}");
-        assert_eq!(doors.token("abcd").unwrap().uses, 2, "a refusal uses nothing up");
+        assert_eq!(join_tokens.token("abcd").unwrap().uses, 2, "a refusal uses nothing up");
         for _ in 0..2 {
-            assert_eq!(doors.enter("abcd", bearer, None, 0), Ok(()));
+            assert_eq!(join_tokens.redeem("abcd", bearer, None, 0), Ok(()));
         }
-        let refused = doors.enter("abcd", bearer, None, 0).unwrap_err();
+        let refused = join_tokens.redeem("abcd", bearer, None, 0).unwrap_err();
         assert_eq!(refused, TokenRefusal::UsedUp { id: "abcd".into() });
 
-        doors.revoke("abcd").unwrap();
+        join_tokens.revoke("abcd").unwrap();
         let unknown = TokenRefusal::Unknown { id: "abcd".into() };
-        assert_eq!(doors.revoke("abcd"), Err(unknown.clone()));
-        assert_eq!(doors.enter("abcd", bearer, None, 0), Err(unknown));
+        assert_eq!(join_tokens.revoke("abcd"), Err(unknown.clone()));
+        assert_eq!(join_tokens.redeem("abcd", bearer, None, 0), Err(unknown));
     }
 
     #[test]
-    fn tokens_that_ended_long_ago_make_room() {
-        let mut doors = JoinTokens::default();
-        let named = |number: usize| Token { id: number.to_string(), ..token() };
-        for number in 0..MOST_TOKENS {
-            assert!(doors.create(named(number), 0));
+    fn long_expired_tokens_are_evicted() {
+        let mut join_tokens = JoinTokens::default();
+        let token_with_id = |number: usize| Token { id: number.to_string(), ..sample_token() };
+        for number in 0..MAX_TOKENS {
+            assert!(join_tokens.create(token_with_id(number), 0));
         }
-        assert!(!doors.create(named(MOST_TOKENS), 1000), "they are told that they have ended");
-        assert!(doors.create(named(MOST_TOKENS), 1000 + REMEMBERED_MS));
-        assert_eq!(doors.tokens().len(), 1);
+        assert!(
+            !join_tokens.create(token_with_id(MAX_TOKENS), 1000),
+            "they are told that they have ended"
+        );
+        assert!(join_tokens.create(token_with_id(MAX_TOKENS), 1000 + EXPIRED_RETENTION_MS));
+        assert_eq!(join_tokens.tokens().len(), 1);
     }
 
     #[test]
-    fn whoever_may_add_a_director_may_add_any_machine() {
+    fn director_token_allows_all_roles() {
         let both = BTreeSet::from([Role::Director, Role::RealServer]);
-        let director = Token { roles: BTreeSet::from([Role::Director]), ..token() };
-        assert!(director.allows(&both) && director.allows(&token().roles));
-        assert!(!token().allows(&both));
+        let director = Token { roles: BTreeSet::from([Role::Director]), ..sample_token() };
+        assert!(director.allows(&both) && director.allows(&sample_token().roles));
+        assert!(!sample_token().allows(&both));
     }
 
     #[test]
-    fn a_pattern_fits_the_whole_name() {
+    fn pattern_must_match_the_whole_name() {
         #[rustfmt::skip]
         let cases = [
             ("web-1",   "web-1",        true),
@@ -389,7 +374,7 @@ mod tests {
             ("a*b*b",   "ab",           false),
         ];
         for (pattern, text, expected) in cases {
-            assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
+            assert_eq!(matches_pattern(pattern, text), expected, "{pattern} {text}");
         }
     }
 }

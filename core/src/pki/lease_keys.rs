@@ -1,19 +1,19 @@
-//! Which key seals the lease's datagrams, and how far its replacement is after a node has left that knows it.
+//! Rotation of the HMAC key for lease datagrams, needed after a node that has the key leaves the fleet.
 //!
-//! *In*: what the fleet has agreed on, and what each member says of itself. *Out*: the next step. The keys themselves are in no log entry: members ask each
-//! other for them, and nobody answers a node that has left.
+//! Computes the next step from the replicated state and the key IDs that each member reports. The secrets are never in
+//! the Raft log. Members fetch them from each other, and reject requests from removed nodes.
 //!
 //! ```text
-//!   Offer ──> every member fetches it ──> Use ──> every member seals with it ──> Retire
-//!             both are accepted, the old one seals    both are accepted           the old one counts nothing
+//!   Offer ──> all members fetch the new key ──> Use ──> all members sign with it ──> Retire
+//!             both accepted, the old key signs          both accepted                old key rejected
 //! ```
 
 use crate::model::NodeId;
 
-/// A key without its secret.
+/// Identifies a lease key without revealing its secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyName {
-    /// As each datagram has it.
+    /// Key ID, sent in each datagram.
     pub id: u32,
     /// SHA-256 of the secret.
     pub digest: [u8; 32],
@@ -22,81 +22,82 @@ pub struct KeyName {
 /// The fleet's lease keys, as replicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseKeys {
-    /// `None` until the first replacement: the one that each member got when it joined.
+    /// The current key. `None` until the first rotation: members then use the key that they received when joining.
     pub current: Option<KeyName>,
-    /// One that takes its place.
+    /// The key being rotated in, if any.
     pub next: Option<NextKey>,
-    /// The last node that had left when the current key was made.
+    /// The most recently removed node at the time the current key was created.
     pub made_after: Option<NodeId>,
 }
 
-/// A key that replaces another.
+/// A lease key that is being rotated in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextKey {
-    /// Which.
     pub key: KeyName,
-    /// Whether it seals.
+    /// Whether members already sign datagrams with this key.
     pub seals: bool,
-    /// The last node that had left when it was made.
+    /// The most recently removed node at the time this key was created.
     pub made_after: Option<NodeId>,
 }
 
-/// One step, as the log has it.
+/// A lease key rotation step, as stored in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStep {
-    /// Members are to fetch that key. One that does not seal yet may be replaced: the node that made it may have lost it.
+    /// Announces a new key for members to fetch. Another offer may replace a key that is not in use yet, because the
+    /// node that created it may have lost it.
     Offer(KeyName),
-    /// It seals from now on.
+    /// Makes the key with this ID the signing key.
     Use(u32),
-    /// The old one counts nothing any more.
+    /// Completes the rotation to the key with this ID. The old key is no longer accepted.
     Retire(u32),
 }
 
-/// What is to be done now.
+/// The leader's next action in a lease key rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextStep {
-    /// Nothing: no node that has left knows the key.
+    /// No rotation is needed, because no removed node has the current key.
     Nothing,
-    /// To make a key and offer it.
+    /// Generate a key and offer it.
     Make,
-    /// That step.
+    /// Propose this step.
     Take(KeyStep),
-    /// To wait for members.
+    /// Wait for members to catch up.
     Wait,
 }
 
 impl LeaseKeys {
-    /// Which key seals; `None`: see [`Self::current`].
+    /// Returns the signing key, or `None` if that is still the initial key (see [`Self::current`]).
     #[must_use]
-    pub fn sealing(&self) -> Option<KeyName> {
+    pub fn signing_key(&self) -> Option<KeyName> {
         self.next.filter(|next| next.seals).map(|next| next.key).or(self.current)
     }
 
-    /// Of the keys that a node has, those that count, the one first with which it seals. Ids rise: a lower one than the current key's is retired, and a higher
-    /// one than any here is in use already, where this state is behind the fleet's.
+    /// Returns the IDs in `held` that are still valid, the signing key first. IDs increase, so an ID below the current
+    /// key's is retired. An ID above all IDs in this state is valid: it is already in use, and this state is lagging.
     #[must_use]
-    pub fn arranged(&self, held: impl IntoIterator<Item = u32>) -> Vec<u32> {
-        let retired = |id: &u32| self.current.is_some_and(|current| *id < current.id);
-        let mut ids: Vec<u32> = held.into_iter().filter(|id| !retired(id)).collect();
+    pub fn active_ids(&self, held: impl IntoIterator<Item = u32>) -> Vec<u32> {
+        let is_retired = |id: &u32| self.current.is_some_and(|current| *id < current.id);
+        let mut ids: Vec<u32> = held.into_iter().filter(|id| !is_retired(id)).collect();
         ids.sort_unstable();
-        let seals = self.sealing().and_then(|key| ids.iter().position(|id| *id == key.id));
-        if let Some(at) = seals {
-            ids[..=at].rotate_right(1);
+        let signing_index =
+            self.signing_key().and_then(|key| ids.iter().position(|id| *id == key.id));
+        if let Some(index) = signing_index {
+            ids[..=index].rotate_right(1);
         }
         ids
     }
 
-    /// The keys that a member has to have.
-    pub fn named(&self) -> impl Iterator<Item = KeyName> {
+    /// Returns the keys that every member must have: the current key and the next key.
+    pub fn required_keys(&self) -> impl Iterator<Item = KeyName> {
         self.current.into_iter().chain(self.next.map(|next| next.key))
     }
 
-    /// Takes a step, if it follows the last one. `left`: the last node that has left.
-    pub(crate) fn take(&mut self, step: KeyStep, left: Option<NodeId>) {
+    /// Applies a rotation step. A step that is out of order is ignored.
+    pub(crate) fn apply_step(&mut self, step: KeyStep, last_removed: Option<NodeId>) {
         match (step, &mut self.next) {
             (KeyStep::Offer(_), Some(next)) if next.seals => {}
             (KeyStep::Offer(key), next) => {
-                *next = Some(NextKey { key, seals: false, made_after: left });
+                *next = Some(NextKey { key, seals: false, made_after: last_removed });
             }
             (KeyStep::Use(id), Some(next)) if next.key.id == id => next.seals = true,
             (KeyStep::Retire(id), Some(next)) if next.key.id == id && next.seals => {
@@ -107,33 +108,34 @@ impl LeaseKeys {
         }
     }
 
-    /// The next step. `left`: the last node that has left. `said`: the ids of the keys that each member has, the one first with which it seals; `None` if it
-    /// does not answer. `patient`: silent members are still waited for. They fetch the key when they come back.
+    /// Returns the leader's next action. `reported_ids` has each member's key IDs, the signing key first, or `None` for
+    /// an unreachable member. Unless `wait_for_unreachable` is set, unreachable members are skipped and fetch the key
+    /// when they return.
     #[must_use]
     pub fn next<'a>(
         &self,
-        left: Option<NodeId>,
-        said: impl Iterator<Item = Option<&'a [u32]>>,
-        patient: bool,
+        last_removed: Option<NodeId>,
+        reported_ids: impl Iterator<Item = Option<&'a [u32]>>,
+        wait_for_unreachable: bool,
     ) -> NextStep {
         let Some(next) = self.next else {
-            let known = left.is_some() && left != self.made_after;
-            return if known { NextStep::Make } else { NextStep::Nothing };
+            let is_exposed = last_removed.is_some() && last_removed != self.made_after;
+            return if is_exposed { NextStep::Make } else { NextStep::Nothing };
         };
         let id = next.key.id;
-        let (mut ready, mut holders) = (true, 0);
-        for ids in said {
-            let has = ids.is_some_and(|ids| ids.contains(&id));
-            holders += usize::from(has);
+        let (mut ready, mut key_holders) = (true, 0);
+        for ids in reported_ids {
+            let has_key = ids.is_some_and(|ids| ids.contains(&id));
+            key_holders += usize::from(has_key);
             ready &= match ids {
-                None => !patient,
+                None => !wait_for_unreachable,
                 Some(ids) if next.seals => ids.first() == Some(&id),
-                Some(_) => has,
+                Some(_) => has_key,
             };
         }
         match (next.seals, ready) {
-            // Whoever made it is gone, or has lost it.
-            (false, _) if holders == 0 => NextStep::Make,
+            // The node that created the key is gone or has lost it.
+            (false, _) if key_holders == 0 => NextStep::Make,
             (_, false) => NextStep::Wait,
             (false, true) => NextStep::Take(KeyStep::Use(id)),
             (true, true) => NextStep::Take(KeyStep::Retire(id)),
@@ -145,56 +147,64 @@ impl LeaseKeys {
 mod tests {
     use super::*;
 
-    /// What each member says of its keys.
-    type Members = &'static [Option<&'static [u32]>];
+    /// The key IDs reported by each member.
+    type ReportedIds = &'static [Option<&'static [u32]>];
 
     const OLD: u32 = 1;
     const NEW: u32 = 2;
     const KEY: KeyName = KeyName { id: NEW, digest: [2; 32] };
 
-    fn next(keys: &LeaseKeys, said: &[Option<&[u32]>], patient: bool) -> NextStep {
-        keys.next(Some(NodeId(3)), said.iter().copied(), patient)
+    fn next_step(
+        keys: &LeaseKeys,
+        reported_ids: &[Option<&[u32]>],
+        wait_for_unreachable: bool,
+    ) -> NextStep {
+        keys.next(Some(NodeId(3)), reported_ids.iter().copied(), wait_for_unreachable)
     }
 
     #[test]
-    fn a_key_that_a_node_took_along_is_replaced_before_it_is_retired() {
-        let left = Some(NodeId(3));
+    fn key_of_removed_node_is_retired_only_after_all_members_switch() {
+        let last_removed = Some(NodeId(3));
         let mut keys = LeaseKeys::default();
         assert_eq!(keys.next(None, [].into_iter(), true), NextStep::Nothing, "nobody has left");
-        assert_eq!(next(&keys, &[], true), NextStep::Make);
-        keys.take(KeyStep::Offer(KEY), left);
-        assert_eq!(keys.arranged([NEW, OLD]), [OLD, NEW]);
+        assert_eq!(next_step(&keys, &[], true), NextStep::Make);
+        keys.apply_step(KeyStep::Offer(KEY), last_removed);
+        assert_eq!(keys.active_ids([NEW, OLD]), [OLD, NEW]);
         #[rustfmt::skip]
-        let cases: [(Members, bool, NextStep); 5] = [
+        let cases: [(ReportedIds, bool, NextStep); 5] = [
             (&[Some(&[OLD, NEW]), Some(&[OLD])],        true,   NextStep::Wait),
             (&[Some(&[OLD, NEW]), None],                true,   NextStep::Wait),
             (&[Some(&[OLD, NEW]), None],                false,  NextStep::Take(KeyStep::Use(NEW))),
             (&[Some(&[OLD, NEW]), Some(&[OLD, NEW])],   true,   NextStep::Take(KeyStep::Use(NEW))),
             (&[Some(&[OLD]), Some(&[OLD])],             true,   NextStep::Make),
         ];
-        for (said, patient, expected) in cases {
-            assert_eq!(next(&keys, said, patient), expected, "{said:?}");
+        for (reported_ids, wait_for_unreachable, expected) in cases {
+            assert_eq!(
+                next_step(&keys, reported_ids, wait_for_unreachable),
+                expected,
+                "{reported_ids:?}"
+            );
         }
-        keys.take(KeyStep::Retire(NEW), left);
+        keys.apply_step(KeyStep::Retire(NEW), last_removed);
         assert!(!keys.next.unwrap().seals, "nobody seals with it yet");
-        keys.take(KeyStep::Use(NEW), left);
-        assert_eq!(keys.arranged([OLD, NEW]), [NEW, OLD]);
-        assert_eq!(next(&keys, &[Some(&[NEW, OLD]), Some(&[OLD, NEW])], true), NextStep::Wait);
+        keys.apply_step(KeyStep::Use(NEW), last_removed);
+        assert_eq!(keys.active_ids([OLD, NEW]), [NEW, OLD]);
+        assert_eq!(next_step(&keys, &[Some(&[NEW, OLD]), Some(&[OLD, NEW])], true), NextStep::Wait);
         let retire = NextStep::Take(KeyStep::Retire(NEW));
-        assert_eq!(next(&keys, &[Some(&[NEW, OLD]), Some(&[NEW, OLD])], true), retire);
-        keys.take(KeyStep::Retire(NEW), left);
-        assert_eq!(keys.arranged([OLD, NEW]), [NEW]);
-        assert_eq!(keys.arranged([OLD]), [0; 0], "a retired key counts nothing, wherever it is");
-        assert_eq!(keys.arranged([NEW + 1]), [NEW + 1], "this state is behind the fleet's");
-        assert_eq!(next(&keys, &[], true), NextStep::Nothing);
+        assert_eq!(next_step(&keys, &[Some(&[NEW, OLD]), Some(&[NEW, OLD])], true), retire);
+        keys.apply_step(KeyStep::Retire(NEW), last_removed);
+        assert_eq!(keys.active_ids([OLD, NEW]), [NEW]);
+        assert_eq!(keys.active_ids([OLD]), [0; 0], "a retired key counts nothing, wherever it is");
+        assert_eq!(keys.active_ids([NEW + 1]), [NEW + 1], "this state is behind the fleet's");
+        assert_eq!(next_step(&keys, &[], true), NextStep::Nothing);
     }
 
     #[test]
-    fn whoever_leaves_meanwhile_has_a_key_replaced_that_it_may_have_fetched() {
+    fn node_removed_during_rotation_triggers_another_rotation() {
         let mut keys = LeaseKeys::default();
-        keys.take(KeyStep::Offer(KEY), Some(NodeId(3)));
-        keys.take(KeyStep::Use(NEW), Some(NodeId(3)));
-        keys.take(KeyStep::Retire(NEW), Some(NodeId(4)));
+        keys.apply_step(KeyStep::Offer(KEY), Some(NodeId(3)));
+        keys.apply_step(KeyStep::Use(NEW), Some(NodeId(3)));
+        keys.apply_step(KeyStep::Retire(NEW), Some(NodeId(4)));
         assert_eq!(keys.next(Some(NodeId(4)), [].into_iter(), true), NextStep::Make);
     }
 }

@@ -1,29 +1,30 @@
-//! Those who run a fleet, and what they may do.
+//! Operator roles and certificates.
 //!
-//! A fleet that makes its own certificates keeps those of operators on record. One that is not there is refused, so to withdraw it is to forget it.
+//! A fleet with the built-in CA records each operator certificate that it issues. Unrecorded certificates are rejected,
+//! so deleting the record revokes the certificate.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write as _;
 
-/// What somebody may do. Each role may also do what those before it may.
+/// An operator's permission level. Each role includes the permissions of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OperatorRole {
-    /// Look at everything but secrets.
+    /// Can read everything except secrets.
     Viewer,
-    /// Keep the service up: drain machines, move the VIPs, zero counters.
+    /// Can drain machines, move the VIPs and reset counters.
     Operator,
-    /// Change the document.
+    /// Can change the document.
     Editor,
-    /// Say who belongs to the fleet, and read its secrets.
+    /// Can manage fleet membership and read secrets.
     Admin,
 }
 
 impl OperatorRole {
-    /// From the least to the most.
+    /// All roles, from least to most privileged.
     pub const ALL: [Self; 4] = [Self::Viewer, Self::Operator, Self::Editor, Self::Admin];
 
-    /// As people write it.
+    /// Returns the role's user-facing name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -34,7 +35,7 @@ impl OperatorRole {
         }
     }
 
-    /// The role of that name.
+    /// Parses a role name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.name() == name)
@@ -47,87 +48,91 @@ impl fmt::Display for OperatorRole {
     }
 }
 
-/// An operator whose certificate the fleet has made.
+/// The record of an operator certificate issued by the fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operator {
-    /// Several certificates may have it.
+    /// The operator's name. Several certificates may share a name.
     pub name: String,
-    /// As the certificate says.
     pub role: OperatorRole,
-    /// What the key is known by.
+    /// Fingerprint of the certificate's public key.
     pub key: [u8; 32],
-    /// When the certificate ends, in milliseconds since 1970.
+    /// Expiry time in Unix milliseconds.
     pub end_ms: u64,
-    /// Who made it.
+    /// The user who issued the certificate.
     pub author: String,
-    /// Its authority is being replaced, and the certificate ends with it.
+    /// Whether the issuing CA is being rotated out. The certificate becomes invalid when the rotation finishes.
     pub outgoing: bool,
-    /// The CA that signed it, if that was not yet the fleet's signer: the renewal of whoever began a rotation.
+    /// Pin of the issuing CA, if it was not the signing CA yet. Set for the renewed certificate of the operator who
+    /// started a rotation.
     pub ahead_by: Option<[u8; 20]>,
 }
 
 impl Operator {
-    /// Names one certificate, in lists and for who withdraws it.
+    /// Returns the short ID that identifies the certificate in listings and for revocation.
     #[must_use]
     pub fn id(&self) -> String {
         self.key[..4].iter().fold(String::new(), |mut id, byte| {
-            // Text takes everything.
+            // Writing to a `String` cannot fail.
             let _written = write!(id, "{byte:02x}");
             id
         })
     }
 }
 
-/// As many certificates of operators are on record.
-pub const MOST_OPERATORS: usize = 1000;
+/// Maximum number of recorded operator certificates.
+pub const MAX_OPERATORS: usize = 1000;
 
-/// The certificates of operators that agents take.
+/// The operator certificates that agents accept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operators(BTreeMap<[u8; 32], Operator>);
 
 impl Operators {
-    /// All of them, by key.
+    /// Returns all records, ordered by key fingerprint.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Operator> {
         self.0.values()
     }
 
-    /// The one with that key.
+    /// Looks up a certificate by its key fingerprint.
     #[must_use]
     pub fn of_key(&self, key: &[u8; 32]) -> Option<&Operator> {
         self.0.get(key)
     }
 
-    /// Those of that name, or the one of that id.
-    pub fn called<'a>(&'a self, which: &'a str) -> impl Iterator<Item = &'a Operator> {
-        self.all().filter(move |operator| operator.name == which || operator.id() == which)
+    /// Returns the certificates whose operator name or ID equals `name_or_id`.
+    pub fn find_by_name_or_id<'a>(
+        &'a self,
+        name_or_id: &'a str,
+    ) -> impl Iterator<Item = &'a Operator> {
+        self.all()
+            .filter(move |operator| operator.name == name_or_id || operator.id() == name_or_id)
     }
 
-    /// Puts one on record, and forgets those that have ended. `false`: there are too many, and this one is not there.
+    /// Drops expired records and adds `operator`. Returns `false`, without adding it, if the limit is reached.
     pub(crate) fn add(&mut self, operator: Operator, now_ms: u64) -> bool {
         self.0.retain(|_, old| now_ms < old.end_ms);
-        let room = self.0.len() < MOST_OPERATORS;
-        if room {
+        let has_room = self.0.len() < MAX_OPERATORS;
+        if has_room {
             self.0.insert(operator.key, operator);
         }
-        room
+        has_room
     }
 
-    /// Withdraws those of that name, or the one of that id. `false`: there are none.
-    pub(crate) fn revoke(&mut self, which: &str) -> bool {
+    /// Revokes the certificates whose operator name or ID equals `name_or_id`. Returns `false` if there are none.
+    pub(crate) fn revoke(&mut self, name_or_id: &str) -> bool {
         let before = self.0.len();
-        self.0.retain(|_, operator| operator.name != which && operator.id() != which);
+        self.0.retain(|_, operator| operator.name != name_or_id && operator.id() != name_or_id);
         self.0.len() < before
     }
 
-    /// Another authority signs from now on.
+    /// Marks all certificates as outgoing, except those issued in advance by the new signing CA `signer`.
     pub(crate) fn mark_outgoing(&mut self, signer: Option<[u8; 20]>) {
         self.0.values_mut().for_each(|operator| {
             operator.outgoing = operator.ahead_by.is_none() || operator.ahead_by != signer;
         });
     }
 
-    /// The authority before the present one is gone, and the certificates that it made are good for nothing.
-    pub(crate) fn forget_outgoing(&mut self) {
+    /// Removes the certificates issued by the old CA, once the rotation has finished.
+    pub(crate) fn remove_outgoing(&mut self) {
         self.0.retain(|_, operator| !operator.outgoing);
     }
 }
@@ -138,12 +143,15 @@ impl FromIterator<Operator> for Operators {
     }
 }
 
+#[doc(hidden)]
+pub use MAX_OPERATORS as MOST_OPERATORS;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_role_allows_what_those_before_it_do() {
+    fn roles_are_ordered_by_privilege_and_parse_from_their_names() {
         assert!(OperatorRole::ALL.is_sorted());
         for role in OperatorRole::ALL {
             assert_eq!(OperatorRole::named(role.name()), Some(role));
@@ -152,8 +160,8 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_withdrawn_alone_or_with_all_of_its_owner() {
-        let of = |name: &str, key: u8, end_ms| Operator {
+    fn certificates_are_revoked_by_id_or_by_operator_name() {
+        let record = |name: &str, key: u8, end_ms| Operator {
             name: name.into(),
             role: OperatorRole::Editor,
             key: [key; 32],
@@ -163,21 +171,23 @@ mod tests {
             ahead_by: None,
         };
         let mut operators = Operators::default();
-        for one in [of("ada", 1, 10), of("ada", 2, 20), of("bob", 3, 20), of("ada", 4, 20)] {
-            assert!(operators.add(one, 5));
+        for operator in
+            [record("ada", 1, 10), record("ada", 2, 20), record("bob", 3, 20), record("ada", 4, 20)]
+        {
+            assert!(operators.add(operator, 5));
         }
-        assert_eq!(operators.called("ada").count(), 3);
+        assert_eq!(operators.find_by_name_or_id("ada").count(), 3);
         assert!(operators.revoke("02020202") && !operators.revoke("02020202"));
-        assert!(operators.add(of("eve", 5, 30), 10));
-        let left: Vec<&str> = operators.all().map(|one| one.name.as_str()).collect();
-        assert_eq!(left, ["bob", "ada", "eve"], "one has ended");
+        assert!(operators.add(record("eve", 5, 30), 10));
+        let remaining: Vec<&str> = operators.all().map(|operator| operator.name.as_str()).collect();
+        assert_eq!(remaining, ["bob", "ada", "eve"], "one has ended");
         assert!(operators.revoke("ada") && operators.of_key(&[4; 32]).is_none());
         assert!(operators.of_key(&[3; 32]).is_some());
     }
 
     #[test]
-    fn there_is_an_end_to_them() {
-        let of = |key: usize| {
+    fn number_of_operator_certificates_is_limited() {
+        let record = |key: usize| {
             let mut bytes = [0; 32];
             bytes[..8].copy_from_slice(&key.to_be_bytes());
             Operator {
@@ -190,9 +200,9 @@ mod tests {
                 ahead_by: None,
             }
         };
-        let mut operators: Operators = (0..MOST_OPERATORS).map(of).collect();
-        assert!(!operators.add(of(MOST_OPERATORS), 9));
-        assert!(operators.add(of(MOST_OPERATORS), 10));
+        let mut operators: Operators = (0..MAX_OPERATORS).map(record).collect();
+        assert!(!operators.add(record(MAX_OPERATORS), 9));
+        assert!(operators.add(record(MAX_OPERATORS), 10));
         assert_eq!(operators.all().len(), 1);
     }
 }

@@ -22,9 +22,11 @@ use crate::lease::{Span, Timing};
 use crate::model::ipvs::Setting;
 use crate::model::{
     CheckKind, Discovery, Document, DocumentDelta, Failback, NoQuorum, NodeId, Pattern, Pool,
-    Registry, Scheduler, SchedulerFlag, Sorry, Vip,
+    Registry, Role, Scheduler, SchedulerFlag, Sorry, Vip,
 };
-use crate::pki::join_tokens::JoinTokens;
+use crate::pki::join_tokens::{Bearer, JoinTokens, TokenRefusal};
+use crate::pki::lease_keys::{KeyName, LeaseKeys};
+use crate::pki::operators::{Operator, Operators};
 use crate::plan::hash_schedulers::RestingWeights;
 use crate::plan::{Action, Failed, ServiceKey, TableAction, VirtualService};
 use crate::routed_vips::{ExportMonitor, Freshness, Session};
@@ -324,6 +326,53 @@ impl Registry {
 impl Vip {
     pub fn written(&self, address: IpAddr) -> String {
         self.format_address(address)
+    }
+}
+
+#[doc(hidden)]
+impl JoinTokens {
+    pub fn enter(
+        &mut self,
+        id: &str,
+        bearer: Bearer<'_>,
+        replaced_roles: Option<&BTreeSet<Role>>,
+        now_ms: u64,
+    ) -> Result<(), TokenRefusal> {
+        self.redeem(id, bearer, replaced_roles, now_ms)
+    }
+
+    pub fn keep(&mut self, node: NodeId, key: [u8; 32]) {
+        self.record_key(node, key)
+    }
+
+    pub fn forget(&mut self, node: NodeId) {
+        self.remove_key(node)
+    }
+
+    pub fn forget_others(&mut self, node: NodeId) {
+        self.remove_other_keys(node)
+    }
+}
+
+#[doc(hidden)]
+impl LeaseKeys {
+    pub fn sealing(&self) -> Option<KeyName> {
+        self.signing_key()
+    }
+
+    pub fn arranged(&self, held: impl IntoIterator<Item = u32>) -> Vec<u32> {
+        self.active_ids(held)
+    }
+
+    pub fn named(&self) -> impl Iterator<Item = KeyName> {
+        self.required_keys()
+    }
+}
+
+#[doc(hidden)]
+impl Operators {
+    pub fn called<'a>(&'a self, name_or_id: &'a str) -> impl Iterator<Item = &'a Operator> {
+        self.find_by_name_or_id(name_or_id)
     }
 }
 

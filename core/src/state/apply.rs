@@ -152,18 +152,18 @@ impl State {
                 |drains_and_overrides, _| drains_and_overrides.overrides.remove_expired(unix_ms),
             ),
             Command::Authority(rotation_step) => {
-                match self.authorities.take(rotation_step) {
+                match self.authorities.apply_step(rotation_step) {
                     Effect::None => {}
-                    Effect::Signs => {
+                    Effect::SignerChanged => {
                         self.join_tokens.revoke_all();
                         self.operators.mark_outgoing(self.authorities.signer().map(|it| it.pin));
                     }
-                    Effect::Ended => self.operators.forget_outgoing(),
+                    Effect::OldCaRetired => self.operators.remove_outgoing(),
                 }
                 Outcome::Noted
             }
             Command::LeaseKey(step) => {
-                self.lease_keys.take(step, self.last_to_leave());
+                self.lease_keys.apply_step(step, self.last_to_leave());
                 Outcome::Noted
             }
             Command::Routes { node, mut reports } => {

@@ -46,9 +46,9 @@ impl State {
         let Enrol { token, candidate, key, from, unix_ms } = enrol;
         let replaced = self.member_by_name(&candidate.name).map(|member| member.roles.clone());
         let bearer = Bearer { name: &candidate.name, roles: &candidate.roles, from };
-        self.join_tokens.enter(&token, bearer, replaced.as_ref(), unix_ms)?;
+        self.join_tokens.redeem(&token, bearer, replaced.as_ref(), unix_ms)?;
         let id = self.admit(candidate);
-        self.join_tokens.keep(id, key);
+        self.join_tokens.record_key(id, key);
         Ok(Outcome::Admitted { id })
     }
 
@@ -74,7 +74,7 @@ impl State {
 
     fn remove_member(&mut self, id: NodeId) {
         self.readiness.remove(id);
-        self.join_tokens.forget(id);
+        self.join_tokens.remove_key(id);
         self.events.forget_node(id);
         if let Some(member) = Arc::make_mut(&mut self.members).remove(&id) {
             self.routes.remove_director(&member.name);

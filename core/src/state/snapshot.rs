@@ -97,7 +97,7 @@ impl State {
         state.join_tokens = parts.doors;
         let key_holders = state.join_tokens.keys().map(|(id, _)| id);
         for id in key_holders.filter(|id| state.member(*id).is_none()).collect::<Vec<_>>() {
-            state.join_tokens.forget(id);
+            state.join_tokens.remove_key(id);
         }
         state.operators = parts.operators;
         state.audit_log = parts.acts;

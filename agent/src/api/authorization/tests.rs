@@ -174,7 +174,7 @@ fn peer_rpcs_accept_agents_and_reject_operators() {
     // A machine that previously had this name has a different key from the one on record.
     let (own, other) = (der("spiffe://web/node/lvs-1"), der("spiffe://web/node/lvs-1"));
     let mut doors = JoinTokens::default();
-    doors.keep(LVS_1, fingerprint_of(&own).unwrap());
+    doors.record_key(LVS_1, fingerprint_of(&own).unwrap());
     let state_with_key = Arc::new(fleet.state.clone().with_join_tokens(doors));
     sender.send_modify(|applied| applied.state = state_with_key);
     assert!(authorization.authorize_legacy(status_path, Some(&own), None).is_ok());

@@ -223,7 +223,7 @@ fn single_merge_commits_whole_journal() {
 fn merge_drops_revoked_authors_changes_and_reports_no_intermediate_state() {
     let mut holder = Holder::new();
     let mut keys = JoinTokens::default();
-    keys.keep(NodeId(1), [1; 32]);
+    keys.record_key(NodeId(1), [1; 32]);
     holder.replicated = holder.replicated.with_join_tokens(keys);
     for (name, key) in [("ada", 2), ("bob", 3)] {
         let operator = Operator {
