@@ -188,7 +188,7 @@ impl Api {
             match credentials {
                 Some(credentials) => {
                     let incoming =
-                        incoming_connections::certified(self.listener, credentials.clone());
+                        incoming_connections::tls_connections(self.listener, credentials.clone());
                     server.serve_with_incoming_shutdown(incoming, stopping).await
                 }
                 None => {

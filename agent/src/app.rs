@@ -99,7 +99,7 @@ pub async fn run(
     insecure: bool,
     telemetry: &Telemetry,
 ) -> Result<(), AppError> {
-    let identity = rejoin::identity(&config, insecure).await?;
+    let identity = rejoin::load_identity_or_rejoin(&config, insecure).await?;
     let credentials = bootstrap::credentials(&config, insecure)?;
     let keys = bootstrap::keys(&config, insecure)?;
     if let Some(credentials) = &credentials {
@@ -200,7 +200,7 @@ impl Agent {
         let membership = MembershipState::new(raft.clone());
         // Check for a clone before the lease thread starts, because this node campaigns from then on.
         let state = raft.state.borrow().state.clone();
-        credentials.iter().for_each(|credentials| credentials.know_members(state.join_tokens()));
+        credentials.iter().for_each(|credentials| credentials.set_member_keys(state.join_tokens()));
         let advertised = config.advertise.grpc;
         let clone_check = removal_detection::precheck(
             &channels,
@@ -214,9 +214,9 @@ impl Agent {
             membership.mark_non_member(&non_member);
         }
         let member = state.member(identity.id).cloned();
-        let lease_keyring = LeaseKeyring::of(Arc::clone(&identity), &config.data_dir);
-        let lease_keys = lease_keyring.arranged(state.lease_keys());
-        lease_keyring.told(&lease_keys);
+        let lease_keyring = LeaseKeyring::new(Arc::clone(&identity), &config.data_dir);
+        let lease_keys = lease_keyring.valid_keys(state.lease_keys());
+        lease_keyring.set_active(&lease_keys);
         let lease_config = LeaseThreadConfig {
             own: identity.id,
             fleet: identity.fleet.clone(),

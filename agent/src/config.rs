@@ -1,6 +1,7 @@
-//! `agent.toml` as types.
+//! Parses and validates `agent.toml`.
 //!
-//! *In*: the file. *Out*: a [`Config`] in which every value is usable as it stands, or every fault of the file with its key and its limit.
+//! The result is either a fully validated [`Config`], or a list of all errors, each with its key and the violated
+//! limit.
 
 mod check_programs;
 mod interfaces;
@@ -27,132 +28,131 @@ use lvsmesh_core::model::{NodeName, Role, text as words};
 
 pub use check_programs::Checks;
 pub use join::Join;
-pub(crate) use join::derived_keys;
+pub(crate) use join::derived_keys_path;
 pub use lease_timing::Beat;
 pub use notify::{Ensure, NotifyScript};
 pub use routing_daemon::RoutingDaemon;
 pub use script::Script;
 pub use telemetry::{LogFormat, Telemetry};
 pub use toml_reader::Fault;
-use toml_reader::{Section, boolean, text};
+use toml_reader::{Section, parse_bool, parse_string};
 pub use track::{Process, Target, Track, Tracker};
-use value_parsers::{absolute, command, duration_from, list, name};
+use value_parsers::{
+    duration_at_least, parse_absolute_path, parse_command, parse_name, parse_string_list,
+};
 pub use web_ui::PageNames;
 
 /// The commented file that `--print-default-config` prints.
 pub const DEFAULT: &str = include_str!("../../deploy/config/agent.toml");
 
-/// The same for a machine that is in no fleet yet: what `lvs-agent init` and `join` find out stands in comments.
+/// Returns [`DEFAULT`] with the values that `lvs-agent init` and `join` derive commented out, for a machine that has
+/// not joined a fleet.
 #[must_use]
 pub fn template() -> String {
-    let value = |line: &str| line.starts_with(|first: char| first.is_ascii_lowercase());
-    let lines = DEFAULT.lines().map(|line| match value(line) {
+    let is_assignment = |line: &str| line.starts_with(|first: char| first.is_ascii_lowercase());
+    let lines = DEFAULT.lines().map(|line| match is_assignment(line) {
         true => format!("#{line}\n"),
         false => format!("{line}\n"),
     });
     lines.collect()
 }
 
-/// Where the file is looked for unless `--config` says otherwise.
+/// Default path of the configuration file. `--config` overrides it.
 pub const PATH: &str = "/etc/lvsmesh/agent.toml";
 
 const DEFAULT_DATA_DIR: &str = "/var/lib/lvsmesh";
-const DEFAULT_GRPC: &str = "0.0.0.0:7400";
-const DEFAULT_LEASE: &str = "0.0.0.0:7401";
-const DEFAULT_METRICS: &str = "127.0.0.1:7402";
+const DEFAULT_GRPC_ADDRESS: &str = "0.0.0.0:7400";
+const DEFAULT_LEASE_ADDRESS: &str = "0.0.0.0:7401";
+const DEFAULT_METRICS_ADDRESS: &str = "127.0.0.1:7402";
 
-/// What one machine's agent must know about itself.
+/// One agent's local configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The node's name.
     pub name: NodeName,
-    /// At least one.
+    /// The node's roles. Never empty.
     pub roles: BTreeSet<Role>,
-    /// At least one; the first is advertised.
+    /// The node's addresses. Never empty, and the first is advertised.
     pub addresses: Vec<IpAddr>,
-    /// This machine's names for the interfaces that the document names.
+    /// Maps the document's interface names to this machine's.
     pub interfaces: Interfaces,
-    /// Identity and Raft log.
+    /// Directory for the identity and the Raft log.
     pub data_dir: PathBuf,
-    /// For files that need not survive a reboot: a tmpfs.
+    /// Directory on a tmpfs, for files that need not survive a reboot.
     pub run_dir: PathBuf,
-    /// Where documents may name files with passwords and tokens.
+    /// Directory of the password and token files that a document may refer to.
     pub secrets: PathBuf,
-    /// Where the agent listens.
     pub listen: Listen,
-    /// Where others reach it.
     pub advertise: Advertise,
-    /// How browsers know the page.
+    /// The web UI's host name and certificate.
     pub page: PageNames,
-    /// Certificates from files; without them the fleet makes its own, or has none with `--insecure`.
+    /// Certificate files from an external CA. Without them the fleet uses the built-in CA, or no TLS with `--insecure`.
     pub tls: Option<TlsFiles>,
-    /// How long the certificates last that this node gives out, if it is a director of a fleet that makes its own.
+    /// Validity of the certificates that this node issues as a director with the built-in CA.
     pub certificate_lifetime: Duration,
     /// The lease's timing and scheduling.
     pub beat: Beat,
-    /// What runs when this machine takes or gives up VIPs: a program and its first arguments; empty for nothing.
+    /// The notify hook's program and leading arguments, run when this machine takes or releases VIPs. Empty if there is
+    /// none.
     pub notify: Vec<String>,
-    /// Whether that hears of services as well, when their pools lose and regain their quorum.
+    /// Whether the notify hook also runs when a service's pool loses or regains its quorum.
     pub notify_pools: bool,
-    /// Whether it hears of real servers, when they go down and come up.
+    /// Whether the notify hook also runs when a real server goes down or comes up.
     pub notify_real_servers: bool,
-    /// A named pipe that gets all of this as lines.
+    /// A named pipe that receives the same notifications, one per line.
     pub notify_fifo: Option<PathBuf>,
-    /// Scripts for single VIP groups, services and real servers, by name.
+    /// Notify scripts for individual VIP groups, services and real servers, by name.
     pub notify_scripts: BTreeMap<String, NotifyScript>,
-    /// How long one of them may delay the scripts of the next state.
+    /// Maximum time that a notify script may delay the scripts of the next state.
     pub notify_wait: Duration,
-    /// By VIP group, the name that all of these are told in its place.
+    /// Maps a VIP group to the instance name that notify hooks and scripts receive for it.
     pub notify_instances: BTreeMap<String, String>,
-    /// Programs that may say whether a real server is well.
+    /// The programs that health checks may run.
     pub checks: Checks,
-    /// Programs that say whether this director should hold the VIPs.
+    /// Tracked items, which determine whether this director should hold the VIPs.
     pub track: Track,
     /// The daemon whose BGP sessions `status` and `doctor` show.
     pub routing: Option<RoutingDaemon>,
-    /// How `run` joins a fleet.
+    /// How `lvs-agent run` joins a fleet.
     pub join: Option<Join>,
-    /// Logs, traces, metrics.
     pub telemetry: Telemetry,
 }
 
-/// Where the agent listens.
+/// The agent's listen addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listen {
-    /// Clients and peers, TCP.
+    /// TCP address for clients and peers.
     pub grpc: SocketAddr,
-    /// The lease, UDP.
+    /// UDP address for the lease protocol.
     pub lease: SocketAddr,
-    /// Prometheus' page, TCP.
+    /// TCP address of the Prometheus endpoint.
     pub metrics: SocketAddr,
-    /// The fleet's page for browsers, TCP; `None`: this node serves none.
+    /// TCP address of the web UI. `None` disables it on this node.
     pub page: Option<SocketAddr>,
 }
 
-/// Where others reach the agent.
+/// The addresses at which other machines reach the agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advertise {
-    /// Clients and peers.
+    /// TCP address for clients and peers.
     pub grpc: SocketAddr,
-    /// The lease.
+    /// UDP address for the lease protocol.
     pub lease: SocketAddr,
 }
 
-/// PEM files.
+/// Paths of the PEM files for mutual TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate authority of the fleet.
+    /// The fleet's CA certificate.
     pub ca: PathBuf,
-    /// This node's certificate, with intermediates after it.
+    /// This node's certificate, followed by any intermediates.
     pub cert: PathBuf,
-    /// Its private key.
+    /// This node's private key.
     pub key: PathBuf,
 }
 
-/// Why there is no configuration.
+/// Why the configuration cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
     #[error("cannot read {}", path.display())]
     Read {
         path: PathBuf,
@@ -162,25 +162,23 @@ pub enum ConfigError {
     /// A value in the file is not UTF-8.
     #[error("{}:{line}: {NOT_UTF_8}", path.display())]
     Damaged { path: PathBuf, line: usize },
-    /// The file is no TOML.
     #[error("{} is not valid TOML", path.display())]
     Syntax {
         path: PathBuf,
-        /// Where and why.
         #[source]
         source: Box<toml::de::Error>,
     },
-    /// The file has missing, unknown or impossible values.
-    #[error("{} has {} {}:{}", path.display(), faults.len(), if faults.len() == 1 { "error" } else { "errors" }, lines(faults))]
+    /// The file has missing, unknown or invalid values.
+    #[error("{} has {} {}:{}", path.display(), faults.len(), if faults.len() == 1 { "error" } else { "errors" }, format_faults(faults))]
     Faults {
         path: PathBuf,
-        /// All of them, in no particular order.
+        /// All errors, in no particular order.
         faults: Vec<Fault>,
     },
 }
 
 impl ConfigError {
-    /// What to do about it.
+    /// Returns a suggested fix.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -196,34 +194,34 @@ impl ConfigError {
     }
 }
 
-fn lines(faults: &[Fault]) -> String {
+fn format_faults(faults: &[Fault]) -> String {
     faults.iter().map(|fault| format!("\n  {}: {}", fault.key, fault.message)).collect()
 }
 
 impl Config {
-    /// Reads and checks the file. A missing name, roles or addresses are those that the node joined with.
+    /// Reads and validates the file. If the name, roles or addresses are missing, uses those that the node joined with.
     ///
     /// # Errors
     ///
-    /// If it cannot be read, is no TOML, or has faults: then all of them.
+    /// If the file cannot be read, is not valid TOML, or has invalid values. The error lists all invalid values.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let written = table(path)?;
+        let file_table = read_table(path)?;
         let data_dir =
-            written.get("data_dir").and_then(toml::Value::as_str).unwrap_or(DEFAULT_DATA_DIR);
-        let mut merged = table(&derived_keys(data_dir.as_ref())).unwrap_or_default();
-        merged.extend(written);
+            file_table.get("data_dir").and_then(toml::Value::as_str).unwrap_or(DEFAULT_DATA_DIR);
+        let mut merged = read_table(&derived_keys_path(data_dir.as_ref())).unwrap_or_default();
+        merged.extend(file_table);
         Self::from_table(merged)
             .map_err(|faults| ConfigError::Faults { path: path.to_owned(), faults })
     }
 
-    /// What the file says, with stand-ins for the name, roles and addresses that it may lack: all else, for a machine that is in no fleet yet. There may
-    /// be no file.
+    /// Like [`Self::load`], but uses placeholders for a missing name, roles or addresses, and accepts a missing file.
+    /// For a machine that has not joined a fleet.
     ///
     /// # Errors
     ///
     /// As [`Self::load`].
-    pub fn outline(path: &Path) -> Result<Self, ConfigError> {
-        let mut table = match table(path) {
+    pub fn load_with_placeholders(path: &Path) -> Result<Self, ConfigError> {
+        let mut table = match read_table(path) {
             Err(ConfigError::Read { source, .. }) if source.is_missing() => toml::Table::new(),
             table => table?,
         };
@@ -239,11 +237,11 @@ impl Config {
             .map_err(|faults| ConfigError::Faults { path: path.to_owned(), faults })
     }
 
-    /// What a file with this text would say.
+    /// Parses and validates configuration text.
     ///
     /// # Errors
     ///
-    /// All faults of it.
+    /// Returns all errors in the text.
     pub fn read(text: &str) -> Result<Self, Vec<Fault>> {
         let table = text.parse::<toml::Table>().map_err(|error| {
             vec![Fault { key: "agent.toml".to_owned(), message: error.message().to_owned() }]
@@ -251,7 +249,7 @@ impl Config {
         Self::from_table(table)
     }
 
-    /// All scripts for the script runner, each with its key in the file.
+    /// Returns all scripts for the script runner, each with its key in the file.
     pub fn scripts(&self) -> impl Iterator<Item = (String, &Script)> {
         let checks =
             self.checks.scripts.iter().map(|(name, it)| (format!("checks.script.{name}"), it));
@@ -265,7 +263,7 @@ impl Config {
             .chain(notify.map(|(name, it)| (format!("notify.script.{name}"), &it.script)))
     }
 
-    /// What scripts are told as the name of a VIP group.
+    /// Returns the instance name that scripts receive for a VIP group.
     #[must_use]
     pub fn instance<'a>(&'a self, group: &'a str) -> &'a str {
         self.notify_instances.get(group).map_or(group, String::as_str)
@@ -274,65 +272,69 @@ impl Config {
     fn from_table(table: toml::Table) -> Result<Self, Vec<Fault>> {
         let mut faults = Vec::new();
         let mut root = Section::root(table, &mut faults);
-        let name = root.required("name", name);
-        let roles = root.required("roles", roles);
-        let addresses = root.required("addresses", addresses);
-        let interfaces = root.optional("interfaces", interfaces::read).unwrap_or_default();
-        let data_dir = root.or("data_dir", DEFAULT_DATA_DIR, absolute);
-        let run_dir = root.or("run_dir", "/run/lvsmesh", absolute);
-        let secrets = root.or("secrets", "/etc/lvsmesh/secrets", absolute);
-        let certificate_lifetime = root.or("certificate_lifetime", "720h", lifetime);
+        let name = root.required("name", parse_name);
+        let roles = root.required("roles", parse_roles);
+        let addresses = root.required("addresses", parse_addresses);
+        let interfaces = root.optional("interfaces", interfaces::parse_mapping).unwrap_or_default();
+        let data_dir = root.with_default("data_dir", DEFAULT_DATA_DIR, parse_absolute_path);
+        let run_dir = root.with_default("run_dir", "/run/lvsmesh", parse_absolute_path);
+        let secrets = root.with_default("secrets", "/etc/lvsmesh/secrets", parse_absolute_path);
+        let certificate_lifetime =
+            root.with_default("certificate_lifetime", "720h", parse_certificate_lifetime);
 
         let mut section = root.section("listen");
-        let grpc = section.or("grpc", DEFAULT_GRPC, listener);
-        let lease = section.or("lease", DEFAULT_LEASE, listener);
-        let metrics = section.or("metrics", DEFAULT_METRICS, listener);
-        let listen_page = section.optional("page", listener);
+        let grpc = section.with_default("grpc", DEFAULT_GRPC_ADDRESS, parse_listen_address);
+        let lease = section.with_default("lease", DEFAULT_LEASE_ADDRESS, parse_listen_address);
+        let metrics =
+            section.with_default("metrics", DEFAULT_METRICS_ADDRESS, parse_listen_address);
+        let listen_page = section.optional("page", parse_listen_address);
         section.finish();
 
         let mut section = root.section("advertise");
-        let advertised_grpc = section.optional("grpc", reachable);
-        let advertised_lease = section.optional("lease", reachable);
+        let advertised_grpc = section.optional("grpc", parse_advertise_address);
+        let advertised_lease = section.optional("lease", parse_advertise_address);
         section.finish();
 
-        let tls = root.subsection("tls").and_then(|mut section| {
-            let ca = section.required("ca", absolute);
-            let cert = section.required("cert", absolute);
-            let key = section.required("key", absolute);
+        let tls = root.optional_section("tls").and_then(|mut section| {
+            let ca = section.required("ca", parse_absolute_path);
+            let cert = section.required("cert", parse_absolute_path);
+            let key = section.required("key", parse_absolute_path);
             section.finish();
             Some(TlsFiles { ca: ca?, cert: cert?, key: key? })
         });
 
-        let page = web_ui::read(root.section("page"), listen_page.is_some());
+        let page = web_ui::read_section(root.section("page"), listen_page.is_some());
 
-        let beat = lease_timing::read(root.section("beat"));
+        let beat = lease_timing::read_section(root.section("beat"));
 
         let mut section = root.section("notify");
-        let notify = section.optional("command", command).unwrap_or_default();
-        let notify_pools = section.optional("pools", boolean).unwrap_or_default();
-        let notify_real_servers = section.optional("real_servers", boolean).unwrap_or_default();
-        let notify_fifo = section.optional("fifo", absolute);
-        let notify_instances = section.optional("instances", notify::instances).unwrap_or_default();
-        let notify_wait = section.or("wait", "60s", duration_from(Duration::ZERO));
-        let notify_scripts = script::each(&mut section, "script", notify::read_script);
+        let notify = section.optional("command", parse_command).unwrap_or_default();
+        let notify_pools = section.optional("pools", parse_bool).unwrap_or_default();
+        let notify_real_servers = section.optional("real_servers", parse_bool).unwrap_or_default();
+        let notify_fifo = section.optional("fifo", parse_absolute_path);
+        let notify_instances =
+            section.optional("instances", notify::parse_instances).unwrap_or_default();
+        let notify_wait = section.with_default("wait", "60s", duration_at_least(Duration::ZERO));
+        let notify_scripts = script::read_named_tables(&mut section, "script", notify::read_script);
         section.finish();
 
-        let checks = check_programs::read(root.section("checks"));
-        let track = track::read(root.section("track"));
-        let tracks = !track.items.is_empty();
-        if tracks && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director)) {
+        let checks = check_programs::read_section(root.section("checks"));
+        let track = track::read_section(root.section("track"));
+        let has_tracked_items = !track.items.is_empty();
+        if has_tracked_items && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director))
+        {
             let message = "only directors can use `track`; for a real server, use a health check with `by: agent`";
             let key = if track.programs.commands.is_empty() { "track" } else { "track.commands" };
-            root.fault(key, message.to_owned());
+            root.add_fault(key, message.to_owned());
         }
 
-        let director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
-        let routing = routing_daemon::read(root.section("routing"), director);
-        let join = root.subsection("join").and_then(join::read);
-        let telemetry = telemetry::read(root.section("telemetry"));
+        let may_be_director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
+        let routing = routing_daemon::read_section(root.section("routing"), may_be_director);
+        let join = root.optional_section("join").and_then(join::read_section);
+        let telemetry = telemetry::read_section(root.section("telemetry"));
         root.finish();
 
-        let complete = || {
+        let build_config = || {
             let (addresses, grpc, lease): (Vec<IpAddr>, SocketAddr, SocketAddr) =
                 (addresses?, grpc?, lease?);
             let first = *addresses.first()?;
@@ -367,66 +369,66 @@ impl Config {
                 telemetry: telemetry?,
             })
         };
-        match complete() {
+        match build_config() {
             Some(config) if faults.is_empty() => Ok(config),
             Some(_) | None => Err(faults),
         }
     }
 }
 
-/// The file as it stands, with keys that may be missing or unknown.
-pub(crate) fn table(path: &Path) -> Result<toml::Table, ConfigError> {
+/// Reads the file as a TOML table, without validating its keys.
+pub(crate) fn read_table(path: &Path) -> Result<toml::Table, ConfigError> {
     let text = file(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
     let table = text.as_str().parse::<toml::Table>().map_err(|source| ConfigError::Syntax {
         path: path.to_owned(),
         source: Box::new(source),
     })?;
-    match damaged(&text, &table) {
+    match find_invalid_utf8(&text, &table) {
         Some(line) => Err(ConfigError::Damaged { path: path.to_owned(), line }),
         None => Ok(table),
     }
 }
 
-/// The line of the first value that is not UTF-8. Comments may be as they like.
-fn damaged(text: &Text, table: &toml::Table) -> Option<usize> {
-    fn within(text: &Text, value: &toml::Value) -> Option<usize> {
+/// Returns the line of the first key or value that is not UTF-8. Comments are not checked.
+fn find_invalid_utf8(text: &Text, table: &toml::Table) -> Option<usize> {
+    fn find_in_value(text: &Text, value: &toml::Value) -> Option<usize> {
         match value {
             toml::Value::String(part) => text.damaged(part),
-            toml::Value::Array(values) => values.iter().find_map(|value| within(text, value)),
-            toml::Value::Table(table) => damaged(text, table),
+            toml::Value::Array(values) => {
+                values.iter().find_map(|value| find_in_value(text, value))
+            }
+            toml::Value::Table(table) => find_invalid_utf8(text, table),
             toml::Value::Integer(_)
             | toml::Value::Float(_)
             | toml::Value::Boolean(_)
             | toml::Value::Datetime(_) => None,
         }
     }
-    table.iter().find_map(|(key, value)| text.damaged(key).or_else(|| within(text, value)))
+    table.iter().find_map(|(key, value)| text.damaged(key).or_else(|| find_in_value(text, value)))
 }
 
-// Each of the functions below turns one value into its type, or says what is wrong with it.
-
-fn roles(value: toml::Value) -> Result<BTreeSet<Role>, String> {
+fn parse_roles(value: toml::Value) -> Result<BTreeSet<Role>, String> {
     let mut roles = BTreeSet::new();
-    for word in list(value)? {
-        let role = match word.as_str() {
+    for role_name in parse_string_list(value)? {
+        let role = match role_name.as_str() {
             "director" => Role::Director,
             "realserver" => Role::RealServer,
             _ => {
                 return Err(format!(
-                    "invalid role `{word}`: expected \"director\" or \"realserver\""
+                    "invalid role `{role_name}`: expected \"director\" or \"realserver\""
                 ));
             }
         };
         if !roles.insert(role) {
-            return Err(format!("`{word}` is listed twice"));
+            return Err(format!("`{role_name}` is listed twice"));
         }
     }
     Ok(roles)
 }
 
-fn addresses(value: toml::Value) -> Result<Vec<IpAddr>, String> {
+fn parse_addresses(value: toml::Value) -> Result<Vec<IpAddr>, String> {
     let mut addresses = Vec::new();
-    for text in list(value)? {
+    for text in parse_string_list(value)? {
         let address = text.parse::<IpAddr>().map_err(|_| {
             format!(
                 "invalid address `{text}`: expected an IP address without port or prefix length"
@@ -443,21 +445,21 @@ fn addresses(value: toml::Value) -> Result<Vec<IpAddr>, String> {
     Ok(addresses)
 }
 
-fn lifetime(value: toml::Value) -> Result<Duration, String> {
-    const LEAST: Duration = Duration::from_secs(10);
-    const MOST: Duration = Duration::from_secs(8760 * 3600);
-    let text = text(value)?;
+fn parse_certificate_lifetime(value: toml::Value) -> Result<Duration, String> {
+    const MIN_LIFETIME: Duration = Duration::from_secs(10);
+    const MAX_LIFETIME: Duration = Duration::from_secs(8760 * 3600);
+    let text = parse_string(value)?;
     let lifetime = words::parse_duration(&text).ok_or_else(|| {
         format!("invalid duration `{text}`: expected a value such as 720h or 90m")
     })?;
-    match (LEAST..=MOST).contains(&lifetime) {
+    match (MIN_LIFETIME..=MAX_LIFETIME).contains(&lifetime) {
         true => Ok(lifetime),
         false => Err(format!("invalid duration `{text}`: expected 10s to 8760h")),
     }
 }
 
-fn listener(value: toml::Value) -> Result<SocketAddr, String> {
-    let text = text(value)?;
+fn parse_listen_address(value: toml::Value) -> Result<SocketAddr, String> {
+    let text = parse_string(value)?;
     let address = text.parse::<SocketAddr>().map_err(|_| {
         format!(
             "invalid address `{text}`: expected ADDRESS:PORT, such as 0.0.0.0:7400 or [::]:7400"
@@ -471,8 +473,8 @@ fn listener(value: toml::Value) -> Result<SocketAddr, String> {
     }
 }
 
-fn reachable(value: toml::Value) -> Result<SocketAddr, String> {
-    let address = listener(value)?;
+fn parse_advertise_address(value: toml::Value) -> Result<SocketAddr, String> {
+    let address = parse_listen_address(value)?;
     match address.ip().is_unspecified() {
         true => Err(format!("`{address}` cannot be reached from another machine")),
         false => Ok(address),

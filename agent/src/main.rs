@@ -100,7 +100,7 @@ fn ask_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
 }
 
 fn check_config(path: &Path) -> Result<(), Failure> {
-    Config::outline(path).map_err(failure(config::ConfigError::hint))?;
+    Config::load_with_placeholders(path).map_err(failure(config::ConfigError::hint))?;
     // Until `init` or `join`, the file may lack the keys that they add.
     if !path.exists() || in_fleet(path, false).is_ok() {
         Config::load(path).map_err(failure(config::ConfigError::hint))?;
@@ -124,7 +124,7 @@ fn check_scripts(config: &Path) -> Result<(), Failure> {
 
 /// Only a machine without an identity is in no fleet. About anything else that is wrong `run` has more to say, and fails.
 fn in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
-    let Ok(config) = Config::outline(config) else { return Ok(()) };
+    let Ok(config) = Config::load_with_placeholders(config) else { return Ok(()) };
     match Identity::load(&config.data_dir, &config.name) {
         Err(error @ IdentityError::Absent { .. }) if !(or_joining && config.join.is_some()) => {
             let hint = sandbox_paths::hidden_path_hint(&config.data_dir).or_else(|| error.hint());
@@ -234,7 +234,7 @@ fn machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
             return Ok(Machine::from(config));
         }
     };
-    Machine::look(path, said, towards).map_err(failure(MachineError::hint))
+    Machine::load(path, said, towards).map_err(failure(MachineError::hint))
 }
 
 async fn execute(

@@ -1,4 +1,4 @@
-//! Commands that run without the agent: put this machine into a fleet, take it out, examine it, and go on after a lost majority.
+//! Commands that run without the agent: init, join, leave, doctor, and recovery from a lost quorum.
 
 pub mod bootstrap;
 pub mod doctor;

@@ -470,7 +470,7 @@ fn no_quorum_policy_warning(
 /// Returns warnings about CA and lease key rotations that are blocked because members are unreachable or too old.
 fn blocked_rotation_warnings(state: &State, responses: &NodeResponses) -> Vec<String> {
     let mut lines = Vec::new();
-    let rotation = crate::pki::ca_replacement::progress(state, responses);
+    let rotation = crate::pki::ca_replacement::rotation_status(state, responses);
     let awaited = rotation.iter().flat_map(|rotation| &rotation.waits_for);
     let unreachable_nodes = awaited.filter(|awaited| {
         let member = state.member_by_name(&awaited.node);

@@ -1,7 +1,8 @@
-//! What the agent says about itself: log lines, traces, metrics.
+//! Logging, tracing and metrics export, configured by `[telemetry]` in `agent.toml` and OpenTelemetry's environment
+//! variables.
 //!
-//! *In*: `[telemetry]` of `agent.toml`, and OpenTelemetry's environment variables. *Out*: log lines on standard error; traces, metrics and the same lines to an
-//! OTLP receiver, if there is one; traces of the last changes also into this agent's [memory]. Which metrics there are is in [`crate::metrics`].
+//! Logs go to standard error. Traces, metrics and logs also go to an OTLP receiver, if one is configured. Traces of
+//! recent changes are kept in the [`trace_buffer`]. The metrics are defined in [`crate::metrics`].
 
 mod exemplars;
 mod log_buffer;
@@ -46,59 +47,60 @@ pub use log_buffer::LogBuffer;
 #[doc(hidden)]
 pub use {crate::metrics, crate::metrics::endpoint as page, trace_buffer as memory};
 
-/// A receiver that takes longer over a batch loses it.
+/// A batch is dropped if its export takes longer than this.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// What is still to be sent when the agent stops may take this long.
+/// Maximum time for flushing the exporters at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So many series of one metric are told apart over OTLP. Some 90 bytes each, they fit into the 4 MiB that receivers take as one message.
-pub const MOST_SERIES: usize = 32_768;
-/// The SDK's own limit.
-const FEW_SERIES: usize = 2000;
+/// Cardinality limit of one metric over OTLP. At about 90 bytes per series, this fits the 4 MiB message limit of
+/// receivers.
+pub const MAX_SERIES: usize = 32_768;
+/// The SDK's default cardinality limit.
+const DEFAULT_MAX_SERIES: usize = 2000;
 
 /// Why logging or exporting cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The directives, which the configuration has checked.
+    /// The log filter directives are invalid. Loading the configuration already checks them.
     #[error("invalid telemetry.log")]
     Directives(#[from] tracing_subscriber::filter::ParseError),
-    /// The environment asks for a way to a receiver that there is not.
+    /// The `OTEL_*` environment variables have unsupported values.
     #[error("invalid OTEL_* environment settings")]
     Environment(#[from] Unusable),
-    /// The exporter.
+    /// An exporter cannot be created.
     #[error("cannot export to {endpoint}")]
     Exporter {
         endpoint: Endpoint,
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
-    /// There is a subscriber already.
+    /// A global `tracing` subscriber is already set.
     #[error("logging is already initialized")]
     Twice(#[from] tracing_subscriber::util::TryInitError),
 }
 
-/// The log, and the exporters. They send what is left when they are shut down.
+/// The logging setup and the exporters. Shutting down flushes pending data.
 #[derive(Debug)]
 pub struct Telemetry {
     traces: SdkTracerProvider,
     metrics: Option<SdkMeterProvider>,
     logs: Option<SdkLoggerProvider>,
-    log: LogFilter,
-    memory: TraceBuffer,
+    log_filter: LogFilter,
+    trace_buffer: TraceBuffer,
     exemplars: Exemplars,
-    recent: LogBuffer,
+    log_buffer: LogBuffer,
 }
 
-/// What is logged; can be replaced while the agent runs.
+/// Handle for changing the log filter at run time.
 #[derive(Clone, Debug)]
 pub struct LogFilter(reload::Handle<EnvFilter, Registry>);
 
 impl LogFilter {
-    /// Logs by other directives from now on.
+    /// Replaces the log filter directives.
     ///
     /// # Errors
     ///
-    /// If they are none, or logging has ended.
+    /// If the directives are invalid, or logging has shut down.
     pub fn replace(&self, directives: &str) -> Result<(), Box<dyn Error>> {
         self.0.reload(EnvFilter::try_new(directives)?)?;
         Ok(())
@@ -106,7 +108,8 @@ impl LogFilter {
 }
 
 impl Telemetry {
-    /// Starts logging, and exporting if there is a receiver. To be called once, inside the tokio runtime that the exporter will use.
+    /// Starts logging, and exporting if a receiver is configured. Call this once, inside the Tokio runtime that the
+    /// exporters will use.
     ///
     /// # Errors
     ///
@@ -115,7 +118,7 @@ impl Telemetry {
         Self::start_with(config, node, BoxMakeWriter::new(io::stderr))
     }
 
-    /// As [`Self::start`], with log lines going to that writer.
+    /// Like [`Self::start`], but writes log lines to `writer`.
     ///
     /// # Errors
     ///
@@ -126,22 +129,23 @@ impl Telemetry {
         writer: BoxMakeWriter,
     ) -> Result<Self, TelemetryError> {
         let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&config.log)?);
-        let (telemetry, unusable) = Self::exporters(config, node, LogFilter(handle));
+        let (telemetry, exporter_errors) = Self::build_providers(config, node, LogFilter(handle));
         let tracer = telemetry.tracer();
         let traces =
-            tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(ours));
-        let recent = fmt::layer()
-            .with_writer(telemetry.recent.clone())
+            tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(is_traced));
+        let buffer_layer = fmt::layer()
+            .with_writer(telemetry.log_buffer.clone())
             .with_ansi(false)
-            .fmt_fields(log_escaping::OneLine);
-        let mut lines = vec![log(config.log_format, writer), recent.boxed()];
+            .fmt_fields(log_escaping::EscapedFields);
+        let mut log_layers = vec![log_layer(config.log_format, writer), buffer_layer.boxed()];
         if let Some(logs) = &telemetry.logs {
-            let bridge = OpenTelemetryTracingBridge::new(logs).with_filter(filter_fn(of_ours));
-            lines.push(bridge.boxed());
+            let bridge =
+                OpenTelemetryTracingBridge::new(logs).with_filter(filter_fn(is_lvsmesh_target));
+            log_layers.push(bridge.boxed());
         }
-        let lines = lines.with_filter(filter);
-        tracing_subscriber::registry().with(lines).with(traces).try_init()?;
-        for error in unusable {
+        let log_layers = log_layers.with_filter(filter);
+        tracing_subscriber::registry().with(log_layers).with(traces).try_init()?;
+        for error in exporter_errors {
             tracing::warn!(
                 error = chain(&error),
                 "cannot set up an OpenTelemetry exporter; continuing without it"
@@ -150,23 +154,32 @@ impl Telemetry {
         Ok(telemetry)
     }
 
-    /// Without a receiver spans still get ids, so that a trace which passes through this node is not cut in two.
-    /// An exporter that cannot be made is left out, and returned as an error: telemetry is no reason not to serve.
-    fn exporters(config: &Config, node: &str, log: LogFilter) -> (Self, Vec<TelemetryError>) {
-        let resource = resource(node);
-        let mut unusable = Vec::new();
-        let spans =
-            exporter(config, Signal::Traces, &mut unusable, |way| way.spans(EXPORT_TIMEOUT));
-        let metrics =
-            exporter(config, Signal::Metrics, &mut unusable, |way| way.metrics(EXPORT_TIMEOUT));
-        let logs = exporter(config, Signal::Logs, &mut unusable, |way| way.logs(EXPORT_TIMEOUT));
+    /// Builds the providers. Spans get IDs even without a receiver, so that a trace through this node stays connected.
+    /// An exporter that cannot be created is skipped and its error returned, because telemetry must not prevent the
+    /// agent from serving.
+    fn build_providers(
+        config: &Config,
+        node: &str,
+        log_filter: LogFilter,
+    ) -> (Self, Vec<TelemetryError>) {
+        let resource = build_resource(node);
+        let mut errors = Vec::new();
+        let spans = build_exporter(config, Signal::Traces, &mut errors, |endpoint| {
+            endpoint.spans(EXPORT_TIMEOUT)
+        });
+        let metrics = build_exporter(config, Signal::Metrics, &mut errors, |endpoint| {
+            endpoint.metrics(EXPORT_TIMEOUT)
+        });
+        let logs = build_exporter(config, Signal::Logs, &mut errors, |endpoint| {
+            endpoint.logs(EXPORT_TIMEOUT)
+        });
 
-        let memory = TraceBuffer::default();
+        let trace_buffer = TraceBuffer::default();
         let exemplars = Exemplars::default();
         let mut traces = SdkTracerProvider::builder()
             .with_resource(resource.clone())
-            .with_sampler(RecordingSampler::of(|name| std::env::var(name).ok()))
-            .with_span_processor(memory.clone());
+            .with_sampler(RecordingSampler::from_env(|name| std::env::var(name).ok()))
+            .with_span_processor(trace_buffer.clone());
         if let Some(exporter) = spans {
             traces = traces.with_batch_exporter(exporter).with_span_processor(exemplars.clone());
         }
@@ -174,53 +187,56 @@ impl Telemetry {
             let metrics = SdkMeterProvider::builder().with_resource(resource.clone());
             let real_servers = config.real_servers;
             let metrics = metrics.with_periodic_exporter(exporter);
-            metrics.with_view(move |it: &Instrument| many_series(it, real_servers)).build()
+            metrics
+                .with_view(move |it: &Instrument| real_server_metrics_view(it, real_servers))
+                .build()
         });
         let logs = logs.map(|exporter| {
             let logs = SdkLoggerProvider::builder().with_resource(resource.clone());
             logs.with_batch_exporter(exporter).build()
         });
-        let (traces, recent) = (traces.build(), LogBuffer::default());
-        (Self { traces, metrics, logs, log, memory, exemplars, recent }, unusable)
+        let (traces, log_buffer) = (traces.build(), LogBuffer::default());
+        (Self { traces, metrics, logs, log_filter, trace_buffer, exemplars, log_buffer }, errors)
     }
 
-    /// What is logged.
+    /// Returns the handle for changing the log filter.
     #[must_use]
     pub fn log(&self) -> LogFilter {
-        self.log.clone()
+        self.log_filter.clone()
     }
 
-    /// Makes spans, also of what is over already.
+    /// Returns a tracer, which can also record spans retroactively.
     #[must_use]
     pub fn tracer(&self) -> SdkTracer {
         self.traces.tracer("lvs-agent")
     }
 
-    /// Traces that a receiver has, for metrics to point at.
+    /// Returns the exported traces that metrics link to as exemplars.
     #[must_use]
     pub fn exemplars(&self) -> Exemplars {
         self.exemplars.clone()
     }
 
-    /// The last changes.
+    /// Returns the buffered traces of recent changes.
     #[must_use]
-    pub fn memory(&self) -> TraceBuffer {
-        self.memory.clone()
+    pub fn trace_buffer(&self) -> TraceBuffer {
+        self.trace_buffer.clone()
     }
 
-    /// Its last lines.
+    /// Returns the buffer of recent log lines.
     #[must_use]
-    pub fn recent(&self) -> LogBuffer {
-        self.recent.clone()
+    pub fn log_buffer(&self) -> LogBuffer {
+        self.log_buffer.clone()
     }
 
-    /// Where instruments register; `None` without a receiver.
+    /// Returns the meter for registering instruments, or `None` without an OTLP receiver.
     #[must_use]
     pub fn meter(&self) -> Option<Meter> {
         self.metrics.as_ref().map(|provider| provider.meter("lvs-agent"))
     }
 
-    /// Sends what is left, for two seconds at most. The exporters' threads need the runtime while they do, so they are waited for elsewhere.
+    /// Flushes the exporters for at most two seconds. Waits on a blocking thread, because the exporters' threads need
+    /// the runtime meanwhile.
     pub async fn shut_down(self) {
         let flush = tokio::task::spawn_blocking(move || {
             let spans = self.traces.shutdown_with_timeout(FLUSH_TIMEOUT);
@@ -240,64 +256,68 @@ impl Telemetry {
     }
 }
 
-/// The exporter of one signal, if it has a receiver. If it cannot be made, the reason is added to `unusable`.
-fn exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
+/// Builds the exporter for `signal`, if it has a receiver. On failure, adds the error to `errors`.
+fn build_exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
     config: &Config,
     signal: Signal,
-    unusable: &mut Vec<TelemetryError>,
-    make: impl FnOnce(&Endpoint) -> Result<T, E>,
+    errors: &mut Vec<TelemetryError>,
+    build: impl FnOnce(&Endpoint) -> Result<T, E>,
 ) -> Option<T> {
-    let way =
+    let endpoint =
         Endpoint::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok());
-    let way = way.map_err(|error| unusable.push(error.into())).ok()??;
-    let made = make(&way);
-    made.map_err(|error| {
-        unusable.push(TelemetryError::Exporter { endpoint: way, source: error.into() });
-    })
-    .ok()
+    let endpoint = endpoint.map_err(|error| errors.push(error.into())).ok()??;
+    let result = build(&endpoint);
+    result
+        .map_err(|error| {
+            errors.push(TelemetryError::Exporter { endpoint, source: error.into() });
+        })
+        .ok()
 }
 
-/// Who says all that. What `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` say counts.
-fn resource(node: &str) -> Resource {
+/// Builds the OpenTelemetry resource for this agent. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` take
+/// precedence.
+fn build_resource(node: &str) -> Resource {
     let environment = Resource::builder().build();
-    let mut own = vec![
+    let mut defaults = vec![
         KeyValue::new("service.name", "lvs-agent"),
         KeyValue::new("service.instance.id", node.to_owned()),
         KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
     ];
-    own.retain(|own| {
-        // The SDK makes up a name where there is none.
-        let said = environment.get(&own.key);
-        said.is_none_or(|said| said.as_str().starts_with("unknown_service"))
+    defaults.retain(|defaults| {
+        // The SDK substitutes `unknown_service` if no name is set.
+        let from_env = environment.get(&defaults.key);
+        from_env.is_none_or(|from_env| from_env.as_str().starts_with("unknown_service"))
     });
-    Resource::builder().with_attributes(own).build()
+    Resource::builder().with_attributes(defaults).build()
 }
 
-/// For what has a series for each real server, or two. The SDK makes room for all of them at once, so the others keep its limit.
-fn many_series(instrument: &Instrument, real_servers: usize) -> Option<Stream> {
-    let most = match instrument.name().strip_prefix("lvsmesh.real_server.")? {
-        "up" => MOST_SERIES,
-        _ => real_servers.saturating_mul(2).clamp(FEW_SERIES, MOST_SERIES),
+/// Raises the cardinality limit of metrics with one or two series per real server. Other metrics keep the default,
+/// because the SDK preallocates memory for the whole limit.
+fn real_server_metrics_view(instrument: &Instrument, real_servers: usize) -> Option<Stream> {
+    let limit = match instrument.name().strip_prefix("lvsmesh.real_server.")? {
+        "up" => MAX_SERIES,
+        _ => real_servers.saturating_mul(2).clamp(DEFAULT_MAX_SERIES, MAX_SERIES),
     };
-    Stream::builder().with_cardinality_limit(most).build().ok()
+    Stream::builder().with_cardinality_limit(limit).build().ok()
 }
 
-/// Only spans and events of our own crates are exported. Those of the HTTP/2 client would cause further ones with every export.
-fn ours(metadata: &Metadata<'_>) -> bool {
-    of_ours(metadata) && *metadata.level() <= Level::INFO
+/// Whether a span or event is exported in traces. Only lvsmesh's own are, because those of the HTTP/2 client would
+/// cause further spans with every export.
+fn is_traced(metadata: &Metadata<'_>) -> bool {
+    is_lvsmesh_target(metadata) && *metadata.level() <= Level::INFO
 }
 
-fn of_ours(metadata: &Metadata<'_>) -> bool {
+fn is_lvsmesh_target(metadata: &Metadata<'_>) -> bool {
     metadata.target().starts_with("lvsmesh") || metadata.target().starts_with("lvs_agent")
 }
 
-fn log<S>(format: LogFormat, writer: BoxMakeWriter) -> Box<dyn Layer<S> + Send + Sync>
+fn log_layer<S>(format: LogFormat, writer: BoxMakeWriter) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
     let layer = fmt::layer().with_writer(writer).with_ansi(io::stderr().is_terminal());
     match format {
-        LogFormat::Text => layer.fmt_fields(log_escaping::OneLine).boxed(),
+        LogFormat::Text => layer.fmt_fields(log_escaping::EscapedFields).boxed(),
         LogFormat::Json => layer.json().boxed(),
     }
 }
@@ -305,6 +325,9 @@ where
 // Names of earlier releases.
 #[doc(hidden)]
 pub use LogBuffer as Recent;
+
+#[doc(hidden)]
+pub use MAX_SERIES as MOST_SERIES;
 
 #[cfg(test)]
 mod tests {
@@ -317,11 +340,11 @@ mod tests {
 
     use super::*;
 
-    /// Keeps how many series each metric has.
+    /// Exporter that records the number of series of each metric.
     #[derive(Clone, Debug, Default)]
-    struct Counted(Arc<Mutex<Vec<(String, usize)>>>);
+    struct SeriesCounter(Arc<Mutex<Vec<(String, usize)>>>);
 
-    impl PushMetricExporter for Counted {
+    impl PushMetricExporter for SeriesCounter {
         async fn export(&self, metrics: &ResourceMetrics) -> OTelSdkResult {
             for metric in metrics.scope_metrics().flat_map(|scope| scope.metrics()) {
                 if let AggregatedMetrics::F64(MetricData::Gauge(gauge)) = metric.data() {
@@ -346,11 +369,11 @@ mod tests {
     }
 
     #[test]
-    fn each_of_thousands_of_real_servers_has_its_series() {
-        let counted = Counted::default();
+    fn real_server_metrics_have_a_higher_cardinality_limit() {
+        let series_counts = SeriesCounter::default();
         let provider = SdkMeterProvider::builder()
-            .with_periodic_exporter(counted.clone())
-            .with_view(|instrument: &Instrument| many_series(instrument, 1400))
+            .with_periodic_exporter(series_counts.clone())
+            .with_view(|instrument: &Instrument| real_server_metrics_view(instrument, 1400))
             .build();
         let meter = provider.meter("lvs-agent");
         for name in ["lvsmesh.real_server.up", "lvsmesh.real_server.packets", "lvsmesh.node.ready"]
@@ -363,14 +386,14 @@ mod tests {
             let _ = gauge.build();
         }
         provider.force_flush().unwrap();
-        let mut counted = counted.0.lock().unwrap().clone();
-        counted.sort();
-        // One more for all that are beyond the limit.
+        let mut series_counts = series_counts.0.lock().unwrap().clone();
+        series_counts.sort();
+        // The SDK adds one overflow series for everything beyond the limit.
         let expected = [
             ("lvsmesh.node.ready", 2001),
             ("lvsmesh.real_server.packets", 2801),
             ("lvsmesh.real_server.up", 3000),
         ];
-        assert_eq!(counted, expected.map(|(name, count)| (name.to_owned(), count)));
+        assert_eq!(series_counts, expected.map(|(name, count)| (name.to_owned(), count)));
     }
 }

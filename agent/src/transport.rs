@@ -1,4 +1,4 @@
-//! How agents and operators reach each other, and how each proves who it is.
+//! Connections between agents and from operators, and their authentication.
 
 pub(crate) mod authenticator;
 pub mod channels;

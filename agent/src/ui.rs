@@ -1,11 +1,12 @@
-//! The fleet's page: read-only, for browsers that `lvsctl open` has logged in. `docs/adr/0012-web-ui.md` says why its doors are as they are.
+//! The read-only web UI. Browsers log in with a link from `lvsctl open`. `docs/adr/0012-web-ui.md` explains the access
+//! control.
 //!
-//! | path | who | what |
+//! | path | requires | response |
 //! |---|---|---|
-//! | `/`, `/page.js` and what they name | anybody | The same for every fleet |
-//! | `/login` | who has a token | Takes it, and gives a pass |
-//! | `/stream` | who has a pass | The fleet, its traffic and what happens, as server-sent events |
-//! | `/then?at=MS` | who has a pass | The fleet as it was |
+//! | `/`, `/page.js` and other assets | nothing | Static files, the same for every fleet |
+//! | `/login` | a login token | Consumes the token and sets a session cookie |
+//! | `/stream` | a session cookie | Fleet status, traffic and events, as server-sent events |
+//! | `/then?at=MS` | a session cookie | Fleet status at a past time |
 
 mod access_control;
 pub mod certificate;
@@ -33,57 +34,64 @@ use lvsmesh_kernel::clock::unix_ms;
 use serde::Deserialize;
 
 pub use access_control::WebUi;
-use access_control::{PASS, Site};
+use access_control::{SESSION_COOKIE, UiState};
 pub use listener::{ListenError, UiListener};
 
 use super::status::{self, traffic, watch};
 
-/// Nothing but what this agent serves, and nothing that stands in the page itself.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
-/// No token is longer.
-const LONGEST_BODY: usize = 256;
+/// Content Security Policy: only resources from this agent, and no inline scripts or styles.
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// Maximum request body size, enough for any login token.
+const MAX_BODY_LEN: usize = 256;
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-/// From where a request comes.
+/// The source address of a request.
 #[derive(Clone, Copy, Debug)]
-struct From(IpAddr);
+struct ClientAddress(IpAddr);
 
 fn router(ui: WebUi) -> Router {
-    let status = watch::StatusCache::default();
-    let figures = traffic::TrafficCache::new(status.clone());
-    let site = Site { ui, status, figures };
-    let file = |kind: &'static str, text: &'static str| get(([(CONTENT_TYPE, kind)], text));
+    let status_cache = watch::StatusCache::default();
+    let traffic_cache = traffic::TrafficCache::new(status_cache.clone());
+    let ui_state = UiState { ui, status_cache, traffic_cache };
+    let static_file = |content_type: &'static str, text: &'static str| {
+        get(([(CONTENT_TYPE, content_type)], text))
+    };
     Router::new()
-        .route("/stream", get(event_stream::follow))
-        .route("/then", get(then))
-        .route("/who", get(who))
+        .route("/stream", get(event_stream::get_event_stream))
+        .route("/then", get(get_past_status))
+        .route("/who", get(get_current_user))
         .route("/login", post(login))
-        .route("/", file(HTML, include_str!("ui/assets/page.html")))
-        .route("/page.css", file(STYLE, include_str!("ui/assets/page.css")))
-        .route("/page.js", file(SCRIPT, include_str!("ui/assets/page.js")))
-        .route("/flow.js", file(SCRIPT, include_str!("ui/assets/flow.js")))
-        .route("/time.js", file(SCRIPT, include_str!("ui/assets/time.js")))
-        .route("/words.js", file(SCRIPT, include_str!("ui/assets/words.js")))
-        .route("/{icon}", get(icon))
-        .layer(DefaultBodyLimit::max(LONGEST_BODY))
-        .layer(from_fn_with_state(site.clone(), guard))
-        .with_state(site)
+        .route("/", static_file(HTML, include_str!("ui/assets/page.html")))
+        .route("/page.css", static_file(STYLE, include_str!("ui/assets/page.css")))
+        .route("/page.js", static_file(SCRIPT, include_str!("ui/assets/page.js")))
+        .route("/flow.js", static_file(SCRIPT, include_str!("ui/assets/flow.js")))
+        .route("/time.js", static_file(SCRIPT, include_str!("ui/assets/time.js")))
+        .route("/words.js", static_file(SCRIPT, include_str!("ui/assets/words.js")))
+        .route("/{icon}", get(get_icon))
+        .layer(DefaultBodyLimit::max(MAX_BODY_LEN))
+        .layer(from_fn_with_state(ui_state.clone(), security_middleware))
+        .with_state(ui_state)
 }
 
-/// Refuses whoever comes by a name that is not ours, and tells browsers what they may do with the answer.
-async fn guard(State(site): State<Site>, request: Request, next: Next) -> Response {
+/// Middleware that rejects foreign `Host` headers, against DNS rebinding, and adds the security headers.
+async fn security_middleware(
+    State(ui_state): State<UiState>,
+    request: Request,
+    next: Next,
+) -> Response {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    // With TLS, a page of somebody else's that has its name point here fails at the certificate, and has no pass.
-    if !site.ui.authenticated && !is_of_a_machine(host) {
-        let said = "open the web UI by IP address, or by a host name without dots\n";
-        return (StatusCode::MISDIRECTED_REQUEST, said).into_response();
+    // With TLS the check is unnecessary: a foreign site that points its name here fails certificate verification and
+    // has no session cookie.
+    if !ui_state.ui.requires_login && !is_ip_or_dotless_host(host) {
+        let message = "open the web UI by IP address, or by a host name without dots\n";
+        return (StatusCode::MISDIRECTED_REQUEST, message).into_response();
     }
     let mut response = next.run(request).await;
     let headers: [(HeaderName, &str); 5] = [
-        (CONTENT_SECURITY_POLICY, POLICY),
+        (CONTENT_SECURITY_POLICY, CSP),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
         (CACHE_CONTROL, "no-store"),
@@ -95,77 +103,82 @@ async fn guard(State(site): State<Site>, request: Request, next: Next) -> Respon
     response
 }
 
-/// Whether nobody else can make a browser take that host for theirs: an address, or a name that is none of the public DNS.
-fn is_of_a_machine(host: &str) -> bool {
-    let bare = host.parse::<SocketAddr>().map(|at| at.ip()).ok();
+/// Whether `host` is an IP address or a name without dots. A third party cannot control either through public DNS.
+fn is_ip_or_dotless_host(host: &str) -> bool {
+    let socket_ip = host.parse::<SocketAddr>().map(|address| address.ip()).ok();
     let bracketed = || host.strip_prefix('[')?.strip_suffix(']')?.parse::<IpAddr>().ok();
-    if bare.or_else(|| host.parse().ok()).or_else(bracketed).is_some() {
+    if socket_ip.or_else(|| host.parse().ok()).or_else(bracketed).is_some() {
         return true;
     }
     let name = host.split_once(':').map_or(host, |(name, _)| name);
     !name.is_empty() && !name.contains('.')
 }
 
-async fn who(State(site): State<Site>, headers: HeaderMap) -> Response {
-    match site.visitor(&headers) {
-        Some(visitor) => visitor.name.into_response(),
+async fn get_current_user(State(ui_state): State<UiState>, headers: HeaderMap) -> Response {
+    match ui_state.authenticate(&headers) {
+        Some(session) => session.name.into_response(),
         None => StatusCode::UNAUTHORIZED.into_response(),
     }
 }
 
 async fn login(
-    State(site): State<Site>,
-    Extension(From(from)): Extension<From>,
+    State(ui_state): State<UiState>,
+    Extension(ClientAddress(from)): Extension<ClientAddress>,
     token: Bytes,
 ) -> Response {
-    let Some(sessions) = &site.ui.sessions else { return StatusCode::NOT_FOUND.into_response() };
+    let Some(sessions) = &ui_state.ui.sessions else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
     let now = Instant::now();
-    if let Err(wait) = site.ui.rate_limit.begin(from, now) {
+    if let Err(wait) = ui_state.ui.rate_limit.begin(from, now) {
         let seconds = wait.as_secs() + 1;
-        let said = format!("Too many failed logins from this address. Try again in {seconds} s.");
-        return (StatusCode::TOO_MANY_REQUESTS, [(RETRY_AFTER, seconds.to_string())], said)
+        let message =
+            format!("Too many failed logins from this address. Try again in {seconds} s.");
+        return (StatusCode::TOO_MANY_REQUESTS, [(RETRY_AFTER, seconds.to_string())], message)
             .into_response();
     }
-    let visitor = std::str::from_utf8(&token).ok().and_then(|token| sessions.take(token, now));
-    let Some(visitor) = visitor else {
-        let said =
+    let session =
+        std::str::from_utf8(&token).ok().and_then(|token| sessions.redeem_login_token(token, now));
+    let Some(session) = session else {
+        let message =
             "This login link was already used or has expired. Links are valid for ten minutes.";
-        return (StatusCode::FORBIDDEN, said).into_response();
+        return (StatusCode::FORBIDDEN, message).into_response();
     };
-    site.ui.rate_limit.forgive(from);
-    tracing::info!(who = visitor.name, %from, "web UI login");
-    let left = visitor.end_ms.saturating_sub(unix_ms()) / 1000;
-    let pass = sessions.pass(&visitor);
-    let cookie =
-        format!("{PASS}={pass}; Path=/; Max-Age={left}; Secure; HttpOnly; SameSite=Strict");
+    ui_state.ui.rate_limit.forgive(from);
+    tracing::info!(who = session.name, %from, "web UI login");
+    let max_age_secs = session.end_ms.saturating_sub(unix_ms()) / 1000;
+    let cookie_value = sessions.sign_cookie(&session);
+    let cookie = format!(
+        "{SESSION_COOKIE}={cookie_value}; Path=/; Max-Age={max_age_secs}; Secure; HttpOnly; SameSite=Strict"
+    );
     (StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response()
 }
 
 #[derive(Debug, Deserialize)]
-struct Moment {
-    /// In milliseconds since 1970.
+struct PastStatusQuery {
+    /// Unix milliseconds.
     at: u64,
 }
 
-async fn then(
-    State(site): State<Site>,
+async fn get_past_status(
+    State(ui_state): State<UiState>,
     headers: HeaderMap,
-    Query(Moment { at }): Query<Moment>,
+    Query(PastStatusQuery { at }): Query<PastStatusQuery>,
 ) -> Response {
-    if site.visitor(&headers).is_none() {
+    if ui_state.authenticate(&headers).is_none() {
         return StatusCode::UNAUTHORIZED.into_response();
     }
-    let state = site.ui.fleet.applied_state();
+    let state = ui_state.ui.fleet.applied_state();
     let Some(past) = state.as_of(at) else {
         return (StatusCode::NOT_FOUND, "No history is available for that time.").into_response();
     };
-    let status = status::past_status(&state, &past, &site.ui.fleet.identity.name);
+    let status = status::past_status(&state, &past, &ui_state.ui.fleet.identity.name);
     let revision = past.state.history().summaries().next_back();
-    Json(view_model::fleet(&status, revision, at)).into_response()
+    Json(view_model::fleet_json(&status, revision, at)).into_response()
 }
 
-/// A disc whose colour says how the fleet is, for the browser's tab.
-async fn icon(Path(name): Path<String>) -> Response {
+/// Serves the favicon, a disc whose colour shows the fleet's health.
+async fn get_icon(Path(name): Path<String>) -> Response {
     let colour = match name.as_str() {
         "good.svg" => "#2f8f5b",
         "odd.svg" => "#d58512",
@@ -188,8 +201,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_tls_only_names_that_nobody_else_can_have_are_answered() {
-        let good = [
+    fn only_ip_addresses_and_dotless_names_pass_the_host_check() {
+        let accepted = [
             "192.0.2.1:7403",
             "192.0.2.1",
             "[2001:db8::1]:7403",
@@ -197,8 +210,9 @@ mod tests {
             "lvs-1",
             "localhost:7403",
         ];
-        let wrong = ["", "example.org", "192.0.2.1.example.org:7403", "lvs-1.example.org", ":7403"];
-        assert_eq!(good.map(is_of_a_machine), [true; 6]);
-        assert_eq!(wrong.map(is_of_a_machine), [false; 5]);
+        let rejected =
+            ["", "example.org", "192.0.2.1.example.org:7403", "lvs-1.example.org", ":7403"];
+        assert_eq!(accepted.map(is_ip_or_dotless_host), [true; 6]);
+        assert_eq!(rejected.map(is_ip_or_dotless_host), [false; 5]);
     }
 }

@@ -12,7 +12,7 @@ use tonic::{Request, Response};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::pki::ca_replacement::begin;
-use crate::pki::ca_replacement::progress;
+use crate::pki::ca_replacement::rotation_status;
 use crate::pki::handle::Pki;
 use crate::tls::fingerprint::Pin;
 
@@ -42,7 +42,7 @@ pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
     v1::ListCertificatesResponse {
         made_by: made_by.to_owned(),
         nodes: state.members().map(node).collect(),
-        rotation: progress(&state, &reports),
+        rotation: rotation_status(&state, &reports),
     }
 }
 

@@ -447,7 +447,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::OpenPageRequest>,
     ) -> Result<Response<v1::OpenPageResponse>, Status> {
-        Ok(Response::new(ui::login_link::open(&self.handles.ui, request).await?))
+        Ok(Response::new(ui::login_link::create_login_link(&self.handles.ui, request).await?))
     }
 
     async fn create_operator(

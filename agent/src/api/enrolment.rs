@@ -115,7 +115,7 @@ async fn admit_on_leader(
     };
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
     let bundle = sign(pki, &issuer, &request, &name, Some(id))?;
-    let joined = pki.welcome(id).await?;
+    let joined = pki.build_join_response(id).await?;
     Ok(EnrolResponse { joined: Some(joined), papers: Some(bundle) })
 }
 
@@ -128,7 +128,7 @@ fn verify_token<'a>(
     let refused = |refusal| CallError::Rejected(Rejection::Token(refusal));
     let token = token.ok_or_else(|| refused(TokenRefusal::Unknown { id: id() }))?;
     let secret = Secret::from_bytes(&message.secret);
-    match secret.is_some_and(|secret| secret.is_behind(&token.hash)) {
+    match secret.is_some_and(|secret| secret.matches_hash(&token.hash)) {
         true => Ok(token),
         false => Err(refused(TokenRefusal::Secret { id: id() })),
     }
@@ -176,7 +176,7 @@ fn sign(
     let certificate = issuer
         .sign_node(request, subject, id, pki.certificate_lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
-    let authority = issuer.trusted(pki.fleet.applied_state().authorities());
+    let authority = issuer.trust_bundle(pki.fleet.applied_state().authorities());
     Ok(Papers { certificate, authority })
 }
 

@@ -156,7 +156,7 @@ async fn issue(
         fleet: fleet_name,
         endpoints: director_endpoints(&fleet.applied_state()),
         certificate,
-        authority: issuer.trusted(fleet.applied_state().authorities()),
+        authority: issuer.trust_bundle(fleet.applied_state().authorities()),
     })
 }
 

@@ -149,7 +149,7 @@ impl PeerService {
             return Err(CallError::unexpected_outcome(&outcome));
         };
         tracing::info!(%name, %id, "node admitted");
-        self.handles.pki.welcome(id).await
+        self.handles.pki.build_join_response(id).await
     }
 }
 

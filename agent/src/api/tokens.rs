@@ -68,7 +68,7 @@ async fn issue(
 ) -> Result<(Token, JoinToken), CallError> {
     let signer = fleet.applied_state().authorities().signer().map(|authority| authority.pin.into());
     let pin = signer.map_or_else(|| read_ca_pin(keys), Ok)?;
-    let join_token = JoinToken::draw(pin).map_err(|error| CallError::Internal {
+    let join_token = JoinToken::generate(pin).map_err(|error| CallError::Internal {
         doing: "generate a token",
         reason: error.to_string(),
     })?;

@@ -45,7 +45,7 @@ pub async fn join_if_configured(path: &Path, insecure: bool) {
 /// Returns the configuration if it has `[join]` and the machine has no identity. An invalid file is left for `run` to
 /// report.
 fn config_if_join_pending(path: &Path) -> Option<Config> {
-    let config = Config::outline(path).ok().filter(|it| it.join.is_some())?;
+    let config = Config::load_with_placeholders(path).ok().filter(|it| it.join.is_some())?;
     matches!(Identity::load(&config.data_dir, &config.name), Err(IdentityError::Absent { .. }))
         .then_some(config)
 }
@@ -95,7 +95,7 @@ async fn try_join(
     insecure: bool,
 ) -> Result<(), BootstrapError> {
     let address = bootstrap::resolve(peer)?;
-    let mut machine = Machine::look(path, &MachineOptions::default(), Some(address))?;
+    let mut machine = Machine::load(path, &MachineOptions::default(), Some(address))?;
     let token = join.token_file.as_deref().map(enrol::read_token).transpose()?;
     machine.check_ports()?;
     // Test the connection first, because a join request to a dead peer takes long to time out.

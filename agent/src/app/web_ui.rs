@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::error::{AppError, system_error};
 use crate::config::Config;
-use crate::pki::key_store::PAGE;
+use crate::pki::key_store::WEB_UI_DIR;
 use crate::ui::certificate::{Pair, UiCertificate};
 use crate::ui::sessions::Sessions;
 
@@ -19,15 +19,15 @@ pub(super) fn open_sessions(
     uses_tls: bool,
 ) -> Result<Option<Sessions>, AppError> {
     let Some(listen) = config.listen.page else { return Ok(None) };
-    let dir = config.data_dir.join(PAGE);
+    let dir = config.data_dir.join(WEB_UI_DIR);
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
     created.map_err(system_error(format!("create {}", dir.display())))?;
     let certificate = match &config.page.files {
         _ if !uses_tls => None,
         Some((cert, key)) => {
-            Some(UiCertificate::given(Pair { cert: cert.clone(), key: key.clone() })?)
+            Some(UiCertificate::from_files(Pair { cert: cert.clone(), key: key.clone() })?)
         }
-        None => Some(UiCertificate::own(&dir, certificate_names(config, listen))?),
+        None => Some(UiCertificate::self_signed(&dir, certificate_names(config, listen))?),
     };
     let scheme = if uses_tls { "https" } else { "http" };
     let origin = format!("{scheme}://{}", ui_host(config, listen));

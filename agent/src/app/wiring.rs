@@ -80,7 +80,7 @@ impl Wiring {
             node: config.name.clone(),
         };
         let sources = metrics.clone();
-        let diagnostics = Diagnostics::new(telemetry.recent(), move || {
+        let diagnostics = Diagnostics::new(telemetry.log_buffer(), move || {
             let sources = sources.clone();
             async move { metrics::endpoint::text(&sources).await }
         });
@@ -125,7 +125,7 @@ impl Wiring {
                 report: local.report.clone(),
             },
             pools: PoolSync { fleet: fleet.clone(), push_queues: PushQueues::default() },
-            traces: Traces { fleet: fleet.clone(), trace_buffer: telemetry.memory() },
+            traces: Traces { fleet: fleet.clone(), trace_buffer: telemetry.trace_buffer() },
             doctor: Doctor {
                 fleet: fleet.clone(),
                 config: Arc::clone(config),
@@ -139,7 +139,7 @@ impl Wiring {
                 fleet: fleet.clone(),
                 kernel: kernel.clone(),
                 sessions,
-                authenticated: local.credentials.is_some(),
+                requires_login: local.credentials.is_some(),
                 rate_limit,
                 shutdown: shutdown.clone(),
             },
@@ -541,7 +541,7 @@ impl Wiring {
         let sources = || self.metrics.clone();
         if let Some(meter) = telemetry.meter() {
             metrics::export(&meter, &self.metrics);
-            spawn.task("IPVS counters", sources().keep_counting(self.shutdown_token()));
+            spawn.task("IPVS counters", sources().run_traffic_refresh(self.shutdown_token()));
         }
         let (listen, faults) = (&self.local.config.listen, &self.local.observer.faults);
         if let Some((first, address)) = ui.zip(listen.page) {

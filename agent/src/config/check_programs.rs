@@ -1,36 +1,38 @@
-//! `checks`: programs that may say whether a real server is well.
+//! `[checks]`: the programs that health checks may run.
 
 use std::collections::BTreeMap;
 
 use super::script::{self, Script};
-use super::toml_reader::{Section, text};
-use super::value_parsers::{command, name};
+use super::toml_reader::{Section, parse_string};
+use super::value_parsers::{parse_command, parse_name};
 
-/// Whom programs run as unless the file says another.
-const USER: &str = "nobody";
+const DEFAULT_USER: &str = "nobody";
 
-/// What checks of kind `command` may run on this machine. A document names one of these, and cannot bring its own.
+/// The programs that `command` health checks may run on this machine. A document can only refer to them by name, and
+/// cannot define its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checks {
-    /// Whom they run as, if the agent is root.
+    /// The user that the commands run as, if the agent is root.
     pub user: String,
-    /// By name: a program and its first arguments.
+    /// Programs with their leading arguments, by name.
     pub commands: BTreeMap<String, Vec<String>>,
-    /// By name: those that the script runner starts.
+    /// Scripts that the script runner starts, by name.
     pub scripts: BTreeMap<String, Script>,
 }
 
 impl Default for Checks {
     fn default() -> Self {
-        Self { user: USER.to_owned(), commands: BTreeMap::new(), scripts: BTreeMap::new() }
+        Self { user: DEFAULT_USER.to_owned(), commands: BTreeMap::new(), scripts: BTreeMap::new() }
     }
 }
 
-pub(super) fn read(mut section: Section<'_>) -> Checks {
-    let programs = programs(&mut section);
-    let scripts = script::each(&mut section, "script", |one| script::read(one, script::OF_CHECK));
+pub(super) fn read_section(mut section: Section<'_>) -> Checks {
+    let programs = read_programs(&mut section);
+    let scripts = script::read_named_tables(&mut section, "script", |entry| {
+        script::read_script(entry, script::CHECK_PLACEHOLDERS)
+    });
     for name in scripts.keys().filter(|name| programs.commands.contains_key(*name)) {
-        section.fault(
+        section.add_fault(
             &format!("script.{name}"),
             "this name is also used in `checks.commands`".to_owned(),
         );
@@ -39,20 +41,20 @@ pub(super) fn read(mut section: Section<'_>) -> Checks {
     Checks { scripts, ..programs }
 }
 
-/// `user` and `commands`.
-pub(super) fn programs(section: &mut Section<'_>) -> Checks {
-    let user = section.or("user", USER, text).unwrap_or_default();
-    let commands = section.optional("commands", commands).unwrap_or_default();
+/// Reads the keys `user` and `commands`.
+pub(super) fn read_programs(section: &mut Section<'_>) -> Checks {
+    let user = section.with_default("user", DEFAULT_USER, parse_string).unwrap_or_default();
+    let commands = section.optional("commands", parse_commands).unwrap_or_default();
     Checks { user, commands, scripts: BTreeMap::new() }
 }
 
-fn commands(value: toml::Value) -> Result<BTreeMap<String, Vec<String>>, String> {
+fn parse_commands(value: toml::Value) -> Result<BTreeMap<String, Vec<String>>, String> {
     let toml::Value::Table(table) = value else {
         return Err(format!("expected a table of names and commands, found {}", value.type_str()));
     };
-    let read = |(key, value): (String, toml::Value)| {
-        let program = command(value).map_err(|fault| format!("{key}: {fault}"))?;
-        Ok((name(key.into())?, program))
+    let parse_entry = |(key, value): (String, toml::Value)| {
+        let program = parse_command(value).map_err(|fault| format!("{key}: {fault}"))?;
+        Ok((parse_name(key.into())?, program))
     };
-    table.into_iter().map(read).collect()
+    table.into_iter().map(parse_entry).collect()
 }

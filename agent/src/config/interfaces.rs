@@ -1,35 +1,35 @@
-//! `interfaces`: this machine's names for the interfaces that the document names.
+//! `interfaces`: maps the document's interface names to this machine's.
 
 use lvsmesh_core::kernel_planner::Interfaces;
 
-use super::toml_reader::text;
+use super::toml_reader::parse_string;
 
-/// `IFNAMSIZ` less the terminator.
-const LONGEST: usize = 15;
+/// `IFNAMSIZ` minus the NUL terminator.
+const MAX_NAME_LEN: usize = 15;
 
-pub(super) fn read(value: toml::Value) -> Result<Interfaces, String> {
+pub(super) fn parse_mapping(value: toml::Value) -> Result<Interfaces, String> {
     let toml::Value::Table(table) = value else {
         return Err(format!(
             "expected names such as {{ eth0 = \"ens5\" }}, found {}",
             value.type_str()
         ));
     };
-    let read = |(key, value): (String, toml::Value)| {
-        let local = text(value)
+    let parse_entry = |(key, value): (String, toml::Value)| {
+        let local = parse_string(value)
             .map_err(|fault| format!("{key}: {fault}; quote a name with a dot: \"eth0.5\""))?;
-        Ok((name(key)?, name(local)?))
+        Ok((validate_interface_name(key)?, validate_interface_name(local)?))
     };
-    table.into_iter().map(read).collect::<Result<_, _>>().map(Interfaces)
+    table.into_iter().map(parse_entry).collect::<Result<_, _>>().map(Interfaces)
 }
 
-fn name(name: String) -> Result<String, String> {
-    let legal = |c: char| !(c == '/' || c == ':' || c.is_whitespace() || c.is_control());
-    let reserved = matches!(name.as_str(), "." | ".." | "all" | "default" | "lo");
-    if (1..=LONGEST).contains(&name.len()) && name.chars().all(legal) && !reserved {
+fn validate_interface_name(name: String) -> Result<String, String> {
+    let is_legal = |c: char| !(c == '/' || c == ':' || c.is_whitespace() || c.is_control());
+    let is_reserved = matches!(name.as_str(), "." | ".." | "all" | "default" | "lo");
+    if (1..=MAX_NAME_LEN).contains(&name.len()) && name.chars().all(is_legal) && !is_reserved {
         return Ok(name);
     }
     Err(format!(
-        "invalid interface name {name:?}: expected a network interface of 1 to {LONGEST} bytes, without `/`, `:` or spaces"
+        "invalid interface name {name:?}: expected a network interface of 1 to {MAX_NAME_LEN} bytes, without `/`, `:` or spaces"
     ))
 }
 
@@ -38,7 +38,7 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn names_are_mapped_and_bad_ones_refused() {
+    fn names_are_mapped_and_invalid_names_are_rejected() {
         let read = |line: &str| {
             let text = format!(
                 "name = 'a'\nroles = ['director']\naddresses = ['192.0.2.1']\ninterfaces = {line}"

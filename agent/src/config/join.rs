@@ -3,25 +3,27 @@
 use std::path::{Path, PathBuf};
 
 use super::toml_reader::Section;
-use super::value_parsers::{absolute, list};
+use super::value_parsers::{parse_absolute_path, parse_string_list};
 
-/// How `lvs-agent run` joins a fleet if the machine is in none.
+/// How `lvs-agent run` joins a fleet if the machine has not joined one yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Join {
-    /// `HOST` or `HOST:PORT`; at least one.
+    /// Agents to contact, as `HOST` or `HOST:PORT`. Never empty.
     pub(crate) peers: Vec<String>,
     /// `None` with `[tls]` or `--insecure`.
     pub(crate) token_file: Option<PathBuf>,
 }
 
-pub(super) fn read(mut section: Section<'_>) -> Option<Join> {
-    let (peers, token_file) =
-        (section.required("peers", list), section.optional("token_file", absolute));
+pub(super) fn read_section(mut section: Section<'_>) -> Option<Join> {
+    let (peers, token_file) = (
+        section.required("peers", parse_string_list),
+        section.optional("token_file", parse_absolute_path),
+    );
     section.finish();
     Some(Join { peers: peers?, token_file })
 }
 
-/// The file with those of `name`, `roles` and `addresses` that `agent.toml` lacked.
-pub(crate) fn derived_keys(data_dir: &Path) -> PathBuf {
+/// Returns the path of the file that stores `name`, `roles` and `addresses` if `agent.toml` lacks them.
+pub(crate) fn derived_keys_path(data_dir: &Path) -> PathBuf {
     data_dir.join("node.toml")
 }

@@ -1,14 +1,14 @@
-//! `telemetry.log`: what is logged, in the words that people know for it.
+//! `telemetry.log`: parses the log filter, accepting common aliases and misspellings of the levels.
 
 use lvsmesh_core::document::reading::nearest;
 use tracing_subscriber::EnvFilter;
 
-use super::toml_reader::text;
+use super::toml_reader::parse_string;
 
 const LEVELS: [&str; 6] = ["error", "warn", "info", "debug", "trace", "off"];
 
-/// Levels of syslog and of other programs.
-const MEANT: [(&str, &str); 8] = [
+/// Level names of syslog and other programs, each with its `tracing` level.
+const LEVEL_ALIASES: [(&str, &str); 8] = [
     ("emerg", "error"),
     ("alert", "error"),
     ("crit", "error"),
@@ -19,38 +19,43 @@ const MEANT: [(&str, &str); 8] = [
     ("notice", "info"),
 ];
 
-/// Reads directives such as `info,lvsmesh_agent::raft=debug`.
-pub(super) fn directives(value: toml::Value) -> Result<String, String> {
-    let given = text(value)?;
-    // With fields of spans, commas and equals signs have other meanings.
-    let directives = if given.contains(['[', '{']) {
-        given.clone()
+/// Parses filter directives such as `info,lvsmesh_agent::raft=debug`.
+pub(super) fn parse_log_filter(value: toml::Value) -> Result<String, String> {
+    let input = parse_string(value)?;
+    // Leave span filters unchanged, because commas and equals signs have another meaning in them.
+    let directives = if input.contains(['[', '{']) {
+        input.clone()
     } else {
-        let mut all: Vec<String> = given.split(',').map(directive).collect();
-        // A word such as `verbose` counts as a module, and would silence all others.
-        let bare = || all.iter().filter(|it| !it.is_empty() && !it.contains('='));
-        if bare().next().is_some() && !bare().any(|word| LEVELS.contains(&word.as_str())) {
-            all.insert(0, "info".to_owned());
+        let mut normalized: Vec<String> = input.split(',').map(normalize_directive).collect();
+        // A bare word such as `verbose` counts as a module name, and without a default level would silence all other
+        // modules.
+        let bare_words = || normalized.iter().filter(|it| !it.is_empty() && !it.contains('='));
+        if bare_words().next().is_some()
+            && !bare_words().any(|word| LEVELS.contains(&word.as_str()))
+        {
+            normalized.insert(0, "info".to_owned());
         }
-        all.join(",")
+        normalized.join(",")
     };
     match EnvFilter::try_new(&directives) {
         Ok(_) => Ok(directives),
-        Err(error) => Err(format!("invalid log filter `{given}`: {error}")),
+        Err(error) => Err(format!("invalid log filter `{input}`: {error}")),
     }
 }
 
-fn directive(given: &str) -> String {
-    match given.trim().split_once('=') {
-        Some((module, word)) => format!("{}={}", module.trim(), level(word.trim()).unwrap_or(word)),
-        // Without a level it is a module, of which everything is logged, unless it is a level that is misspelt.
-        None => level(given.trim()).unwrap_or(given.trim()).to_owned(),
+fn normalize_directive(input: &str) -> String {
+    match input.trim().split_once('=') {
+        Some((module, word)) => {
+            format!("{}={}", module.trim(), resolve_level(word.trim()).unwrap_or(word))
+        }
+        // A bare word is a level, possibly misspelt, or else a module to log at all levels.
+        None => resolve_level(input.trim()).unwrap_or(input.trim()).to_owned(),
     }
 }
 
-fn level(word: &str) -> Option<&'static str> {
-    let meant = MEANT.iter().find(|(other, _)| word.eq_ignore_ascii_case(other));
-    meant.map(|(_, level)| *level).or_else(|| nearest(word, LEVELS))
+fn resolve_level(word: &str) -> Option<&'static str> {
+    let alias = LEVEL_ALIASES.iter().find(|(name, _)| word.eq_ignore_ascii_case(name));
+    alias.map(|(_, level)| *level).or_else(|| nearest(word, LEVELS))
 }
 
 #[cfg(test)]
@@ -58,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_known_by_its_other_names_too() {
+    fn level_aliases_and_misspellings_are_normalized() {
         #[rustfmt::skip]
         let cases = [
             ("info",                            "info"),
@@ -74,9 +79,11 @@ mod tests {
             ("[raft.apply{entry=1}]=debug",     "[raft.apply{entry=1}]=debug"),
             ("",                                ""),
         ];
-        for (given, expected) in cases {
-            assert_eq!(directives(given.into()).as_deref(), Ok(expected), "{given}");
+        for (input, expected) in cases {
+            assert_eq!(parse_log_filter(input.into()).as_deref(), Ok(expected), "{input}");
         }
-        assert!(directives("a=b=c".into()).unwrap_err().starts_with("invalid log filter `a=b=c`"));
+        assert!(
+            parse_log_filter("a=b=c".into()).unwrap_err().starts_with("invalid log filter `a=b=c`")
+        );
     }
 }

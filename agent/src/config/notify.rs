@@ -4,39 +4,39 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::script::{self, Script};
-use super::toml_reader::{Section, text};
-use super::value_parsers::{duration_from, list, name};
+use super::toml_reader::{Section, parse_string};
+use super::value_parsers::{duration_at_least, parse_name, parse_string_list};
 
-/// The states of a VIP group, as scripts are told them.
+/// The states of a VIP group, as passed to scripts.
 const VIP_STATES: &[&str] = &["MASTER", "BACKUP", "FAULT", "STOP", "DELETED"];
 
-/// Those of a service or a real server.
+/// The states of a service or a real server.
 const SERVER_STATES: &[&str] = &["UP", "DOWN"];
 
-/// A script that runs when something enters one of some states.
+/// A script that runs when a VIP group, service or real server enters certain states.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotifyScript {
-    /// What is run.
     pub script: Script,
-    /// How the arguments of `notify.command` begin for what it is about: `INSTANCE web`, `VS SERVICE`, or `RS REAL_SERVER SERVICE`.
+    /// The watched object, written like the leading arguments of `notify.command`: `INSTANCE web`, `VS SERVICE` or
+    /// `RS REAL_SERVER SERVICE`.
     pub subject: Vec<String>,
-    /// The states, in upper case.
+    /// The states that trigger the script, in upper case.
     pub on: Vec<String>,
-    /// It is retried and repeated while this machine is master.
+    /// If set, the script is retried and repeated while this machine is master.
     pub ensure: Option<Ensure>,
 }
 
 /// `ensure` and `timeout` of a notify script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ensure {
-    /// Between the starts of two successful runs.
+    /// Time between the starts of two successful runs.
     pub interval: Duration,
     /// A run is killed after this time.
     pub timeout: Duration,
 }
 
 impl NotifyScript {
-    /// The VIP group that it is about.
+    /// Returns the watched VIP group, if the script watches one.
     #[must_use]
     pub fn vip(&self) -> Option<&str> {
         let [kind, name] = self.subject.as_slice() else { return None };
@@ -45,26 +45,31 @@ impl NotifyScript {
 }
 
 pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
-    let vip = section.optional("vip", name);
-    let (service, real_server) =
-        (section.optional("service", endpoint), section.optional("real_server", endpoint));
-    let script =
-        script::read(section, if vip.is_some() { script::OF_NOTIFY } else { &["{state}"] });
+    let vip = section.optional("vip", parse_name);
+    let (service, real_server) = (
+        section.optional("service", parse_keepalived_endpoint),
+        section.optional("real_server", parse_keepalived_endpoint),
+    );
+    let script = script::read_script(
+        section,
+        if vip.is_some() { script::NOTIFY_PLACEHOLDERS } else { &["{state}"] },
+    );
     let states = if vip.is_some() { VIP_STATES } else { SERVER_STATES };
-    let state = |word: String| {
+    let parse_state = |word: String| {
         let known = Some(word.to_uppercase()).filter(|it| states.contains(&it.as_str()));
         known.ok_or_else(|| {
             format!("invalid state `{word}`: expected {}", states.join(", ").to_lowercase())
         })
     };
     let ensure = read_ensure(section);
-    let on = section.optional("on", |value| list(value)?.into_iter().map(state).collect());
+    let on = section
+        .optional("on", |value| parse_string_list(value)?.into_iter().map(parse_state).collect());
     let subject = match (vip, service, real_server) {
         (Some(vip), None, None) => vec!["INSTANCE".to_owned(), vip],
         (None, Some(service), None) => vec!["VS".to_owned(), service],
         (None, Some(service), Some(real_server)) => vec!["RS".to_owned(), real_server, service],
         _ => {
-            section.fault(
+            section.add_fault(
                 "vip",
                 "expected either `vip`, or `service` with an optional `real_server`".to_owned(),
             );
@@ -72,27 +77,29 @@ pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
         }
     };
     let on: Vec<String> =
-        on.unwrap_or_else(|| states.iter().map(|&state| state.to_owned()).collect());
+        on.unwrap_or_else(|| states.iter().map(|&parse_state| parse_state.to_owned()).collect());
     if ensure.is_some() && on != ["MASTER"] {
-        section.fault("ensure", "needs `vip` and `on = [\"master\"]`".to_owned());
+        section.add_fault("ensure", "needs `vip` and `on = [\"master\"]`".to_owned());
     }
     Some(NotifyScript { script: script?, subject, on, ensure })
 }
 
 fn read_ensure(section: &mut Section<'_>) -> Option<Ensure> {
-    let faults = section.faults();
+    let faults_before = section.fault_count();
     let [interval, timeout] = ["ensure", "timeout"]
-        .map(|key| section.optional(key, duration_from(Duration::from_secs(1))));
-    if interval.is_none() && timeout.is_some() && section.faults() == faults {
-        section
-            .fault("timeout", "needs `ensure`; other notify scripts are never killed".to_owned());
+        .map(|key| section.optional(key, duration_at_least(Duration::from_secs(1))));
+    if interval.is_none() && timeout.is_some() && section.fault_count() == faults_before {
+        section.add_fault(
+            "timeout",
+            "needs `ensure`; other notify scripts are never killed".to_owned(),
+        );
     }
     Some(Ensure { interval: interval?, timeout: timeout.unwrap_or(Duration::from_secs(30)) })
 }
 
-/// keepalived's notation.
-fn endpoint(value: toml::Value) -> Result<String, String> {
-    let text = text(value)?;
+/// Parses a service or real server in keepalived's notation.
+fn parse_keepalived_endpoint(value: toml::Value) -> Result<String, String> {
+    let text = parse_string(value)?;
     let address = || {
         let (address, rest) = text.strip_prefix('[')?.split_once("]:")?;
         let (protocol, port) = rest.split_once(':')?;
@@ -108,22 +115,22 @@ fn endpoint(value: toml::Value) -> Result<String, String> {
         .ok_or_else(|| format!("invalid `{text}`: expected `[192.0.2.1]:tcp:80` or `FWM 7`"))
 }
 
-/// By VIP group, the name that scripts know it by.
-pub(super) fn instances(value: toml::Value) -> Result<BTreeMap<String, String>, String> {
+/// Parses the map from VIP groups to the instance names that scripts receive.
+pub(super) fn parse_instances(value: toml::Value) -> Result<BTreeMap<String, String>, String> {
     let toml::Value::Table(table) = value else {
         return Err(format!(
             "expected a table of VIP groups and instance names, found {}",
             value.type_str()
         ));
     };
-    let read = |(group, value): (String, toml::Value)| {
-        let instance = text(value)?;
+    let parse_entry = |(group, value): (String, toml::Value)| {
+        let instance = parse_string(value)?;
         if instance.is_empty() || instance.chars().any(|c| c.is_control() || c == '"') {
             return Err(format!(
                 "invalid name {instance:?}: expected text without control characters and quotes"
             ));
         }
-        Ok((name(group.into())?, instance))
+        Ok((parse_name(group.into())?, instance))
     };
-    table.into_iter().map(read).collect()
+    table.into_iter().map(parse_entry).collect()
 }

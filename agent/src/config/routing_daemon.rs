@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use super::toml_reader::Section;
-use super::value_parsers::absolute;
+use super::value_parsers::parse_absolute_path;
 
-/// A routing daemon, by its socket.
+/// A routing daemon and the path of its control socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoutingDaemon {
     /// BIRD's control socket.
@@ -14,13 +14,18 @@ pub enum RoutingDaemon {
     Frr(PathBuf),
 }
 
-/// `director`: whether this node may be one.
-pub(super) fn read(mut section: Section<'_>, director: bool) -> Option<RoutingDaemon> {
-    let (bird, frr) = (section.optional("bird", absolute), section.optional("frr", absolute));
+pub(super) fn read_section(
+    mut section: Section<'_>,
+    may_be_director: bool,
+) -> Option<RoutingDaemon> {
+    let (bird, frr) = (
+        section.optional("bird", parse_absolute_path),
+        section.optional("frr", parse_absolute_path),
+    );
     if bird.is_some() && frr.is_some() {
-        section.fault("frr", "cannot be set together with routing.bird".to_owned());
-    } else if !director && (bird.is_some() || frr.is_some()) {
-        section.fault(
+        section.add_fault("frr", "cannot be set together with routing.bird".to_owned());
+    } else if !may_be_director && (bird.is_some() || frr.is_some()) {
+        section.add_fault(
             if bird.is_some() { "bird" } else { "frr" },
             "only directors announce VIPs".to_owned(),
         );

@@ -1,33 +1,32 @@
-//! `checks.script`, `track.script` and `notify.script`: programs that the script runner starts, outside the agent's sandbox.
+//! `checks.script`, `track.script` and `notify.script`: programs that the script runner starts outside the agent's
+//! sandbox.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::toml_reader::{Section, text};
-use super::value_parsers::{list, name};
+use super::toml_reader::{Section, parse_string};
+use super::value_parsers::{parse_name, parse_string_list};
 
-/// Programs that read the argument after `-c` as shell text.
+/// Programs that interpret the argument after `-c` as a shell command.
 const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "ksh", "zsh", "su", "runuser"];
 
-/// The placeholders of a health check.
-pub(super) const OF_CHECK: &[&str] = &["{address}", "{port}"];
+pub(super) const CHECK_PLACEHOLDERS: &[&str] = &["{address}", "{port}"];
 
-/// The placeholders of a notify script.
-pub(super) const OF_NOTIFY: &[&str] = &["{instance}", "{state}", "{priority}"];
+pub(super) const NOTIFY_PLACEHOLDERS: &[&str] = &["{instance}", "{state}", "{priority}"];
 
-/// One script.
+/// A script's command line, and the user and group that it runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
-    /// The program, by its path or by its name in `PATH`, and its arguments with placeholders.
+    /// The program (an absolute path or a name in `PATH`) and its arguments, which may contain placeholders.
     pub command: Vec<String>,
-    /// It runs as the first of these that exists.
+    /// The script runs as the first of these users that exists.
     pub users: Vec<String>,
-    /// In place of that user's group.
+    /// Overrides the user's primary group.
     pub group: Option<String>,
 }
 
 impl Script {
-    /// The file that is run by a shell, as in `bash /etc/check.sh`.
+    /// Returns the script file if the command runs one through a shell, as in `bash /etc/check.sh`.
     #[must_use]
     pub fn interpreted(&self) -> Option<&Path> {
         let [program, file, ..] = self.command.as_slice() else { return None };
@@ -39,48 +38,59 @@ fn is_shell(word: &str) -> bool {
     SHELLS.contains(&word.rsplit('/').next().unwrap_or_default())
 }
 
-/// Reads each `[SECTION.key.NAME]`.
-pub(super) fn each<T>(
+/// Reads each `[SECTION.key.NAME]` table with `read_entry`, and returns the results by name.
+pub(super) fn read_named_tables<T>(
     section: &mut Section<'_>,
     key: &'static str,
-    mut read: impl FnMut(&mut Section<'_>) -> Option<T>,
+    mut read_entry: impl FnMut(&mut Section<'_>) -> Option<T>,
 ) -> BTreeMap<String, T> {
-    let mut all = section.section(key);
-    let mut found = BTreeMap::new();
-    for key in all.keys() {
-        if let Err(fault) = name(key.as_str().into()) {
-            all.fault(&key, fault);
+    let mut parent = section.section(key);
+    let mut entries = BTreeMap::new();
+    for key in parent.remaining_keys() {
+        if let Err(fault) = parse_name(key.as_str().into()) {
+            parent.add_fault(&key, fault);
         }
-        let mut one = all.named(&key);
-        found.extend(read(&mut one).map(|it| (key, it)));
-        one.finish();
+        let mut entry = parent.named_section(&key);
+        entries.extend(read_entry(&mut entry).map(|it| (key, it)));
+        entry.finish();
     }
-    found
+    entries
 }
 
-/// The keys that every script has. `known`: the placeholders that it may use.
-pub(super) fn read(section: &mut Section<'_>, known: &[&str]) -> Option<Script> {
-    let command = section.required("command", |value| command(list(value)?, known));
-    let users = section.or("user", "nobody", |value| {
-        if value.is_array() { list(value) } else { Ok(vec![text(value)?]) }
+/// Reads the keys common to all scripts. The command may use only `allowed_placeholders`.
+pub(super) fn read_script(
+    section: &mut Section<'_>,
+    allowed_placeholders: &[&str],
+) -> Option<Script> {
+    let command = section.required("command", |value| {
+        validate_command(parse_string_list(value)?, allowed_placeholders)
     });
-    let group = section.optional("group", text);
+    let users = section.with_default("user", "nobody", |value| {
+        if value.is_array() { parse_string_list(value) } else { Ok(vec![parse_string(value)?]) }
+    });
+    let group = section.optional("group", parse_string);
     Some(Script { command: command?, users: users?, group })
 }
 
-fn command(words: Vec<String>, known: &[&str]) -> Result<Vec<String>, String> {
+fn validate_command(
+    words: Vec<String>,
+    allowed_placeholders: &[&str],
+) -> Result<Vec<String>, String> {
     let program = words.first().map_or("", String::as_str);
     if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {
         return Err(format!(
             "invalid program `{program}`: expected an absolute path, or a name in PATH"
         ));
     }
-    let is_c =
+    let is_command_flag =
         |word: &&String| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
     let after_shell = words.iter().skip_while(|word| !is_shell(word));
-    let shell_text = after_shell.skip_while(|word| !is_c(word)).find(|word| !word.starts_with('-'));
-    for placeholder in OF_CHECK.iter().chain(OF_NOTIFY) {
-        if !known.contains(placeholder) && words.iter().any(|word| word.contains(placeholder)) {
+    let shell_command =
+        after_shell.skip_while(|word| !is_command_flag(word)).find(|word| !word.starts_with('-'));
+    for placeholder in CHECK_PLACEHOLDERS.iter().chain(NOTIFY_PLACEHOLDERS) {
+        if !allowed_placeholders.contains(placeholder)
+            && words.iter().any(|word| word.contains(placeholder))
+        {
             return Err(format!(
                 "the placeholder {placeholder} is not available in this kind of script"
             ));
@@ -88,7 +98,7 @@ fn command(words: Vec<String>, known: &[&str]) -> Result<Vec<String>, String> {
         if program.contains(placeholder) {
             return Err(format!("{placeholder} cannot be part of the program's path"));
         }
-        if shell_text.is_some_and(|text| text.contains(placeholder)) {
+        if shell_command.is_some_and(|text| text.contains(placeholder)) {
             return Err(format!(
                 "{placeholder} cannot be used inside a shell command string; pass it as an argument: [\"sh\", \"-c\", \"check $1\", \"sh\", \"{placeholder}\"]"
             ));

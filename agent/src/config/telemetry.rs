@@ -1,51 +1,50 @@
-//! `telemetry`: what the agent says about itself, and to whom.
+//! `[telemetry]`: logging, tracing and metrics export.
 
-use super::log::directives;
-use super::toml_reader::{Section, text};
-use super::value_parsers::word;
+use super::log::parse_log_filter;
+use super::toml_reader::{Section, parse_string};
+use super::value_parsers::parse_keyword;
 
-/// For a metric with two ways that makes as many series as OpenTelemetry's SDK tells apart unless asked for more.
-const REAL_SERVERS: usize = 1000;
+/// With two directions per real server, this equals the OpenTelemetry SDK's default cardinality limit.
+const DEFAULT_MAX_REAL_SERVERS: usize = 1000;
 
-/// Logs, traces, metrics.
+/// Settings for logs, traces and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Telemetry {
-    /// An OTLP receiver.
+    /// URL of an OTLP receiver.
     pub otlp_endpoint: Option<String>,
-    /// Up to so many real servers of a director's table have metrics of their own.
+    /// Maximum number of real servers in a director's IPVS table for which per-real-server metrics are exported.
     pub real_servers: usize,
-    /// Directives of what is logged.
+    /// Log filter directives.
     pub log: String,
-    /// How.
     pub log_format: LogFormat,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-pub(super) fn read(mut section: Section<'_>) -> Option<Telemetry> {
-    let otlp_endpoint = section.optional("otlp_endpoint", endpoint);
-    let real_servers = section.optional("real_servers", count);
-    let log = section.or("log", "info", directives);
-    let log_format = section.or("log_format", "text", log_format);
+pub(super) fn read_section(mut section: Section<'_>) -> Option<Telemetry> {
+    let otlp_endpoint = section.optional("otlp_endpoint", parse_otlp_endpoint);
+    let real_servers = section.optional("real_servers", parse_count);
+    let log = section.with_default("log", "info", parse_log_filter);
+    let log_format = section.with_default("log_format", "text", parse_log_format);
     section.finish();
     Some(Telemetry {
         otlp_endpoint,
-        real_servers: real_servers.unwrap_or(REAL_SERVERS),
+        real_servers: real_servers.unwrap_or(DEFAULT_MAX_REAL_SERVERS),
         log: log?,
         log_format: log_format?,
     })
 }
 
-fn endpoint(value: toml::Value) -> Result<String, String> {
-    let text = text(value)?;
+fn parse_otlp_endpoint(value: toml::Value) -> Result<String, String> {
+    let text = parse_string(value)?;
     let uri =
         text.parse::<http::Uri>().map_err(|error| format!("invalid URL `{text}`: {error}"))?;
     match (uri.scheme_str(), uri.authority()) {
@@ -54,13 +53,13 @@ fn endpoint(value: toml::Value) -> Result<String, String> {
     }
 }
 
-fn count(value: toml::Value) -> Result<usize, String> {
+fn parse_count(value: toml::Value) -> Result<usize, String> {
     let count = value.as_integer().and_then(|count| usize::try_from(count).ok());
     count.ok_or_else(|| format!("expected a non-negative number, found {value}"))
 }
 
-fn log_format(value: toml::Value) -> Result<LogFormat, String> {
-    match word(value, &["text", "json"])?.as_str() {
+fn parse_log_format(value: toml::Value) -> Result<LogFormat, String> {
+    match parse_keyword(value, &["text", "json"])?.as_str() {
         "json" => Ok(LogFormat::Json),
         _ => Ok(LogFormat::Text),
     }

@@ -2,22 +2,22 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-const LEAST: &str = r#"
+const MINIMAL_CONFIG: &str = r#"
     name = "node-1"
     roles = ["director"]
     addresses = ["192.0.2.1"]
 "#;
 
-fn table(text: &str) -> toml::Table {
+fn parse_toml(text: &str) -> toml::Table {
     text.parse().unwrap()
 }
 
 fn parse(text: &str) -> Result<Config, Vec<Fault>> {
-    Config::from_table(table(text))
+    Config::from_table(parse_toml(text))
 }
 
-/// The file with the comment sign taken off every line that shows a default.
-fn uncommented() -> String {
+/// Returns the default file with all commented-out settings enabled.
+fn uncommented_defaults() -> String {
     DEFAULT
         .lines()
         .map(|line| match line.strip_prefix('#') {
@@ -29,38 +29,41 @@ fn uncommented() -> String {
 }
 
 #[test]
-fn the_printed_file_is_what_one_gets_without_it() {
-    assert_eq!(parse(DEFAULT), parse(LEAST));
+fn default_file_equals_the_minimal_config() {
+    assert_eq!(parse(DEFAULT), parse(MINIMAL_CONFIG));
 }
 
 #[test]
-fn a_file_that_does_not_describe_the_machine_says_where_its_identity_would_be() {
+fn data_dir_can_be_read_from_an_incomplete_or_missing_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("agent.toml");
-    assert_eq!(Config::outline(&path).unwrap().data_dir, Path::new("/var/lib/lvsmesh"));
+    assert_eq!(
+        Config::load_with_placeholders(&path).unwrap().data_dir,
+        Path::new("/var/lib/lvsmesh")
+    );
     std::fs::write(&path, "name = \"lvs-1\"\ndata_dir = \"/srv/lvsmesh\"\n").unwrap();
-    let outline = Config::outline(&path).unwrap();
-    assert_eq!((outline.name.as_str(), outline.data_dir), ("lvs-1", "/srv/lvsmesh".into()));
+    let config = Config::load_with_placeholders(&path).unwrap();
+    assert_eq!((config.name.as_str(), config.data_dir), ("lvs-1", "/srv/lvsmesh".into()));
     std::fs::write(&path, "data_dri = \"/srv/lvsmesh\"\n").unwrap();
-    let error = Config::outline(&path).unwrap_err().to_string();
+    let error = Config::load_with_placeholders(&path).unwrap_err().to_string();
     assert!(error.contains("did you mean `data_dir`"), "{error}");
 }
 
-/// The package installs it.
+/// The package installs this template.
 #[test]
-fn a_file_for_a_new_machine_lacks_only_what_is_found_out() {
+fn template_lacks_only_the_derived_keys() {
     let faults = parse(&template()).unwrap_err();
     let keys = faults.iter().map(|fault| fault.key.as_str()).collect::<Vec<_>>();
     assert_eq!(keys, ["name", "roles", "addresses"]);
-    assert_eq!(parse(&format!("{LEAST}\n{}", template())), parse(LEAST));
+    assert_eq!(parse(&format!("{MINIMAL_CONFIG}\n{}", template())), parse(MINIMAL_CONFIG));
 }
 
 #[test]
-fn every_default_that_the_file_shows_is_the_default() {
-    // It excludes `routing.bird`.
-    let shown = parse(&uncommented().replace("\nfrr =", "\n#frr =")).unwrap();
-    let mut expected = parse(LEAST).unwrap();
-    // Those that have no default show an example.
+fn documented_defaults_match_the_actual_defaults() {
+    // `routing.frr` and `routing.bird` are mutually exclusive.
+    let documented = parse(&uncommented_defaults().replace("\nfrr =", "\n#frr =")).unwrap();
+    let mut expected = parse(MINIMAL_CONFIG).unwrap();
+    // Keys without a default show an example value.
     expected.notify = vec!["/etc/lvsmesh/notify".to_owned()];
     expected.join = Some(Join {
         peers: vec!["192.0.2.2".into()],
@@ -85,26 +88,26 @@ fn every_default_that_the_file_shows_is_the_default() {
         key: "/etc/lvsmesh/node.key".into(),
     });
     assert_eq!(
-        (shown.scripts().count(), shown.track.items.len(), shown.instance("web")),
+        (documented.scripts().count(), documented.track.items.len(), documented.instance("web")),
         (3, 6, "VI_1")
     );
-    expected.notify_scripts.clone_from(&shown.notify_scripts);
-    expected.notify_instances.clone_from(&shown.notify_instances);
-    expected.checks.scripts.clone_from(&shown.checks.scripts);
-    (expected.track.items, expected.track.priority) = (shown.track.items.clone(), Some(100));
-    assert_eq!(shown, expected);
+    expected.notify_scripts.clone_from(&documented.notify_scripts);
+    expected.notify_instances.clone_from(&documented.notify_instances);
+    expected.checks.scripts.clone_from(&documented.checks.scripts);
+    (expected.track.items, expected.track.priority) = (documented.track.items.clone(), Some(100));
+    assert_eq!(documented, expected);
 }
 
 #[test]
-fn the_file_shows_every_key() {
+fn default_file_documents_every_key() {
     let mut keys = Vec::new();
-    for (key, value) in table(&uncommented()) {
+    for (key, value) in parse_toml(&uncommented_defaults()) {
         match value.as_table() {
             Some(section) => keys.extend(section.keys().map(|inner| format!("{key}.{inner}"))),
             None => keys.push(key),
         }
     }
-    // An empty file with one unknown key in each section names every key there is.
+    // The error for an unknown key lists all valid keys of its section.
     let Err(faults) = parse(
         "[advertise]\nx=1\n[beat]\nx=1\n[checks]\nx=1\n[listen]\nx=1\n[notify]\nx=1\n[page]\nx=1\n[telemetry]\nx=1\n[tls]\nx=1\n[track]\nx=1",
     ) else {
@@ -126,7 +129,7 @@ fn the_file_shows_every_key() {
 }
 
 #[test]
-fn all_faults_are_told_each_with_key_value_and_limit() {
+fn all_errors_are_reported_with_key_value_and_limit() {
     let faults = parse(
         r#"
         name = "Node 1"
@@ -175,55 +178,56 @@ fn all_faults_are_told_each_with_key_value_and_limit() {
 }
 
 #[test]
-fn what_is_missing_is_named() {
+fn missing_required_keys_are_reported() {
     let faults = parse("").unwrap_err();
     let keys = faults.iter().map(|fault| fault.key.as_str()).collect::<Vec<_>>();
     assert_eq!(keys, ["name", "roles", "addresses"]);
 }
 
 #[test]
-fn peers_are_told_the_first_address_and_the_listeners_port() {
-    let config = parse(&format!("{LEAST}\n[listen]\ngrpc = \"0.0.0.0:8400\"")).unwrap();
+fn advertise_defaults_to_the_first_address_and_the_listen_port() {
+    let config = parse(&format!("{MINIMAL_CONFIG}\n[listen]\ngrpc = \"0.0.0.0:8400\"")).unwrap();
     assert_eq!(config.advertise.grpc.to_string(), "192.0.2.1:8400");
     assert_eq!(config.advertise.lease.to_string(), "192.0.2.1:7401");
 }
 
 #[test]
-fn the_file_may_be_saved_with_anything_that_leaves_its_values_readable() {
+fn any_encoding_is_accepted_if_the_values_are_decodable() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("agent.toml");
     let load = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
         Config::load(&path)
     };
-    let expected = parse(LEAST).unwrap();
-    let windows = LEAST.replace('\n', "\r\n");
+    let expected = parse(MINIMAL_CONFIG).unwrap();
+    let windows = MINIMAL_CONFIG.replace('\n', "\r\n");
     let utf16: Vec<u8> =
         format!("\u{feff}{windows}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [
         format!("\u{feff}{windows}").as_bytes(),
         &utf16,
-        &[b"# K\xf6ln\n", LEAST.as_bytes()].concat(),
+        &[b"# K\xf6ln\n", MINIMAL_CONFIG.as_bytes()].concat(),
     ] {
         assert_eq!(load(bytes).unwrap(), expected);
     }
-    let damaged = load(&[LEAST.as_bytes(), b"data_dir = '/srv/K\xf6ln'\n"].concat()).unwrap_err();
-    let place = format!("{}:5: not UTF-8", path.display());
-    assert!(damaged.to_string().starts_with(&place), "{damaged}");
+    let error =
+        load(&[MINIMAL_CONFIG.as_bytes(), b"data_dir = '/srv/K\xf6ln'\n"].concat()).unwrap_err();
+    let expected_prefix = format!("{}:5: not UTF-8", path.display());
+    assert!(error.to_string().starts_with(&expected_prefix), "{error}");
 }
 
 #[test]
-fn only_a_missing_file_is_to_be_written() {
+fn only_a_missing_file_gets_the_hint_to_create_it() {
     let directory = tempfile::tempdir().unwrap();
     let missing = Config::load(&directory.path().join("agent.toml")).unwrap_err();
     assert!(missing.hint().unwrap().contains("--print-default-config >"), "{missing}");
-    let no_file = Config::load(directory.path()).unwrap_err();
-    assert_eq!(no_file.hint(), None, "{no_file}");
+    let directory_error = Config::load(directory.path()).unwrap_err();
+    assert_eq!(directory_error.hint(), None, "{directory_error}");
 }
 
 #[test]
-fn what_cannot_be_tracked_is_refused_by_name() {
-    let machine = |role: &str| {
+fn invalid_track_settings_are_reported_by_key() {
+    let config_prefix = |role: &str| {
         format!("name = 'a'\nroles = ['{role}']\naddresses = ['192.0.2.1']\n[track]\n")
     };
     for (role, line, key) in [
@@ -232,13 +236,13 @@ fn what_cannot_be_tracked_is_refused_by_name() {
         ("director", "commands.a = ['true']", "track.commands"),
         ("realserver", "commands.a = ['/bin/true']", "track.commands"),
     ] {
-        let faults = parse(&(machine(role) + line)).unwrap_err();
+        let faults = parse(&(config_prefix(role) + line)).unwrap_err();
         assert_eq!(faults.iter().map(|fault| fault.key.as_str()).collect::<Vec<_>>(), [key]);
     }
 }
 
 #[test]
-fn the_snippets_of_the_manual_can_be_appended_to_the_packaged_file() {
+fn guide_snippets_are_valid_when_appended_to_the_default_file() {
     let guides = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides")).unwrap();
     let text: String =
         guides.map(|entry| std::fs::read_to_string(entry.unwrap().path()).unwrap()).collect();
@@ -263,6 +267,6 @@ fn keys_that_would_have_no_effect_are_refused() {
             "notify.script.a.timeout",
         ),
     ] {
-        assert_eq!(parse(&format!("{LEAST}{line}")).unwrap_err()[0].key, key);
+        assert_eq!(parse(&format!("{MINIMAL_CONFIG}{line}")).unwrap_err()[0].key, key);
     }
 }

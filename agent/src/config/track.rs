@@ -1,4 +1,5 @@
-//! `track`: programs, processes, files, links and ports that say whether this director should hold the VIPs.
+//! `[track]`: programs, processes, files, interfaces and ports that determine whether this director should hold the
+//! VIPs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,92 +9,95 @@ use std::time::Duration;
 
 use super::check_programs::{self, Checks};
 use super::script::{self, Script};
-use super::toml_reader::{Section, boolean, text};
-use super::value_parsers::{absolute, duration_from, list, word};
+use super::toml_reader::{Section, parse_bool, parse_string};
+use super::value_parsers::{
+    duration_at_least, parse_absolute_path, parse_keyword, parse_string_list,
+};
 
-/// What keepalived has in `track_script`, `track_process`, `track_file` and `track_interface`.
+/// The equivalent of keepalived's `track_script`, `track_process`, `track_file` and `track_interface`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Track {
-    /// The programs that the agent starts itself, and whom they run as.
+    /// The programs that the agent starts itself, and the user that they run as.
     pub programs: Checks,
-    /// Between two runs of a program.
+    /// Time between two runs of a program.
     pub interval: Duration,
-    /// A run that takes longer has failed.
+    /// A run that takes longer than this fails.
     pub timeout: Duration,
-    /// A program counts as failing after so many failures in a row, at least 1.
+    /// Number of consecutive failures after which a program counts as failing. At least 1.
     pub fall: u32,
-    /// And as passing after so many successes, at least 1.
+    /// Number of consecutive successes after which a program counts as passing. At least 1.
     pub rise: u32,
     /// This director's priority, to which weights are added.
     pub priority: Option<u8>,
-    /// Everything that is tracked, by name; the programs too.
+    /// All tracked items by name, including the programs.
     pub items: BTreeMap<String, Tracker>,
 }
 
-/// One tracked thing. The timing is as in [`Track`].
+/// A tracked item. The timing fields are as in [`Track`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tracker {
-    /// What is looked at.
     pub target: Target,
     pub interval: Duration,
     pub timeout: Duration,
     pub fall: u32,
     pub rise: u32,
-    /// 0: a failure is a fault. Above: added to the priority while it passes. Below: added while it fails. A file's number is multiplied by it.
+    /// With 0, a failure is a fault. A positive weight is added to the priority while the item passes, a negative
+    /// weight while it fails. For a file, the weight is multiplied by the file's value.
     pub weight: i32,
     /// The director never holds the VIPs unless this item passes.
     pub mandatory: bool,
 }
 
-/// What can be tracked.
+/// The object that a tracked item monitors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// The program of that name in `track.commands`.
+    /// The program with the item's name in `track.commands`.
     Command,
-    /// A script.
     Script(Script),
-    /// Running processes.
     Process(Process),
-    /// A file with a number.
+    /// A file that contains a number.
     File(PathBuf),
-    /// A link.
+    /// A network interface's link state.
     Interface(String),
     /// A TCP port.
     Port(SocketAddr),
 }
 
-/// Which processes must run.
+/// Specifies the processes that must be running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
-    /// As `/proc/PID/comm` has it; with `full_command`, as the first word of the command line.
+    /// The name in `/proc/PID/comm`, or with `full_command` the first word of the command line.
     pub name: String,
     pub full_command: bool,
-    /// What must follow that word.
+    /// The arguments that the command line must have.
     pub arguments: Option<Vec<String>>,
-    /// `exact`; `initial`: more may follow; `partial`: and the last may be longer.
+    /// How the arguments are compared: `exact`; `initial`, which allows further arguments; or `partial`, which also
+    /// allows the last argument to be longer.
     pub matching: String,
-    /// How many.
+    /// The allowed number of matching processes.
     pub quorum: RangeInclusive<u32>,
 }
 
 type ReadTarget = fn(&mut Section<'_>) -> Option<Target>;
 
-const KINDS: [(&str, ReadTarget); 5] = [
-    ("script", |section| script::read(section, &[]).map(Target::Script)),
-    ("process", |section| process(section).map(Target::Process)),
-    ("file", |section| section.required("path", absolute).map(Target::File)),
-    ("interface", |section| section.required("interface", text).map(Target::Interface)),
-    ("port", |section| section.required("address", endpoint).map(Target::Port)),
+const TARGET_READERS: [(&str, ReadTarget); 5] = [
+    ("script", |section| script::read_script(section, &[]).map(Target::Script)),
+    ("process", |section| read_process(section).map(Target::Process)),
+    ("file", |section| section.required("path", parse_absolute_path).map(Target::File)),
+    ("interface", |section| section.required("interface", parse_string).map(Target::Interface)),
+    ("port", |section| section.required("address", parse_socket_address).map(Target::Port)),
 ];
 
-pub(super) fn read(mut section: Section<'_>) -> Track {
-    let interval = section.or("interval", "1s", span).unwrap_or_default();
-    let timeout = section.or("timeout", "3s", span).unwrap_or_default();
-    let fall = section.optional("fall", within(1..=100)).unwrap_or(2);
-    let rise = section.optional("rise", within(1..=100)).unwrap_or(2);
-    let priority = section.optional("priority", within(1..=255));
-    let programs = check_programs::programs(&mut section);
-    let usual = Tracker {
+pub(super) fn read_section(mut section: Section<'_>) -> Track {
+    let interval =
+        section.with_default("interval", "1s", parse_interval_or_timeout).unwrap_or_default();
+    let timeout =
+        section.with_default("timeout", "3s", parse_interval_or_timeout).unwrap_or_default();
+    let fall = section.optional("fall", integer_in_range(1..=100)).unwrap_or(2);
+    let rise = section.optional("rise", integer_in_range(1..=100)).unwrap_or(2);
+    let priority = section.optional("priority", integer_in_range(1..=255));
+    let programs = check_programs::read_programs(&mut section);
+    let defaults = Tracker {
         target: Target::Command,
         interval,
         timeout,
@@ -103,12 +107,13 @@ pub(super) fn read(mut section: Section<'_>) -> Track {
         mandatory: false,
     };
     let mut items: BTreeMap<String, Tracker> =
-        programs.commands.keys().map(|name| (name.clone(), usual.clone())).collect();
-    for (kind, target) in KINDS {
-        for (name, tracker) in script::each(&mut section, kind, |one| tracker(one, target, &usual))
-        {
+        programs.commands.keys().map(|name| (name.clone(), defaults.clone())).collect();
+    for (kind, target) in TARGET_READERS {
+        for (name, tracker) in script::read_named_tables(&mut section, kind, |entry| {
+            read_tracker(entry, target, &defaults)
+        }) {
             if items.insert(name.clone(), tracker).is_some() {
-                section.fault(
+                section.add_fault(
                     &format!("{kind}.{name}"),
                     "this name is already used in `track`".to_owned(),
                 );
@@ -119,57 +124,64 @@ pub(super) fn read(mut section: Section<'_>) -> Track {
     Track { programs, interval, timeout, fall, rise, priority, items }
 }
 
-fn tracker(section: &mut Section<'_>, target: ReadTarget, usual: &Tracker) -> Option<Tracker> {
-    let weight = section.optional("weight", within(-254..=254)).unwrap_or_default();
-    let mandatory = section.optional("mandatory", boolean).unwrap_or_default();
+fn read_tracker(
+    section: &mut Section<'_>,
+    read_target: ReadTarget,
+    defaults: &Tracker,
+) -> Option<Tracker> {
+    let weight = section.optional("weight", integer_in_range(-254..=254)).unwrap_or_default();
+    let mandatory = section.optional("mandatory", parse_bool).unwrap_or_default();
     if mandatory && weight != 0 {
-        section.fault("mandatory", "cannot be combined with `weight`".to_owned());
+        section.add_fault("mandatory", "cannot be combined with `weight`".to_owned());
     }
     Some(Tracker {
-        interval: section.optional("interval", span).unwrap_or(usual.interval),
-        timeout: section.optional("timeout", span).unwrap_or(usual.timeout),
-        fall: section.optional("fall", within(1..=100)).unwrap_or(usual.fall),
-        rise: section.optional("rise", within(1..=100)).unwrap_or(usual.rise),
+        interval: section
+            .optional("interval", parse_interval_or_timeout)
+            .unwrap_or(defaults.interval),
+        timeout: section.optional("timeout", parse_interval_or_timeout).unwrap_or(defaults.timeout),
+        fall: section.optional("fall", integer_in_range(1..=100)).unwrap_or(defaults.fall),
+        rise: section.optional("rise", integer_in_range(1..=100)).unwrap_or(defaults.rise),
         weight,
         mandatory,
-        target: target(section)?,
+        target: read_target(section)?,
     })
 }
 
-fn process(section: &mut Section<'_>) -> Option<Process> {
-    let name = section.required("process", text);
-    let arguments = section.optional("arguments", list);
-    let full_command = section.optional("full_command", boolean).unwrap_or_default();
-    let matching =
-        section.or("match", "exact", |value| word(value, &["exact", "initial", "partial"]));
-    let least = section.optional("quorum", within(0..=u32::MAX.into())).unwrap_or(1);
-    let most = section.optional("quorum_max", within(least.into()..=u32::MAX.into()));
+fn read_process(section: &mut Section<'_>) -> Option<Process> {
+    let name = section.required("process", parse_string);
+    let arguments = section.optional("arguments", parse_string_list);
+    let full_command = section.optional("full_command", parse_bool).unwrap_or_default();
+    let matching = section.with_default("match", "exact", |value| {
+        parse_keyword(value, &["exact", "initial", "partial"])
+    });
+    let min = section.optional("quorum", integer_in_range(0..=u32::MAX.into())).unwrap_or(1);
+    let max = section.optional("quorum_max", integer_in_range(min.into()..=u32::MAX.into()));
     Some(Process {
         name: name?,
         full_command,
         arguments,
         matching: matching?,
-        quorum: least..=most.unwrap_or(u32::MAX),
+        quorum: min..=max.unwrap_or(u32::MAX),
     })
 }
 
-fn endpoint(value: toml::Value) -> Result<SocketAddr, String> {
-    let text = text(value)?;
+fn parse_socket_address(value: toml::Value) -> Result<SocketAddr, String> {
+    let text = parse_string(value)?;
     text.parse().map_err(|_| format!("invalid address `{text}`: expected ADDRESS:PORT"))
 }
 
-fn span(value: toml::Value) -> Result<Duration, String> {
-    duration_from(Duration::from_millis(100))(value)
+fn parse_interval_or_timeout(value: toml::Value) -> Result<Duration, String> {
+    duration_at_least(Duration::from_millis(100))(value)
 }
 
-fn within<T: TryFrom<i64>>(
+fn integer_in_range<T: TryFrom<i64>>(
     range: RangeInclusive<i64>,
 ) -> impl FnOnce(toml::Value) -> Result<T, String> {
     move |value| {
         let number = value.as_integer().filter(|number| range.contains(number));
-        let (least, most) = range.into_inner();
+        let (min, max) = range.into_inner();
         number
             .and_then(|number| T::try_from(number).ok())
-            .ok_or_else(|| format!("expected a number from {least} to {most}, found {value}"))
+            .ok_or_else(|| format!("expected a number from {min} to {max}, found {value}"))
     }
 }

@@ -1,37 +1,40 @@
-//! `[page]`: how browsers know the fleet's page.
+//! `[page]`: the web UI's host name and certificate.
 
 use std::path::PathBuf;
 
-use super::toml_reader::{Section, text};
-use super::value_parsers::absolute;
+use super::toml_reader::{Section, parse_string};
+use super::value_parsers::parse_absolute_path;
 
-/// The name and the certificate of the page.
+/// The web UI's host name and certificate files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PageNames {
-    /// By which browsers reach this machine, in place of an address.
+    /// The host name that browsers use instead of this machine's address.
     pub name: Option<String>,
-    /// A certificate that browsers trust already, and its key; `None`: the agent makes one.
+    /// Paths of a certificate that browsers trust and of its key. With `None`, the agent generates a self-signed
+    /// certificate.
     pub files: Option<(PathBuf, PathBuf)>,
 }
 
-/// `listens`: whether there is a page.
-pub(super) fn read(mut section: Section<'_>, listens: bool) -> Option<PageNames> {
-    let name = section.optional("name", host);
-    let cert = section.optional("cert", absolute);
-    let key = section.optional("key", absolute);
-    let set = if name.is_some() { "name" } else { "cert" };
-    if !listens && (name.is_some() || cert.is_some() || key.is_some()) {
-        section.fault(set, "has no effect unless listen.page enables the web UI".to_owned());
+pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> Option<PageNames> {
+    let name = section.optional("name", parse_host_name);
+    let cert = section.optional("cert", parse_absolute_path);
+    let key = section.optional("key", parse_absolute_path);
+    let reported_key = if name.is_some() { "name" } else { "cert" };
+    if !is_ui_enabled && (name.is_some() || cert.is_some() || key.is_some()) {
+        section.add_fault(
+            reported_key,
+            "has no effect unless listen.page enables the web UI".to_owned(),
+        );
     }
     let files = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert, key)),
         (None, None) => None,
         (Some(_), None) => {
-            section.fault("key", "required with page.cert".to_owned());
+            section.add_fault("key", "required with page.cert".to_owned());
             None
         }
         (None, Some(_)) => {
-            section.fault("cert", "required with page.key".to_owned());
+            section.add_fault("cert", "required with page.key".to_owned());
             None
         }
     };
@@ -39,11 +42,11 @@ pub(super) fn read(mut section: Section<'_>, listens: bool) -> Option<PageNames>
     Some(PageNames { name, files })
 }
 
-fn host(value: toml::Value) -> Result<String, String> {
-    let text = text(value)?;
+fn parse_host_name(value: toml::Value) -> Result<String, String> {
+    let text = parse_string(value)?;
     let label = |label: &str| {
-        let known = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
-        !label.is_empty() && label.len() <= 63 && label.chars().all(known)
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
+        !label.is_empty() && label.len() <= 63 && label.chars().all(is_allowed)
     };
     match text.len() <= 253 && text.split('.').all(label) {
         true => Ok(text),

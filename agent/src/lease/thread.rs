@@ -36,7 +36,7 @@ use super::realtime::{self, RealTimeHandle};
 use super::status::{LeaseStatus, Tenure};
 use super::vip_group::Group;
 use crate::raft::RaftHandle;
-use crate::transport::lease_hmac::Refusal;
+use crate::transport::lease_hmac::DatagramError;
 
 /// Limit on datagrams read in one loop iteration, so that a flood cannot starve the timers.
 const MAX_DATAGRAMS_PER_ITERATION: usize = 64;
@@ -186,9 +186,9 @@ impl LeaseThread {
                         self.record_relinquish(from, term, by);
                     }
                 }
-                Err(Refusal::Stranger) => self.outputs.counters.auth_failures.add(),
-                Err(Refusal::Malformed) => {
-                    match self.transport.authenticator.prober(&buffer[..length]) {
+                Err(DatagramError::Unauthenticated) => self.outputs.counters.auth_failures.add(),
+                Err(DatagramError::Malformed) => {
+                    match self.transport.authenticator.read_probe(&buffer[..length]) {
                         Some(from) => self.outputs.counters.probe_senders.record(from),
                         None => self.outputs.counters.malformed.add(),
                     }
@@ -263,7 +263,7 @@ impl LeaseThread {
             std::thread::sleep(IDLE_BACKOFF);
             0
         });
-        self.outputs.counters.lag.note(self.clock.now().since(deadline.max(now)));
+        self.outputs.counters.lag.record(self.clock.now().since(deadline.max(now)));
         self.timers.may_be_spinning = is_overdue && ready_count == 0;
     }
 }

@@ -1,4 +1,5 @@
-//! The page that Prometheus reads: `http://LISTEN.METRICS/metrics`, in OpenMetrics' text form, or in Prometheus' older one for who prefers that.
+//! The Prometheus endpoint, `/metrics` on `listen.metrics`. Serves the OpenMetrics text format, or the older Prometheus
+//! text format if the client prefers it.
 
 use std::net::SocketAddr;
 use std::time::SystemTime;
@@ -21,10 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Kind, Sample, Sources, all};
 
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+const OPEN_METRICS_CONTENT_TYPE: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Why there is no page.
+/// The metrics address cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on listen.metrics {address}")]
 pub struct EndpointError {
@@ -33,7 +35,7 @@ pub struct EndpointError {
     source: std::io::Error,
 }
 
-/// The page's listener, bound.
+/// The metrics endpoint's bound TCP listener.
 #[derive(Debug)]
 pub struct Endpoint {
     listener: TcpListener,
@@ -41,25 +43,25 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Takes the address.
+    /// Binds `address`.
     ///
     /// # Errors
     ///
-    /// If another program has it.
+    /// If the address is in use or unavailable.
     pub async fn bind(address: SocketAddr) -> Result<Self, EndpointError> {
-        let failed = |source| EndpointError { address, source };
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
+        let bind_error = |source| EndpointError { address, source };
+        let listener = TcpListener::bind(address).await.map_err(bind_error)?;
+        let address = listener.local_addr().map_err(bind_error)?;
         Ok(Self { listener, address })
     }
 
-    /// Where it is.
+    /// Returns the bound address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves the page until `shutdown` is cancelled.
+    /// Serves the metrics and the health probes until `shutdown` is cancelled.
     pub async fn serve(self, sources: Sources, shutdown: CancellationToken) {
         let router = router(sources.clone()).merge(super::probes::router(sources));
         let stop = async move {
@@ -71,51 +73,55 @@ impl Endpoint {
     }
 }
 
-/// `/metrics`.
+/// Returns the router for `/metrics`.
 pub fn router(sources: Sources) -> Router {
-    Router::new().route("/metrics", routing::get(render)).with_state(sources)
+    Router::new().route("/metrics", routing::get(get_metrics)).with_state(sources)
 }
 
-async fn render(State(sources): State<Sources>, headers: HeaderMap) -> Response {
+async fn get_metrics(State(sources): State<Sources>, headers: HeaderMap) -> Response {
     let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let accepted = accepted.collect::<Vec<_>>().join(",");
-    let older = prefers_prometheus(&accepted);
-    // Scripts that ask for no form take the last word of a line for its value.
-    let exemplars = !older && accepted.contains("application/openmetrics-text");
-    let text = match encoded(Measures { sources, exemplars }).await {
+    let use_prometheus_format = prefers_prometheus(&accepted);
+    // Send exemplars only on request, because scripts that specify no format take the last field of a line as its
+    // value.
+    let with_exemplars =
+        !use_prometheus_format && accepted.contains("application/openmetrics-text");
+    let text = match encode_metrics(MetricsCollector { sources, with_exemplars }).await {
         Ok(text) => text,
         Err(error) => {
             return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response();
         }
     };
-    if older {
-        ([(CONTENT_TYPE, PROMETHEUS)], prometheus(&text)).into_response()
+    if use_prometheus_format {
+        ([(CONTENT_TYPE, PROMETHEUS_CONTENT_TYPE)], to_prometheus_format(&text)).into_response()
     } else {
-        ([(CONTENT_TYPE, OPEN_METRICS)], text).into_response()
+        ([(CONTENT_TYPE, OPEN_METRICS_CONTENT_TYPE)], text).into_response()
     }
 }
 
-/// The page in OpenMetrics' text form; empty if it cannot be written.
+/// Returns all metrics in the OpenMetrics text format, or an empty string if encoding fails.
 pub async fn text(sources: &Sources) -> String {
-    encoded(Measures { sources: sources.clone(), exemplars: false }).await.unwrap_or_default()
+    encode_metrics(MetricsCollector { sources: sources.clone(), with_exemplars: false })
+        .await
+        .unwrap_or_default()
 }
 
-async fn encoded(measures: Measures) -> Result<String, std::fmt::Error> {
-    measures.sources.count().await;
+async fn encode_metrics(collector: MetricsCollector) -> Result<String, std::fmt::Error> {
+    collector.sources.refresh_traffic().await;
     let mut registry = Registry::with_prefix("lvsmesh");
-    registry.register_collector(Box::new(measures));
+    registry.register_collector(Box::new(collector));
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(text)
 }
 
-/// Whether `Accept` names Prometheus' older form, and OpenMetrics' not or with less weight.
+/// Whether `Accept` gives the Prometheus text format a higher quality value than OpenMetrics.
 fn prefers_prometheus(accept: &str) -> bool {
-    let weight = |wanted: &str| {
+    let weight = |media_type: &str| {
         let mut best = None;
         for range in accept.split(',') {
             let mut parts = range.split(';').map(str::trim);
-            if parts.next().is_some_and(|name| name.eq_ignore_ascii_case(wanted)) {
+            if parts.next().is_some_and(|name| name.eq_ignore_ascii_case(media_type)) {
                 let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok());
                 best = best.max(Some(thousandths(weight.unwrap_or(1.0))));
             }
@@ -125,21 +131,22 @@ fn prefers_prometheus(accept: &str) -> bool {
     weight("text/plain") > weight("application/openmetrics-text")
 }
 
-/// RFC 9110 §12.4.2 has three digits.
+/// Converts a quality value to thousandths, its precision in RFC 9110 §12.4.2.
 #[expect(clippy::cast_possible_truncation, reason = "clamped before")]
 fn thousandths(weight: f32) -> i32 {
     (weight.clamp(0.0, 1.0) * 1000.0).round() as i32
 }
 
-/// Prometheus' text form 0.0.4 of a page in OpenMetrics': a counter is described by the name that its samples have, and there are neither units nor an end.
-fn prometheus(page: &str) -> String {
-    let mut text = String::with_capacity(page.len());
+/// Converts OpenMetrics text to the Prometheus text format 0.0.4. There, a counter's metadata uses the `_total` name of
+/// its samples, and `# UNIT` and `# EOF` do not exist.
+fn to_prometheus_format(open_metrics: &str) -> String {
+    let mut text = String::with_capacity(open_metrics.len());
     let mut help = None;
-    for line in page.lines() {
-        if let Some(described) = line.strip_prefix("# HELP ") {
-            help = described.split_once(' ');
+    for line in open_metrics.lines() {
+        if let Some(metadata) = line.strip_prefix("# HELP ") {
+            help = metadata.split_once(' ');
         } else if let Some((name, kind)) =
-            line.strip_prefix("# TYPE ").and_then(|described| described.split_once(' '))
+            line.strip_prefix("# TYPE ").and_then(|metadata| metadata.split_once(' '))
         {
             let suffix = if kind == "counter" { "_total" } else { "" };
             if let Some((_, help)) = help.take() {
@@ -155,13 +162,13 @@ fn prometheus(page: &str) -> String {
 }
 
 #[derive(Debug)]
-struct Measures {
+struct MetricsCollector {
     sources: Sources,
-    /// Whether counters name the trace of what they counted last.
-    exemplars: bool,
+    /// Whether to attach trace exemplars to counters.
+    with_exemplars: bool,
 }
 
-impl Collector for Measures {
+impl Collector for MetricsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         for measure in all() {
             let (name, kind) = (measure.name.replace('.', "_"), measure.kind);
@@ -176,18 +183,18 @@ impl Collector for Measures {
             };
             let mut family =
                 encoder.encode_descriptor(&name, measure.help, unit.as_ref(), metric_type)?;
-            let exemplar = self.sources.exemplars.of(measure.name).filter(|_| self.exemplars);
+            let exemplar = self.sources.exemplars.of(measure.name).filter(|_| self.with_exemplars);
             let samples = (measure.read)(&self.sources);
             if let (Some(exemplar), [Sample { value, .. }]) = (exemplar, samples.as_slice()) {
-                write_traced(family, *value, exemplar)?;
+                encode_counter_with_exemplar(family, *value, exemplar)?;
                 continue;
             }
             for Sample { labels, value } in samples {
                 if labels.is_empty() {
-                    // A family would print an empty pair of braces.
-                    write(&mut family, kind, value)?;
+                    // Encoding a family without labels would print empty braces.
+                    encode_value(&mut family, kind, value)?;
                 } else {
-                    write(&mut family.encode_family(&labels)?, kind, value)?;
+                    encode_value(&mut family.encode_family(&labels)?, kind, value)?;
                 }
             }
         }
@@ -195,22 +202,26 @@ impl Collector for Measures {
     }
 }
 
-fn write(metric: &mut MetricEncoder<'_>, kind: Kind, value: f64) -> Result<(), std::fmt::Error> {
+fn encode_value(
+    metric: &mut MetricEncoder<'_>,
+    kind: Kind,
+    value: f64,
+) -> Result<(), std::fmt::Error> {
     match kind {
         Kind::Gauge => metric.encode_gauge(&value),
         Kind::Counter => metric.encode_counter::<NoLabelSet, f64, u64>(&value, None),
     }
 }
 
-/// A counter whose last step is in that trace.
-fn write_traced(
+/// Encodes a counter with the trace as the exemplar of its last increment.
+fn encode_counter_with_exemplar(
     metric: MetricEncoder<'_>,
     value: f64,
-    (trace, at): (TraceId, SystemTime),
+    (trace, started_at): (TraceId, SystemTime),
 ) -> Result<(), std::fmt::Error> {
     let counter = CounterWithExemplar::<Vec<(&str, String)>, f64>::default();
     counter.inc_by(value - 1.0, None, None);
-    counter.inc_by(1.0, Some(vec![("trace_id", trace.to_string())]), Some(at));
+    counter.inc_by(1.0, Some(vec![("trace_id", trace.to_string())]), Some(started_at));
     counter.encode(metric)
 }
 
@@ -223,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_gets_the_form_that_it_reads() {
+    fn accept_header_selects_the_format() {
         #[rustfmt::skip]
         let cases = [
             ("", false),
@@ -242,11 +253,11 @@ mod tests {
     }
 
     #[test]
-    fn the_older_form_names_counters_as_their_samples() {
-        let page = "# HELP a_seconds Left.\n# TYPE a_seconds gauge\n# UNIT a_seconds seconds\na_seconds 0.5\n\
+    fn prometheus_format_adds_total_suffix_and_drops_unit_and_eof() {
+        let open_metrics = "# HELP a_seconds Left.\n# TYPE a_seconds gauge\n# UNIT a_seconds seconds\na_seconds 0.5\n\
                     # HELP b Sent.\n# TYPE b counter\nb_total{to=\"# x\"} 3\n# EOF\n";
         assert_eq!(
-            prometheus(page),
+            to_prometheus_format(open_metrics),
             "# HELP a_seconds Left.\n# TYPE a_seconds gauge\na_seconds 0.5\n\
              # HELP b_total Sent.\n# TYPE b_total counter\nb_total{to=\"# x\"} 3\n"
         );

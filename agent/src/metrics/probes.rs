@@ -1,4 +1,4 @@
-//! `/healthz` and `/readyz`. Both are about this node alone, so neither fails because a quorum is lost.
+//! `/healthz` and `/readyz`. Both describe only this node, so neither fails when the quorum is lost.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,28 +8,34 @@ use axum::{Router, routing};
 
 use super::Sources;
 
-/// The lease thread goes through its loop at least once a second.
-const STALLED: Duration = Duration::from_secs(10);
+/// The lease thread counts as stalled after this long without a loop iteration. It normally iterates at least once a
+/// second.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn router(sources: Sources) -> Router {
-    let (counters, seen) =
+    let (counters, last_progress) =
         (sources.lease.counters.clone(), Arc::new(Mutex::new((0, Instant::now()))));
-    let live = move || {
-        let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.0 != counters.turns.get() {
-            *seen = (counters.turns.get(), Instant::now());
+    let liveness_handler = move || {
+        let mut last_progress = last_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_progress.0 != counters.turns.get() {
+            *last_progress = (counters.turns.get(), Instant::now());
         }
-        answer((seen.1.elapsed() >= STALLED).then(|| "the lease thread is stalled".to_owned()))
+        probe_response(
+            (last_progress.1.elapsed() >= STALL_TIMEOUT)
+                .then(|| "the lease thread is stalled".to_owned()),
+        )
     };
-    let ready = move || {
+    let readiness_handler = move || {
         let converging =
             (!sources.report.borrow().converged).then(|| "the kernel has not converged".to_owned());
-        answer(sources.membership.non_member().map(|it| it.reason).or(converging))
+        probe_response(sources.membership.non_member().map(|it| it.reason).or(converging))
     };
-    Router::new().route("/healthz", routing::get(live)).route("/readyz", routing::get(ready))
+    Router::new()
+        .route("/healthz", routing::get(liveness_handler))
+        .route("/readyz", routing::get(readiness_handler))
 }
 
-fn answer(fault: Option<String>) -> std::future::Ready<(StatusCode, String)> {
+fn probe_response(fault: Option<String>) -> std::future::Ready<(StatusCode, String)> {
     let status = if fault.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
     std::future::ready((status, format!("{}\n", fault.as_deref().unwrap_or("ok"))))
 }

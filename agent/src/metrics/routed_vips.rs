@@ -1,14 +1,14 @@
-//! Samples about routed VIP groups.
+//! Metrics about routed VIP groups.
 
 use lvsmesh_core::command::{Announcement, Export};
 use lvsmesh_core::model::Attach;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 
-use super::sample::{Sample, labelled};
+use super::sample::{Sample, labelled_sample};
 use crate::fleet::route_announcement_status::OwnRoutes;
 
-pub(super) fn groups(state: &State) -> Vec<Sample> {
+pub(super) fn group_count_samples(state: &State) -> Vec<Sample> {
     let sample = |attach: Attach| {
         let count = state
             .document()
@@ -17,23 +17,24 @@ pub(super) fn groups(state: &State) -> Vec<Sample> {
             .filter(|vip| vip.attach == attach)
             .map(|_| 1.0)
             .fold(0.0, |sum, one| sum + one);
-        labelled(&[("attach", attach.name())], count)
+        labelled_sample(&[("attach", attach.name())], count)
     };
     Attach::ALL.map(sample).concat()
 }
 
-pub(super) fn wanted(state: &State, node: &str) -> Vec<Sample> {
+pub(super) fn route_wanted_samples(state: &State, node: &str) -> Vec<Sample> {
     let own = state
         .document()
         .routed()
         .filter_map(|vip| Some((vip, directors(state, vip).find(|it| it.member.name == node)?)));
-    own.flat_map(|(vip, own)| labelled(&[("vip", &vip.name)], f64::from(!own.drained))).collect()
+    own.flat_map(|(vip, own)| labelled_sample(&[("vip", &vip.name)], f64::from(!own.drained)))
+        .collect()
 }
 
-pub(super) fn states(routes: &OwnRoutes) -> Vec<Sample> {
+pub(super) fn route_state_samples(routes: &OwnRoutes) -> Vec<Sample> {
     let samples = routes.groups.iter().flat_map(|(vip, own)| {
         Announcement::ALL.map(|it| {
-            labelled(
+            labelled_sample(
                 &[("vip", vip), ("state", it.name())],
                 f64::from(own.report.route.announcement == it),
             )
@@ -42,18 +43,20 @@ pub(super) fn states(routes: &OwnRoutes) -> Vec<Sample> {
     samples.flatten().collect()
 }
 
-pub(super) fn exported(routes: &OwnRoutes) -> Vec<Sample> {
+pub(super) fn route_exported_samples(routes: &OwnRoutes) -> Vec<Sample> {
     let exports = routes
         .groups
         .iter()
         .map(|(vip, own)| (vip, own.report.route.export))
         .filter(|(_, it)| *it != Export::Unchecked);
-    exports.flat_map(|(vip, it)| labelled(&[("vip", vip)], f64::from(it == Export::Yes))).collect()
+    exports
+        .flat_map(|(vip, it)| labelled_sample(&[("vip", vip)], f64::from(it == Export::Yes)))
+        .collect()
 }
 
-pub(super) fn sessions(routes: &OwnRoutes) -> Vec<Sample> {
+pub(super) fn bgp_session_samples(routes: &OwnRoutes) -> Vec<Sample> {
     let sessions = routes.sessions.iter().flatten().flatten();
     sessions
-        .flat_map(|it| labelled(&[("session", &it.name)], f64::from(it.is_established())))
+        .flat_map(|it| labelled_sample(&[("session", &it.name)], f64::from(it.is_established())))
         .collect()
 }

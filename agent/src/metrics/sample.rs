@@ -1,11 +1,10 @@
-//! What a measure gives.
+//! Metric samples and their constructors.
 
 /// One value with its labels.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// Label names and values.
     pub labels: Vec<(&'static str, String)>,
-    /// In the measure's unit.
+    /// The value in the metric's unit.
     pub value: f64,
 }
 
@@ -13,19 +12,19 @@ pub struct Sample {
     clippy::cast_precision_loss,
     reason = "both exporters carry doubles; a count is exact up to 2^53"
 )]
-pub(super) fn one(value: u64) -> Vec<Sample> {
+pub(super) fn value_sample(value: u64) -> Vec<Sample> {
     vec![Sample { labels: Vec::new(), value: value as f64 }]
 }
 
-pub(super) fn count(value: usize) -> Vec<Sample> {
-    one(u64::try_from(value).unwrap_or(u64::MAX))
+pub(super) fn count_sample(value: usize) -> Vec<Sample> {
+    value_sample(u64::try_from(value).unwrap_or(u64::MAX))
 }
 
-pub(super) fn flag(value: bool) -> Vec<Sample> {
-    one(u64::from(value))
+pub(super) fn bool_sample(value: bool) -> Vec<Sample> {
+    value_sample(u64::from(value))
 }
 
-pub(super) fn labelled(labels: &[(&'static str, &str)], value: f64) -> Vec<Sample> {
+pub(super) fn labelled_sample(labels: &[(&'static str, &str)], value: f64) -> Vec<Sample> {
     vec![Sample {
         labels: labels.iter().map(|(key, text)| (*key, (*text).to_owned())).collect(),
         value,

@@ -1,4 +1,4 @@
-//! The list of all agents, in the form of Prometheus' `http_sd`.
+//! Lists all agents as scrape targets for Prometheus HTTP service discovery (`http_sd`).
 
 use axum::extract::State;
 use axum::{Json, Router, routing};
@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 
 use crate::raft::RaftHandle;
 
-/// `/targets`.
+/// Returns the router for `/targets`.
 pub fn router(raft: RaftHandle) -> Router {
-    Router::new().route("/targets", routing::get(list)).with_state(raft)
+    Router::new().route("/targets", routing::get(get_targets)).with_state(raft)
 }
 
-async fn list(State(raft): State<RaftHandle>) -> Json<Value> {
+async fn get_targets(State(raft): State<RaftHandle>) -> Json<Value> {
     let state = raft.state.borrow().state.clone();
-    let group = |member: &Member| {
+    let target_group = |member: &Member| {
         let labels = json!({ "instance": member.name, "fleet": state.fleet() });
         json!({ "targets": [member.grpc.to_string()], "labels": labels })
     };
-    Json(state.members().map(group).collect())
+    Json(state.members().map(target_group).collect())
 }

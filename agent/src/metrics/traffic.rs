@@ -1,4 +1,4 @@
-//! What IPVS counts for each service and real server, read when somebody wants to know.
+//! IPVS traffic counters for each service and real server, read on demand.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,28 +15,29 @@ use tokio::time::Instant;
 
 use super::sample::Sample;
 
-/// The kernel's own figures are up to two seconds old.
-const FRESH: Duration = Duration::from_secs(1);
+/// Minimum time between reads of the counters. The kernel's own statistics are up to two seconds old.
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
-/// What was counted last.
+/// Cache of the most recently read IPVS counters.
 #[derive(Clone, Debug)]
 pub struct Traffic {
-    counted: Arc<Mutex<Arc<Counted>>>,
-    reading: Arc<tokio::sync::Mutex<Option<Instant>>>,
-    /// So many real servers have metrics of their own.
-    most: usize,
+    snapshot: Arc<Mutex<Arc<TrafficSnapshot>>>,
+    /// Held during a read, so that concurrent scrapes share it.
+    last_read_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
+    /// With more real servers than this, only per-service metrics are exported.
+    max_real_servers: usize,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Counted {
+struct TrafficSnapshot {
     services: BTreeMap<String, Statistics>,
-    /// By service and address.
-    real_servers: BTreeMap<(String, SocketAddr), RealServer>,
+    /// Keyed by service name and real server address.
+    real_servers: BTreeMap<(String, SocketAddr), RealServerCounters>,
 }
 
-/// One real server of one service.
+/// Counters and weight of a real server within one service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct RealServer {
+pub(super) struct RealServerCounters {
     pub(super) statistics: Statistics,
     pub(super) active: u64,
     pub(super) inactive: u64,
@@ -44,19 +45,19 @@ pub(super) struct RealServer {
 }
 
 impl Traffic {
-    /// Nothing is counted yet. Of a table with more real servers than `most` only services are told.
+    /// Creates an empty cache. With more than `max_real_servers` real servers, only services are reported.
     #[must_use]
-    pub fn new(most: usize) -> Self {
-        Self { counted: Arc::default(), reading: Arc::default(), most }
+    pub fn new(max_real_servers: usize) -> Self {
+        Self { snapshot: Arc::default(), last_read_at: Arc::default(), max_real_servers }
     }
 
-    /// Reads the table of this director, unless somebody has just done so.
-    pub(super) async fn count(&self, state: &State, node: NodeId) {
+    /// Reads this director's IPVS table, unless the cache is still fresh.
+    pub(super) async fn refresh(&self, state: &State, node: NodeId) {
         if !state.member(node).is_some_and(|member| member.is_director()) {
             return;
         }
-        let mut read = self.reading.lock().await;
-        if read.is_some_and(|read| read.elapsed() < FRESH) {
+        let mut last_read_at = self.last_read_at.lock().await;
+        if last_read_at.is_some_and(|last_read_at| last_read_at.elapsed() < CACHE_TTL) {
             return;
         }
         let listing = match Ipvs::open().await {
@@ -64,77 +65,101 @@ impl Traffic {
             Err(error) => Err(error),
         };
         match listing {
-            Ok(listing) => {
-                self.keep(Counted::sum(&listing, &service_names_by_key(state), self.most))
-            }
+            Ok(listing) => self.store(TrafficSnapshot::aggregate(
+                &listing,
+                &service_names_by_key(state),
+                self.max_real_servers,
+            )),
             Err(error) => tracing::debug!(error = chain(&error), "cannot read the IPVS counters"),
         }
-        *read = Some(Instant::now());
+        *last_read_at = Some(Instant::now());
     }
 
-    fn keep(&self, counted: Counted) {
-        *self.counted.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(counted);
+    fn store(&self, snapshot: TrafficSnapshot) {
+        *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(snapshot);
     }
 
-    fn counted(&self) -> Arc<Counted> {
-        Arc::clone(&self.counted.lock().unwrap_or_else(PoisonError::into_inner))
+    fn snapshot(&self) -> Arc<TrafficSnapshot> {
+        Arc::clone(&self.snapshot.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn services(&self, value: fn(&Statistics) -> u64) -> Vec<Sample> {
-        let counted = self.counted();
-        let sample = |(name, it): (&String, &Statistics)| sample(service(name), value(it));
-        counted.services.iter().map(sample).collect()
+    pub(super) fn service_samples(&self, value: fn(&Statistics) -> u64) -> Vec<Sample> {
+        let snapshot = self.snapshot();
+        let sample =
+            |(name, it): (&String, &Statistics)| new_sample(service_labels(name), value(it));
+        snapshot.services.iter().map(sample).collect()
     }
 
-    /// What came from clients, and what went to them.
-    pub(super) fn service_ways(&self, values: fn(&Statistics) -> (u64, u64)) -> Vec<Sample> {
-        let counted = self.counted();
-        let ways = |(name, it): (&String, &Statistics)| ways(&service(name), values(it));
-        counted.services.iter().flat_map(ways).collect()
+    /// Returns an `in` sample (from clients) and an `out` sample (to clients) for each service.
+    pub(super) fn service_direction_samples(
+        &self,
+        values: fn(&Statistics) -> (u64, u64),
+    ) -> Vec<Sample> {
+        let snapshot = self.snapshot();
+        let to_samples = |(name, it): (&String, &Statistics)| {
+            direction_samples(&service_labels(name), values(it))
+        };
+        snapshot.services.iter().flat_map(to_samples).collect()
     }
 
-    pub(super) fn real_servers(&self, value: fn(&RealServer) -> u64) -> Vec<Sample> {
-        let counted = self.counted();
-        let real_servers = counted.real_servers.iter();
-        real_servers.map(|(key, it)| sample(real_server(key), value(it))).collect()
+    pub(super) fn real_server_samples(&self, value: fn(&RealServerCounters) -> u64) -> Vec<Sample> {
+        let snapshot = self.snapshot();
+        let real_servers = snapshot.real_servers.iter();
+        real_servers.map(|(key, it)| new_sample(real_server_labels(key), value(it))).collect()
     }
 
-    pub(super) fn real_server_ways(&self, values: fn(&Statistics) -> (u64, u64)) -> Vec<Sample> {
-        let counted = self.counted();
-        let real_servers = counted.real_servers.iter();
-        real_servers.flat_map(|(key, it)| ways(&real_server(key), values(&it.statistics))).collect()
+    pub(super) fn real_server_direction_samples(
+        &self,
+        values: fn(&Statistics) -> (u64, u64),
+    ) -> Vec<Sample> {
+        let snapshot = self.snapshot();
+        let real_servers = snapshot.real_servers.iter();
+        real_servers
+            .flat_map(|(key, it)| {
+                direction_samples(&real_server_labels(key), values(&it.statistics))
+            })
+            .collect()
     }
 }
 
-impl Counted {
-    /// Adds up what a service has at each of its addresses. Services that are not ours have no name.
-    fn sum(listing: &Listing, names: &BTreeMap<ServiceKey, &str>, most: usize) -> Self {
-        let mut counted = Self::default();
+impl TrafficSnapshot {
+    /// Sums each service's counters over its addresses. Skips IPVS services that lvsmesh does not own, which are not in
+    /// `names`.
+    fn aggregate(
+        listing: &Listing,
+        names: &BTreeMap<ServiceKey, &str>,
+        max_real_servers: usize,
+    ) -> Self {
+        let mut snapshot = Self::default();
         for (key, service) in &listing.table {
             let Some(&name) = names.get(key) else { continue };
-            let of_service = listing.services.get(key).copied().unwrap_or_default();
-            add(counted.services.entry(name.to_owned()).or_default(), of_service);
+            let service_statistics = listing.services.get(key).copied().unwrap_or_default();
+            add_statistics(
+                snapshot.services.entry(name.to_owned()).or_default(),
+                service_statistics,
+            );
             for (&address, settings) in &service.destinations {
-                let at = (*key, address);
-                let open = listing.counters.get(&at).copied().unwrap_or_default();
-                let sum = counted.real_servers.entry((name.to_owned(), address)).or_default();
-                add(
+                let destination_key = (*key, address);
+                let connections =
+                    listing.counters.get(&destination_key).copied().unwrap_or_default();
+                let sum = snapshot.real_servers.entry((name.to_owned(), address)).or_default();
+                add_statistics(
                     &mut sum.statistics,
-                    listing.destinations.get(&at).copied().unwrap_or_default(),
+                    listing.destinations.get(&destination_key).copied().unwrap_or_default(),
                 );
-                sum.active += u64::from(open.active);
-                sum.inactive += u64::from(open.inactive);
+                sum.active += u64::from(connections.active);
+                sum.inactive += u64::from(connections.inactive);
                 sum.weight = u64::from(settings.weight);
             }
         }
-        if counted.real_servers.len() > most {
-            counted.real_servers.clear();
+        if snapshot.real_servers.len() > max_real_servers {
+            snapshot.real_servers.clear();
         }
-        counted
+        snapshot
     }
 }
 
-const fn add(sum: &mut Statistics, more: Statistics) {
+const fn add_statistics(sum: &mut Statistics, more: Statistics) {
     sum.connections += more.connections;
     sum.packets_in += more.packets_in;
     sum.packets_out += more.packets_out;
@@ -144,11 +169,11 @@ const fn add(sum: &mut Statistics, more: Statistics) {
 
 type Labels = Vec<(&'static str, String)>;
 
-fn service(name: &str) -> Labels {
+fn service_labels(name: &str) -> Labels {
     vec![("service", name.to_owned())]
 }
 
-fn real_server((name, address): &(String, SocketAddr)) -> Labels {
+fn real_server_labels((name, address): &(String, SocketAddr)) -> Labels {
     vec![("service", name.clone()), ("real_server", address.to_string())]
 }
 
@@ -156,15 +181,15 @@ fn real_server((name, address): &(String, SocketAddr)) -> Labels {
     clippy::cast_precision_loss,
     reason = "both exporters carry doubles; a count is exact up to 2^53"
 )]
-const fn sample(labels: Labels, value: u64) -> Sample {
+const fn new_sample(labels: Labels, value: u64) -> Sample {
     Sample { labels, value: value as f64 }
 }
 
-fn ways(labels: &Labels, (from_clients, to_clients): (u64, u64)) -> [Sample; 2] {
+fn direction_samples(labels: &Labels, (from_clients, to_clients): (u64, u64)) -> [Sample; 2] {
     [("in", from_clients), ("out", to_clients)].map(|(direction, value)| {
         let mut labels = labels.clone();
         labels.push(("direction", direction.to_owned()));
-        sample(labels, value)
+        new_sample(labels, value)
     })
 }
 
@@ -175,17 +200,17 @@ mod tests {
 
     use super::*;
 
-    fn key(last: u8) -> ServiceKey {
+    fn service_key(last_octet: u8) -> ServiceKey {
         ServiceKey::Address {
             protocol: Protocol::Tcp,
-            address: [192, 168, 3, last].into(),
+            address: [192, 168, 3, last_octet].into(),
             port: 80,
         }
     }
 
-    /// Two addresses of one service, and a service of somebody else.
-    fn listing() -> Listing {
-        let real: SocketAddr = ([10, 0, 0, 1], 80).into();
+    /// An IPVS table with two addresses of one service, and a foreign service.
+    fn sample_listing() -> Listing {
+        let real_server: SocketAddr = ([10, 0, 0, 1], 80).into();
         let mut listing = Listing::default();
         for last in [100, 101, 102] {
             let spec = ServiceSpec {
@@ -196,37 +221,42 @@ mod tests {
                 engine: None,
             };
             let settings = Destination { weight: 3, method: Method::Route, upper: 0, lower: 0 };
-            let destinations = BTreeMap::from([(real, settings)]);
-            let counted = Statistics { connections: 2, bytes_in: 500, ..Statistics::default() };
-            let open = Counters { active: 1, ..Counters::default() };
-            listing
-                .table
-                .insert(key(last), VirtualService { spec, destinations, resting: [].into() });
-            listing.services.insert(key(last), counted);
-            listing.destinations.insert((key(last), real), counted);
-            listing.counters.insert((key(last), real), open);
+            let destinations = BTreeMap::from([(real_server, settings)]);
+            let statistics = Statistics { connections: 2, bytes_in: 500, ..Statistics::default() };
+            let connections = Counters { active: 1, ..Counters::default() };
+            listing.table.insert(
+                service_key(last),
+                VirtualService { spec, destinations, resting: [].into() },
+            );
+            listing.services.insert(service_key(last), statistics);
+            listing.destinations.insert((service_key(last), real_server), statistics);
+            listing.counters.insert((service_key(last), real_server), connections);
         }
         listing
     }
 
     #[test]
-    fn a_service_has_the_sum_of_its_addresses() {
-        let names = BTreeMap::from([(key(100), "web"), (key(101), "web")]);
+    fn service_counters_are_summed_over_its_addresses() {
+        let names = BTreeMap::from([(service_key(100), "web"), (service_key(101), "web")]);
         let traffic = Traffic::new(1);
-        traffic.keep(Counted::sum(&listing(), &names, 1));
+        traffic.store(TrafficSnapshot::aggregate(&sample_listing(), &names, 1));
         let web = || ("service", "web".to_owned());
-        let both = || vec![web(), ("real_server", "10.0.0.1:80".to_owned())];
-        let way = |way: &str| vec![web(), ("direction", way.to_owned())];
-        assert_eq!(traffic.services(|it| it.connections), [sample(vec![web()], 4)]);
+        let server_labels = || vec![web(), ("real_server", "10.0.0.1:80".to_owned())];
+        let direction = |direction: &str| vec![web(), ("direction", direction.to_owned())];
+        assert_eq!(traffic.service_samples(|it| it.connections), [new_sample(vec![web()], 4)]);
         assert_eq!(
-            traffic.service_ways(|it| (it.bytes_in, it.bytes_out)),
-            [sample(way("in"), 1000), sample(way("out"), 0)]
+            traffic.service_direction_samples(|it| (it.bytes_in, it.bytes_out)),
+            [new_sample(direction("in"), 1000), new_sample(direction("out"), 0)]
         );
-        assert_eq!(traffic.real_servers(|it| it.active), [sample(both(), 2)]);
-        assert_eq!(traffic.real_servers(|it| it.weight), [sample(both(), 3)], "no sum");
+        assert_eq!(traffic.real_server_samples(|it| it.active), [new_sample(server_labels(), 2)]);
+        assert_eq!(
+            traffic.real_server_samples(|it| it.weight),
+            [new_sample(server_labels(), 3)],
+            "no sum"
+        );
 
-        traffic.keep(Counted::sum(&listing(), &names, 0));
-        assert_eq!(traffic.real_servers(|it| it.active), [], "too many");
-        assert_eq!(traffic.services(|it| it.connections), [sample(vec![web()], 4)]);
+        traffic.store(TrafficSnapshot::aggregate(&sample_listing(), &names, 0));
+        assert_eq!(traffic.real_server_samples(|it| it.active), [], "too many");
+        assert_eq!(traffic.service_samples(|it| it.connections), [new_sample(vec![web()], 4)]);
     }
 }

@@ -1,4 +1,4 @@
-//! What a machine without a certificate shows, which is nothing, and whom it trusts all the same.
+//! TLS client configurations that verify the server but present no client certificate.
 
 use std::sync::Arc;
 
@@ -15,27 +15,27 @@ use crate::tls::credentials::ALPN;
 use crate::tls::fingerprint::Pin;
 use crate::tls::fingerprint::key_of;
 
-/// For a machine that has a token: an agent whose authority has that key.
+/// Returns a configuration for joining with a token. It trusts only the CA that matches `pin`.
 ///
 /// # Errors
 ///
-/// If the TLS library has no protocol.
+/// If rustls supports none of the default protocol versions.
 pub fn with_pin(pin: Pin) -> Result<Arc<ClientConfig>, Error> {
     let provider = provider();
-    let verifier = Arc::new(Pinned { pin, provider: Arc::clone(&provider) });
+    let verifier = Arc::new(PinnedCaVerifier { pin, provider: Arc::clone(&provider) });
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
-    Ok(speaking_grpc(config))
+    Ok(with_grpc_alpn(config))
 }
 
-/// For a machine that has the authority's certificate (PEM), and whose own may have ended.
+/// Returns a configuration that trusts the CA certificates in `pem`, for a node whose own certificate may have expired.
 ///
 /// # Errors
 ///
-/// If there is no certificate in it.
+/// If `pem` contains no certificate.
 pub fn with_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).filter_map(Result::ok));
@@ -46,26 +46,26 @@ pub fn with_authority(pem: &[u8]) -> Result<Arc<ClientConfig>, Error> {
         .with_safe_default_protocol_versions()?
         .with_webpki_verifier(verifier)
         .with_no_client_auth();
-    Ok(speaking_grpc(config))
+    Ok(with_grpc_alpn(config))
 }
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn speaking_grpc(mut config: ClientConfig) -> Arc<ClientConfig> {
+fn with_grpc_alpn(mut config: ClientConfig) -> Arc<ClientConfig> {
     config.alpn_protocols = vec![ALPN.to_vec()];
     Arc::new(config)
 }
 
-/// Trusts the authority of that key alone, whose certificate an agent shows after its own.
+/// Trusts only the CA that matches the pin. The server sends that CA's certificate after its own.
 #[derive(Debug)]
-struct Pinned {
+struct PinnedCaVerifier {
     pin: Pin,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedCaVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -74,12 +74,12 @@ impl ServerCertVerifier for Pinned {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let is_ours = |der: &&CertificateDer<'_>| {
+        let matches_pin = |der: &&CertificateDer<'_>| {
             key_of(der).is_some_and(|public_key| Pin::of(&public_key) == self.pin)
         };
         let authority = intermediates
             .iter()
-            .find(is_ours)
+            .find(matches_pin)
             .ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;
@@ -125,8 +125,8 @@ mod tests {
     use crate::pki::issuer::{Issuer, Request, Subject};
     use crate::tls::credentials::SERVER_NAME;
 
-    /// An agent's certificate, and that of its authority.
-    fn chain(issuer: &Issuer) -> Vec<CertificateDer<'static>> {
+    /// Issues a node certificate and returns it, followed by the CA certificate.
+    fn issue_chain(issuer: &Issuer) -> Vec<CertificateDer<'static>> {
         let request = Request::write(&KeyPair::generate().unwrap()).unwrap();
         let subject = Subject { fleet: "web", name: "lvs-1" };
         let pem = issuer
@@ -136,19 +136,20 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_is_trusted_if_the_named_authority_has_signed_and_not_if_it_is_only_shown() {
-        let (ours, theirs) = (Issuer::found("web").unwrap(), Issuer::found("web").unwrap());
-        let verifier = Pinned { pin: ours.pin(), provider: provider() };
+    fn server_is_trusted_only_if_signed_by_the_pinned_ca() {
+        let (pinned_ca, other_ca) =
+            (Issuer::generate("web").unwrap(), Issuer::generate("web").unwrap());
+        let verifier = PinnedCaVerifier { pin: pinned_ca.pin(), provider: provider() };
         let name = ServerName::try_from(SERVER_NAME).unwrap();
         let verify = |leaf: &CertificateDer<'_>, rest: &[CertificateDer<'_>]| {
             verifier.verify_server_cert(leaf, rest, &name, &[], UnixTime::now())
         };
-        let (good, other) = (chain(&ours), chain(&theirs));
+        let (good, other) = (issue_chain(&pinned_ca), issue_chain(&other_ca));
         verify(&good[0], &good[1..]).unwrap();
         let unknown = Error::InvalidCertificate(CertificateError::UnknownIssuer);
         assert_eq!(verify(&other[0], &other[1..]).unwrap_err(), unknown);
         assert_eq!(verify(&good[0], &[]).unwrap_err(), unknown);
-        // Anybody can show the authority's certificate.
+        // The CA certificate is public, so presenting it proves nothing.
         assert!(verify(&other[0], &good[1..]).is_err());
         assert!(verify(&other[0], &[other[1].clone(), good[1].clone()]).is_err());
     }

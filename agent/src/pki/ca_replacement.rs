@@ -1,4 +1,4 @@
-//! The replacement of the fleet's authority, as the leader does it: it makes the new one, and hears from each member how far that one is.
+//! The leader's side of CA rotation: creates the new CA and collects each member's progress.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -17,64 +17,67 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::node_status::NodeResponses;
 use crate::tls::fingerprint::Pin;
 
-/// What each member says of itself in the replacement that is under way; `None` if it does not answer.
-pub fn said<'a>(
+/// Returns each member's progress in the current CA rotation, or `None` for an unreachable member.
+pub fn member_progress<'a>(
     state: &'a State,
     answers: &'a NodeResponses,
 ) -> impl Iterator<Item = (&'a Member, Option<NodeProgress>)> {
     let rotation = state.authorities().rotation.as_ref();
-    let next = rotation.map(|rotation| Pin::from(rotation.next.pin).to_string());
+    let next_pin = rotation.map(|rotation| Pin::from(rotation.next.pin).to_string());
     state.members().map(move |member| {
-        let answer = answers.get(&member.id).and_then(|answer| answer.as_ref().ok());
-        let is_next = |id: &String| Some(id) == next.as_ref();
-        let said = answer.map(|answer| {
-            let Some(shown) = &answer.certificate else { return NodeProgress::default() };
+        let response = answers.get(&member.id).and_then(|response| response.as_ref().ok());
+        let is_next = |id: &String| Some(id) == next_pin.as_ref();
+        let progress = response.map(|response| {
+            let Some(certificate) = &response.certificate else { return NodeProgress::default() };
             NodeProgress {
-                trusts: shown.trusts.iter().any(|authority| is_next(&authority.id)),
-                has_key: shown.keys.iter().any(is_next),
-                certified: is_next(&shown.authority),
+                trusts: certificate.trusts.iter().any(|authority| is_next(&authority.id)),
+                has_key: certificate.keys.iter().any(is_next),
+                certified: is_next(&certificate.authority),
             }
         });
-        (member, said)
+        (member, progress)
     })
 }
 
-/// Makes a new authority, keeps its key here, and says so to the fleet, which learns to trust it. Other directors fetch the key.
+/// Starts a CA rotation: creates a CA, stores its key locally and proposes that the fleet trust it. The other directors
+/// then fetch the key.
 ///
 /// # Errors
 ///
-/// If this node does not lead, is no director, or its disk does not take the key.
+/// If this node is not the leader, is not a director, or cannot store the key.
 pub async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
     let current = pki.issuer(keys).await?.public();
-    let failed =
-        |doing, error: &dyn std::error::Error| CallError::Internal { doing, reason: chain(error) };
-    let issuer =
-        Issuer::found(&pki.fleet.identity.fleet).map_err(|error| failed("create a CA", &error))?;
+    let internal_error = |action, error: &dyn std::error::Error| CallError::Internal {
+        doing: action,
+        reason: chain(error),
+    };
+    let issuer = Issuer::generate(&pki.fleet.identity.fleet)
+        .map_err(|error| internal_error("create a CA", &error))?;
     let next = issuer.public();
-    keys.entrust(issuer).map_err(|error| failed("store the CA key", &error))?;
+    keys.add_issuer(issuer).map_err(|error| internal_error("store the CA key", &error))?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-    let turn = RotationStep::Begin { current, next: next.clone(), author, unix_ms };
-    pki.fleet.leader.propose(Command::Authority(turn)).await?;
+    let step = RotationStep::Begin { current, next: next.clone(), author, unix_ms };
+    pki.fleet.leader.propose(Command::Authority(step)).await?;
     Ok(next)
 }
 
-/// How far the replacement of the authority is.
-pub(crate) fn progress(state: &State, answers: &NodeResponses) -> Option<v1::Rotation> {
+/// Returns the status of the CA rotation in progress, for the API.
+pub(crate) fn rotation_status(state: &State, answers: &NodeResponses) -> Option<v1::Rotation> {
     let rotation = state.authorities().rotation.as_ref()?;
     let name = |id: NodeId| state.member(id).map(|member| member.name.clone());
-    let waits_for = match state.authorities().next(said(state, answers)) {
-        Next::Wait(lacking) => lacking,
+    let waits_for = match state.authorities().next(member_progress(state, answers)) {
+        Next::Wait(blockers) => blockers,
         Next::Nothing | Next::Take(_) | Next::Again => Vec::new(),
     };
-    let awaited = |(id, lack): (NodeId, RotationBlocker)| {
-        let silent = || match answers.get(&id) {
+    let to_awaited = |(id, blocker): (NodeId, RotationBlocker)| {
+        let unreachable_reason = || match answers.get(&id) {
             Some(Err(reason)) => format!("it is unreachable: {reason}"),
             Some(Ok(_)) | None => "it is unreachable".to_owned(),
         };
-        let reason = match lack {
-            RotationBlocker::Silent => silent(),
+        let reason = match blocker {
+            RotationBlocker::Silent => unreachable_reason(),
             RotationBlocker::Trust => "it does not trust the new CA yet".to_owned(),
             RotationBlocker::Key => "it does not have the new CA key yet".to_owned(),
             RotationBlocker::Certificate => "its certificate is still from the old CA".to_owned(),
@@ -83,12 +86,15 @@ pub(crate) fn progress(state: &State, answers: &NodeResponses) -> Option<v1::Rot
     };
     let id = |pin| Pin::from(pin).to_string();
     Some(v1::Rotation {
-        from: state.authorities().current.as_ref().map_or_else(String::new, |one| id(one.pin)),
+        from: state.authorities().current.as_ref().map_or_else(String::new, |ca| id(ca.pin)),
         to: id(rotation.next.pin),
         step: if rotation.signs { "sign" } else { "trust" }.to_owned(),
-        waits_for: waits_for.into_iter().filter_map(awaited).collect(),
+        waits_for: waits_for.into_iter().filter_map(to_awaited).collect(),
         without: rotation.without.iter().filter_map(|id| name(*id)).collect(),
         author: rotation.author.clone(),
         begun_unix_ms: rotation.unix_ms,
     })
 }
+
+#[doc(hidden)]
+pub use member_progress as said;

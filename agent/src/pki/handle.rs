@@ -1,4 +1,4 @@
-//! The handle of everything that issues, renews and rotates certificates and keys.
+//! Shared handle for issuing, renewing and rotating certificates and keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,6 @@ use crate::transport::rate_limit::RateLimiter;
 /// This node's certificates and keys. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Pki {
-    /// The fleet that they are valid in.
     pub fleet: FleetHandle,
     /// This node's certificate; `None` with `--insecure`.
     pub credentials: Option<Credentials>,
@@ -32,12 +31,13 @@ pub struct Pki {
 }
 
 impl Pki {
-    /// The key with which the leader makes certificates. Real servers never have it: one that leads, because no director can hold the VIPs, lets a director
-    /// lead.
+    /// Returns the CA with which the leader issues certificates. Real servers never have the CA key. A real server that
+    /// leads, because no director can hold the VIPs, transfers leadership to a director.
     ///
     /// # Errors
     ///
-    /// [`CallError::NotLeader`] if there is none here: whoever asks tries again, and finds it at another leader, or here once this director got it.
+    /// [`CallError::NotLeader`] if this node lacks the CA key. The caller retries, and succeeds at another leader or
+    /// once this director has fetched the key.
     pub(crate) async fn issuer(&self, keys: &KeyStore) -> Result<Arc<Issuer>, CallError> {
         if let Some(issuer) = keys.issuer() {
             return Ok(issuer);
@@ -45,13 +45,15 @@ impl Pki {
         let successor = {
             let (state, status) = (self.fleet.applied_state(), self.fleet.raft.status.borrow());
             let is_director = state.member(self.fleet.identity.id).is_some_and(Member::is_director);
-            let votes = |id| status.voters.contains(&id) && status.heard.contains(&id);
-            let next = state.members().find(|member| member.is_director() && votes(member.id));
+            let is_reachable_voter = |id| status.voters.contains(&id) && status.heard.contains(&id);
+            let next = state
+                .members()
+                .find(|member| member.is_director() && is_reachable_voter(member.id));
             next.map(|member| member.id).filter(|_| status.settled && !is_director)
         };
         if let Some(director) = successor {
             tracing::info!(%director, "transferring leadership to a director, which can issue the requested certificate");
-            let _tried = self.fleet.raft.change(Change::HandOver(director)).await;
+            let _result = self.fleet.raft.change(Change::HandOver(director)).await;
         }
         Err(CallError::NotLeader)
     }

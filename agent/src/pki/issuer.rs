@@ -1,6 +1,7 @@
-//! The fleet's own certificate authority, on the machines that have its key.
+//! The built-in CA, on the nodes that have its key.
 //!
-//! *In*: a machine's request. *Out*: a certificate that says what the fleet knows of that machine; of the request only the key counts.
+//! Issues certificates from certificate signing requests (CSRs). Only the public key is taken from a CSR. The fleet
+//! determines everything else.
 
 use std::time::{Duration, SystemTime};
 
@@ -19,42 +20,38 @@ use sha2::{Digest as _, Sha256};
 
 use crate::tls::fingerprint::Pin;
 use crate::tls::fingerprint::{Fingerprint, key_of};
-use crate::tls::peer_identity::{NODE_ID, SERVER_NAME, role_uri};
+use crate::tls::peer_identity::{NODE_ID_URI_PREFIX, SERVER_NAME, role_uri};
 
-/// The authority lives for ten years.
-const LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
-/// Clocks of machines may differ by so much without a new certificate being refused, or by a tenth of its lifetime if that is less.
-const SKEW: Duration = Duration::from_secs(60 * 60);
+/// Validity of the CA certificate.
+const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+/// Certificates are backdated by this much to tolerate clock skew, or by a tenth of their lifetime if that is less.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60 * 60);
 
-/// Why there is no certificate.
+/// Why a certificate cannot be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// The request cannot be read, or the key that it brings did not sign it.
+    /// The CSR cannot be parsed, or was not signed by the key in it.
     #[error("invalid certificate signing request")]
     Request(#[source] rcgen::Error),
-    /// Signing failed.
     #[error("the CA cannot sign the certificate")]
     Sign(#[source] rcgen::Error),
-    /// The authority's own files.
     #[error("the CA key or certificate is corrupt")]
     Damaged(#[source] rcgen::Error),
-    /// They are two authorities'.
     #[error("the CA key does not match the CA certificate")]
     Mismatch,
-    /// No random numbers.
     #[error("cannot get random numbers for a certificate")]
     Random,
 }
 
-/// Who a certificate is for.
+/// The subject of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     pub fleet: &'a str,
-    /// The node's, or the operator's.
+    /// Node name or operator name.
     pub name: &'a str,
 }
 
-/// The authority, with its key.
+/// A CA certificate with its private key.
 pub struct Issuer {
     issuer: rcgen::Issuer<'static, KeyPair>,
     certificate: String,
@@ -67,82 +64,84 @@ impl std::fmt::Debug for Issuer {
 }
 
 impl Issuer {
-    /// A new authority for a new fleet.
+    /// Generates a self-signed CA for `fleet`.
     ///
     /// # Errors
     ///
-    /// If the kernel gives no random numbers.
-    pub fn found(fleet: &str) -> Result<Self, IssueError> {
+    /// If random number generation fails.
+    pub fn generate(fleet: &str) -> Result<Self, IssueError> {
         let key = KeyPair::generate().map_err(IssueError::Sign)?;
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, format!("lvsmesh fleet {fleet}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let now = SystemTime::now();
-        params.not_before = (now - SKEW).into();
-        params.not_after = (now + LIFETIME).into();
+        params.not_before = (now - MAX_CLOCK_SKEW).into();
+        params.not_after = (now + CA_LIFETIME).into();
         let certificate = params.self_signed(&key).map_err(IssueError::Sign)?.pem();
         Ok(Self { issuer: rcgen::Issuer::new(params, key), certificate })
     }
 
-    /// From its files.
+    /// Loads a CA from its PEM certificate and key.
     ///
     /// # Errors
     ///
-    /// If they hold no certificate and key.
+    /// If either is invalid, or they do not match.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, IssueError> {
         let key = KeyPair::from_pem(key).map_err(IssueError::Damaged)?;
-        let own = key.subject_public_key_info();
+        let expected_key = key.subject_public_key_info();
         let issuer =
             rcgen::Issuer::from_ca_cert_pem(certificate, key).map_err(IssueError::Damaged)?;
-        let same = public_key(certificate).is_some_and(|theirs| theirs == own);
-        match same {
+        let keys_match =
+            public_key(certificate).is_some_and(|certificate_key| certificate_key == expected_key);
+        match keys_match {
             true => Ok(Self { issuer, certificate: certificate.to_owned() }),
             false => Err(IssueError::Mismatch),
         }
     }
 
-    /// Its certificate, for whoever is to trust it.
+    /// Returns the CA certificate as PEM.
     #[must_use]
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// Its key, for a file of this machine and for other directors alone.
+    /// Returns the private key as PEM. It must go only to a local file or to other directors.
     #[must_use]
     pub fn key(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// By which tokens name it.
+    /// Returns the pin that identifies this CA in join tokens.
     #[must_use]
     pub fn pin(&self) -> Pin {
         Pin::of(&self.issuer.key().subject_public_key_info())
     }
 
-    /// Without its key, as the fleet agrees on it.
+    /// Returns the public part of the CA, as stored in the replicated state.
     #[must_use]
     pub fn public(&self) -> Authority {
         Authority { pin: self.pin().bytes(), certificate: self.certificate.clone() }
     }
 
-    /// Whom machines with a certificate of this authority are to trust: it, and where it takes another's place or gives up its own, that one, too.
+    /// Returns the PEM trust bundle for nodes with a certificate from this CA: this CA and, during a rotation, the
+    /// other CA.
     #[must_use]
-    pub fn trusted(&self, authorities: &Authorities) -> String {
+    pub fn trust_bundle(&self, authorities: &Authorities) -> String {
         let all = authorities.trusted();
         match all.iter().any(|authority| authority.pin == self.pin().bytes()) {
             true => all.iter().map(|authority| authority.certificate.as_str()).collect(),
-            // The state is behind the fleet's.
+            // The applied state is lagging.
             false => self.certificate.clone(),
         }
     }
 
-    /// A certificate for the key of that request, good for both sides of a connection, with the authority's own after it, which machines compare with
-    /// their tokens.
+    /// Issues a node certificate for the CSR's key, valid for server and client authentication. The CA certificate is
+    /// appended, so that a joining machine can compare it with the pin in its token.
     ///
     /// # Errors
     ///
-    /// If the request is none.
+    /// If signing fails.
     pub fn sign(
         &self,
         request: &Request,
@@ -152,7 +151,8 @@ impl Issuer {
         self.sign_node(request, subject, None, lifetime)
     }
 
-    /// As [`Self::sign`]. With the node's ID in it, the certificate cannot be used under another ID after a removal.
+    /// Like [`Self::sign`], but embeds the node ID, so that a removed node cannot reuse the certificate under another
+    /// ID.
     pub(crate) fn sign_node(
         &self,
         request: &Request,
@@ -162,18 +162,18 @@ impl Issuer {
     ) -> Result<String, IssueError> {
         let Subject { fleet, name } = subject;
         let mut names = vec![
-            SanType::URI(ascii(&format!("spiffe://{fleet}/node/{name}"))?),
-            SanType::DnsName(ascii(SERVER_NAME)?),
+            SanType::URI(to_ia5_string(&format!("spiffe://{fleet}/node/{name}"))?),
+            SanType::DnsName(to_ia5_string(SERVER_NAME)?),
         ];
         if let Some(id) = id {
-            names.push(SanType::URI(ascii(&format!("{NODE_ID}{id}"))?));
+            names.push(SanType::URI(to_ia5_string(&format!("{NODE_ID_URI_PREFIX}{id}"))?));
         }
         let purposes =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.certify(request, name, (names, purposes), lifetime)
+        self.issue_certificate(request, name, (names, purposes), lifetime)
     }
 
-    /// The same for an operator, who only asks.
+    /// Issues an operator certificate, valid for client authentication only.
     ///
     /// # Errors
     ///
@@ -187,14 +187,14 @@ impl Issuer {
     ) -> Result<String, IssueError> {
         let Subject { fleet, name } = subject;
         let names = vec![
-            SanType::URI(ascii(&format!("spiffe://{fleet}/operator/{name}"))?),
-            SanType::URI(ascii(&role_uri(role))?),
+            SanType::URI(to_ia5_string(&format!("spiffe://{fleet}/operator/{name}"))?),
+            SanType::URI(to_ia5_string(&role_uri(role))?),
         ];
         let purposes = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        self.certify(request, name, (names, purposes), lifetime)
+        self.issue_certificate(request, name, (names, purposes), lifetime)
     }
 
-    fn certify(
+    fn issue_certificate(
         &self,
         request: &Request,
         name: &str,
@@ -207,12 +207,12 @@ impl Issuer {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes;
-        // Unless it is said, rcgen makes it of the key, which many certificates share.
+        // By default rcgen derives the serial number from the key, which many certificates share.
         let mut serial = [0; 16];
         getrandom::fill(&mut serial).map_err(|_| IssueError::Random)?;
         params.serial_number = Some(SerialNumber::from_slice(&serial));
         let now = SystemTime::now();
-        params.not_before = (now - SKEW.min(lifetime / 10)).into();
+        params.not_before = (now - MAX_CLOCK_SKEW.min(lifetime / 10)).into();
         params.not_after = (now + lifetime).into();
         let certificate =
             params.signed_by(&request.key, &self.issuer).map_err(IssueError::Sign)?.pem();
@@ -220,22 +220,22 @@ impl Issuer {
     }
 }
 
-fn ascii(text: &str) -> Result<Ia5String, IssueError> {
+fn to_ia5_string(text: &str) -> Result<Ia5String, IssueError> {
     Ia5String::try_from(text).map_err(IssueError::Sign)
 }
 
-/// A machine's request, whose signature shows that the machine has the key.
+/// A verified certificate signing request (CSR). Its signature proves possession of the private key.
 #[derive(Debug)]
 pub struct Request {
     key: rcgen::PublicKey,
 }
 
 impl Request {
-    /// Reads a request (PKCS #10, DER).
+    /// Parses and verifies a CSR (PKCS #10, DER).
     ///
     /// # Errors
     ///
-    /// If it is none, or was not signed by the key in it.
+    /// If the CSR is malformed or was not signed by the key in it.
     pub fn read(der: &[u8]) -> Result<Self, IssueError> {
         let der = CertificateSigningRequestDer::from(der);
         let request =
@@ -243,7 +243,7 @@ impl Request {
         Ok(Self { key: request.public_key })
     }
 
-    /// A request for that key.
+    /// Creates a DER-encoded CSR for `key`.
     ///
     /// # Errors
     ///
@@ -253,25 +253,26 @@ impl Request {
         Ok(request.map_err(IssueError::Request)?.der().to_vec())
     }
 
-    /// Of the key that is to be certified.
+    /// Returns the fingerprint of the CSR's public key.
     #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         Sha256::digest(self.key.subject_public_key_info()).into()
     }
 }
 
-/// The same of each certificate in that text.
+/// Returns the pin of each CA certificate in a PEM bundle.
 #[must_use]
 pub fn pins_of(authorities: &str) -> Vec<Pin> {
-    let all = CertificateDer::pem_slice_iter(authorities.as_bytes()).filter_map(Result::ok);
-    all.filter_map(|der| key_of(&der)).map(|key| Pin::of(&key)).collect()
+    let certificates =
+        CertificateDer::pem_slice_iter(authorities.as_bytes()).filter_map(Result::ok);
+    certificates.filter_map(|der| key_of(&der)).map(|key| Pin::of(&key)).collect()
 }
 
 fn public_key(pem: &str) -> Option<Vec<u8>> {
     key_of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
 }
 
-/// By which tokens name the authority with that certificate (PEM).
+/// Returns the pin of a PEM CA certificate.
 #[must_use]
 pub fn pin_of(authority: &str) -> Option<Pin> {
     Some(Pin::of(&public_key(authority)?))
@@ -287,13 +288,13 @@ mod tests {
     const SUBJECT: Subject<'_> = Subject { fleet: "web", name: "lvs-1" };
 
     #[test]
-    fn the_fleet_says_what_a_certificate_says() {
-        let authority = Issuer::found("web").unwrap();
+    fn names_and_ca_flag_in_the_csr_are_ignored() {
+        let authority = Issuer::generate("web").unwrap();
         let key = KeyPair::generate().unwrap();
-        let mut wish = CertificateParams::new(vec!["lvs-9".to_owned()]).unwrap();
-        wish.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let wish = wish.serialize_request(&key).unwrap();
-        let request = Request::read(wish.der()).unwrap();
+        let mut csr = CertificateParams::new(vec!["lvs-9".to_owned()]).unwrap();
+        csr.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let csr = csr.serialize_request(&key).unwrap();
+        let request = Request::read(csr.der()).unwrap();
         let chain = authority.sign(&request, SUBJECT, Duration::from_secs(60)).unwrap();
         let chain: Vec<_> =
             CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().unwrap();
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_its_key_did_not_sign_is_refused() {
+    fn csr_with_invalid_signature_is_rejected() {
         let mut der = Request::write(&KeyPair::generate().unwrap()).unwrap();
         assert!(Request::read(&der).is_ok());
         let last = der.len() - 1;
@@ -314,10 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_read_from_its_files_if_they_go_together() {
-        let (authority, other) = (Issuer::found("web").unwrap(), Issuer::found("web").unwrap());
-        let read = Issuer::from_pem(authority.certificate(), &authority.key()).unwrap();
-        assert_eq!((read.pin(), read.certificate()), (authority.pin(), authority.certificate()));
+    fn ca_loads_from_pem_only_if_key_matches_certificate() {
+        let (authority, other) =
+            (Issuer::generate("web").unwrap(), Issuer::generate("web").unwrap());
+        let loaded = Issuer::from_pem(authority.certificate(), &authority.key()).unwrap();
+        assert_eq!(
+            (loaded.pin(), loaded.certificate()),
+            (authority.pin(), authority.certificate())
+        );
         assert_eq!(pin_of(authority.certificate()), Some(authority.pin()));
         assert!(Issuer::from_pem(authority.certificate(), &other.key()).is_err());
     }

@@ -1,4 +1,4 @@
-//! What a machine needs to start that was admitted a moment ago.
+//! Builds the response that a newly admitted node needs to start.
 
 use lvsmesh_core::document::STRICT_PAIR;
 use lvsmesh_core::model::{Member, NoQuorum, NodeId};
@@ -8,8 +8,8 @@ use super::handle::Pki;
 use crate::fleet::call_error::CallError;
 
 impl Pki {
-    /// Waits until this node has applied the admission. The answer has the fleet's lease key.
-    pub(crate) async fn welcome(&self, id: NodeId) -> Result<JoinResponse, CallError> {
+    /// Waits until this node has applied the admission of `id`, then builds the response, which includes the lease key.
+    pub(crate) async fn build_join_response(&self, id: NodeId) -> Result<JoinResponse, CallError> {
         let mut state = self.fleet.raft.state.clone();
         let applied = state
             .wait_for(|applied| applied.state.next_id() > id)
@@ -18,7 +18,7 @@ impl Pki {
             .state
             .clone();
         let identity = &self.fleet.identity;
-        let keys = self.lease_keyring.arranged(applied.lease_keys());
+        let keys = self.lease_keyring.valid_keys(applied.lease_keys());
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
         let strict_pair = applied.members().len() == 2
             && applied.members().all(Member::is_director)

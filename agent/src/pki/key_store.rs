@@ -1,5 +1,7 @@
-//! What a machine keeps of a fleet that makes its own certificates: below `tls` its key, its certificate and the authority's, and on a director, below
-//! `authority`, the authority's key; while another authority takes its place, that one's, too.
+//! On-disk keys and certificates of a node in a fleet with the built-in CA.
+//!
+//! `tls/` holds the node's key, its certificate and the trusted CA certificates. On a director, `authority/` holds the
+//! CA key, and during a rotation also the new CA's key.
 
 use std::fs;
 use std::io;
@@ -15,22 +17,21 @@ use crate::config::TlsFiles;
 use crate::node::private_file;
 use crate::tls::fingerprint::Pin;
 
-/// Why a file of the fleet's own certificates cannot be had.
+/// An error reading or writing the key store.
 #[derive(Debug, thiserror::Error)]
 pub enum KeysError {
     #[error(transparent)]
     Issue(#[from] IssueError),
-    /// The key on disk is none.
+    /// The key file does not contain a valid key.
     #[error("{} is corrupt", path.display())]
     Damaged {
         path: PathBuf,
         #[source]
         source: rcgen::Error,
     },
-    /// The disk.
     #[error("cannot {doing} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         doing: &'static str,
         path: PathBuf,
         #[source]
@@ -38,40 +39,40 @@ pub enum KeysError {
     },
 }
 
-/// What a fleet gives a machine; PEM.
+/// The PEM certificates that the fleet issues to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateBundle {
-    /// The machine's certificate, and its authority's after it.
+    /// The node's certificate, followed by its CA's certificate.
     pub certificate: String,
-    /// Whom the machine is to trust.
+    /// The CA certificates that the node must trust.
     pub authority: String,
 }
 
-/// The files of one machine. Clones share the authorities' keys, which a director may get later than its certificate.
+/// A node's key and certificate files. Clones share the CA keys, which a director may receive after its certificate.
 #[derive(Clone, Debug)]
 pub struct KeyStore {
     dir: PathBuf,
-    /// The one first that signs; at most two.
+    /// At most two CAs, the signing CA first.
     issuers: watch::Sender<Vec<Arc<Issuer>>>,
 }
 
 impl KeyStore {
-    /// Those in that data directory, with the authority's key if it is there.
+    /// Opens the key store in the data directory `dir` and loads any CA keys.
     ///
     /// # Errors
     ///
-    /// If it is there and cannot be used.
-    pub fn below(dir: &Path) -> Result<Self, KeysError> {
+    /// If a CA key or certificate exists but is unusable.
+    pub fn open(dir: &Path) -> Result<Self, KeysError> {
         let keys = Self { dir: dir.to_owned(), issuers: watch::Sender::new(Vec::new()) };
         let (mut certificates, mut secrets) = (Vec::new(), Vec::new());
-        for (certificate, key) in PAIRS.map(|pair| keys.authority(pair)) {
-            certificates.extend(read(&certificate)?);
-            secrets.extend(read(&key)?);
+        for (certificate, key) in CA_FILE_STEMS.map(|pair| keys.ca_paths(pair)) {
+            certificates.extend(read_if_exists(&certificate)?);
+            secrets.extend(read_if_exists(&key)?);
         }
-        // Each certificate with whichever key is its own: a power cut may have come between two files.
+        // Try each certificate with each key, because a power failure may have occurred between two file writes.
         let mut issuers: Vec<Arc<Issuer>> = Vec::new();
         for (certificate, key) in
-            certificates.iter().flat_map(|one| secrets.iter().map(move |key| (one, key)))
+            certificates.iter().flat_map(|pem| secrets.iter().map(move |key| (pem, key)))
         {
             match Issuer::from_pem(certificate, key) {
                 Ok(issuer) if issuers.iter().all(|known| known.pin() != issuer.pin()) => {
@@ -88,134 +89,134 @@ impl KeyStore {
         Ok(keys)
     }
 
-    /// Whether the fleet gave this machine a certificate.
+    /// Whether `dir` contains a node certificate issued by the fleet.
     #[must_use]
-    pub fn are_there(dir: &Path) -> bool {
-        files(dir).cert.exists()
+    pub fn exists_in(dir: &Path) -> bool {
+        tls_files(dir).cert.exists()
     }
 
-    /// Where an agent finds its certificate.
+    /// Returns the paths of the node's TLS files.
     #[must_use]
     pub fn files(&self) -> TlsFiles {
-        files(&self.dir)
+        tls_files(&self.dir)
     }
 
-    /// The authority that signs the fleet's certificates, if this machine has its key.
+    /// Returns the signing CA, if this node has its key.
     #[must_use]
     pub fn issuer(&self) -> Option<Arc<Issuer>> {
         self.issuers.borrow().first().cloned()
     }
 
-    /// Each authority whose key this machine has, the one first that signs.
+    /// Returns all CAs whose key this node has, the signing CA first.
     #[must_use]
     pub fn issuers(&self) -> Vec<Arc<Issuer>> {
         self.issuers.borrow().clone()
     }
 
-    /// Keeps an authority's key, beside that of the one that signs. If there is none yet, this one signs.
+    /// Stores a CA and its key alongside the signing CA. If there is no signing CA yet, this CA becomes the signing CA.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
-    pub fn entrust(&self, issuer: Issuer) -> Result<(), KeysError> {
-        self.keep(self.issuer().into_iter().chain([Arc::new(issuer)]).collect())
+    /// If the files cannot be written.
+    pub fn add_issuer(&self, issuer: Issuer) -> Result<(), KeysError> {
+        self.store_issuers(self.issuer().into_iter().chain([Arc::new(issuer)]).collect())
     }
 
-    /// Has that authority sign from now on. Nothing happens if its key is not here.
-    pub fn prefer(&self, pin: Pin) {
+    /// Makes the CA with this pin the signing CA. Does nothing if this node lacks its key.
+    pub fn set_signer(&self, pin: Pin) {
         self.issuers.send_if_modified(|issuers| {
-            let at = issuers.iter().position(|issuer| issuer.pin() == pin).unwrap_or(0);
-            issuers.rotate_left(at);
-            at > 0
+            let index = issuers.iter().position(|issuer| issuer.pin() == pin).unwrap_or(0);
+            issuers.rotate_left(index);
+            index > 0
         });
     }
 
-    /// Forgets the keys of all authorities but that one, if its key is here.
+    /// Deletes all CA keys except the one with this pin. Does nothing if this node lacks that key.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
+    /// If the files cannot be written.
     pub fn keep_only(&self, pin: Pin) -> Result<(), KeysError> {
         let issuers = self.issuers();
         match issuers.iter().find(|issuer| issuer.pin() == pin) {
-            Some(only) if issuers.len() > 1 => self.keep(vec![Arc::clone(only)]),
+            Some(only) if issuers.len() > 1 => self.store_issuers(vec![Arc::clone(only)]),
             Some(_) | None => Ok(()),
         }
     }
 
-    fn keep(&self, issuers: Vec<Arc<Issuer>>) -> Result<(), KeysError> {
-        for (at, pair) in PAIRS.into_iter().enumerate() {
-            let (certificate, key) = self.authority(pair);
-            if let Some(issuer) = issuers.get(at) {
-                make_parent(&key)?;
-                write(&certificate, issuer.certificate())?;
-                write(&key, &issuer.key())?;
+    fn store_issuers(&self, issuers: Vec<Arc<Issuer>>) -> Result<(), KeysError> {
+        for (index, stem) in CA_FILE_STEMS.into_iter().enumerate() {
+            let (certificate, key) = self.ca_paths(stem);
+            if let Some(issuer) = issuers.get(index) {
+                create_parent_dir(&key)?;
+                write_private_file(&certificate, issuer.certificate())?;
+                write_private_file(&key, &issuer.key())?;
             } else {
-                remove(&key)?;
-                remove(&certificate)?;
+                remove_if_exists(&key)?;
+                remove_if_exists(&certificate)?;
             }
         }
         self.issuers.send_replace(issuers);
         Ok(())
     }
 
-    /// Keeps this machine's key and what the fleet gave for it.
+    /// Stores this node's private key and its certificate bundle.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
+    /// If the files cannot be written.
     pub fn store(&self, key: &KeyPair, bundle: &CertificateBundle) -> Result<(), KeysError> {
         let file = self.files().key;
-        make_parent(&file)?;
-        write(&file, &key.serialize_pem())?;
+        create_parent_dir(&file)?;
+        write_private_file(&file, &key.serialize_pem())?;
         self.renew(bundle)
     }
 
-    /// Keeps a new certificate for the same key.
+    /// Stores a renewed certificate for the existing key.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
+    /// If the files cannot be written.
     pub fn renew(&self, bundle: &CertificateBundle) -> Result<(), KeysError> {
         let TlsFiles { ca, cert, .. } = self.files();
-        write(&ca, &bundle.authority)?;
-        write(&cert, &bundle.certificate)
+        write_private_file(&ca, &bundle.authority)?;
+        write_private_file(&cert, &bundle.certificate)
     }
 
-    /// Trusts those authorities from now on.
+    /// Replaces the trusted CA certificates with this PEM bundle.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
+    /// If the file cannot be written.
     pub fn trust(&self, authorities: &str) -> Result<(), KeysError> {
-        write(&self.files().ca, authorities)
+        write_private_file(&self.files().ca, authorities)
     }
 
-    /// A request for a certificate for this machine's key.
+    /// Creates a CSR for this node's key.
     ///
     /// # Errors
     ///
-    /// If there is no key.
+    /// If the key is missing or corrupt.
     pub fn request(&self) -> Result<Vec<u8>, KeysError> {
         let path = self.files().key;
         let text = fs::read_to_string(&path);
-        let text = text.map_err(failed("read", &path))?;
+        let text = text.map_err(io_error("read", &path))?;
         let key = KeyPair::from_pem(&text);
         let key = key.map_err(|source| KeysError::Damaged { path, source })?;
         Ok(Request::write(&key)?)
     }
 
-    /// Removes all of it.
+    /// Deletes all keys and certificates in `dir`, including those of the web UI.
     ///
     /// # Errors
     ///
-    /// If something is there and stays.
-    pub fn forget(dir: &Path) -> Result<(), KeysError> {
-        for name in [OWN, AUTHORITY, PAGE] {
+    /// If a directory exists but cannot be removed.
+    pub fn remove_all(dir: &Path) -> Result<(), KeysError> {
+        for name in [TLS_DIR, CA_DIR, WEB_UI_DIR] {
             let path = dir.join(name);
             match fs::remove_dir_all(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(failed("remove", &path)(error));
+                    return Err(io_error("remove", &path)(error));
                 }
                 Ok(()) | Err(_) => {}
             }
@@ -223,58 +224,64 @@ impl KeyStore {
         Ok(())
     }
 
-    fn authority(&self, pair: &str) -> (PathBuf, PathBuf) {
-        let dir = self.dir.join(AUTHORITY);
-        (dir.join(format!("{pair}.pem")), dir.join(format!("{pair}.key")))
+    /// Returns the paths of a CA's certificate and key.
+    fn ca_paths(&self, stem: &str) -> (PathBuf, PathBuf) {
+        let dir = self.dir.join(CA_DIR);
+        (dir.join(format!("{stem}.pem")), dir.join(format!("{stem}.key")))
     }
 }
 
-/// Names of the files of up to two authorities.
-const PAIRS: [&str; 2] = ["ca", "next"];
+/// File stems of the certificate and key of up to two CAs.
+const CA_FILE_STEMS: [&str; 2] = ["ca", "next"];
 
-const OWN: &str = "tls";
-const AUTHORITY: &str = "authority";
-/// What this machine shows browsers, and the secret of what it gives them.
-pub const PAGE: &str = "page";
+const TLS_DIR: &str = "tls";
+const CA_DIR: &str = "authority";
+/// Directory for the web UI's certificate and session secret.
+pub const WEB_UI_DIR: &str = "page";
 
-fn files(dir: &Path) -> TlsFiles {
-    let dir = dir.join(OWN);
+fn tls_files(dir: &Path) -> TlsFiles {
+    let dir = dir.join(TLS_DIR);
     TlsFiles { ca: dir.join("ca.pem"), cert: dir.join("node.pem"), key: dir.join("node.key") }
 }
 
-fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeysError {
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeysError {
     let path = path.to_owned();
-    move |source| KeysError::Io { doing, path, source }
+    move |source| KeysError::Io { doing: action, path, source }
 }
 
-fn make_parent(path: &Path) -> Result<(), KeysError> {
+fn create_parent_dir(path: &Path) -> Result<(), KeysError> {
     let dir = path.parent().unwrap_or(path);
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(failed("make", dir))
+    let result = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    result.map_err(io_error("make", dir))
 }
 
-fn write(path: &Path, text: &str) -> Result<(), KeysError> {
-    private_file::write(path, text).map_err(failed("write", path))
+fn write_private_file(path: &Path, text: &str) -> Result<(), KeysError> {
+    private_file::write(path, text).map_err(io_error("write", path))
 }
 
-fn remove(path: &Path) -> Result<(), KeysError> {
+fn remove_if_exists(path: &Path) -> Result<(), KeysError> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path)(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(io_error("remove", path)(error))
+        }
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-fn read(path: &Path) -> Result<Option<String>, KeysError> {
+fn read_if_exists(path: &Path) -> Result<Option<String>, KeysError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read", path)(error)),
+        Err(error) => Err(io_error("read", path)(error)),
     }
 }
 
 // Names of earlier releases.
 #[doc(hidden)]
 pub use {CertificateBundle as Papers, KeyStore as Keys};
+
+#[doc(hidden)]
+pub use WEB_UI_DIR as PAGE;
 
 #[cfg(test)]
 mod tests {
@@ -286,57 +293,58 @@ mod tests {
     use crate::tls::credentials::Credentials;
 
     #[test]
-    fn a_machine_keeps_what_it_was_given_and_nobody_else_may_read_it() {
+    fn stored_keys_persist_and_are_readable_only_by_the_owner() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(!KeyStore::are_there(dir.path()));
-        let keys = KeyStore::below(dir.path()).unwrap();
-        let (issuer, key) = (Issuer::found("web").unwrap(), KeyPair::generate().unwrap());
+        assert!(!KeyStore::exists_in(dir.path()));
+        let keys = KeyStore::open(dir.path()).unwrap();
+        let (issuer, key) = (Issuer::generate("web").unwrap(), KeyPair::generate().unwrap());
         let request = Request::read(&Request::write(&key).unwrap()).unwrap();
         let subject = Subject { fleet: "web", name: "lvs-1" };
         let certificate = issuer.sign(&request, subject, Duration::from_secs(60)).unwrap();
         let bundle = CertificateBundle { certificate, authority: issuer.certificate().to_owned() };
         keys.store(&key, &bundle).unwrap();
-        assert!(KeyStore::are_there(dir.path()) && keys.issuer().is_none());
-        let credentials = Credentials::given(&keys.files(), "lvs-1").unwrap();
+        assert!(KeyStore::exists_in(dir.path()) && keys.issuer().is_none());
+        let credentials = Credentials::load_built_in(&keys.files(), "lvs-1").unwrap();
         credentials.check_fleet("web").unwrap();
-        let again = Request::read(&keys.request().unwrap()).unwrap();
-        assert_eq!(again.fingerprint(), request.fingerprint());
+        let second_request = Request::read(&keys.request().unwrap()).unwrap();
+        assert_eq!(second_request.fingerprint(), request.fingerprint());
 
         let pin = issuer.pin();
         let shared = keys.clone();
-        keys.entrust(issuer).unwrap();
+        keys.add_issuer(issuer).unwrap();
         assert_eq!(shared.issuer().unwrap().pin(), pin);
-        assert_eq!(KeyStore::below(dir.path()).unwrap().issuer().unwrap().pin(), pin);
+        assert_eq!(KeyStore::open(dir.path()).unwrap().issuer().unwrap().pin(), pin);
         for file in ["tls/node.key", "authority/ca.key"] {
             let mode = fs::metadata(dir.path().join(file)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{file}");
         }
-        KeyStore::forget(dir.path()).unwrap();
+        KeyStore::remove_all(dir.path()).unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
-    fn the_key_of_a_new_authority_stands_beside_the_old_ones_until_that_one_goes() {
+    fn new_ca_key_is_stored_alongside_the_old_one_until_rotation_ends() {
         let dir = tempfile::tempdir().unwrap();
-        let keys = KeyStore::below(dir.path()).unwrap();
-        let [old, lost, new] = [(); 3].map(|()| Issuer::found("web").unwrap());
+        let keys = KeyStore::open(dir.path()).unwrap();
+        let [old, lost, new] = [(); 3].map(|()| Issuer::generate("web").unwrap());
         let (first, last) = (old.pin(), new.pin());
-        let pins = |keys: &KeyStore| keys.issuers().iter().map(|one| one.pin()).collect::<Vec<_>>();
+        let pins =
+            |keys: &KeyStore| keys.issuers().iter().map(|issuer| issuer.pin()).collect::<Vec<_>>();
         for issuer in [old, lost, new] {
-            keys.entrust(issuer).unwrap();
+            keys.add_issuer(issuer).unwrap();
         }
         assert_eq!(pins(&keys), [first, last], "at most two");
-        assert_eq!(pins(&KeyStore::below(dir.path()).unwrap()), [first, last]);
-        keys.prefer(last);
+        assert_eq!(pins(&KeyStore::open(dir.path()).unwrap()), [first, last]);
+        keys.set_signer(last);
         assert_eq!(keys.issuer().unwrap().pin(), last);
         // Power fails before the second of four files is written.
         let file = |name: &str| dir.path().join("authority").join(name);
         let before = fs::read(file("ca.pem")).unwrap();
         fs::copy(file("next.pem"), file("ca.pem")).unwrap();
-        assert!(pins(&KeyStore::below(dir.path()).unwrap()).contains(&last));
+        assert!(pins(&KeyStore::open(dir.path()).unwrap()).contains(&last));
         fs::write(file("ca.pem"), before).unwrap();
         keys.keep_only(last).unwrap();
-        assert_eq!(pins(&KeyStore::below(dir.path()).unwrap()), [last]);
+        assert_eq!(pins(&KeyStore::open(dir.path()).unwrap()), [last]);
         assert!(!file("next.key").exists());
     }
 }

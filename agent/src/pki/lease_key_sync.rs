@@ -1,4 +1,4 @@
-//! Has the lease thread go by the keys that the fleet has agreed on, and fetches one that this node lacks.
+//! Keeps the lease thread's keys in sync with the replicated state, and fetches keys that this node lacks.
 
 use std::time::Duration;
 
@@ -16,56 +16,55 @@ use crate::lease::LeaseCommand;
 use crate::transport::channels::one_line;
 use crate::transport::lease_hmac::LeaseKey;
 
-/// Between two attempts to get a key.
-const RETRY: Duration = Duration::from_millis(500);
+const FETCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(pki: Pki, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(follow(&pki)).await;
+    shutdown.run_until_cancelled(sync_keys(&pki)).await;
 }
 
-async fn follow(pki: &Pki) {
-    let ring = &pki.lease_keyring;
+async fn sync_keys(pki: &Pki) {
+    let keyring = &pki.lease_keyring;
     let mut applied = pki.fleet.raft.state.clone();
-    let mut said = None;
+    let mut last_error = None;
     loop {
-        let agreed = *applied.borrow_and_update().state.lease_keys();
-        // First: what was sealed with a retired key counts nothing from here on.
-        let keys = ring.arranged(&agreed);
-        if ring.told(&keys) {
+        let desired = *applied.borrow_and_update().state.lease_keys();
+        // Do this first, so that datagrams signed with a retired key are rejected immediately.
+        let keys = keyring.valid_keys(&desired);
+        if keyring.set_active(&keys) {
             tracing::info!(?keys, "active lease keys changed");
             pki.fleet.lease.inputs.send_command(LeaseCommand::Keys(keys));
         }
-        // Ids rise: a node does not need an older key than those that it has.
-        let newest = ring.ids().into_iter().max().unwrap_or(0);
-        let lacks = agreed.required_keys().find(|key| key.id > newest);
-        let done = match lacks {
-            Some(key) => match fetch(pki, key).await {
+        // IDs increase, so a node never needs a key older than the ones it has.
+        let newest = keyring.ids().into_iter().max().unwrap_or(0);
+        let missing = desired.required_keys().find(|key| key.id > newest);
+        let result = match missing {
+            Some(key) => match fetch_key(pki, key).await {
                 Ok(()) => continue,
                 Err(error) => Err(error),
             },
-            None => ring.forget_retired(&agreed).map_err(|error| chain(&error)),
+            None => keyring.forget_retired(&desired).map_err(|error| chain(&error)),
         };
-        let trouble = done.err();
-        if trouble != said {
-            if let Some(trouble) = &trouble {
-                tracing::warn!("cannot fetch a lease key: {trouble}; retrying");
+        let failure = result.err();
+        if failure != last_error {
+            if let Some(failure) = &failure {
+                tracing::warn!("cannot fetch a lease key: {failure}; retrying");
             }
-            said.clone_from(&trouble);
+            last_error.clone_from(&failure);
         }
         tokio::select! {
-            changed = applied.wait_for(|applied| *applied.state.lease_keys() != agreed) => {
+            changed = applied.wait_for(|applied| *applied.state.lease_keys() != desired) => {
                 if changed.is_err() {
                     return;
                 }
             }
-            () = sleep(RETRY), if trouble.is_some() => {}
+            () = sleep(FETCH_RETRY_INTERVAL), if failure.is_some() => {}
         }
     }
 }
 
-/// Asks the leader, then the others.
-async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
+/// Fetches a lease key, trying the leader first and then the other members.
+async fn fetch_key(pki: &Pki, wanted: KeyName) -> Result<(), String> {
     let state = pki.fleet.applied_state();
     let leader = pki.fleet.raft.status.borrow().leader;
     let mut others: Vec<&Member> =
@@ -75,8 +74,9 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
     for member in others {
         let mut peer = pki.fleet.channels.peer_client(member);
         let request = Request::new(FetchLeaseKeyRequest { id: wanted.id });
-        let answer = match timeout(pki.fleet.timeouts.answer, peer.fetch_lease_key(request)).await {
-            Ok(Ok(answer)) => answer.into_inner().key,
+        let response = match timeout(pki.fleet.timeouts.answer, peer.fetch_lease_key(request)).await
+        {
+            Ok(Ok(response)) => response.into_inner().key,
             Ok(Err(status)) => {
                 failure = format!("{}: {}", member.name, one_line(&status));
                 continue;
@@ -86,7 +86,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
                 continue;
             }
         };
-        let secret = answer.and_then(|key| <[u8; 32]>::try_from(key.key).ok());
+        let secret = response.and_then(|key| <[u8; 32]>::try_from(key.key).ok());
         match secret.filter(|secret| digest(secret) == wanted.digest) {
             Some(secret) => {
                 let key = LeaseKey { id: wanted.id, secret };

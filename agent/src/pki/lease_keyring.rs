@@ -1,4 +1,4 @@
-//! The keys of lease datagrams that this node has: on its disk, and for those who seal with them or hand them on.
+//! This node's HMAC keys for lease datagrams, stored on disk and shared with the tasks that use or serve them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,96 +10,95 @@ use tokio::sync::watch;
 use crate::node::identity::{Identity, IdentityError};
 use crate::transport::lease_hmac::LeaseKey;
 
-/// What a key is known by where its secret must not be.
+/// Returns the SHA-256 of a secret, which identifies the key where the secret must not appear.
 #[must_use]
 pub fn digest(secret: &[u8; 32]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-/// Clones share the keys.
+/// This node's lease keys. Clones share the keys.
 #[derive(Clone, Debug)]
 pub struct LeaseKeyring {
     dir: PathBuf,
     identity: Arc<Identity>,
-    held: watch::Sender<Vec<LeaseKey>>,
-    /// Ids of those that the lease thread goes by, the one first that seals.
-    in_force: watch::Sender<Vec<u32>>,
+    keys: watch::Sender<Vec<LeaseKey>>,
+    /// IDs of the keys that the lease thread uses, the signing key first.
+    active_ids: watch::Sender<Vec<u32>>,
 }
 
 impl LeaseKeyring {
-    /// Those of the identity in that data directory.
+    /// Creates a keyring with the keys of `identity`, which is stored in the data directory `dir`.
     #[must_use]
-    pub fn of(identity: Arc<Identity>, dir: &Path) -> Self {
+    pub fn new(identity: Arc<Identity>, dir: &Path) -> Self {
         let more = identity.more_lease_keys.iter();
         let held = std::iter::once(&identity.lease_key).chain(more).cloned().collect();
-        let in_force = watch::Sender::default();
-        Self { dir: dir.to_owned(), identity, held: watch::Sender::new(held), in_force }
+        let active_ids = watch::Sender::default();
+        Self { dir: dir.to_owned(), identity, keys: watch::Sender::new(held), active_ids }
     }
 
-    /// Ids of the keys that the lease thread goes by, the one first that seals.
+    /// Returns the IDs of the keys that the lease thread uses, the signing key first.
     #[must_use]
     pub fn in_force(&self) -> Vec<u32> {
-        self.in_force.borrow().clone()
+        self.active_ids.borrow().clone()
     }
 
-    /// Says that the lease thread was told to go by these. Returns whether it went by others.
-    pub fn told(&self, keys: &[LeaseKey]) -> bool {
+    /// Records `keys` as the keys that the lease thread uses. Returns whether they changed.
+    pub fn set_active(&self, keys: &[LeaseKey]) -> bool {
         let ids: Vec<u32> = keys.iter().map(|key| key.id).collect();
-        self.in_force.send_if_modified(|told| {
-            let changed = *told != ids;
-            *told = ids;
+        self.active_ids.send_if_modified(|active| {
+            let changed = *active != ids;
+            *active = ids;
             changed
         })
     }
 
-    /// The key with that id.
     #[must_use]
     pub fn key(&self, id: u32) -> Option<LeaseKey> {
-        self.held.borrow().iter().find(|key| key.id == id).cloned()
+        self.keys.borrow().iter().find(|key| key.id == id).cloned()
     }
 
-    /// Ids of all keys that are here.
+    /// Returns the IDs of all stored keys.
     #[must_use]
     pub fn ids(&self) -> Vec<u32> {
-        self.held.borrow().iter().map(|key| key.id).collect()
+        self.keys.borrow().iter().map(|key| key.id).collect()
     }
 
-    /// The keys that count by what the fleet has agreed on, the one first that seals.
+    /// Returns the stored keys that are valid under the replicated state, the signing key first.
     #[must_use]
-    pub fn arranged(&self, agreed: &LeaseKeys) -> Vec<LeaseKey> {
-        agreed.active_ids(self.ids()).into_iter().filter_map(|id| self.key(id)).collect()
+    pub fn valid_keys(&self, desired: &LeaseKeys) -> Vec<LeaseKey> {
+        desired.active_ids(self.ids()).into_iter().filter_map(|id| self.key(id)).collect()
     }
 
-    /// Keeps one more key. It is on the disk when this returns.
+    /// Adds a key. The key is on disk when this returns.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
+    /// If the identity file cannot be written.
     pub fn add(&self, key: LeaseKey) -> Result<(), IdentityError> {
         let others =
-            self.held.borrow().iter().filter(|known| known.id != key.id).cloned().collect();
-        self.keep([others, vec![key]].concat())
+            self.keys.borrow().iter().filter(|known| known.id != key.id).cloned().collect();
+        self.store([others, vec![key]].concat())
     }
 
-    /// Forgets the keys that no longer count, unless none would be left: then this node has yet to fetch one.
+    /// Deletes retired keys, unless no key would remain because this node has not fetched the new key yet.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it.
-    pub fn forget_retired(&self, agreed: &LeaseKeys) -> Result<(), IdentityError> {
-        let left = self.arranged(agreed);
-        match left.is_empty() || left.len() == self.held.borrow().len() {
+    /// If the identity file cannot be written.
+    pub fn forget_retired(&self, desired: &LeaseKeys) -> Result<(), IdentityError> {
+        let remaining = self.valid_keys(desired);
+        match remaining.is_empty() || remaining.len() == self.keys.borrow().len() {
             true => Ok(()),
-            false => self.keep(left),
+            false => self.store(remaining),
         }
     }
 
-    fn keep(&self, keys: Vec<LeaseKey>) -> Result<(), IdentityError> {
+    fn store(&self, keys: Vec<LeaseKey>) -> Result<(), IdentityError> {
         let Some((first, more)) = keys.split_first() else { return Ok(()) };
         let mut identity = Identity::clone(&self.identity);
         (identity.lease_key, identity.more_lease_keys) = (first.clone(), more.to_vec());
         identity.store(&self.dir)?;
-        self.held.send_replace(keys);
+        self.keys.send_replace(keys);
         Ok(())
     }
 }
@@ -116,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_kept_across_restarts_until_it_is_retired() {
+    fn key_survives_restarts_until_it_is_retired() {
         let dir = tempfile::tempdir().unwrap();
         let key = |id| LeaseKey { id, secret: [7; 32] };
         let identity = Identity {
@@ -127,24 +126,24 @@ mod tests {
             more_lease_keys: vec![],
             epoch: 0,
         };
-        let ring = LeaseKeyring::of(Arc::new(identity), dir.path());
+        let ring = LeaseKeyring::new(Arc::new(identity), dir.path());
         ring.add(key(2)).unwrap();
-        let again = || {
+        let reload = || {
             let identity = Identity::load(dir.path(), "lvs-1").unwrap();
-            LeaseKeyring::of(Arc::new(identity), dir.path())
+            LeaseKeyring::new(Arc::new(identity), dir.path())
         };
-        assert_eq!(again().ids(), [1, 2]);
-        let retired = |id| {
+        assert_eq!(reload().ids(), [1, 2]);
+        let with_current_key = |id| {
             let current = Some(KeyName { id, digest: digest(&[7; 32]) });
             LeaseKeys { current, ..LeaseKeys::default() }
         };
-        ring.forget_retired(&retired(2)).unwrap();
-        assert_eq!(again().ids(), [2]);
-        // The next one is still to be fetched.
-        ring.forget_retired(&retired(3)).unwrap();
-        assert_eq!(again().ids(), [2]);
+        ring.forget_retired(&with_current_key(2)).unwrap();
+        assert_eq!(reload().ids(), [2]);
+        // Key 3 has not been fetched yet.
+        ring.forget_retired(&with_current_key(3)).unwrap();
+        assert_eq!(reload().ids(), [2]);
         assert_eq!(
-            ring.arranged(&retired(3)),
+            ring.valid_keys(&with_current_key(3)),
             [],
             "what is retired counts nothing, on the disk or not"
         );

@@ -1,6 +1,7 @@
-//! Keeps this node's certificate alive in a fleet that makes its own, trusts the authorities that the fleet has agreed on, and gets a director their keys.
+//! Background task for the built-in CA: renews this node's certificate, updates its trusted CAs from the replicated
+//! state, and on a director fetches the CA keys.
 //!
-//! *In*: the certificate's end, the applied state, and directors to ask. *Out*: new files, which connections made from then on show; those that are open go on.
+//! New connections use the updated files. Open connections are not affected.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -22,12 +23,12 @@ use crate::fleet::handle::FleetHandle;
 use crate::tls::credentials::Credentials;
 use crate::tls::fingerprint::Pin;
 use crate::transport::channels::{Channels, one_line};
-use crate::transport::dial::{Connector, HANDSHAKE_TIMEOUT, is_by_another_authority, shake_hands};
+use crate::transport::dial::{Connector, HANDSHAKE_TIMEOUT, connect_tls, is_untrusted_ca_error};
 
-/// Wall time may jump, and a machine may sleep: the clock is looked at again after this.
-const LOOK: Duration = Duration::from_secs(5);
-/// A director that has no key asks for it this often.
-const HURRY: Duration = Duration::from_secs(1);
+/// Interval for rechecking the wall clock, which may jump or advance while the machine is suspended.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Retry interval for urgent work, such as fetching a missing CA key.
+const FAST_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(pki: Pki, shutdown: CancellationToken) {
@@ -35,16 +36,19 @@ pub async fn run(pki: Pki, shutdown: CancellationToken) {
         let (Some(keys), Some(credentials)) = (&pki.keys, &pki.credentials) else {
             return std::future::pending().await;
         };
-        tokio::join!(tend(&pki, keys, credentials), follow_members(&pki.fleet, credentials));
+        tokio::join!(
+            maintain_certificate(&pki, keys, credentials),
+            sync_member_keys(&pki.fleet, credentials)
+        );
     };
     shutdown.run_until_cancelled(work).await;
 }
 
-async fn follow_members(fleet: &FleetHandle, credentials: &Credentials) {
+async fn sync_member_keys(fleet: &FleetHandle, credentials: &Credentials) {
     let mut applied = fleet.raft.state.clone();
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
-        credentials.know_members(state.join_tokens());
+        credentials.set_member_keys(state.join_tokens());
         if applied
             .wait_for(|next| next.state.join_tokens().keys().ne(state.join_tokens().keys()))
             .await
@@ -55,113 +59,121 @@ async fn follow_members(fleet: &FleetHandle, credentials: &Credentials) {
     }
 }
 
-async fn tend(pki: &Pki, keys: &KeyStore, credentials: &Credentials) {
-    let mut said = None;
-    let mut ending = credentials.ending();
-    let mut due = ending.renewal(part());
+async fn maintain_certificate(pki: &Pki, keys: &KeyStore, credentials: &Credentials) {
+    let mut last_error = None;
+    let mut expiry = credentials.expiry();
+    let mut renew_at = expiry.renewal(random_jitter());
     let mut applied = pki.fleet.raft.state.clone();
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
-        let followed = follow(&state, keys, credentials);
-        let outdated = followed.as_ref().is_ok_and(|outdated| *outdated);
-        let mut trouble = followed.err();
-        let lacks = lacking(&state, pki.fleet.identity.id, keys);
-        if let Some(authority) = lacks {
-            trouble = entrusted(&pki.fleet, keys, credentials, authority).await.err();
+        let sync_result = sync_trusted_cas(&state, keys, credentials);
+        let is_outdated = sync_result.as_ref().is_ok_and(|is_outdated| *is_outdated);
+        let mut failure = sync_result.err();
+        let missing_key = missing_ca_key(&state, pki.fleet.identity.id, keys);
+        if let Some(authority) = missing_key {
+            failure = fetch_ca_key(&pki.fleet, keys, credentials, authority).await.err();
         }
-        if credentials.ending() != ending {
-            ending = credentials.ending();
-            due = ending.renewal(part());
+        if credentials.expiry() != expiry {
+            expiry = credentials.expiry();
+            renew_at = expiry.renewal(random_jitter());
         }
-        if trouble.is_none() && pki.fleet.raft.status.borrow().leader.is_none() {
-            trouble = left_behind(&pki.fleet, keys).await;
+        if failure.is_none() && pki.fleet.raft.status.borrow().leader.is_none() {
+            failure = detect_missed_rotation(&pki.fleet, keys).await;
         }
-        let mut pause = LOOK;
+        let mut delay = POLL_INTERVAL;
         let now = SystemTime::now();
-        if outdated || now >= due || ending.is_premature(now) {
-            match renew(pki, keys, credentials).await {
+        if is_outdated || now >= renew_at || expiry.is_premature(now) {
+            match renew_certificate(pki, keys, credentials).await {
                 Ok(()) => {
                     tracing::info!(
                         "renewed this node's certificate; open connections are not affected"
                     );
-                    let (new, now) = (credentials.ending(), SystemTime::now());
+                    let (new, now) = (credentials.expiry(), SystemTime::now());
                     if new.is_premature(now) || now >= new.renewal(0) {
                         // This clock and the issuer's disagree, so the next certificate would be no better.
-                        sleep(new.pause()).await;
+                        sleep(new.retry_delay()).await;
                     }
                     continue;
                 }
                 Err(error) => {
-                    // What is known of the reason already says more, and what to do.
-                    trouble.get_or_insert_with(|| {
+                    // An earlier error is more specific and includes the fix, so keep it.
+                    failure.get_or_insert_with(|| {
                         format!("cannot renew this node's certificate: {error}")
                     });
-                    pause = if outdated { HURRY } else { ending.pause() };
+                    delay = if is_outdated { FAST_RETRY_INTERVAL } else { expiry.retry_delay() };
                 }
             }
         }
-        if trouble != said {
-            if let Some(trouble) = &trouble {
-                tracing::warn!("{trouble}; retrying");
+        if failure != last_error {
+            if let Some(failure) = &failure {
+                tracing::warn!("{failure}; retrying");
             }
-            said = trouble;
+            last_error = failure;
         }
-        if lacks.is_some() || own(&pki.fleet).is_none() {
-            pause = pause.min(HURRY);
+        if missing_key.is_some() || own_member(&pki.fleet).is_none() {
+            delay = delay.min(FAST_RETRY_INTERVAL);
         } else if pki.fleet.raft.status.borrow().leader.is_none() {
-            // The fleet may have replaced its authority without this node.
-            pause = pause.min(LOOK);
+            // The fleet may have rotated its CA without this node.
+            delay = delay.min(POLL_INTERVAL);
         }
-        let left = due.duration_since(SystemTime::now()).unwrap_or(pause);
-        let agreed = state.authorities();
+        let until_renewal = renew_at.duration_since(SystemTime::now()).unwrap_or(delay);
+        let authorities = state.authorities();
         tokio::select! {
-            changed = applied.wait_for(|applied| applied.state.authorities() != agreed) => {
+            changed = applied.wait_for(|applied| applied.state.authorities() != authorities) => {
                 if changed.is_err() {
                     return;
                 }
             }
-            () = sleep(pause.min(left.max(Duration::from_millis(100)))) => {}
+            () = sleep(delay.min(until_renewal.max(Duration::from_millis(100)))) => {}
         }
     }
 }
 
-/// Trusts whom the fleet has agreed to trust, and says whether another authority than the one of this node's certificate signs by now. Where the certificate is
-/// by none that the state knows, the state is behind the fleet's, and nothing is done.
-fn follow(state: &State, keys: &KeyStore, credentials: &Credentials) -> Result<bool, String> {
-    let agreed = state.authorities();
-    let Some(current) = &agreed.current else { return Ok(false) };
-    let shown = credentials.shown();
-    let by_current = shown.authority == Some(current.pin.into());
-    if let Some(signer) = agreed.signer() {
-        keys.prefer(signer.pin.into());
+/// Updates the trusted CAs and CA keys from the replicated state. Returns whether the signing CA is no longer the
+/// issuer of this node's certificate. If the state does not contain that issuer, the state is lagging and the files are
+/// left unchanged.
+fn sync_trusted_cas(
+    state: &State,
+    keys: &KeyStore,
+    credentials: &Credentials,
+) -> Result<bool, String> {
+    let authorities = state.authorities();
+    let Some(current) = &authorities.current else { return Ok(false) };
+    let info = credentials.certificate_info();
+    let issued_by_current = info.authority == Some(current.pin.into());
+    if let Some(signer) = authorities.signer() {
+        keys.set_signer(signer.pin.into());
     }
-    let trust = match &agreed.rotation {
-        Some(Rotation { next, .. }) if by_current && !shown.trusts(next.pin.into()) => {
-            let known =
+    let new_bundle = match &authorities.rotation {
+        Some(Rotation { next, .. }) if issued_by_current && !info.trusts(next.pin.into()) => {
+            let old_bundle =
                 std::fs::read_to_string(keys.files().ca).map_err(|error| error.to_string())?;
-            Some(format!("{known}{}", next.certificate))
+            Some(format!("{old_bundle}{}", next.certificate))
         }
-        None if by_current && shown.trusts.len() > 1 => Some(current.certificate.clone()),
+        None if issued_by_current && info.trusts.len() > 1 => Some(current.certificate.clone()),
         Some(_) | None => None,
     };
-    if let Some(trust) = trust {
-        keys.trust(&trust).map_err(|error| chain(&error))?;
+    if let Some(new_bundle) = new_bundle {
+        keys.trust(&new_bundle).map_err(|error| chain(&error))?;
         credentials.renew().map_err(|error| chain(&error))?;
-        let trusts = credentials.shown().trusts.len();
+        let trusts = credentials.certificate_info().trusts.len();
         tracing::info!(trusts, "updated this node's trusted CAs");
     }
-    if by_current && agreed.rotation.is_none() {
+    if issued_by_current && authorities.rotation.is_none() {
         keys.keep_only(current.pin.into()).map_err(|error| chain(&error))?;
     }
-    Ok(by_current && agreed.rotation.as_ref().is_some_and(|rotation| rotation.signs))
+    Ok(issued_by_current && authorities.rotation.as_ref().is_some_and(|rotation| rotation.signs))
 }
 
-/// What to do if the fleet has replaced its authority while this node was off, and did not wait for it: then it trusts no director, and none trusts it.
-async fn left_behind(fleet: &FleetHandle, keys: &KeyStore) -> Option<String> {
-    let trust = anonymous_client::with_authority(&std::fs::read(keys.files().ca).ok()?).ok()?;
-    for director in directors(fleet) {
-        let met = shake_hands(Arc::clone(&trust), director.grpc, HANDSHAKE_TIMEOUT).await;
-        if met.is_err_and(|error| is_by_another_authority(&error)) {
+/// Returns an error message with the fix if the fleet rotated its CA without waiting for this node while it was down.
+/// The node and the directors then no longer trust each other.
+async fn detect_missed_rotation(fleet: &FleetHandle, keys: &KeyStore) -> Option<String> {
+    let tls_config =
+        anonymous_client::with_authority(&std::fs::read(keys.files().ca).ok()?).ok()?;
+    for director in other_directors(fleet) {
+        let handshake =
+            connect_tls(Arc::clone(&tls_config), director.grpc, HANDSHAKE_TIMEOUT).await;
+        if handshake.is_err_and(|error| is_untrusted_ca_error(&error)) {
             return Some(format!(
                 "director {} has a certificate from an unknown CA: the fleet rotated its CA without this node; stop the agent, run `lvs-agent leave`, and join again with a token from `lvsctl token create`",
                 director.name
@@ -171,9 +183,10 @@ async fn left_behind(fleet: &FleetHandle, keys: &KeyStore) -> Option<String> {
     None
 }
 
-/// Which authority's key this node lacks, if it is a director: that of the one that signs, or of the one that takes its place.
-fn lacking(state: &State, own: NodeId, keys: &KeyStore) -> Option<Option<Pin>> {
-    state.member(own).filter(|own| own.is_director())?;
+/// Returns the CA key that this director lacks: `Some(None)` for the signing CA's key, `Some(Some(pin))` for the new
+/// CA's key during a rotation. Returns `None` if no key is missing or this node is not a director.
+fn missing_ca_key(state: &State, own_id: NodeId, keys: &KeyStore) -> Option<Option<Pin>> {
+    state.member(own_id).filter(|own_id| own_id.is_director())?;
     let held = keys.issuers();
     if held.is_empty() {
         return Some(None);
@@ -182,36 +195,40 @@ fn lacking(state: &State, own: NodeId, keys: &KeyStore) -> Option<Option<Pin>> {
     held.iter().all(|issuer| issuer.pin() != next).then_some(Some(next))
 }
 
-/// Random, so that not all nodes ask at once.
-fn part() -> u8 {
+/// Returns a random byte, so that nodes do not all send requests at once.
+fn random_jitter() -> u8 {
     getrandom::u32().map_or(0, |random| random.to_le_bytes()[0])
 }
 
-/// This node, once it knows itself as a member.
-fn own(fleet: &FleetHandle) -> Option<Member> {
+/// Returns this node's member record, once its admission has been applied.
+fn own_member(fleet: &FleetHandle) -> Option<Member> {
     fleet.applied_state().member(fleet.identity.id).cloned()
 }
 
-/// Directors other than this node, in another order each time.
-fn directors(fleet: &FleetHandle) -> Vec<Member> {
+/// Returns the other directors, starting with a random one.
+fn other_directors(fleet: &FleetHandle) -> Vec<Member> {
     let state = fleet.applied_state();
     let others = state.members().filter(|member| member.id != fleet.identity.id);
     let mut directors: Vec<Member> =
         others.filter(|member| member.is_director()).cloned().collect();
     if !directors.is_empty() {
-        let first = usize::from(part()) % directors.len();
+        let first = usize::from(random_jitter()) % directors.len();
         directors.rotate_left(first);
     }
     directors
 }
 
-async fn renew(pki: &Pki, keys: &KeyStore, credentials: &Credentials) -> Result<(), String> {
+async fn renew_certificate(
+    pki: &Pki,
+    keys: &KeyStore,
+    credentials: &Credentials,
+) -> Result<(), String> {
     let request = keys.request().map_err(|error| chain(&error))?;
     let mut bundle = match keys.issuer() {
-        Some(issuer) => signed_here(pki, &issuer, &request)?,
-        None => ask(&pki.fleet, keys, request).await?,
+        Some(issuer) => sign_locally(pki, &issuer, &request)?,
+        None => request_certificate(&pki.fleet, keys, request).await?,
     };
-    // The director that has signed may not have heard of it yet.
+    // The issuing director may not have applied the rotation yet.
     if let Some(Rotation { next, .. }) = &pki.fleet.applied_state().authorities().rotation
         && !bundle.authority.contains(&next.certificate)
     {
@@ -225,7 +242,7 @@ async fn renew(pki: &Pki, keys: &KeyStore, credentials: &Credentials) -> Result<
     written.await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
-fn signed_here(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<CertificateBundle, String> {
+fn sign_locally(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<CertificateBundle, String> {
     let identity = &pki.fleet.identity;
     let subject = Subject { fleet: &identity.fleet, name: &identity.name };
     let request = issuer::Request::read(request).map_err(|error| chain(&error))?;
@@ -234,25 +251,27 @@ fn signed_here(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<Certificate
     let certificate = certificate.map_err(|error| chain(&error))?;
     Ok(CertificateBundle {
         certificate,
-        authority: issuer.trusted(pki.fleet.applied_state().authorities()),
+        authority: issuer.trust_bundle(pki.fleet.applied_state().authorities()),
     })
 }
 
-/// Asks one director after the other, without showing the certificate, which may have ended: the request is signed by the key on record.
-async fn ask(
+/// Requests a certificate from each director in turn. No client certificate is sent, because it may have expired. The
+/// CSR authenticates the node, because it is signed by the recorded key.
+async fn request_certificate(
     fleet: &FleetHandle,
     keys: &KeyStore,
     request: Vec<u8>,
 ) -> Result<CertificateBundle, String> {
     let authority = std::fs::read(keys.files().ca).map_err(|error| error.to_string())?;
-    let trust = anonymous_client::with_authority(&authority).map_err(|error| error.to_string())?;
-    let channels = Channels::new(Connector::stranger(trust));
+    let tls_config =
+        anonymous_client::with_authority(&authority).map_err(|error| error.to_string())?;
+    let channels = Channels::new(Connector::anonymous(tls_config));
     let mut failures = Vec::new();
-    for director in directors(fleet) {
+    for director in other_directors(fleet) {
         let message = RenewRequest { id: fleet.identity.id.0, request: request.clone() };
         let mut peer = channels.peer(director.grpc);
-        let answer = timeout(fleet.timeouts.answer, peer.renew(Request::new(message))).await;
-        match answer.map(|answer| answer.map(|answer| answer.into_inner().papers)) {
+        let response = timeout(fleet.timeouts.answer, peer.renew(Request::new(message))).await;
+        match response.map(|response| response.map(|response| response.into_inner().papers)) {
             Ok(Ok(Some(wire::Papers { certificate, authority }))) => {
                 return Ok(CertificateBundle { certificate, authority });
             }
@@ -267,29 +286,31 @@ async fn ask(
     }
 }
 
-/// Gets an authority's key from another director; `None`: of the one that signs.
-async fn entrusted(
+/// Fetches and stores a CA key from another director. If `wanted` is `None`, fetches the signing CA's key.
+async fn fetch_ca_key(
     fleet: &FleetHandle,
     keys: &KeyStore,
     credentials: &Credentials,
     wanted: Option<Pin>,
 ) -> Result<(), String> {
     let authority = wanted.map_or_else(Vec::new, |pin| pin.bytes().to_vec());
-    let fits = |pin| credentials.shown().trusts(pin) && wanted.is_none_or(|wanted| wanted == pin);
+    let is_acceptable = |pin| {
+        credentials.certificate_info().trusts(pin) && wanted.is_none_or(|wanted| wanted == pin)
+    };
     let mut failures = Vec::new();
-    for director in directors(fleet) {
+    for director in other_directors(fleet) {
         let mut peer = fleet.channels.peer_client(&director);
-        let answer = timeout(
+        let response = timeout(
             fleet.timeouts.answer,
             peer.entrust(EntrustRequest { authority: authority.clone() }),
         )
         .await;
-        let failure = match answer.map(|answer| answer.map(tonic::Response::into_inner)) {
+        let failure = match response.map(|response| response.map(tonic::Response::into_inner)) {
             Ok(Ok(wire::EntrustResponse { certificate, key })) => {
                 let issuer = Issuer::from_pem(&certificate, &key).map_err(|error| chain(&error));
                 match issuer {
-                    Ok(issuer) if fits(issuer.pin()) => {
-                        keys.entrust(issuer).map_err(|error| chain(&error))?;
+                    Ok(issuer) if is_acceptable(issuer.pin()) => {
+                        keys.add_issuer(issuer).map_err(|error| chain(&error))?;
                         tracing::info!(from = director.name, "this director received the CA key");
                         return Ok(());
                     }

@@ -1,6 +1,7 @@
-//! Replaces the fleet's authority when an operator wants it, and the key of lease datagrams when a node has left that knows it: on the leader, one step at a time.
+//! Leader task that drives CA rotation (on an operator's request) and lease key rotation (after a node leaves).
 //!
-//! *In*: the applied state, and what each member says of itself. *Out*: log entries. How far it is stands in the state, so that the next leader goes on.
+//! Polls the members and proposes one step at a time. Progress is kept in the replicated state, so that a new leader
+//! can continue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::ca_replacement::{begin, said};
+use super::ca_replacement::{begin, member_progress};
 use super::handle::Pki;
 use super::lease_keyring::digest;
 use crate::fleet::handle::FleetHandle;
@@ -26,64 +27,71 @@ use crate::raft::Applied;
 use crate::tls::fingerprint::Pin;
 use crate::transport::lease_hmac::LeaseKey;
 
-/// Between two looks at the members, which become rarer while nothing changes.
-const SHORTEST: Duration = Duration::from_millis(100);
-const LONGEST: Duration = Duration::from_secs(5);
-/// A new lease key waits for silent members for so long. When they are back, they fetch it.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Interval between polls of the members. It doubles up to the maximum while nothing changes.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long each lease key rotation step waits for unreachable members. They fetch the key when they return.
+const UNREACHABLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(pki: Pki, shutdown: CancellationToken) {
     leader_task::run_while_leader(pki.fleet.raft.clone(), shutdown, |_, applied| {
-        lead(pki.clone(), applied)
+        drive_rotations(pki.clone(), applied)
     })
     .await;
 }
 
-async fn lead(pki: Pki, mut applied: watch::Receiver<Applied>) {
-    let mut known = None;
-    let (mut since, mut pause) = (Instant::now(), SHORTEST);
+async fn drive_rotations(pki: Pki, mut applied: watch::Receiver<Applied>) {
+    let mut last_step = None;
+    let (mut step_started_at, mut poll_interval) = (Instant::now(), MIN_POLL_INTERVAL);
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
-        if !is_due(&state) {
+        if !is_rotation_pending(&state) {
             if applied.changed().await.is_err() {
                 return;
             }
             continue;
         }
         let step = (state.authorities().clone(), *state.lease_keys(), state.last_to_leave());
-        if known.as_ref() != Some(&step) {
-            (known, since, pause) = (Some(step), Instant::now(), SHORTEST);
+        if last_step.as_ref() != Some(&step) {
+            (last_step, step_started_at, poll_interval) =
+                (Some(step), Instant::now(), MIN_POLL_INTERVAL);
         }
-        let answers = pki.fleet.query_members().await;
-        let done = async {
-            replace_authority(&pki, &state, &answers).await?;
-            replace_lease_key(&pki, &state, &answers, since.elapsed() < PATIENCE).await
+        let responses = pki.fleet.query_members().await;
+        let advance = async {
+            advance_ca_rotation(&pki, &state, &responses).await?;
+            advance_lease_key_rotation(
+                &pki,
+                &state,
+                &responses,
+                step_started_at.elapsed() < UNREACHABLE_MEMBER_TIMEOUT,
+            )
+            .await
         };
-        if let Err(error) = done.await {
+        if let Err(error) = advance.await {
             tracing::warn!(error, "a key rotation step failed, retrying");
         }
-        sleep(pause).await;
-        pause = LONGEST.min(pause * 2);
+        sleep(poll_interval).await;
+        poll_interval = MAX_POLL_INTERVAL.min(poll_interval * 2);
     }
 }
 
-/// Whether anything is being replaced, or ought to be.
-fn is_due(state: &State) -> bool {
-    let key = state.lease_keys().next(state.last_to_leave(), std::iter::empty(), true);
+/// Whether a rotation is in progress or needed.
+fn is_rotation_pending(state: &State) -> bool {
+    let key_step = state.lease_keys().next(state.last_to_leave(), std::iter::empty(), true);
     state.authorities().rotation.is_some()
-        || key != NextStep::Nothing && state.allows(Feature::LeaseKeyRotation)
+        || key_step != NextStep::Nothing && state.allows(Feature::LeaseKeyRotation)
 }
 
-async fn replace_authority(
+async fn advance_ca_rotation(
     pki: &Pki,
     state: &State,
-    answers: &NodeResponses,
+    responses: &NodeResponses,
 ) -> Result<(), String> {
-    match state.authorities().next(said(state, answers)) {
+    match state.authorities().next(member_progress(state, responses)) {
         Next::Nothing | Next::Wait(_) => Ok(()),
-        Next::Take(turn) => {
-            match &turn {
+        Next::Take(step) => {
+            match &step {
                 RotationStep::Sign(pin) => {
                     let authority = Pin::from(*pin);
                     tracing::info!(%authority, "CA rotation: all members trust the new CA, which now issues certificates");
@@ -94,32 +102,32 @@ async fn replace_authority(
                 }
                 RotationStep::Begin { .. } | RotationStep::Without(_) => {}
             }
-            propose(&pki.fleet, Command::Authority(turn)).await
+            propose(&pki.fleet, Command::Authority(step)).await
         }
         Next::Again => {
             tracing::warn!("CA rotation: no director has the new CA key; creating another CA");
             let author = state.authorities().rotation.as_ref().map(|rotation| &rotation.author);
-            let begun = begin(pki, author.cloned().unwrap_or_default()).await;
-            begun.map(drop).map_err(|error| chain(&error))
+            let result = begin(pki, author.cloned().unwrap_or_default()).await;
+            result.map(drop).map_err(|error| chain(&error))
         }
     }
 }
 
-async fn replace_lease_key(
+async fn advance_lease_key_rotation(
     pki: &Pki,
     state: &State,
-    answers: &NodeResponses,
-    patient: bool,
+    responses: &NodeResponses,
+    wait_for_unreachable: bool,
 ) -> Result<(), String> {
     let ids = state.members().map(|member| {
-        let answer = answers.get(&member.id).and_then(|answer| answer.as_ref().ok());
-        answer.map(|said| said.lease_keys.as_slice())
+        let response = responses.get(&member.id).and_then(|response| response.as_ref().ok());
+        response.map(|status| status.lease_keys.as_slice())
     });
-    let step = match state.lease_keys().next(state.last_to_leave(), ids, patient) {
+    let step = match state.lease_keys().next(state.last_to_leave(), ids, wait_for_unreachable) {
         NextStep::Nothing | NextStep::Wait => return Ok(()),
         NextStep::Take(step) => step,
         NextStep::Make if !state.allows(Feature::LeaseKeyRotation) => return Ok(()),
-        NextStep::Make => KeyStep::Offer(make(pki, state)?),
+        NextStep::Make => KeyStep::Offer(generate_lease_key(pki, state)?),
     };
     match step {
         KeyStep::Offer(KeyName { id, .. }) => {
@@ -133,10 +141,10 @@ async fn replace_lease_key(
     propose(&pki.fleet, Command::LeaseKey(step)).await
 }
 
-/// Makes a key, and keeps it here, from where the others fetch it.
-fn make(pki: &Pki, state: &State) -> Result<KeyName, String> {
-    let named = state.lease_keys().required_keys().map(|key| key.id);
-    let newest = pki.lease_keyring.ids().into_iter().chain(named).max().unwrap_or(0);
+/// Generates a lease key and stores it locally, for the other members to fetch.
+fn generate_lease_key(pki: &Pki, state: &State) -> Result<KeyName, String> {
+    let required_ids = state.lease_keys().required_keys().map(|key| key.id);
+    let newest = pki.lease_keyring.ids().into_iter().chain(required_ids).max().unwrap_or(0);
     let LeaseKey { secret, .. } = random_key().map_err(|error| error.to_string())?;
     let key = LeaseKey { id: newest + 1, secret };
     let name = KeyName { id: key.id, digest: digest(&key.secret) };

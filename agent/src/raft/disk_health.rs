@@ -35,7 +35,7 @@ impl WriteMonitor {
     pub(super) fn time_write<T>(&self, write: impl FnOnce() -> T) -> T {
         self.started_at.store(raw_now().0, Ordering::Relaxed);
         let result = write();
-        self.peak_latency.note(raw_now().since(Mono(self.started_at.swap(0, Ordering::Relaxed))));
+        self.peak_latency.record(raw_now().since(Mono(self.started_at.swap(0, Ordering::Relaxed))));
         result
     }
 

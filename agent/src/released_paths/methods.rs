@@ -4,15 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::model::{Member, NodeId, Role};
+use lvsmesh_core::pki::ca_rotation::Authorities;
+use lvsmesh_core::pki::join_tokens::JoinTokens;
+use lvsmesh_core::pki::lease_keys::LeaseKeys;
 use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::FailbackStatus;
+use rustls::ClientConfig;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::config::{Config, ConfigError, TlsFiles};
 use crate::crash_guard::{Credentials, Goodbye, Guard, SharedMemory, Vip};
 use crate::fleet::clone_detection::{Claimant, CloneDetector};
 use crate::fleet::failback_handle::FailbackHandle;
@@ -22,17 +31,40 @@ use crate::fleet::node_status::{NodeError, NodeResponses};
 use crate::fleet::removal_detection::{MembershipState, NonMember};
 use crate::health::track::results::Tracked;
 use crate::lease::{LeaseCommand, LeaseInputs};
+use crate::metrics::Sources;
 use crate::node::identity::{Identity, IdentityError};
 use crate::node::owned_kernel_objects::OwnerRecord;
+use crate::pki::issuer::{IssueError, Issuer};
+use crate::pki::join_token::{JoinToken, Secret};
+use crate::pki::key_store::{KeyStore, KeysError};
+use crate::pki::lease_keyring::LeaseKeyring;
 use crate::raft::node::Node;
 use crate::raft::storage::{LogMetadata, LogStore};
 use crate::raft::{Directive, RaftHandle, RaftStatus};
 use crate::scripts::Runner;
+use crate::setup::machine_config::{Machine, MachineError, MachineOptions};
+use crate::telemetry::trace_buffer::TraceBuffer;
+use crate::telemetry::{LogBuffer, Telemetry};
+use crate::tls::certificate_info::CertificateInfo;
+use crate::tls::credentials::TlsError;
+use crate::tls::expiry::Expiry;
+use crate::tls::fingerprint::Pin;
+use crate::transport::dial::Connector;
+use crate::transport::lease_hmac::LeaseKey;
+use crate::ui::certificate::{CertificateError, Pair, UiCertificate};
+use crate::ui::sessions::{Session, Sessions};
 
 #[doc(hidden)]
 impl Api {
     pub fn and_locally(self, run_dir: &Path) -> Self {
         self.with_local_socket(run_dir)
+    }
+}
+
+#[doc(hidden)]
+impl Config {
+    pub fn outline(path: &Path) -> Result<Self, ConfigError> {
+        Self::load_with_placeholders(path)
     }
 }
 
@@ -171,6 +203,17 @@ impl LeaseInputs {
 }
 
 #[doc(hidden)]
+impl Sources {
+    pub async fn count(&self) {
+        self.refresh_traffic().await
+    }
+
+    pub async fn keep_counting(self, shutdown: CancellationToken) {
+        self.run_traffic_refresh(shutdown).await
+    }
+}
+
+#[doc(hidden)]
 impl Identity {
     pub fn make_room(dir: &Path) -> Result<(), IdentityError> {
         Self::prepare_data_dir(dir)
@@ -185,6 +228,69 @@ impl OwnerRecord {
 
     pub fn or_below(self, run_dir: &Path) -> Self {
         self.with_fallback_dir(run_dir)
+    }
+}
+
+#[doc(hidden)]
+impl Issuer {
+    pub fn found(fleet: &str) -> Result<Self, IssueError> {
+        Self::generate(fleet)
+    }
+
+    pub fn trusted(&self, authorities: &Authorities) -> String {
+        self.trust_bundle(authorities)
+    }
+}
+
+#[doc(hidden)]
+impl Secret {
+    pub fn is_behind(&self, hash: &[u8; 32]) -> bool {
+        self.matches_hash(hash)
+    }
+}
+
+#[doc(hidden)]
+impl JoinToken {
+    pub fn draw(pin: Pin) -> io::Result<Self> {
+        Self::generate(pin)
+    }
+}
+
+#[doc(hidden)]
+impl KeyStore {
+    pub fn below(dir: &Path) -> Result<Self, KeysError> {
+        Self::open(dir)
+    }
+
+    pub fn are_there(dir: &Path) -> bool {
+        Self::exists_in(dir)
+    }
+
+    pub fn entrust(&self, issuer: Issuer) -> Result<(), KeysError> {
+        self.add_issuer(issuer)
+    }
+
+    pub fn prefer(&self, pin: Pin) {
+        self.set_signer(pin)
+    }
+
+    pub fn forget(dir: &Path) -> Result<(), KeysError> {
+        Self::remove_all(dir)
+    }
+}
+
+#[doc(hidden)]
+impl LeaseKeyring {
+    pub fn of(identity: Arc<Identity>, dir: &Path) -> Self {
+        Self::new(identity, dir)
+    }
+
+    pub fn told(&self, keys: &[LeaseKey]) -> bool {
+        self.set_active(keys)
+    }
+
+    pub fn arranged(&self, desired: &LeaseKeys) -> Vec<LeaseKey> {
+        self.valid_keys(desired)
     }
 }
 
@@ -244,5 +350,112 @@ impl LogMetadata {
 impl Runner {
     pub fn below(run_dir: &Path) -> Self {
         Self::in_run_dir(run_dir)
+    }
+}
+
+#[doc(hidden)]
+impl Machine {
+    pub fn look(
+        path: &Path,
+        options: &MachineOptions,
+        join_address: Option<SocketAddr>,
+    ) -> Result<Self, MachineError> {
+        Self::load(path, options, join_address)
+    }
+
+    pub fn take_roles(&mut self, roles: &BTreeSet<Role>) {
+        self.set_roles(roles)
+    }
+
+    pub fn settle(&self) -> Result<(), MachineError> {
+        self.write_config_file()
+    }
+}
+
+#[doc(hidden)]
+impl Telemetry {
+    pub fn memory(&self) -> TraceBuffer {
+        self.trace_buffer()
+    }
+
+    pub fn recent(&self) -> LogBuffer {
+        self.log_buffer()
+    }
+}
+
+#[doc(hidden)]
+impl CertificateInfo {
+    pub fn written(&self) -> v1::NodeCertificate {
+        self.to_proto()
+    }
+}
+
+#[doc(hidden)]
+impl crate::tls::credentials::Credentials {
+    pub fn given(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
+        Self::load_built_in(files, name)
+    }
+
+    pub fn know_members(&self, join_tokens: &JoinTokens) {
+        self.set_member_keys(join_tokens)
+    }
+
+    pub fn ending(&self) -> Expiry {
+        self.expiry()
+    }
+
+    pub fn shown(&self) -> Arc<CertificateInfo> {
+        self.certificate_info()
+    }
+}
+
+#[doc(hidden)]
+impl Expiry {
+    pub fn pause(&self) -> Duration {
+        self.retry_delay()
+    }
+}
+
+#[doc(hidden)]
+impl Connector {
+    pub const fn stranger(config: Arc<ClientConfig>) -> Self {
+        Self::anonymous(config)
+    }
+}
+
+#[doc(hidden)]
+impl UiCertificate {
+    pub fn given(files: Pair) -> Result<Self, CertificateError> {
+        Self::from_files(files)
+    }
+
+    pub fn own(dir: &Path, names: Vec<String>) -> Result<Self, CertificateError> {
+        Self::self_signed(dir, names)
+    }
+}
+
+#[doc(hidden)]
+impl Session {
+    pub fn may_look(&self, state: &State, now_ms: u64) -> bool {
+        self.is_valid(state, now_ms)
+    }
+}
+
+#[doc(hidden)]
+impl Sessions {
+    pub fn token(&self, session: Session, now: Instant) -> io::Result<String> {
+        self.issue_login_token(session, now)
+    }
+
+    pub fn take(&self, token: &str, now: Instant) -> Option<Session> {
+        self.redeem_login_token(token, now)
+    }
+
+    pub fn pass(&self, session: &Session) -> String {
+        self.sign_cookie(session)
+    }
+
+    pub fn visitor(&self, cookie: &str) -> Option<Session> {
+        self.verify_cookie(cookie)
     }
 }

@@ -37,7 +37,7 @@ pub enum RunnerError {
 pub async fn serve(path: &Path) -> Result<(), RunnerError> {
     let notify_ready = || drop(sd_notify::notify(&[NotifyState::Ready]));
     // If the file is invalid, the agent reports the errors in more detail.
-    if Config::outline(path).is_ok_and(|config| config.scripts().next().is_none()) {
+    if Config::load_with_placeholders(path).is_ok_and(|config| config.scripts().next().is_none()) {
         notify_ready();
         return Ok(());
     }
@@ -81,13 +81,13 @@ impl LoadedConfig {
 fn load_config(path: &Path) -> Result<Arc<Config>, String> {
     let path = std::path::absolute(path).map_err(|error| error.to_string())?;
     permissions::check_protected(&path, 0)?;
-    Config::outline(&path).map(Arc::new).map_err(|error| chain(&error))
+    Config::load_with_placeholders(&path).map(Arc::new).map_err(|error| chain(&error))
 }
 
 /// Returns the reasons why the runner would reject the configuration at `path` or its scripts, one line each.
 #[must_use]
 pub fn config_errors(path: &Path) -> Vec<String> {
-    if Config::outline(path).is_ok_and(|config| config.scripts().next().is_none()) {
+    if Config::load_with_placeholders(path).is_ok_and(|config| config.scripts().next().is_none()) {
         return Vec::new();
     }
     load_config(path).map_or_else(|error| vec![error], |config| script_errors(&config).collect())

@@ -1,6 +1,4 @@
-//! `lvs-agent init` and `join`.
-//!
-//! *In*: `agent.toml`, and for `join` an agent of the fleet. *Out*: an identity and a log in the data directory.
+//! `lvs-agent init` and `lvs-agent join`, which create the node's identity and Raft log in the data directory.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -15,7 +13,7 @@ use lvsmesh_proto::internal::v1::{JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
 
 pub use super::error::BootstrapError;
-use super::error::PORT;
+use super::error::DEFAULT_GRPC_PORT;
 use super::initial_ca::{self, Invitation};
 use super::machine_config::{Machine, MachineError};
 use crate::config::Config;
@@ -30,22 +28,21 @@ use crate::transport::dial::Connector;
 use crate::transport::lease_hmac::LeaseKey;
 use crate::transport::trailers;
 
-/// Name of the log below the data directory.
-const LOG: &str = "raft.redb";
-/// Joining waits for an election, if one is under way.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RAFT_LOG_FILE: &str = "raft.redb";
+/// Timeout of the join request, long enough to wait for an election.
+const JOIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where the log is.
+/// Returns the path of the Raft log.
 #[must_use]
 pub fn log_path(data_dir: &Path) -> PathBuf {
-    data_dir.join(LOG)
+    data_dir.join(RAFT_LOG_FILE)
 }
 
-/// The certificates of `agent.toml`, or those that the fleet gave this node; none with `--insecure`.
+/// Loads the certificates named in `agent.toml`, or else those from the built-in CA. Returns `None` with `--insecure`.
 ///
 /// # Errors
 ///
-/// If they cannot be used, or there are none and `insecure` is not set.
+/// If the certificates are unusable, or there are none and `insecure` is not set.
 pub fn credentials(config: &Config, insecure: bool) -> Result<Option<Credentials>, BootstrapError> {
     match &config.tls {
         Some(files) => Ok(Some(Credentials::load(files, &config.name)?)),
@@ -55,56 +52,60 @@ pub fn credentials(config: &Config, insecure: bool) -> Result<Option<Credentials
             );
             Ok(None)
         }
-        None if KeyStore::are_there(&config.data_dir) => {
-            let files = KeyStore::below(&config.data_dir)?.files();
-            let own = Credentials::given(&files, &config.name).map_err(|source| {
+        None if KeyStore::exists_in(&config.data_dir) => {
+            let files = KeyStore::open(&config.data_dir)?.files();
+            let loaded = Credentials::load_built_in(&files, &config.name).map_err(|source| {
                 let directory = files.key.parent().unwrap_or(&config.data_dir).to_owned();
                 BootstrapError::Own { directory, source: Box::new(source) }
             })?;
-            Ok(Some(own))
+            Ok(Some(loaded))
         }
         None => Err(BootstrapError::Insecure),
     }
 }
 
-/// What this machine keeps of a fleet that makes its own certificates; `None` in any other.
+/// Opens the key store if the fleet uses the built-in CA.
 ///
 /// # Errors
 ///
-/// If it is there and cannot be used.
+/// If the key store exists but is unusable.
 pub fn keys(config: &Config, insecure: bool) -> Result<Option<KeyStore>, BootstrapError> {
-    let own = config.tls.is_none() && !insecure && KeyStore::are_there(&config.data_dir);
-    Ok(if own { Some(KeyStore::below(&config.data_dir)?) } else { None })
+    let uses_built_in_ca =
+        config.tls.is_none() && !insecure && KeyStore::exists_in(&config.data_dir);
+    Ok(if uses_built_in_ca { Some(KeyStore::open(&config.data_dir)?) } else { None })
 }
 
-/// A fleet that was started.
+/// The result of [`init`].
 #[derive(Debug)]
 pub struct Started {
-    /// Of its first node.
+    /// Identity of the first node.
     pub identity: Identity,
-    /// For the machines that come next; none if the fleet's certificates are not its own.
+    /// Join tokens for further machines. Empty without the built-in CA.
     pub invitations: Vec<Invitation>,
 }
 
-/// Starts a fleet with this machine as its first node. Without `[tls]` and `insecure` it makes its own certificates.
+/// Creates a fleet with this machine as its first node. Uses the built-in CA unless `[tls]` or `insecure` is set.
 ///
 /// # Errors
 ///
-/// If this machine is in a fleet already, or its disk does not take what must be written.
+/// If this machine is already in a fleet, or the data directory cannot be written.
 pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, BootstrapError> {
     let config = &machine.config;
-    let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    if !(1..=63).contains(&fleet.len()) || !fleet.bytes().all(allowed) {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if !(1..=63).contains(&fleet.len()) || !fleet.bytes().all(is_allowed) {
         return Err(BootstrapError::Fleet { name: fleet.to_owned() });
     }
-    let own = config.tls.is_none() && !insecure;
-    if !own && let Some(credentials) = credentials(config, insecure)? {
+    let uses_built_in_ca = config.tls.is_none() && !insecure;
+    if !uses_built_in_ca && let Some(credentials) = credentials(config, insecure)? {
         credentials.check_fleet(fleet)?;
         credentials.check_purpose()?;
     }
-    let log = room_for_log(&config.data_dir)?;
-    let (doors, invitations) =
-        if own { initial_ca::found(config, fleet)? } else { Default::default() };
+    let log = prepare_data_dir(&config.data_dir)?;
+    let (join_tokens, invitations) = if uses_built_in_ca {
+        initial_ca::create_ca_and_tokens(config, fleet)?
+    } else {
+        Default::default()
+    };
     let identity = Identity {
         id: FIRST_NODE,
         name: config.name.clone(),
@@ -113,7 +114,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         more_lease_keys: Vec::new(),
         epoch: 0,
     };
-    initial_log::bootstrap(&log, fleet, candidate(config), doors)?;
+    initial_log::bootstrap(&log, fleet, candidate(config), join_tokens)?;
     machine.save()?;
     identity.store(&config.data_dir)?;
     Ok(Started { identity, invitations })
@@ -123,7 +124,8 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
 ///
 /// # Errors
 ///
-/// If this machine is in a fleet already, the agent cannot be reached or refuses, or the disk does not take what must be written.
+/// If this machine is already in a fleet, the agent is unreachable or rejects the request, or the data directory cannot
+/// be written.
 pub async fn join(
     machine: &Machine,
     address: SocketAddr,
@@ -141,29 +143,29 @@ pub async fn join(
         credentials.check_purpose()?;
     }
     let connector = Connector::new(credentials.clone()).for_joining();
-    // Before asking to be admitted: an id that is given and never used is a voter that never starts.
-    let log = room_to_join(machine)?;
+    // Do this before requesting admission, because an assigned but unused ID is a voter that never starts.
+    let log = prepare_data_dir_for_join(machine)?;
     let mut agent = Channels::new(connector).peer(address);
     let request = JoinRequest { candidate: Some((&candidate(config)).into()), level: LEVEL };
-    let answer = answer(address, request, async |request| agent.join(request).await).await?;
-    let unusable = |reason| BootstrapError::Answer { address, reason };
-    let identity = identity(config, &answer).map_err(unusable)?;
-    answer.warnings.iter().for_each(|line| tracing::warn!("{line}"));
-    let seed = seed(answer).map_err(unusable)?;
+    let response =
+        send_join_request(address, request, async |request| agent.join(request).await).await?;
+    let invalid_response = |reason| BootstrapError::Answer { address, reason };
+    let identity = identity_from_response(config, &response).map_err(invalid_response)?;
+    response.warnings.iter().for_each(|line| tracing::warn!("{line}"));
+    let seed = seed_state(response).map_err(invalid_response)?;
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet)?;
     } else {
         tracing::warn!("the fleet's lease key was sent unencrypted");
     }
-    forget_old_node(machine)?;
+    remove_old_identity(machine)?;
     initial_log::join(&log, identity.id, &seed)?;
     machine.save()?;
     identity.store(&config.data_dir)?;
     Ok(identity)
 }
 
-/// Removes a file, if it is there.
-pub(super) fn remove(path: PathBuf) -> Result<(), BootstrapError> {
+pub(super) fn remove_if_exists(path: PathBuf) -> Result<(), BootstrapError> {
     match std::fs::remove_file(&path) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
             Err(BootstrapError::Remove { path, source })
@@ -172,29 +174,30 @@ pub(super) fn remove(path: PathBuf) -> Result<(), BootstrapError> {
     }
 }
 
-/// Prepares the data directory and returns the path for a new log. Refuses if there is an identity. Removes a log without an identity, which an
-/// interrupted attempt has left.
-pub(super) fn room_for_log(data_dir: &Path) -> Result<PathBuf, BootstrapError> {
+/// Prepares the data directory and returns the path for a new Raft log. Fails if an identity exists. Removes a log
+/// without an identity, which an interrupted attempt left behind.
+pub(super) fn prepare_data_dir(data_dir: &Path) -> Result<PathBuf, BootstrapError> {
     Identity::prepare_data_dir(data_dir)?;
     let path = log_path(data_dir);
-    let leftover = match RedbStore::open(&path) {
+    let has_leftover_log = match RedbStore::open(&path) {
         Ok(store) => store.id().is_some(),
         Err(StoreError::Damaged { .. }) => true,
         Err(error) => return Err(error.into()),
     };
-    if leftover {
+    if has_leftover_log {
         tracing::info!(path = %path.display(), "removing the Raft log left by an interrupted init or join");
-        remove(path.clone())?;
+        remove_if_exists(path.clone())?;
     }
     Ok(path)
 }
 
-/// As [`room_for_log`]. A machine that joins again keeps its identity and log until it is admitted, and its agent must not run.
-pub(super) fn room_to_join(machine: &Machine) -> Result<PathBuf, BootstrapError> {
+/// Like [`prepare_data_dir`]. A machine that rejoins keeps its identity and log until it is admitted, and its agent
+/// must be stopped.
+pub(super) fn prepare_data_dir_for_join(machine: &Machine) -> Result<PathBuf, BootstrapError> {
     let dir = &machine.config.data_dir;
     let log = log_path(dir);
     if !machine.replaces {
-        room_for_log(dir)?;
+        prepare_data_dir(dir)?;
         machine.check_disk()?;
         Ok(log)
     } else if let Err(StoreError::InUse { .. }) = RedbStore::open(&log) {
@@ -204,18 +207,18 @@ pub(super) fn room_to_join(machine: &Machine) -> Result<PathBuf, BootstrapError>
     }
 }
 
-/// Removes the identity and log of a machine that was admitted again. The kernel and the record of what lvsmesh owns there stay.
-pub(super) fn forget_old_node(machine: &Machine) -> Result<(), BootstrapError> {
+/// Removes the old identity and log of a machine that has rejoined. Kernel state and its ownership record are kept.
+pub(super) fn remove_old_identity(machine: &Machine) -> Result<(), BootstrapError> {
     let dir = &machine.config.data_dir;
     if machine.replaces {
         Identity::remove(dir)?;
-        remove(log_path(dir))?;
+        remove_if_exists(log_path(dir))?;
         Identity::prepare_data_dir(dir)?;
     }
     Ok(())
 }
 
-/// This machine's request to be admitted.
+/// Builds this machine's admission request.
 #[must_use]
 pub fn candidate(config: &Config) -> Candidate {
     Candidate {
@@ -227,13 +230,15 @@ pub fn candidate(config: &Config) -> Candidate {
     }
 }
 
-/// Where `agent.toml` differs from what the fleet was told when this node was admitted, one line each.
+/// Returns one line for each setting in `agent.toml` that differs from the node's member record.
 #[must_use]
 pub fn differences(config: &Config, member: &Member) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut compare = |key: &str, here: String, there: String| {
-        if here != there {
-            lines.push(format!("{key} is {here} in agent.toml, but the node joined with {there}"));
+    let mut compare = |key: &str, configured: String, recorded: String| {
+        if configured != recorded {
+            lines.push(format!(
+                "{key} is {configured} in agent.toml, but the node joined with {recorded}"
+            ));
         }
     };
     compare("roles", format!("{:?}", config.roles), format!("{:?}", member.roles));
@@ -243,36 +248,37 @@ pub fn differences(config: &Config, member: &Member) -> Vec<String> {
     lines
 }
 
-/// The agent that `HOST` or `HOST:PORT` names.
+/// Resolves `HOST` or `HOST:DEFAULT_GRPC_PORT` to an agent address.
 ///
 /// # Errors
 ///
-/// If it names none.
+/// If the address is invalid or cannot be resolved.
 pub fn resolve(text: &str) -> Result<SocketAddr, BootstrapError> {
     if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address);
     }
     if let Ok(ip) = text.parse::<std::net::IpAddr>() {
-        return Ok(SocketAddr::new(ip, PORT));
+        return Ok(SocketAddr::new(ip, DEFAULT_GRPC_PORT));
     }
-    let failed = |source| BootstrapError::Address { address: text.to_owned(), source };
-    let target = if text.contains(':') { text.to_owned() } else { format!("{text}:{PORT}") };
-    let mut found = target.to_socket_addrs().map_err(|error| failed(Some(error)))?;
-    found.next().ok_or_else(|| failed(None))
+    let address_error = |source| BootstrapError::Address { address: text.to_owned(), source };
+    let target =
+        if text.contains(':') { text.to_owned() } else { format!("{text}:{DEFAULT_GRPC_PORT}") };
+    let mut addresses = target.to_socket_addrs().map_err(|error| address_error(Some(error)))?;
+    addresses.next().ok_or_else(|| address_error(None))
 }
 
-/// Makes a call that admits this machine, and says why it was refused.
-pub(super) async fn answer<Q, A>(
+/// Sends a join request with a timeout, and converts a failure into an error with a hint.
+pub(super) async fn send_join_request<Q, A>(
     address: SocketAddr,
     message: Q,
     call: impl AsyncFnOnce(Request<Q>) -> Result<Response<A>, Status>,
 ) -> Result<A, BootstrapError> {
     let mut request = Request::new(message);
-    request.set_timeout(PATIENCE);
-    let status = match tokio::time::timeout(PATIENCE, call(request)).await {
+    request.set_timeout(JOIN_REQUEST_TIMEOUT);
+    let status = match tokio::time::timeout(JOIN_REQUEST_TIMEOUT, call(request)).await {
         Ok(Ok(response)) => return Ok(response.into_inner()),
         Ok(Err(status)) => status,
-        Err(_) => Status::from(CallError::NoQuorum { waited_ms: PATIENCE.as_millis() }),
+        Err(_) => Status::from(CallError::NoQuorum { waited_ms: JOIN_REQUEST_TIMEOUT.as_millis() }),
     };
     let hint = status
         .metadata()
@@ -280,36 +286,41 @@ pub(super) async fn answer<Q, A>(
         .and_then(|value| value.to_bytes().ok())
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let reason = one_line(&status);
-    // In TLS 1.3 a certificate is refused after its owner's handshake has ended, and the alert may come too late to be read.
-    let refused = ["UnknownCA", "connection closed", "broken pipe", "connection reset"];
-    let unknown = refused.iter().any(|words| reason.contains(words)).then(|| {
+    // In TLS 1.3 the server rejects a client certificate after the client's handshake has finished, so the alert may
+    // arrive too late to be read.
+    let rejection_symptoms = ["UnknownCA", "connection closed", "broken pipe", "connection reset"];
+    let unknown_ca_hint = rejection_symptoms.iter().any(|symptom| reason.contains(symptom)).then(|| {
         "this node's certificate may not be signed by the fleet's CA; check the log of the remote agent".to_owned()
     });
-    Err(BootstrapError::Refused { address, reason, hint: hint.or(unknown) })
+    Err(BootstrapError::Refused { address, reason, hint: hint.or(unknown_ca_hint) })
 }
 
-pub(super) fn identity(config: &Config, answer: &JoinResponse) -> Result<Identity, String> {
-    let key = answer.lease_key.as_ref().ok_or("it contains no lease key")?;
+pub(super) fn identity_from_response(
+    config: &Config,
+    response: &JoinResponse,
+) -> Result<Identity, String> {
+    let key = response.lease_key.as_ref().ok_or("it contains no lease key")?;
     let secret = <[u8; 32]>::try_from(key.key.as_slice())
         .map_err(|_| format!("its lease key has {} bytes, not 32", key.key.len()))?;
-    if answer.id == 0 {
+    if response.id == 0 {
         return Err("its node ID is 0".to_owned());
     }
     Ok(Identity {
-        id: NodeId(answer.id),
+        id: NodeId(response.id),
         name: config.name.clone(),
-        fleet: answer.fleet.clone(),
+        fleet: response.fleet.clone(),
         lease_key: LeaseKey { id: key.id, secret },
         more_lease_keys: Vec::new(),
-        epoch: answer.epoch,
+        epoch: response.epoch,
     })
 }
 
-/// The state to start with: the members, whose addresses this node needs until the leader has sent it the whole state.
-pub(super) fn seed(answer: JoinResponse) -> Result<State, String> {
-    let members = answer.members.into_iter().map(Member::try_from).collect::<Result<_, _>>();
-    initial_log::seed(&answer.fleet, members.map_err(|error| chain(&error))?)
-        .map(|seed| seed.with_fleet_id(answer.fleet_id.parse().ok()))
+/// Builds the initial state from the member list. The node needs the members' addresses until the leader has sent it
+/// the full state.
+pub(super) fn seed_state(response: JoinResponse) -> Result<State, String> {
+    let members = response.members.into_iter().map(Member::try_from).collect::<Result<_, _>>();
+    initial_log::seed(&response.fleet, members.map_err(|error| chain(&error))?)
+        .map(|seed| seed.with_fleet_id(response.fleet_id.parse().ok()))
         .map_err(|error| chain(&error))
 }
 
@@ -317,7 +328,7 @@ pub(super) fn seed(answer: JoinResponse) -> Result<State, String> {
 mod tests {
     use super::*;
 
-    fn config(dir: &Path) -> Config {
+    fn sample_config(dir: &Path) -> Config {
         let path = dir.join("agent.toml");
         let data = dir.join("data");
         let text = format!(
@@ -328,9 +339,9 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_starts_with_one_voter_that_is_its_first_member() {
+    fn init_makes_the_first_member_the_only_voter() {
         let dir = tempfile::tempdir().unwrap();
-        let config = config(dir.path());
+        let config = sample_config(dir.path());
         let identity = init(&Machine::from(config.clone()), "web", true).unwrap().identity;
         assert_eq!(Identity::load(&config.data_dir, "lvs-1").unwrap(), identity);
 
@@ -344,9 +355,9 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_makes_its_own_certificates_unless_told_otherwise() {
+    fn init_uses_the_built_in_ca_by_default() {
         let dir = tempfile::tempdir().unwrap();
-        let config = config(dir.path());
+        let config = sample_config(dir.path());
         assert!(matches!(credentials(&config, false), Err(BootstrapError::Insecure)));
         let started = init(&Machine::from(config.clone()), "web", false).unwrap();
         let credentials = credentials(&config, false).unwrap().unwrap();
@@ -360,27 +371,29 @@ mod tests {
         assert_eq!(started.invitations.len(), 2);
         for invitation in started.invitations {
             let token = state.join_tokens().token(&invitation.ticket.id).unwrap();
-            assert!(invitation.ticket.secret.is_behind(&token.hash));
+            assert!(invitation.ticket.secret.matches_hash(&token.hash));
             assert_eq!(invitation.ticket.pin, keys.issuer().unwrap().pin());
             assert_eq!(token.roles, [invitation.role].into());
         }
     }
 
     #[test]
-    fn only_a_director_can_start_a_fleet_with_certificates_of_its_own() {
+    fn init_with_the_built_in_ca_requires_a_director() {
         let dir = tempfile::tempdir().unwrap();
-        let config =
-            Config { roles: [lvsmesh_core::model::Role::RealServer].into(), ..config(dir.path()) };
+        let config = Config {
+            roles: [lvsmesh_core::model::Role::RealServer].into(),
+            ..sample_config(dir.path())
+        };
         let machine = Machine::from(config.clone());
         assert!(matches!(init(&machine, "web", false), Err(BootstrapError::NoDirector)));
-        assert!(!KeyStore::are_there(&config.data_dir));
+        assert!(!KeyStore::exists_in(&config.data_dir));
         init(&machine, "web", true).unwrap();
     }
 
     #[test]
-    fn a_second_fleet_is_refused_on_the_same_disk() {
+    fn second_init_in_the_same_data_dir_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let config = config(dir.path());
+        let config = sample_config(dir.path());
         init(&Machine::from(config.clone()), "web", true).unwrap();
         let error = init(&Machine::from(config.clone()), "mail", true).unwrap_err();
         assert!(error.to_string().contains("fleet `web`"), "{error}");
@@ -388,9 +401,9 @@ mod tests {
     }
 
     #[test]
-    fn what_an_attempt_left_that_was_cut_short_is_replaced() {
+    fn init_replaces_leftovers_of_an_interrupted_attempt() {
         let dir = tempfile::tempdir().unwrap();
-        let config = config(dir.path());
+        let config = sample_config(dir.path());
         init(&Machine::from(config.clone()), "web", true).unwrap();
         Identity::remove(&config.data_dir).unwrap();
         init(&Machine::from(config.clone()), "mail", true).unwrap();
@@ -398,9 +411,9 @@ mod tests {
     }
 
     #[test]
-    fn a_fleets_name_is_checked() {
+    fn invalid_fleet_name_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let config = config(dir.path());
+        let config = sample_config(dir.path());
         for name in ["", "Web", "web farm", &"x".repeat(64)] {
             let error = init(&Machine::from(config.clone()), name, true).unwrap_err();
             assert!(matches!(error, BootstrapError::Fleet { .. }), "{name:?}: {error}");

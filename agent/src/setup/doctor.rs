@@ -1,6 +1,6 @@
-//! `lvs-agent doctor`: examines a machine whose agent does not run, in a fleet or before.
+//! `lvs-agent doctor`: checks a machine without using its agent, before or after it joins a fleet.
 //!
-//! *In*: `agent.toml`, if there is one, and what is on the disk. *Out*: findings. `lvsctl doctor --local` calls it.
+//! Reads `agent.toml`, if it exists, and the data directory. `lvsctl doctor --local` runs this command.
 
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr};
@@ -20,29 +20,30 @@ use crate::doctor::{listen_addresses, read};
 use crate::node::identity::IdentityError;
 
 /// The node name of a machine without a usable configuration.
-const UNNAMED: &str = "this";
+const FALLBACK_NODE_NAME: &str = "this";
 
-/// A machine that was examined.
+/// The result of [`examine`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Examined {
-    /// Its node's name, or its host name.
+    /// The node name, or the host name.
     pub node: String,
-    /// What is wrong with it, the worst first.
+    /// The problems found, most severe first.
     pub findings: Vec<Finding>,
 }
 
-/// Finds what is wrong with this machine. `path`: its configuration. `said`: what it is to do, if there is none.
-pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
+/// Checks this machine for problems. `path` is the configuration file, and `options` describe the machine if there is
+/// none.
+pub async fn examine(path: &Path, options: &MachineOptions) -> Examined {
     let mut findings = Vec::new();
-    let config = match Machine::look(path, said, None) {
+    let config = match Machine::load(path, options, None) {
         Ok(machine) => Some(machine.config),
         Err(error) => {
-            findings.push(refusal(Check::Configuration, &error, error.hint()));
+            findings.push(startup_error_finding(Check::Configuration, &error, error.hint()));
             // Defaults would contradict the data directory of a configured machine.
             if path.exists() {
-                return Examined { node: UNNAMED.to_owned(), findings };
+                return Examined { node: FALLBACK_NODE_NAME.to_owned(), findings };
             }
-            stand_in(said)
+            fallback_config(options)
         }
     };
     let Some(config) = config else {
@@ -54,27 +55,27 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
         addresses: config.addresses.clone(),
         ..Purpose::default()
     };
-    let mut runs = false;
+    let mut is_agent_running = false;
     match recover::last_state(&config) {
-        Ok((own, state)) => {
+        Ok((node_id, state)) => {
             purpose.plan =
-                Some(config.interfaces.plan(kernel_planner::plan_node(&state, own, true)));
+                Some(config.interfaces.plan(kernel_planner::plan_node(&state, node_id, true)));
         }
-        // In no fleet yet, or it has heard nothing of it.
+        // The machine has not joined a fleet, or has not received its state yet.
         Err(RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Empty) => {}
-        Err(RecoverError::Running { .. }) => runs = true,
+        Err(RecoverError::Running { .. }) => is_agent_running = true,
         Err(error) => {
-            findings.push(refusal(Check::Configuration, &error, error.hint()));
+            findings.push(startup_error_finding(Check::Configuration, &error, error.hint()));
         }
     }
     match bootstrap::credentials(&config, false) {
         Ok(credentials) => {
             findings.extend(credentials.and_then(|files| files.finding(SystemTime::now())));
         }
-        // Before it joins, or in a fleet that does without.
+        // The machine has not joined yet, or the fleet runs without TLS.
         Err(BootstrapError::Insecure) => {}
         Err(error) => {
-            findings.push(refusal(Check::Certificate, &error, error.hint()));
+            findings.push(startup_error_finding(Check::Certificate, &error, error.hint()));
         }
     }
     let mut needed = modules::needed(&purpose);
@@ -82,7 +83,7 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
         needed.extend(modules::GATE.map(str::to_owned));
     }
     let mut machine = read(&config, needed, false).await;
-    if !runs {
+    if !is_agent_running {
         machine.ports = listen_addresses::obstacles(&config.listen);
     }
     findings.extend(doctor::examine(&machine, &purpose));
@@ -90,22 +91,22 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
     Examined { node: config.name, findings }
 }
 
-/// What would keep the agent from starting, in its own words.
-fn refusal(check: Check, error: &dyn Error, hint: Option<String>) -> Finding {
-    // Faults of a file stand on lines of their own.
-    let what = chain(error).lines().map(str::trim).collect::<Vec<_>>().join(" ");
+/// Converts an error that would prevent the agent from starting into a finding.
+fn startup_error_finding(check: Check, error: &dyn Error, hint: Option<String>) -> Finding {
+    // Configuration errors span several lines.
+    let message = chain(error).lines().map(str::trim).collect::<Vec<_>>().join(" ");
     let remedy = hint.unwrap_or_else(|| "the agent cannot start until this is fixed".to_owned());
-    Finding::fault(check, what, remedy)
+    Finding::fault(check, message, remedy)
 }
 
-/// What a machine is by default, where it has no configuration and none can be derived.
-fn stand_in(said: &MachineOptions) -> Option<Config> {
-    let said = MachineOptions {
-        name: Some(UNNAMED.to_owned()),
+/// Returns a default configuration, for a machine that has none and for which none can be derived.
+fn fallback_config(options: &MachineOptions) -> Option<Config> {
+    let options = MachineOptions {
+        name: Some(FALLBACK_NODE_NAME.to_owned()),
         address: Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
-        ..said.clone()
+        ..options.clone()
     };
-    Machine::look(Path::new(""), &said, None).ok().map(|machine| machine.config)
+    Machine::load(Path::new(""), &options, None).ok().map(|machine| machine.config)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! `lvs-agent join` with a token: into a fleet that makes its own certificates.
+//! `lvs-agent join` with a join token, for fleets that use the built-in CA.
 //!
-//! *In*: a token, and an agent of the fleet that it names. *Out*: a certificate, an identity and a log in the data directory, and an `agent.toml` if there
-//! was none; or nothing at all.
+//! Writes a certificate, an identity and a Raft log to the data directory, and creates `agent.toml` if it is missing. A
+//! failed attempt leaves nothing behind.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,10 +10,13 @@ use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::internal::v1::{self as wire, EnrolRequest, EnrolResponse};
 use rcgen::KeyPair;
 
-use super::bootstrap::{self, answer, candidate, forget_old_node, remove, room_to_join};
+use super::bootstrap::{
+    self, candidate, prepare_data_dir_for_join, remove_if_exists, remove_old_identity,
+    send_join_request,
+};
 use super::error::BootstrapError;
 use super::machine_config::Machine;
-use crate::config::{Config, derived_keys};
+use crate::config::{Config, derived_keys_path};
 use crate::node::identity::Identity;
 use crate::pki::anonymous_client;
 use crate::pki::issuer::{IssueError, Request, pins_of};
@@ -21,13 +24,13 @@ use crate::pki::join_token::JoinToken;
 use crate::pki::key_store::{CertificateBundle, KeyStore};
 use crate::raft::initial_log;
 use crate::transport::channels::Channels;
-use crate::transport::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, shake_hands};
+use crate::transport::dial::{Connector, JOIN_TIMEOUT, connect_tls, is_untrusted_ca_error};
 
-/// Reads a file that has only a token.
+/// Reads a join token from a file that contains nothing else.
 ///
 /// # Errors
 ///
-/// If it cannot be read, or has something else.
+/// If the file cannot be read or is not a valid token.
 pub fn read_token(path: &Path) -> Result<JoinToken, BootstrapError> {
     let text = lvsmesh_common::text::file(path);
     let text =
@@ -35,40 +38,41 @@ pub fn read_token(path: &Path) -> Result<JoinToken, BootstrapError> {
     Ok(JoinToken::read(text.as_str())?)
 }
 
-/// Joins the fleet that the token is for by way of the agent at `address`.
+/// Joins the token's fleet through the agent at `address`.
 ///
 /// # Errors
 ///
-/// If this machine is in a fleet already, the agent cannot be reached, is another fleet's or refuses, or the disk does not take what must be written.
+/// If this machine is already in a fleet, the agent is unreachable, belongs to another fleet or rejects the request, or
+/// the data directory cannot be written.
 pub async fn join(
     machine: &mut Machine,
     address: SocketAddr,
-    ticket: &JoinToken,
+    token: &JoinToken,
     insecure: bool,
 ) -> Result<Identity, BootstrapError> {
     if insecure || machine.config.tls.is_some() {
         return Err(BootstrapError::Token { insecure });
     }
     let dir = machine.config.data_dir.clone();
-    // Before asking to be admitted: an id that is given and never used is a voter that never starts.
-    let log = room_to_join(machine)?;
-    let joined = enter(machine, address, ticket, &log).await;
-    if joined.is_err() && !machine.replaces {
-        clear(&dir, &log);
+    // Do this before requesting admission, because an assigned but unused ID is a voter that never starts.
+    let log = prepare_data_dir_for_join(machine)?;
+    let result = join_with_token(machine, address, token, &log).await;
+    if result.is_err() && !machine.replaces {
+        clean_up_failed_join(&dir, &log);
     }
-    joined
+    result
 }
 
-async fn enter(
+async fn join_with_token(
     machine: &mut Machine,
     address: SocketAddr,
-    ticket: &JoinToken,
+    token: &JoinToken,
     log: &Path,
 ) -> Result<Identity, BootstrapError> {
-    let trust = anonymous_client::with_pin(ticket.pin)
+    let tls_config = anonymous_client::with_pin(token.pin)
         .map_err(|error| BootstrapError::Answer { address, reason: error.to_string() })?;
-    let met = shake_hands(trust.clone(), address, JOIN_TIMEOUT).await;
-    met.map_err(|error| unmet(address, &error))?;
+    let handshake = connect_tls(tls_config.clone(), address, JOIN_TIMEOUT).await;
+    handshake.map_err(|error| connect_error(address, &error))?;
 
     let key = KeyPair::generate().map_err(IssueError::Sign)?;
     let mut candidate = wire::Candidate::from(&candidate(&machine.config));
@@ -76,53 +80,55 @@ async fn enter(
         (candidate.director, candidate.real_server) = (false, false);
     }
     let request = EnrolRequest {
-        token: ticket.id.clone(),
-        secret: ticket.secret.bytes(),
+        token: token.id.clone(),
+        secret: token.secret.bytes(),
         candidate: Some(candidate),
         request: Request::write(&key)?,
         level: LEVEL,
         from: String::new(),
     };
-    let mut agent = Channels::new(Connector::stranger(trust).for_joining()).peer(address);
+    let mut agent = Channels::new(Connector::anonymous(tls_config).for_joining()).peer(address);
     let EnrolResponse { joined, papers: bundle } =
-        answer(address, request, async |request| agent.enrol(request).await).await?;
+        send_join_request(address, request, async |request| agent.enrol(request).await).await?;
 
-    let unusable = |reason: String| BootstrapError::Answer { address, reason };
-    let missing = || unusable("it is incomplete".to_owned());
-    let (joined, bundle) = (joined.ok_or_else(missing)?, bundle.ok_or_else(missing)?);
-    if !pins_of(&bundle.authority).contains(&ticket.pin) {
-        return Err(unusable("its CA does not match the join token".to_owned()));
+    let invalid_response = |reason: String| BootstrapError::Answer { address, reason };
+    let incomplete_response = || invalid_response("it is incomplete".to_owned());
+    let (joined, bundle) =
+        (joined.ok_or_else(incomplete_response)?, bundle.ok_or_else(incomplete_response)?);
+    if !pins_of(&bundle.authority).contains(&token.pin) {
+        return Err(invalid_response("its CA does not match the join token".to_owned()));
     }
-    let identity = bootstrap::identity(&machine.config, &joined).map_err(unusable)?;
+    let identity =
+        bootstrap::identity_from_response(&machine.config, &joined).map_err(invalid_response)?;
     joined.warnings.iter().for_each(|line| tracing::warn!("{line}"));
-    let seed = bootstrap::seed(joined).map_err(unusable)?;
-    let own = seed.member(identity.id).ok_or_else(missing)?;
-    machine.take_roles(&own.roles);
+    let seed = bootstrap::seed_state(joined).map_err(invalid_response)?;
+    let own_member = seed.member(identity.id).ok_or_else(incomplete_response)?;
+    machine.set_roles(&own_member.roles);
 
     let Config { data_dir, .. } = &machine.config;
-    forget_old_node(machine)?;
-    KeyStore::forget(data_dir)?;
+    remove_old_identity(machine)?;
+    KeyStore::remove_all(data_dir)?;
     let wire::Papers { certificate, authority } = bundle;
-    KeyStore::below(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
+    KeyStore::open(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
     initial_log::join(log, identity.id, &seed)?;
     machine.save()?;
     identity.store(data_dir)?;
     Ok(identity)
 }
 
-/// Why there is no connection, in words of somebody who has a token.
-fn unmet(address: SocketAddr, error: &std::io::Error) -> BootstrapError {
-    match is_by_another_authority(error) {
+/// Converts a connection failure into an error that is meaningful when joining with a token.
+fn connect_error(address: SocketAddr, error: &std::io::Error) -> BootstrapError {
+    match is_untrusted_ca_error(error) {
         true => BootstrapError::OtherFleet { address },
         false => BootstrapError::Unreachable { address, reason: error.to_string() },
     }
 }
 
-/// Leaves nothing of an attempt that failed. What stays all the same, the next attempt removes.
-fn clear(dir: &Path, log: &Path) {
-    drop(remove(log.to_owned()));
-    drop(KeyStore::forget(dir));
-    drop(remove(derived_keys(dir)));
-    // Only if nothing else is in it.
+/// Removes the files of a failed attempt. The next attempt removes any that remain.
+fn clean_up_failed_join(dir: &Path, log: &Path) {
+    drop(remove_if_exists(log.to_owned()));
+    drop(KeyStore::remove_all(dir));
+    drop(remove_if_exists(derived_keys_path(dir)));
+    // This succeeds only if the directory is empty.
     drop(std::fs::remove_dir(dir));
 }

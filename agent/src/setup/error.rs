@@ -1,4 +1,4 @@
-//! Why a command that needs no running agent did not do its work, and what to do about it.
+//! Errors of the commands that run without the agent, with hints for fixing them.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,10 +14,9 @@ use crate::raft::storage::StoreError;
 use crate::reconcile::TeardownError;
 use crate::tls::credentials::TlsError;
 
-/// Where an agent listens unless told otherwise.
-pub(super) const PORT: u16 = 7400;
+pub(super) const DEFAULT_GRPC_PORT: u16 = 7400;
 
-/// Why a command did not do its work.
+/// Why a setup command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     #[error(transparent)]
@@ -26,7 +25,7 @@ pub enum BootstrapError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The key or the certificate that this machine has of its fleet is lost or damaged.
+    /// This node's key or certificate from the built-in CA is missing or corrupt.
     #[error("cannot use the certificates and keys in {}", directory.display())]
     Own {
         directory: PathBuf,
@@ -39,78 +38,66 @@ pub enum BootstrapError {
     Issue(#[from] IssueError),
     #[error(transparent)]
     Machine(#[from] MachineError),
-    /// Neither files nor the fleet give this node a certificate, and `--insecure` was not given.
     #[error(
         "this node has no certificate: none was issued by the fleet, agent.toml has no [tls], and --insecure was not given"
     )]
     Insecure,
-    /// A machine wants to join a fleet that makes its own certificates, as far as it says.
     #[error("a join token is required: agent.toml has no [tls], and --insecure was not given")]
     NoToken,
-    /// A token, and certificates that do not come from the fleet.
+    /// A join token was given together with `[tls]` or `--insecure`.
     #[error("a join token cannot be used here: {}", if *insecure { "--insecure disables TLS" } else { "agent.toml has [tls], which provides this node's certificate" })]
     Token { insecure: bool },
     #[error(transparent)]
     Ticket(#[from] InvalidToken),
-    /// `--token-file` or `join.token_file`.
+    /// The file in `--token-file` or `join.token_file` is unreadable.
     #[error("cannot read the join token in {}", path.display())]
     TokenFile { path: PathBuf, source: lvsmesh_common::text::Unreadable },
-    /// The first node of such a fleet is no director.
     #[error("the first node of a fleet must be a director, because it stores the CA key")]
     NoDirector,
-    /// The agent there has another authority.
+    /// The agent's CA does not match the token's pin.
     #[error("the agent at {address} does not belong to the fleet that issued this token")]
     OtherFleet { address: SocketAddr },
-    /// There is no connection.
     #[error("cannot connect to an agent at {address}: {reason}")]
     Unreachable { address: SocketAddr, reason: String },
-    /// The fleet's name has a wrong form.
     #[error("invalid fleet name `{name}`: expected 1 to 63 characters of [a-z0-9-]")]
     Fleet { name: String },
-    /// The address cannot be used.
     #[error("invalid agent address `{address}`")]
     Address {
         address: String,
-        /// Why, if it was looked up.
+        /// The resolver's error, if the lookup failed.
         #[source]
         source: Option<std::io::Error>,
     },
-    /// The agent there did not admit this machine.
     #[error("the agent at {address} refused the join request: {reason}")]
     Refused {
         address: SocketAddr,
         /// The agent's or the transport's message.
         reason: String,
-        /// What it says to do.
+        /// The agent's suggested fix.
         hint: Option<String>,
     },
-    /// Its answer lacks something or is malformed.
+    /// The agent's response is incomplete or malformed.
     #[error("invalid response from the agent at {address}: {reason}")]
-    Answer {
-        address: SocketAddr,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// No random numbers.
+    Answer { address: SocketAddr, reason: String },
     #[error("cannot get random numbers for the lease key")]
     Random(#[source] std::io::Error),
-    /// Another process has the data directory.
+    /// Another process has locked the data directory.
     #[error("an agent is running with the data directory {}", dir.display())]
     Running { dir: PathBuf },
-    /// The log went backwards, and no member has admitted this node again.
+    /// The Raft log has regressed, and no member has readmitted this node.
     #[error("the Raft log {} has lost entries, for example after a restore from an older disk image, and this node cannot rejoin under a new ID: {reason}", path.display())]
     Rejoin { path: PathBuf, reason: String },
     #[error(transparent)]
     Teardown(#[from] TeardownError),
     #[error(transparent)]
     Kernel(#[from] KernelError),
-    /// Some of our objects could not be removed from the kernel.
+    /// Some objects that lvsmesh owns could not be removed from the kernel.
     #[error("cannot remove all kernel state:{}", .0.iter().map(|line| format!("\n  {line}")).collect::<String>())]
     Left(Vec<String>),
-    /// The packet filter that keeps VIPs silent which this node does not hold.
+    /// The egress filter, which blocks announcements of VIPs that this node does not hold, cannot be detached.
     #[error("cannot detach an eBPF filter left by an agent")]
     Gate(#[source] std::io::Error),
-    /// A file of the data directory.
+    /// A file in the data directory cannot be removed.
     #[error("cannot remove {}", path.display())]
     Remove {
         path: PathBuf,
@@ -120,7 +107,7 @@ pub enum BootstrapError {
 }
 
 impl BootstrapError {
-    /// What to do about it.
+    /// Returns a suggested fix.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -140,7 +127,7 @@ impl BootstrapError {
             Self::Unreachable { .. } => Some("check that its agent is running and that TCP port 7400 is reachable".to_owned()),
             Self::Machine(error) => error.hint(),
             Self::Refused { hint, .. } => hint.clone(),
-            Self::Address { .. } => Some(format!("expected HOST or HOST:PORT; the default port is {PORT}")),
+            Self::Address { .. } => Some(format!("expected HOST or HOST:PORT; the default port is {DEFAULT_GRPC_PORT}")),
             Self::Rejoin { .. } => Some("the agent retries at each start; to rejoin manually, run `lvs-agent join ADDRESS --replace`".to_owned()),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),
             Self::Gate(_) => Some("the leftover filter blocks VIP announcements from this machine; look for lvsmesh_gate in `tc filter show dev IFACE egress`".to_owned()),

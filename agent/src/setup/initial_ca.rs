@@ -1,4 +1,4 @@
-//! The authority of a new fleet that makes its own certificates, and the first tokens.
+//! Creates the built-in CA and the first join tokens of a new fleet.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,30 +14,30 @@ use crate::pki::join_token::JoinToken;
 use crate::pki::key_store::{CertificateBundle, KeyStore};
 use crate::raft::initial_log::FIRST_NODE;
 
-/// The first tokens are good for so long, and for so many machines each.
-const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
-const USES: u32 = 10;
+const INITIAL_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+const INITIAL_TOKEN_USES: u32 = 10;
 
-/// A token for the machines that come next.
+/// An initial join token, for adding machines to the new fleet.
 #[derive(Clone, Debug)]
 pub struct Invitation {
-    /// What such a machine does.
+    /// The role of machines that join with this token.
     pub role: Role,
     pub ticket: JoinToken,
 }
 
-/// Makes the authority and this node's certificate in the data directory. The answer belongs into the fleet's first state.
-pub(super) fn found(
+/// Creates the CA and this node's certificate in the data directory. The returned `JoinTokens` must go into the fleet's
+/// initial state.
+pub(super) fn create_ca_and_tokens(
     config: &Config,
     fleet: &str,
 ) -> Result<(JoinTokens, Vec<Invitation>), BootstrapError> {
     if !config.roles.contains(&Role::Director) {
         return Err(BootstrapError::NoDirector);
     }
-    // What an interrupted attempt has left.
-    KeyStore::forget(&config.data_dir)?;
-    let keys = KeyStore::below(&config.data_dir)?;
-    let issuer = Issuer::found(fleet)?;
+    // Remove the leftovers of an interrupted attempt.
+    KeyStore::remove_all(&config.data_dir)?;
+    let keys = KeyStore::open(&config.data_dir)?;
+    let issuer = Issuer::generate(fleet)?;
     let key = KeyPair::generate().map_err(IssueError::Sign)?;
     let request = Request::read(&Request::write(&key)?)?;
     let subject = Subject { fleet, name: &config.name };
@@ -46,27 +46,27 @@ pub(super) fn found(
     let authority = issuer.certificate().to_owned();
     keys.store(&key, &CertificateBundle { certificate, authority })?;
     let pin = issuer.pin();
-    keys.entrust(issuer)?;
+    keys.add_issuer(issuer)?;
 
-    let mut doors = JoinTokens::default();
-    doors.record_key(FIRST_NODE, request.fingerprint());
+    let mut join_tokens = JoinTokens::default();
+    join_tokens.record_key(FIRST_NODE, request.fingerprint());
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let mut invitations = Vec::new();
     for role in [Role::Director, Role::RealServer] {
-        let ticket = JoinToken::draw(pin).map_err(BootstrapError::Random)?;
-        let token = Token {
-            id: ticket.id.clone(),
-            hash: ticket.secret.hash(),
+        let join_token = JoinToken::generate(pin).map_err(BootstrapError::Random)?;
+        let record = Token {
+            id: join_token.id.clone(),
+            hash: join_token.secret.hash(),
             roles: BTreeSet::from([role]),
-            uses: USES,
-            end_ms: millis(now + LIFETIME),
+            uses: INITIAL_TOKEN_USES,
+            end_ms: millis(now + INITIAL_TOKEN_LIFETIME),
             names: String::new(),
             from: None,
             author: format!("local/{}", config.name),
         };
-        doors.create(token, millis(now));
-        invitations.push(Invitation { role, ticket });
+        join_tokens.create(record, millis(now));
+        invitations.push(Invitation { role, ticket: join_token });
     }
-    Ok((doors, invitations))
+    Ok((join_tokens, invitations))
 }

@@ -1,7 +1,7 @@
 //! `lvs-agent leave` and `lvs-agent withdraw`.
 //!
-//! *In*: `agent.toml` and the data directory. *Out*: no more traffic to this machine, and nothing of ours in its kernel. After `leave` there is no identity
-//! and no log on its disk either; after `withdraw` the machine is the node that it was, whose agent can be started again.
+//! Both stop traffic to this machine and remove all kernel state that lvsmesh owns. `leave` also deletes the identity
+//! and the Raft log. `withdraw` keeps them, so that the agent can be started again as the same node.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use lvsmesh_proto::internal::v1::ReportRequest;
 use tokio::time::sleep;
 use tonic::Request;
 
-use super::bootstrap::{self, BootstrapError, log_path, remove};
+use super::bootstrap::{self, BootstrapError, log_path, remove_if_exists};
 use super::recover::{self, Findings};
 use crate::config::Config;
 use crate::lease;
@@ -26,44 +26,49 @@ use crate::transport::channels::{Channels, one_line, reason};
 use crate::transport::dial::Connector;
 use crate::transport::trailers;
 
-/// One agent has this long to pass the news on to the leader.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// After the leader knows, directors have this long to take this machine out of their tables.
-const SETTLE: Duration = Duration::from_millis(500);
+/// Timeout for one director to forward the out-of-service report to the leader.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for directors, or the router, to stop sending traffic to this machine after it has withdrawn.
+const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 
-/// Takes everything of ours out of this machine's kernel, then its identity and log off its disk. To be run once the node was removed; if it
-/// was not, the fleet is told first that this machine serves no more.
+/// Removes all kernel state that lvsmesh owns, then deletes the identity and the Raft log. Meant to run after the node
+/// was removed from the fleet. If it was not, it is first reported as out of service.
 ///
 /// # Errors
 ///
-/// If an agent still runs here, or the kernel keeps something; then the identity stays, and so does the record of what is left.
+/// If an agent is still running, or some kernel state cannot be removed. The identity and the record of the remaining
+/// kernel state are then kept.
 pub async fn leave(config: &Config, insecure: bool) -> Result<(), BootstrapError> {
-    let log = clear(config, insecure, "its agent has left the fleet").await?;
+    let log = take_out_of_service(config, insecure, "its agent has left the fleet").await?;
     Identity::remove(&config.data_dir)?;
-    KeyStore::forget(&config.data_dir)?;
-    remove(crate::config::derived_keys(&config.data_dir))?;
+    KeyStore::remove_all(&config.data_dir)?;
+    remove_if_exists(crate::config::derived_keys_path(&config.data_dir))?;
     drop(log);
-    remove(log_path(&config.data_dir))
+    remove_if_exists(log_path(&config.data_dir))
 }
 
-/// Takes everything of ours out of this machine's kernel, after the fleet was told that it serves no more.
+/// Reports this machine as out of service, then removes all kernel state that lvsmesh owns.
 ///
 /// # Errors
 ///
-/// If an agent still runs here, or the kernel keeps something; then the record of what is left stays.
+/// If an agent is still running, or some kernel state cannot be removed. The record of the remaining state is then
+/// kept.
 pub async fn withdraw(config: &Config, insecure: bool) -> Result<(), BootstrapError> {
-    clear(config, insecure, "it was taken out of service with `lvs-agent withdraw`").await.map(drop)
+    take_out_of_service(config, insecure, "it was taken out of service with `lvs-agent withdraw`")
+        .await
+        .map(drop)
 }
 
-/// The log, which keeps an agent from starting for as long as it is held. A damaged one is no reason to stay.
-async fn clear(
+/// Reports this machine as out of service and removes its kernel state. Returns the open Raft log, whose lock prevents
+/// an agent from starting. A corrupt log is not an error.
+async fn take_out_of_service(
     config: &Config,
     insecure: bool,
     fault: &str,
 ) -> Result<Option<RedbStore>, BootstrapError> {
-    // An agent that runs here is found below, and a log that cannot be read does not say whom to tell.
-    if let Ok((findings, peers)) = recover::inspect_for_calls(config) {
-        tell(config, insecure, &findings, peers, fault).await;
+    // Errors are ignored here: a running agent is detected below, and an unreadable log has no members to notify.
+    if let Ok((findings, authenticator)) = recover::inspect_with_authenticator(config) {
+        report_out_of_service(config, insecure, &findings, authenticator, fault).await;
     }
     let log = match RedbStore::open(&log_path(&config.data_dir)) {
         Ok(log) => Some(log),
@@ -72,48 +77,49 @@ async fn clear(
         }
         Err(_) => None,
     };
-    // The router has to stop sending packets before the table goes.
+    // The router must stop sending packets before the IPVS table is removed.
     let addresses = Addresses::open()?;
     let [local, spare, _] = dummy_devices::read(&addresses).await?;
     if !spare.is_empty() {
         dummy_devices::assign(&addresses, &[local, [].into(), [].into()]).await?;
-        sleep(SETTLE).await;
+        sleep(PROPAGATION_DELAY).await;
     }
     dummy_devices::remove(&addresses).await?;
     let mut kernel = Linux::open()?;
-    let mut left = reconcile::teardown(
+    let mut leftovers = reconcile::teardown(
         &mut kernel,
         &OwnerRecord::in_data_dir(&config.data_dir).with_fallback_dir(&config.run_dir),
     )
     .await?;
-    left.extend(lvsmesh_kernel::routing::withdraw().await);
-    if !left.is_empty() {
-        return Err(BootstrapError::Left(left));
+    leftovers.extend(lvsmesh_kernel::routing::withdraw().await);
+    if !leftovers.is_empty() {
+        return Err(BootstrapError::Left(leftovers));
     }
-    // An agent that died together with its guard may have left a gate. It would silence any program that has the addresses from now on.
+    // An agent that died together with its guard may have left an egress filter behind. The filter would block
+    // announcements by any program that uses the VIPs later.
     lease::remove_egress_filters().map_err(BootstrapError::Gate)?;
     Ok(log)
 }
 
-/// Tells the first director that answers that this machine is no real server any more. Directors send it nothing from
-/// then on.
-async fn tell(
+/// Reports this real server as out of service to the first director that responds. The directors then stop sending it
+/// traffic.
+async fn report_out_of_service(
     config: &Config,
     insecure: bool,
     findings: &Findings,
-    peers: Authenticator,
+    authenticator: Authenticator,
     fault: &str,
 ) {
-    let serves =
+    let is_own_real_server =
         |member: &&lvsmesh_core::model::Member| member.id == findings.id && member.is_real_server();
-    if !findings.members.iter().any(|member| serves(&member)) {
+    if !findings.members.iter().any(|member| is_own_real_server(&member)) {
         return;
     }
     let connector = match bootstrap::credentials(
         config,
-        insecure || (config.tls.is_none() && !KeyStore::are_there(&config.data_dir)),
+        insecure || (config.tls.is_none() && !KeyStore::exists_in(&config.data_dir)),
     ) {
-        Ok(credentials) => Connector::new(credentials).with_authenticator(peers),
+        Ok(credentials) => Connector::new(credentials).with_authenticator(authenticator),
         Err(error) => {
             tracing::warn!(%error, "cannot notify the fleet that this real server is out of service");
             return;
@@ -129,13 +135,13 @@ async fn tell(
         let message =
             ReportRequest { readiness: Some((&readiness).into()), traceparent: String::new() };
         let mut request = Request::new(message);
-        request.set_timeout(PATIENCE);
+        request.set_timeout(REPORT_TIMEOUT);
         match channels.peer_client(member).report(request).await {
             Ok(_) => {
-                sleep(SETTLE).await;
+                sleep(PROPAGATION_DELAY).await;
                 return;
             }
-            // It was removed before, as it should be.
+            // The node was already removed, which is the intended order.
             Err(status) if reason(&status) == Some(trailers::NO_MEMBER) => return,
             Err(status) => failures.push(format!("{}: {}", member.name, one_line(&status))),
         }

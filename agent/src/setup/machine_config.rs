@@ -1,7 +1,7 @@
-//! What `agent.toml` says of this machine, and what it is to say where nobody has written that yet.
+//! Loads `agent.toml` for the setup commands, and derives the name, roles and addresses if they are missing.
 //!
-//! *In*: the file, if there is one; for its name, roles and addresses, where it lacks them, the command line, the host name and the machine's addresses.
-//! *Out*: a [`Config`], and the file with what it lacked, once the machine is in a fleet.
+//! Missing values come from the command line, the host name and the network interfaces. They are written to the file
+//! once the machine is in a fleet.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,12 +28,12 @@ pub struct MachineOptions {
     #[arg(long, value_name = "ROLES", value_delimiter = ',')]
     pub roles: Vec<String>,
     /// Where other machines reach this one, if agent.toml does not say it yet.
-    // `join` has an argument `address`.
+    // The ID avoids a clash with the `address` argument of `join`.
     #[arg(id = "own_address", long = "address", value_name = "ADDRESS")]
     pub address: Option<IpAddr>,
 }
 
-/// Why this machine cannot be described.
+/// Why this machine's configuration cannot be determined.
 #[derive(Debug, thiserror::Error)]
 pub enum MachineError {
     #[error(transparent)]
@@ -41,22 +41,21 @@ pub enum MachineError {
     /// The command line and the file disagree.
     #[error("--{option} is {said}, but {} has {written}", path.display())]
     Contradiction {
-        /// `name`.
+        /// The option's name without dashes, such as `name`.
         option: &'static str,
         said: String,
         written: String,
         path: PathBuf,
     },
-    /// What was said or found makes no node.
+    /// The given or derived values are not valid for a node.
     #[error("this machine does not meet the requirements of a node:{}", .0.iter().map(|fault| format!("\n  {}: {}", fault.key, fault.message)).collect::<String>())]
     Unfit(Vec<Fault>),
-    /// Several addresses, or none.
+    /// The address cannot be derived, because the machine has several or none.
     #[error("this machine has {}", match .0.as_slice() { [] => "no address".to_owned(), several => format!("several addresses: {}", several.join(", ")) })]
     Address(Vec<String>),
-    /// Nobody says what the machine does.
     #[error("no role is configured for this machine")]
     Undecided,
-    /// The kernel or the disk.
+    /// A system call or file operation failed.
     #[error("cannot {doing}")]
     System {
         doing: String,
@@ -66,7 +65,7 @@ pub enum MachineError {
 }
 
 impl MachineError {
-    /// What to do about it.
+    /// Returns a suggested fix.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -90,111 +89,114 @@ impl MachineError {
     }
 }
 
-fn system(doing: impl Into<String>) -> impl FnOnce(io::Error) -> MachineError {
-    let doing = doing.into();
-    move |source| MachineError::System { doing, source }
+fn system_error(action: impl Into<String>) -> impl FnOnce(io::Error) -> MachineError {
+    let action = action.into();
+    move |source| MachineError::System { doing: action, source }
 }
 
-/// This machine as a node.
+/// This machine's node configuration, possibly with derived values that are not saved yet.
 #[derive(Debug)]
 pub struct Machine {
     pub config: Config,
-    /// It is a node already, and joins again under a new id.
+    /// Whether the machine is already a node and rejoins under a new ID.
     pub replaces: bool,
-    /// What is not written yet.
-    draft: Option<Draft>,
+    /// Pending additions to `agent.toml`.
+    draft: Option<ConfigDraft>,
 }
 
 #[derive(Clone, Debug)]
-struct Draft {
+struct ConfigDraft {
     path: PathBuf,
-    /// What stands there, if anything does.
-    written: Option<String>,
-    /// Keys that are missing in it.
-    missing: Vec<&'static str>,
-    /// Nobody said what this machine does.
-    undecided: bool,
+    /// The file's current contents, or `None` if it does not exist.
+    existing_text: Option<String>,
+    missing_keys: Vec<&'static str>,
+    /// Whether no roles were given, so that the fleet assigns them.
+    roles_undecided: bool,
 }
 
 impl From<Config> for Machine {
-    /// One whose configuration is written.
+    /// Wraps a complete configuration.
     fn from(config: Config) -> Self {
         Self { config, replaces: false, draft: None }
     }
 }
 
 impl Machine {
-    /// Reads the file, or finds out what it would say. `towards`: an agent of the fleet that the machine joins; without one it starts a fleet, as a
-    /// director unless something else is said.
+    /// Loads the configuration file and derives any missing keys. `join_address` is an agent of the fleet to join.
+    /// Without it, the machine starts a new fleet and its role defaults to director.
     ///
     /// # Errors
     ///
-    /// If the file is wrong or says something else than the command line, or what was found out makes no node.
-    pub fn look(
+    /// If the file is invalid or contradicts the command line, or the derived values are invalid.
+    pub fn load(
         path: &Path,
-        said: &MachineOptions,
-        towards: Option<SocketAddr>,
+        options: &MachineOptions,
+        join_address: Option<SocketAddr>,
     ) -> Result<Self, MachineError> {
-        let table = match config::table(path) {
+        let table = match config::read_table(path) {
             Ok(table) => Some(table),
             Err(ConfigError::Read { source, .. }) if source.is_missing() => None,
             Err(error) => return Err(error.into()),
         };
-        let lacks = |key: &&str| table.as_ref().is_none_or(|table| !table.contains_key(*key));
-        let missing: Vec<&str> = KEYS.into_iter().filter(lacks).collect();
+        let is_missing = |key: &&str| table.as_ref().is_none_or(|table| !table.contains_key(*key));
+        let missing: Vec<&str> = REQUIRED_KEYS.into_iter().filter(is_missing).collect();
         let machine = if missing.is_empty() || Config::load(path).is_ok() {
             Self::from(Config::load(path)?)
         } else {
-            Self::draw_up(path, table.is_some(), missing, said, towards)?
+            Self::derive_missing_keys(path, table.is_some(), missing, options, join_address)?
         };
-        agree(&machine.config, said, path)?;
+        check_options_match_config(&machine.config, options, path)?;
         Ok(machine)
     }
 
-    fn draw_up(
+    fn derive_missing_keys(
         path: &Path,
-        is_there: bool,
-        missing: Vec<&'static str>,
-        said: &MachineOptions,
-        towards: Option<SocketAddr>,
+        file_exists: bool,
+        missing_keys: Vec<&'static str>,
+        options: &MachineOptions,
+        join_address: Option<SocketAddr>,
     ) -> Result<Self, MachineError> {
-        let lacks = |key: &str| missing.contains(&key);
-        let name = match &said.name {
+        let is_missing = |key: &str| missing_keys.contains(&key);
+        let name = match &options.name {
             Some(name) => name.clone(),
-            None if lacks("name") => host_name()?,
+            None if is_missing("name") => host_name()?,
             None => String::new(),
         };
-        let address = match (said.address, towards) {
+        let address = match (options.address, join_address) {
             (Some(address), _) => address,
-            (None, _) if !lacks("addresses") => Ipv4Addr::UNSPECIFIED.into(),
-            (None, Some(agent)) => address_towards(agent)?,
-            (None, None) => own_address()?,
+            (None, _) if !is_missing("addresses") => Ipv4Addr::UNSPECIFIED.into(),
+            (None, Some(agent)) => source_address_for(agent)?,
+            (None, None) => detect_own_address()?,
         };
-        let needs_director = Config::outline(path)
+        let needs_director = Config::load_with_placeholders(path)
             .is_ok_and(|it| !it.track.items.is_empty() || it.routing.is_some());
-        let undecided =
-            lacks("roles") && said.roles.is_empty() && towards.is_some() && !needs_director;
-        let roles = match said.roles.as_slice() {
-            [] if undecided => vec!["realserver".to_owned()],
+        let roles_undecided = is_missing("roles")
+            && options.roles.is_empty()
+            && join_address.is_some()
+            && !needs_director;
+        let roles = match options.roles.as_slice() {
+            [] if roles_undecided => vec!["realserver".to_owned()],
             [] => vec!["director".to_owned()],
             roles => roles.to_vec(),
         };
-        // A file in UTF-8 keeps its line ends.
-        let decoded = || {
+        // Read a UTF-8 file verbatim, to preserve its line endings.
+        let read_decoded = || {
             lvsmesh_common::text::file(path)
                 .map(|text| text.as_str().to_owned())
                 .map_err(io::Error::other)
         };
-        let read = || {
+        let read_text = || {
             fs::read_to_string(path)
-                .or_else(|_| decoded())
-                .map_err(system(format!("read {}", path.display())))
+                .or_else(|_| read_decoded())
+                .map_err(system_error(format!("read {}", path.display())))
         };
-        let written = if is_there { Some(read()?) } else { None };
-        let draft = Draft { path: path.to_owned(), written, missing, undecided };
-        let config = Config::read(&draft.text(&name, &roles, address)).map_err(|faults| {
-            let own = |fault: &Fault| draft.missing.contains(&fault.key.as_str());
-            match faults.iter().all(own) {
+        let existing_text = if file_exists { Some(read_text()?) } else { None };
+        let draft =
+            ConfigDraft { path: path.to_owned(), existing_text, missing_keys, roles_undecided };
+        let config = Config::read(&draft.render(&name, &roles, address)).map_err(|faults| {
+            let is_in_derived_key =
+                |fault: &Fault| draft.missing_keys.contains(&fault.key.as_str());
+            match faults.iter().all(is_in_derived_key) {
                 true => MachineError::Unfit(faults),
                 false => ConfigError::Faults { path: path.to_owned(), faults }.into(),
             }
@@ -202,51 +204,54 @@ impl Machine {
         Ok(Self { config, replaces: false, draft: Some(draft) })
     }
 
-    /// What this machine is to do; `None`: whatever the fleet gives it.
+    /// Returns the machine's roles, or `None` if the fleet is to assign them.
     #[must_use]
     pub fn roles(&self) -> Option<&BTreeSet<Role>> {
-        let undecided = self.draft.as_ref().is_some_and(|draft| draft.undecided);
+        let undecided = self.draft.as_ref().is_some_and(|draft| draft.roles_undecided);
         (!undecided).then_some(&self.config.roles)
     }
 
-    /// The fleet has decided what this machine does.
-    pub fn take_roles(&mut self, roles: &BTreeSet<Role>) {
+    /// Sets the roles that the fleet has assigned.
+    pub fn set_roles(&mut self, roles: &BTreeSet<Role>) {
         self.config.roles.clone_from(roles);
     }
 
-    /// Fails if the agent could not listen.
+    /// Checks that the agent's gRPC and lease ports can be bound.
     pub(crate) fn check_ports(&self) -> Result<(), MachineError> {
         let config::Listen { grpc, lease, .. } = self.config.listen;
         std::net::TcpListener::bind(grpc)
-            .map_err(system(format!("listen on listen.grpc {grpc}")))?;
-        UdpSocket::bind(lease).map(drop).map_err(system(format!("listen on listen.lease {lease}")))
+            .map_err(system_error(format!("listen on listen.grpc {grpc}")))?;
+        UdpSocket::bind(lease)
+            .map(drop)
+            .map_err(system_error(format!("listen on listen.lease {lease}")))
     }
 
     /// Fails if the data directory is read-only or full.
     pub(super) fn check_disk(&self) -> Result<(), MachineError> {
         let path = self.config.data_dir.join("write-test");
-        let written = fs::write(&path, vec![0; 1 << 20]).and(fs::remove_file(&path));
-        written.map_err(system(format!("write to {}", self.config.data_dir.display())))
+        let result = fs::write(&path, vec![0; 1 << 20]).and(fs::remove_file(&path));
+        result.map_err(system_error(format!("write to {}", self.config.data_dir.display())))
     }
 
-    /// Keeps what the file lacked in the data directory, because the file may be read-only or be restored. Without
-    /// `[join]`, also adds it to the file.
+    /// Saves the derived keys in the data directory, because `agent.toml` may be read-only or may be restored. Without
+    /// `[join]`, also adds them to `agent.toml`.
     pub(super) fn save(&self) -> Result<(), MachineError> {
         let (Some(draft), Config { name, roles, addresses, data_dir, join, .. }) =
             (&self.draft, &self.config)
         else {
             return Ok(());
         };
-        let roles: Vec<String> = roles.iter().map(|role| word(*role).to_owned()).collect();
-        let text = Draft { written: Some(String::new()), ..draft.clone() }.text(
+        let roles: Vec<String> = roles.iter().map(|role| role_name(*role).to_owned()).collect();
+        let text = ConfigDraft { existing_text: Some(String::new()), ..draft.clone() }.render(
             name,
             &roles,
             addresses[0],
         );
-        let path = config::derived_keys(data_dir);
-        private_file::write(&path, &text).map_err(system(format!("write {}", path.display())))?;
-        match join.as_ref().map_or_else(|| self.settle(), |_| Ok(())) {
-            Err(error) if draft.written.is_some() => {
+        let path = config::derived_keys_path(data_dir);
+        private_file::write(&path, &text)
+            .map_err(system_error(format!("write {}", path.display())))?;
+        match join.as_ref().map_or_else(|| self.write_config_file(), |_| Ok(())) {
+            Err(error) if draft.existing_text.is_some() => {
                 tracing::warn!("{}; the missing keys are in {}", chain(&error), path.display());
                 Ok(())
             }
@@ -254,51 +259,51 @@ impl Machine {
         }
     }
 
-    /// Writes what the file lacked; the whole file, if there was none.
+    /// Adds the missing keys to `agent.toml`, creating the file if necessary.
     ///
     /// # Errors
     ///
-    /// If the disk does not take it, or somebody else has written one meanwhile.
-    pub fn settle(&self) -> Result<(), MachineError> {
-        let Some(draft @ Draft { path, .. }) = &self.draft else { return Ok(()) };
+    /// If the file cannot be written, or another process has created it in the meantime.
+    pub fn write_config_file(&self) -> Result<(), MachineError> {
+        let Some(draft @ ConfigDraft { path, .. }) = &self.draft else { return Ok(()) };
         let Config { name, roles, addresses, .. } = &self.config;
-        let roles: Vec<String> = roles.iter().map(|role| word(*role).to_owned()).collect();
+        let roles: Vec<String> = roles.iter().map(|role| role_name(*role).to_owned()).collect();
         let [address, ..] = addresses[..] else { return Ok(()) };
-        let text = draft.text(name, &roles, address);
-        let write = if draft.written.is_some() { replace } else { create };
-        write(path, &text).map_err(system(format!("write {}", path.display())))
+        let text = draft.render(name, &roles, address);
+        let write = if draft.existing_text.is_some() { replace_file } else { create_file };
+        write(path, &text).map_err(system_error(format!("write {}", path.display())))
     }
 }
 
-/// Locks `agent.toml`, if there is one, so that `init`, `join` and a waiting `run` take turns in the data directory.
+/// Locks `agent.toml`, if it exists, to serialize access to the data directory by `init`, `join` and a waiting `run`.
 #[must_use]
 pub fn lock(path: &Path) -> Option<fs::File> {
     fs::File::open(path).ok().filter(|file| file.lock().is_ok())
 }
 
-/// What a machine has to know of itself, in the order in which the file has it.
-const KEYS: [&str; 3] = ["name", "roles", "addresses"];
+/// The keys that every node needs, in file order.
+const REQUIRED_KEYS: [&str; 3] = ["name", "roles", "addresses"];
 
-impl Draft {
-    /// The whole file, with what it lacked.
-    fn text(&self, name: &str, roles: &[String], address: IpAddr) -> String {
-        let text = self.written.clone().unwrap_or_else(config::template);
-        self.missing.iter().rev().fold(text, |text, key| match *key {
-            "name" => put(&text, key, &format!("{name:?}")),
-            "roles" => put(&text, key, &format!("{roles:?}")),
-            _ => put(&text, key, &format!("[\"{address}\"]")),
+impl ConfigDraft {
+    /// Returns the file's full text with the missing keys added.
+    fn render(&self, name: &str, roles: &[String], address: IpAddr) -> String {
+        let text = self.existing_text.clone().unwrap_or_else(config::template);
+        self.missing_keys.iter().rev().fold(text, |text, key| match *key {
+            "name" => insert_key(&text, key, &format!("{name:?}")),
+            "roles" => insert_key(&text, key, &format!("{roles:?}")),
+            _ => insert_key(&text, key, &format!("[\"{address}\"]")),
         })
     }
 }
 
-/// Adds a key where the file shows it in a comment, or else before everything.
-fn put(text: &str, key: &str, value: &str) -> String {
+/// Adds a top-level key, in place of its commented-out line if there is one, otherwise at the start of the file.
+fn insert_key(text: &str, key: &str, value: &str) -> String {
     let text = text.trim_start_matches('\u{feff}');
-    let shown = format!("#{key} = ");
+    let commented_key = format!("#{key} = ");
     let mut start = 0;
-    // A key that stands further down is that section's.
+    // Stop at the first section header, because later keys are not top-level.
     for line in text.split_inclusive('\n').take_while(|line| !line.starts_with('[')) {
-        if line.starts_with(&shown) {
+        if line.starts_with(&commented_key) {
             let end = start + line.trim_end().len();
             return format!("{}{key} = {value}{}", &text[..start], &text[end..]);
         }
@@ -307,81 +312,91 @@ fn put(text: &str, key: &str, value: &str) -> String {
     format!("{key} = {value}\n{text}")
 }
 
-fn create(path: &Path, text: &str) -> io::Result<()> {
+fn create_file(path: &Path, text: &str) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
     let mut file = fs::File::create_new(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
 
-/// At any time the file is there, the old one or the new one, and as readable for others as it was.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+/// Replaces the file atomically and preserves its permissions.
+fn replace_file(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    let file = path.with_extension("toml.new");
-    fs::copy(&path, &file)?;
-    let written = fs::write(&file, text)
-        .and_then(|()| fs::File::open(&file)?.sync_all())
-        .and_then(|()| fs::rename(&file, &path));
-    if written.is_err() {
-        drop(fs::remove_file(&file));
+    let dir = path.parent().unwrap_or(Path::new("/"));
+    let temp_path = path.with_extension("toml.new");
+    fs::copy(&path, &temp_path)?;
+    let result = fs::write(&temp_path, text)
+        .and_then(|()| fs::File::open(&temp_path)?.sync_all())
+        .and_then(|()| fs::rename(&temp_path, &path));
+    if result.is_err() {
+        drop(fs::remove_file(&temp_path));
     }
-    written?;
-    fs::File::open(folder)?.sync_all()
+    result?;
+    fs::File::open(dir)?.sync_all()
 }
 
-const fn word(role: Role) -> &'static str {
+const fn role_name(role: Role) -> &'static str {
     match role {
         Role::Director => "director",
         Role::RealServer => "realserver",
     }
 }
 
-fn agree(config: &Config, said: &MachineOptions, path: &Path) -> Result<(), MachineError> {
-    let differ = |option, said: String, written: String| {
-        Err(MachineError::Contradiction { option, said, written, path: path.to_owned() })
+fn check_options_match_config(
+    config: &Config,
+    given: &MachineOptions,
+    path: &Path,
+) -> Result<(), MachineError> {
+    let contradiction = |option, given: String, configured: String| {
+        Err(MachineError::Contradiction {
+            option,
+            said: given,
+            written: configured,
+            path: path.to_owned(),
+        })
     };
-    if let Some(name) = said.name.as_ref().filter(|name| **name != config.name) {
-        return differ("name", name.clone(), config.name.clone());
+    if let Some(name) = given.name.as_ref().filter(|name| **name != config.name) {
+        return contradiction("name", name.clone(), config.name.clone());
     }
-    let written: BTreeSet<&str> = config.roles.iter().map(|role| word(*role)).collect();
-    let roles: BTreeSet<&str> = said.roles.iter().map(String::as_str).collect();
-    if !roles.is_empty() && roles != written {
+    let configured: BTreeSet<&str> = config.roles.iter().map(|role| role_name(*role)).collect();
+    let roles: BTreeSet<&str> = given.roles.iter().map(String::as_str).collect();
+    if !roles.is_empty() && roles != configured {
         let list = |roles: BTreeSet<&str>| roles.into_iter().collect::<Vec<_>>().join(",");
-        return differ("roles", list(roles), list(written));
+        return contradiction("roles", list(roles), list(configured));
     }
-    match said.address {
+    match given.address {
         Some(address) if !config.addresses.contains(&address) => {
-            let written: Vec<String> = config.addresses.iter().map(ToString::to_string).collect();
-            differ("address", address.to_string(), written.join(", "))
+            let configured: Vec<String> =
+                config.addresses.iter().map(ToString::to_string).collect();
+            contradiction("address", address.to_string(), configured.join(", "))
         }
         Some(_) | None => Ok(()),
     }
 }
 
-/// The host name without its domain.
+/// Returns the lowercase host name without its domain.
 fn host_name() -> Result<String, MachineError> {
-    let name =
-        nix::unistd::gethostname().map_err(|error| system("read the host name")(error.into()))?;
+    let name = nix::unistd::gethostname()
+        .map_err(|error| system_error("read the host name")(error.into()))?;
     let name = name.to_string_lossy().to_ascii_lowercase();
     Ok(name.split('.').next().unwrap_or_default().to_owned())
 }
 
-/// The address from which this machine would speak to that agent. Nothing is sent.
-fn address_towards(agent: SocketAddr) -> Result<IpAddr, MachineError> {
-    let any: IpAddr = match agent {
+/// Returns the source address that the kernel would use to reach `agent`. No packet is sent.
+fn source_address_for(agent: SocketAddr) -> Result<IpAddr, MachineError> {
+    let unspecified: IpAddr = match agent {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let socket = UdpSocket::bind((any, 0)).and_then(|socket| {
+    let socket = UdpSocket::bind((unspecified, 0)).and_then(|socket| {
         socket.connect(agent)?;
         socket.local_addr()
     });
-    socket.map(|local| local.ip()).map_err(system(format!("find a route to {agent}")))
+    socket.map(|local| local.ip()).map_err(system_error(format!("find a route to {agent}")))
 }
 
-fn own_address() -> Result<IpAddr, MachineError> {
-    let found = getifaddrs().map_err(|error| system("list the addresses")(error.into()))?;
+fn detect_own_address() -> Result<IpAddr, MachineError> {
+    let found = getifaddrs().map_err(|error| system_error("list the addresses")(error.into()))?;
     let found: Vec<(String, IpAddr)> = found
         .filter(|found| {
             found.flags.contains(InterfaceFlags::IFF_UP)
@@ -395,14 +410,14 @@ fn own_address() -> Result<IpAddr, MachineError> {
         })
         .collect();
     let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
-    choose(&found, default_route(&routes)).ok_or_else(|| {
-        let shown = found.iter().map(|(interface, address)| format!("{address} ({interface})"));
-        MachineError::Address(shown.collect())
+    choose_address(&found, default_route_interface(&routes)).ok_or_else(|| {
+        let labels = found.iter().map(|(interface, address)| format!("{address} ({interface})"));
+        MachineError::Address(labels.collect())
     })
 }
 
-/// The interface of the default route, from the kernel's table (proc_net(5), `route`).
-fn default_route(table: &str) -> Option<&str> {
+/// Returns the default route's interface, given the contents of `/proc/net/route` (see proc_net(5)).
+fn default_route_interface(table: &str) -> Option<&str> {
     let routes = table.lines().skip(1).map(|line| line.split_whitespace().collect::<Vec<_>>());
     let defaults = routes
         .filter(|route| route.get(1) == Some(&"00000000") && route.get(7) == Some(&"00000000"));
@@ -410,18 +425,24 @@ fn default_route(table: &str) -> Option<&str> {
     defaults.min_by_key(metric).map(|route| route[0])
 }
 
-/// The first address of the interface with the default route, or of the only one that has any; IPv4 before IPv6.
-fn choose(found: &[(String, IpAddr)], routed: Option<&str>) -> Option<IpAddr> {
-    let usable = |address: &IpAddr| match address {
+/// Returns the first address of the default route's interface, or else of the only interface with addresses. Prefers
+/// IPv4.
+fn choose_address(
+    addresses: &[(String, IpAddr)],
+    default_interface: Option<&str>,
+) -> Option<IpAddr> {
+    let is_usable = |address: &IpAddr| match address {
         IpAddr::V4(v4) => !v4.is_link_local(),
         IpAddr::V6(v6) => !v6.is_unicast_link_local(),
     };
-    let found: Vec<_> = found.iter().filter(|(_, address)| usable(address)).collect();
-    let interfaces: BTreeSet<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
-    let only = if interfaces.len() == 1 { interfaces.first().copied() } else { None };
-    let interface = routed.filter(|name| interfaces.contains(name)).or(only)?;
-    let own = found.iter().filter(|(name, _)| name == interface).map(|(_, address)| *address);
-    own.min_by_key(IpAddr::is_ipv6)
+    let addresses: Vec<_> = addresses.iter().filter(|(_, address)| is_usable(address)).collect();
+    let interfaces: BTreeSet<&str> = addresses.iter().map(|(name, _)| name.as_str()).collect();
+    let sole_interface = if interfaces.len() == 1 { interfaces.first().copied() } else { None };
+    let interface =
+        default_interface.filter(|name| interfaces.contains(name)).or(sole_interface)?;
+    let candidates =
+        addresses.iter().filter(|(name, _)| name == interface).map(|(_, address)| *address);
+    candidates.min_by_key(IpAddr::is_ipv6)
 }
 
 // Names of earlier releases.
@@ -433,19 +454,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_has_the_address_of_its_default_route() {
+    fn address_is_taken_from_the_default_route_interface() {
         let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
                      wlan0\t00000000\t0103A8C0\t0003\t0\t0\t600\t00000000\t0\t0\t0\n\
                      eth0\t00000000\t0103A8C0\t0003\t0\t0\t100\t00000000\t0\t0\t0\n\
                      eth0\t0003A8C0\t00000000\t0001\t0\t0\t100\t00FFFFFF\t0\t0\t0\n";
-        assert_eq!(default_route(table), Some("eth0"));
-        assert_eq!(default_route("Iface\n"), None);
+        assert_eq!(default_route_interface(table), Some("eth0"));
+        assert_eq!(default_route_interface("Iface\n"), None);
 
-        let found = |list: &[(&str, &str)]| -> Vec<(String, IpAddr)> {
-            let each = list.iter();
-            each.map(|(name, address)| ((*name).to_owned(), address.parse().unwrap())).collect()
+        let parse_addresses = |list: &[(&str, &str)]| -> Vec<(String, IpAddr)> {
+            let entries = list.iter();
+            entries.map(|(name, address)| ((*name).to_owned(), address.parse().unwrap())).collect()
         };
-        let host = found(&[
+        let host = parse_addresses(&[
             ("docker0", "172.17.0.1"),
             ("eth0", "2001:db8::1"),
             ("eth0", "fe80::1"),
@@ -453,73 +474,75 @@ mod tests {
             ("eth0", "192.0.2.100"),
         ]);
         let address = |text: &str| Some(text.parse::<IpAddr>().unwrap());
-        assert_eq!(choose(&host, Some("eth0")), address("192.0.2.1"));
-        assert_eq!(choose(&host, None), None, "somebody has to say it");
-        assert_eq!(choose(&host[1..], None), address("192.0.2.1"));
-        assert_eq!(choose(&host[1..3], None), address("2001:db8::1"));
-        assert_eq!(choose(&host[2..3], None), None);
+        assert_eq!(choose_address(&host, Some("eth0")), address("192.0.2.1"));
+        assert_eq!(choose_address(&host, None), None, "somebody has to say it");
+        assert_eq!(choose_address(&host[1..], None), address("192.0.2.1"));
+        assert_eq!(choose_address(&host[1..3], None), address("2001:db8::1"));
+        assert_eq!(choose_address(&host[2..3], None), None);
     }
 
     #[test]
-    fn what_was_found_out_is_written_once_the_fleet_has_said_the_rest() {
+    fn derived_config_is_written_with_the_roles_that_the_fleet_assigns() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etc/agent.toml");
-        let said = MachineOptions { name: Some("lvs-2".into()), ..MachineOptions::default() };
+        let options = MachineOptions { name: Some("lvs-2".into()), ..MachineOptions::default() };
         let agent = SocketAddr::from(([127, 0, 0, 1], 7400));
-        let mut machine = Machine::look(&path, &said, Some(agent)).unwrap();
+        let mut machine = Machine::load(&path, &options, Some(agent)).unwrap();
         assert_eq!(machine.config.addresses, [IpAddr::from([127, 0, 0, 1])]);
         assert_eq!(machine.roles(), None);
         assert!(!path.exists());
         let both = BTreeSet::from([Role::Director, Role::RealServer]);
-        machine.take_roles(&both);
-        machine.settle().unwrap();
+        machine.set_roles(&both);
+        machine.write_config_file().unwrap();
 
-        let written = Machine::look(&path, &said, Some(agent)).unwrap();
-        assert_eq!(written.config, machine.config);
-        assert_eq!(written.roles(), Some(&both));
-        written.settle().unwrap();
-        let other = MachineOptions { roles: vec!["director".into()], ..said };
-        let error = Machine::look(&path, &other, None).unwrap_err();
+        let reloaded = Machine::load(&path, &options, Some(agent)).unwrap();
+        assert_eq!(reloaded.config, machine.config);
+        assert_eq!(reloaded.roles(), Some(&both));
+        reloaded.write_config_file().unwrap();
+        let other = MachineOptions { roles: vec!["director".into()], ..options };
+        let error = Machine::load(&path, &other, None).unwrap_err();
         assert!(error.to_string().contains("--roles is director, but"), "{error}");
     }
 
     #[test]
-    fn a_file_keeps_everything_that_was_written_in_it() {
+    fn adding_missing_keys_preserves_existing_content() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("agent.toml");
-        let said = MachineOptions { name: Some("lvs-1".into()), ..MachineOptions::default() };
+        let options = MachineOptions { name: Some("lvs-1".into()), ..MachineOptions::default() };
         let agent = SocketAddr::from(([127, 0, 0, 1], 7400));
-        let settle = |text: &str| {
+        let fill_in = |text: &str| {
             fs::write(&path, text).unwrap();
-            let machine = Machine::look(&path, &said, Some(agent)).unwrap();
+            let machine = Machine::load(&path, &options, Some(agent)).unwrap();
             assert_eq!(fs::read_to_string(&path).unwrap(), text, "nothing is done yet");
-            machine.settle().unwrap();
+            machine.write_config_file().unwrap();
             assert_eq!(Config::load(&path).unwrap(), machine.config);
             fs::read_to_string(&path).unwrap()
         };
-        let own = "name = \"lvs-1\"\nroles = [\"realserver\"]\naddresses = [\"127.0.0.1\"]\n";
-        // A comment further down is another section's.
-        let mine = "# mine\n[tls]\nca = \"/ca\"\ncert = \"/cert\"\nkey = \"/key\"\n#name = \"x\"\n";
-        assert_eq!(settle(mine), format!("{own}{mine}"));
+        let derived = "name = \"lvs-1\"\nroles = [\"realserver\"]\naddresses = [\"127.0.0.1\"]\n";
+        // A commented-out key inside a section is not replaced.
+        let existing =
+            "# mine\n[tls]\nca = \"/ca\"\ncert = \"/cert\"\nkey = \"/key\"\n#name = \"x\"\n";
+        assert_eq!(fill_in(existing), format!("{derived}{existing}"));
         assert_eq!(
-            settle("addresses = [\"192.0.2.1\"]\r\n#name = \"x\" \r\n# z"),
+            fill_in("addresses = [\"192.0.2.1\"]\r\n#name = \"x\" \r\n# z"),
             "roles = [\"realserver\"]\naddresses = [\"192.0.2.1\"]\r\nname = \"lvs-1\" \r\n# z"
         );
-        let filled = settle(&config::template());
+        let filled = fill_in(&config::template());
         assert_eq!(filled.lines().count(), config::DEFAULT.lines().count());
-        for line in own.lines() {
+        for line in derived.lines() {
             assert!(filled.lines().any(|found| found == line), "{filled}");
         }
     }
 
     #[test]
-    fn a_name_that_no_node_can_have_is_refused_before_anything_is_done() {
-        let said = MachineOptions {
+    fn invalid_node_name_is_rejected_on_load() {
+        let options = MachineOptions {
             name: Some("Web_1".into()),
             address: Some([192, 0, 2, 1].into()),
             ..MachineOptions::default()
         };
-        let error = Machine::look(Path::new("/nonexistent/agent.toml"), &said, None).unwrap_err();
+        let error =
+            Machine::load(Path::new("/nonexistent/agent.toml"), &options, None).unwrap_err();
         assert!(error.to_string().contains("name: `Web_1` has characters"), "{error}");
         assert!(error.hint().unwrap().contains("--name"));
     }

@@ -1,12 +1,12 @@
-//! `lvs-agent recover`: shows the disk of a node whose fleet has lost its majority, or makes that node a new fleet. Its agent must not run.
+//! `lvs-agent recover`: inspects the disk of a node whose fleet has lost its quorum, or makes that node a single-node
+//! fleet in a new epoch. The agent must be stopped.
 //!
-//! *In*: identity and log. *Out*: what is in them; or a fleet of this one node, in a new epoch.
+//! The new fleet keeps every entry of this node's log, including entries that may never have been committed. They
+//! cannot be distinguished from committed entries, and losing a committed entry would be worse. Entries that only other
+//! nodes had are lost.
 //!
-//! The new fleet keeps every entry of this node's log, including those that may never have been confirmed: confirmed ones cannot be told from the others,
-//! and losing one of them would be worse. Entries that only other machines had are lost.
-//!
-//! Nodes of the old epoch are not members of the new fleet, even if a majority of them comes back. Their messages are refused with "wipe and rejoin", and
-//! their lease datagrams are sealed with a key that the new fleet does not have.
+//! Nodes of the old epoch are not members of the new fleet, even if a majority of them returns. Their messages are
+//! rejected with "wipe and rejoin", and their lease datagrams are signed with a key that the new fleet does not have.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -30,61 +30,54 @@ use crate::raft::storage::{Batch, LogStore, RedbStore, StoreError};
 use crate::transport::authenticator::Authenticator;
 use crate::transport::lease_hmac::LeaseKey;
 
-/// Added to the term by a new epoch. More elections than the old fleet can have held without this node.
+/// Added to the Raft term in a new epoch. Exceeds the number of elections that the old fleet can have held without this
+/// node.
 const TERM_STEP: u64 = 1000;
-/// Another agent that has not accepted a connection by then does not run, or cannot be reached.
-const PROBE: Duration = Duration::from_secs(1);
+/// A voter that does not accept a TCP connection within this time counts as stopped or unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why nothing was done.
+/// Why inspection or recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The agent runs.
     #[error("an agent is running with the data directory {}", dir.display())]
     Running { dir: PathBuf },
-    /// An entry of the log, or its snapshot.
+    /// A log entry or the snapshot cannot be decoded.
     #[error("this version of lvs-agent cannot read entry {index} of the Raft log")]
     Entry {
         index: u64,
         #[source]
         source: DecodeError,
     },
-    /// The node has never received the fleet's state.
     #[error(
         "this node joined but never received the fleet's state, so there is nothing to recover"
     )]
     Empty,
-    /// It is no member any more.
     #[error("node {id} was removed from the fleet, so the fleet cannot be recovered from it")]
-    Removed {
-        /// This node.
-        id: NodeId,
-    },
-    /// The name that was given to confirm the command is not this fleet's or node's.
+    Removed { id: NodeId },
+    /// The fleet name or node name given as confirmation is wrong.
     #[error("{option} {given}: this is {actual}")]
     Mistaken {
-        /// `--fleet`, `--survivor`.
+        /// `--fleet` or `--survivor`.
         option: &'static str,
         given: String,
-        /// The right name.
         actual: String,
     },
-    /// Other voters answer.
+    /// Other voters are still reachable.
     #[error("voters of this fleet are still reachable: {}", .0.iter().map(|(name, at)| format!("{name} ({at})")).collect::<Vec<_>>().join(", "))]
     Alive(Vec<(String, SocketAddr)>),
-    /// The state on this disk cannot be made the state of a new fleet.
+    /// The stored state cannot be converted into a valid state for the new fleet.
     #[error(transparent)]
     Inconsistent(#[from] Inconsistent),
-    /// No random numbers.
     #[error("cannot get random numbers for the lease key")]
     Random(#[source] std::io::Error),
 }
 
 impl RecoverError {
-    /// What to do about it.
+    /// Returns a suggested fix.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -104,24 +97,21 @@ impl RecoverError {
     }
 }
 
-/// What is on the disk of a node that does not run.
+/// Summary of a stopped node's identity and Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Findings {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Its id.
     pub id: NodeId,
-    /// Its fleet.
     pub fleet: String,
-    /// Its fleet's epoch.
     pub epoch: u64,
     /// Raft's current term.
     pub term: u64,
-    /// Term and index of the last entry: the survivor with the highest has the most.
+    /// Term and index of the last entry. The survivor with the highest pair has the most complete log.
     pub last: (u64, u64),
-    /// Newest entry that is known to be committed.
+    /// Raft's commit index.
     pub commit: u64,
-    /// The revision in force as of `commit`, and as of the last entry.
+    /// The document revision at `commit`, and at the last entry.
     pub revisions: (u64, u64),
     /// Raft's voters.
     pub voters: Vec<u64>,
@@ -158,31 +148,30 @@ impl fmt::Display for Findings {
     }
 }
 
-/// The new fleet.
+/// The result of [`force_new_fleet`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forced {
-    /// The new epoch.
     pub epoch: u64,
-    /// The revision in force.
+    /// The current document revision.
     pub revision: u64,
-    /// Entries that may never have been confirmed, and now count.
+    /// Number of possibly uncommitted entries that are now committed.
     pub unconfirmed: u64,
     /// Names of the nodes that are no longer members.
     pub left_behind: Vec<String>,
 }
 
-/// A disk that was read.
-struct Disk {
+/// The data directory's contents, with the log replayed into `state`.
+struct StoredNode {
     identity: Identity,
     store: RedbStore,
     state: State,
     findings: Findings,
 }
 
-impl Disk {
+impl StoredNode {
     fn read(config: &Config) -> Result<Self, RecoverError> {
         let identity = Identity::load(&config.data_dir, &config.name)?;
-        // This locks the log, so that no agent can start meanwhile.
+        // Opening the log locks it, so that no agent can start meanwhile.
         let store = RedbStore::open(&log_path(&config.data_dir)).map_err(|error| match error {
             StoreError::InUse { .. } => RecoverError::Running { dir: config.data_dir.clone() },
             error @ (StoreError::Io { .. }
@@ -192,21 +181,21 @@ impl Disk {
             | StoreError::Occupied { .. }
             | StoreError::GivenUp { .. }) => error.into(),
         })?;
-        let raft = store.initial_state().map_err(unreadable)?;
-        let HardState { term, commit, .. } = raft.hard_state;
+        let raft_state = store.initial_state().map_err(log_read_error)?;
+        let HardState { term, commit, .. } = raft_state.hard_state;
         let snapshot = store.stored_snapshot()?.ok_or(RecoverError::Empty)?;
-        let floor = snapshot.get_metadata().index;
-        if raft.conf_state.voters.is_empty() || floor == 0 {
+        let snapshot_index = snapshot.get_metadata().index;
+        if raft_state.conf_state.voters.is_empty() || snapshot_index == 0 {
             return Err(RecoverError::Empty);
         }
         let mut state = convert::decode_snapshot(&snapshot.data)
-            .map_err(|source| RecoverError::Entry { index: floor, source })?;
-        let last = store.last_index().map_err(unreadable)?;
-        let mut confirmed = state.revision();
-        let mut next = floor + 1;
+            .map_err(|source| RecoverError::Entry { index: snapshot_index, source })?;
+        let last = store.last_index().map_err(log_read_error)?;
+        let mut committed_revision = state.revision();
+        let mut next = snapshot_index + 1;
         while next <= last {
             let context = GetEntriesContext::empty(false);
-            let entries = store.entries(next, last + 1, None, context).map_err(unreadable)?;
+            let entries = store.entries(next, last + 1, None, context).map_err(log_read_error)?;
             for entry in entries {
                 let index = entry.index;
                 next = index + 1;
@@ -218,7 +207,7 @@ impl Disk {
                     state.skip(index);
                 }
                 if index <= commit {
-                    confirmed = state.revision();
+                    committed_revision = state.revision();
                 }
             }
         }
@@ -228,60 +217,61 @@ impl Disk {
             fleet: identity.fleet.clone(),
             epoch: identity.epoch,
             term,
-            last: (store.term(last).map_err(unreadable)?, last),
+            last: (store.term(last).map_err(log_read_error)?, last),
             commit,
-            revisions: (confirmed, state.revision()),
-            voters: raft.conf_state.voters,
+            revisions: (committed_revision, state.revision()),
+            voters: raft_state.conf_state.voters,
             members: state.members().cloned().collect(),
         };
         Ok(Self { identity, store, state, findings })
     }
 }
 
-fn unreadable(error: raft::Error) -> RecoverError {
+fn log_read_error(error: raft::Error) -> RecoverError {
     crate::raft::node::into_store_error(error).into()
 }
 
-/// Reads what is on this machine's disk. Changes nothing.
+/// Summarizes this node's identity and Raft log without changing them.
 ///
 /// # Errors
 ///
-/// If an agent runs here, there is no identity, or the log cannot be read.
+/// If an agent is running, there is no identity, or the log cannot be read.
 pub fn inspect(config: &Config) -> Result<Findings, RecoverError> {
-    Disk::read(config).map(|disk| disk.findings)
+    StoredNode::read(config).map(|disk| disk.findings)
 }
 
-/// This node, and the fleet's state as of the last entry on its disk.
+/// Returns this node's ID and the fleet's state as of the last entry in the log.
 ///
 /// # Errors
 ///
 /// As [`inspect`].
 pub fn last_state(config: &Config) -> Result<(NodeId, State), RecoverError> {
-    Disk::read(config).map(|disk| (disk.identity.id, disk.state))
+    StoredNode::read(config).map(|disk| (disk.identity.id, disk.state))
 }
 
-/// As [`inspect`], with what this node needs to call other members while its agent is stopped.
-pub(super) fn inspect_for_calls(
+/// Like [`inspect`], but also returns an authenticator for calling other members while the agent is stopped.
+pub(super) fn inspect_with_authenticator(
     config: &Config,
 ) -> Result<(Findings, Authenticator), RecoverError> {
-    let Disk { identity, state, findings, .. } = Disk::read(config)?;
+    let StoredNode { identity, state, findings, .. } = StoredNode::read(config)?;
     Ok((findings, Authenticator::offline(identity.id, identity.epoch, state)))
 }
 
-/// Makes this machine the only node of its fleet, in a new epoch. Its log becomes one snapshot of everything that it has, and it becomes the only voter.
+/// Makes this node the only member and voter of its fleet, in a new epoch. The whole log is compacted into one
+/// snapshot.
 ///
-/// The names of fleet and node have to be given because this cannot be undone.
+/// The fleet name and node name are required as confirmation, because this cannot be undone.
 ///
 /// # Errors
 ///
-/// If an agent runs here, another voter of the fleet still answers, the names are others, or this node has nothing to go on from. Nothing was
-/// changed then. If the disk fails on the way, run it again.
+/// If an agent is running, another voter is still reachable, a name is wrong, or this node has no state to recover
+/// from. Nothing is changed in these cases. If a disk write fails partway, run the command again.
 pub async fn force_new_fleet(
     config: &Config,
     fleet: &str,
     survivor: &str,
 ) -> Result<Forced, RecoverError> {
-    let Disk { mut identity, mut store, state, findings } = Disk::read(config)?;
+    let StoredNode { mut identity, mut store, state, findings } = StoredNode::read(config)?;
     for (option, given, actual) in
         [("--fleet", fleet, &identity.fleet), ("--survivor", survivor, &identity.name)]
     {
@@ -293,22 +283,22 @@ pub async fn force_new_fleet(
     if state.member(identity.id).is_none() {
         return Err(RecoverError::Removed { id: identity.id });
     }
-    let alive = alive(&findings).await;
-    if !alive.is_empty() {
-        return Err(RecoverError::Alive(alive));
+    let reachable = reachable_voters(&findings).await;
+    if !reachable.is_empty() {
+        return Err(RecoverError::Alive(reachable));
     }
     let index = findings.last.1 + 1;
-    let alone = alone(state, identity.id, index)?;
+    let new_state = single_node_state(state, identity.id, index)?;
     let left_behind =
         findings.members.iter().filter(|member| member.id != identity.id).map(|m| m.name.clone());
     let forced = Forced {
         epoch: identity.epoch + 1,
-        revision: alone.revision(),
+        revision: new_state.revision(),
         unconfirmed: findings.last.1.saturating_sub(findings.commit),
         left_behind: left_behind.collect(),
     };
 
-    // The epoch first: with the old one the other nodes would still accept this node as a member.
+    // Store the new epoch first, because with the old epoch the other nodes would still accept this node as a member.
     let LeaseKey { secret, .. } = random_key().map_err(RecoverError::Random)?;
     let newest = identity.more_lease_keys.drain(..).map(|key| key.id).max().unwrap_or(0);
     let id = identity.lease_key.id.max(newest).wrapping_add(1);
@@ -318,7 +308,8 @@ pub async fn force_new_fleet(
     crate::raft::clear_regressed(store.path());
 
     let term = findings.term + TERM_STEP;
-    let mut snapshot = Snapshot { data: convert::encode_snapshot(&alone), ..Snapshot::default() };
+    let mut snapshot =
+        Snapshot { data: convert::encode_snapshot(&new_state), ..Snapshot::default() };
     let meta = snapshot.mut_metadata();
     meta.index = index;
     meta.term = term;
@@ -331,43 +322,45 @@ pub async fn force_new_fleet(
     Ok(forced)
 }
 
-/// The state with this node as its only member, as of the entry `index`.
-fn alone(mut state: State, own: NodeId, index: u64) -> Result<State, Inconsistent> {
+/// Returns the state at entry `index` with this node as the only member.
+fn single_node_state(mut state: State, own_id: NodeId, index: u64) -> Result<State, Inconsistent> {
     state.skip(index);
     let mut parts = state.parts();
-    let (kept, gone) = parts.members.into_iter().partition(|member| member.id == own);
+    let (kept, removed) = parts.members.into_iter().partition(|member| member.id == own_id);
     parts.members = kept;
-    parts.departed.extend::<Vec<Member>>(gone);
+    parts.departed.extend::<Vec<Member>>(removed);
     let excess = parts.departed.len().saturating_sub(MAX_FORMER_MEMBERS);
     parts.departed.drain(..excess);
-    parts.readiness.retain(|readiness| readiness.node == own);
-    parts.doors.remove_other_keys(own);
-    // This machine gets a new key, which nobody else knows.
+    parts.readiness.retain(|readiness| readiness.node == own_id);
+    parts.doors.remove_other_keys(own_id);
+    // This node gets a new lease key, which no removed node has.
     let made_after = parts.departed.last().map(|member| member.id);
     parts.lease_keys = LeaseKeys { made_after, ..LeaseKeys::default() };
     State::from_parts(parts)
 }
 
-/// Other voters that accept connections. Learners do not matter: they hear of the new epoch when they ask.
-async fn alive(findings: &Findings) -> Vec<(String, SocketAddr)> {
+/// Returns the other voters that accept TCP connections. Learners are ignored, because they learn of the new epoch when
+/// they send a request.
+async fn reachable_voters(findings: &Findings) -> Vec<(String, SocketAddr)> {
     let mut probes = JoinSet::new();
-    let votes = |member: &&Member| findings.voters.contains(&member.id.0);
-    for member in findings.members.iter().filter(votes).filter(|member| member.id != findings.id) {
+    let is_voter = |member: &&Member| findings.voters.contains(&member.id.0);
+    for member in findings.members.iter().filter(is_voter).filter(|member| member.id != findings.id)
+    {
         let (name, address) = (member.name.clone(), member.grpc);
         probes.spawn(async move {
-            let connected = tokio::time::timeout(PROBE, TcpStream::connect(address)).await;
+            let connected = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
             matches!(connected, Ok(Ok(_))).then_some((name, address))
         });
     }
-    let mut alive = Vec::new();
+    let mut reachable = Vec::new();
     while let Some(probed) = probes.join_next().await {
         match probed {
-            Ok(found) => alive.extend(found),
+            Ok(found) => reachable.extend(found),
             Err(error) => tracing::error!(error = chain(&error), "a probe panicked"),
         }
     }
-    alive.sort();
-    alive
+    reachable.sort();
+    reachable
 }
 
 #[cfg(test)]

@@ -275,18 +275,18 @@ impl LocalNode {
     fn certificate_expiry(&self) -> Option<Ends> {
         let credentials = self.credentials.as_ref()?;
         let warning = credentials.warning(SystemTime::now())?;
-        let end_unix_ms = credentials.ending().at.saturating_mul(1000);
+        let end_unix_ms = credentials.expiry().at.saturating_mul(1000);
         Some(Ends { node: 0, end_unix_ms, what: warning })
     }
 
     /// Describes this node's certificate, the CAs that it trusts, and the CA keys that it has.
     fn certificate_status(&self) -> Option<v1::NodeCertificate> {
-        let summary = self.credentials.as_ref()?.shown();
+        let summary = self.credentials.as_ref()?.certificate_info();
         let issuers = self.key_store.as_ref().map(KeyStore::issuers).unwrap_or_default();
         Some(v1::NodeCertificate {
             node: self.identity.name.clone(),
             keys: issuers.iter().map(|issuer| issuer.pin().to_string()).collect(),
-            ..summary.written()
+            ..summary.to_proto()
         })
     }
 

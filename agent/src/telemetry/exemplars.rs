@@ -1,4 +1,4 @@
-//! For counters of things that are traced: the last such trace that went to the receiver.
+//! Exemplars, which link a counter to the latest exported trace of an operation that it counts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,16 +9,16 @@ use opentelemetry::trace::TraceId;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 
-/// A span, and the counter that counts what it shows.
-const COUNTED: [(&str, &str); 2] =
+/// Span names, each with the counter that counts the same operation.
+const SPAN_COUNTERS: [(&str, &str); 2] =
     [("failover", "lease.claims"), ("kernel.perform", "kernel.operations")];
 
-/// By the counter's name. Shared by all threads.
+/// The latest exemplar for each counter name. Shared by all threads.
 #[derive(Clone, Debug, Default)]
 pub struct Exemplars(Arc<Mutex<BTreeMap<&'static str, (TraceId, SystemTime)>>>);
 
 impl Exemplars {
-    /// The trace of what that counter has counted last, and when it began.
+    /// Returns the trace ID and start time of the latest exemplar for `counter`.
     #[must_use]
     pub fn of(&self, counter: &str) -> Option<(TraceId, SystemTime)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(counter).copied()
@@ -30,7 +30,7 @@ impl SpanProcessor for Exemplars {
 
     fn on_end(&self, span: SpanData) {
         if span.span_context.is_sampled()
-            && let Some((_, counter)) = COUNTED.iter().find(|(name, _)| span.name == *name)
+            && let Some((_, counter)) = SPAN_COUNTERS.iter().find(|(name, _)| span.name == *name)
         {
             let exemplar = (span.span_context.trace_id(), span.start_time);
             self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(counter, exemplar);

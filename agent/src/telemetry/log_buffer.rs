@@ -6,38 +6,37 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Bytes that are kept.
-const MOST: usize = 256 << 10;
+const MAX_BYTES: usize = 256 << 10;
 
-/// As they were written, oldest first.
+/// Ring buffer of formatted log lines, oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct LogBuffer(Arc<Mutex<Lines>>);
 
 #[derive(Debug, Default)]
 struct Lines {
     lines: VecDeque<String>,
-    length: usize,
+    total_bytes: usize,
 }
 
 impl LogBuffer {
-    /// All of them.
+    /// Returns all buffered lines.
     #[must_use]
     pub fn text(&self) -> String {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.lines.iter().map(String::as_str).collect()
+        let buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        buffer.lines.iter().map(String::as_str).collect()
     }
 }
 
 impl io::Write for LogBuffer {
-    /// A line comes whole.
+    /// Each call receives one complete line.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line).into_owned();
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.length += text.len();
-        kept.lines.push_back(text);
-        while kept.length > MOST {
-            let Some(oldest) = kept.lines.pop_front() else { break };
-            kept.length -= oldest.len();
+        let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        buffer.total_bytes += text.len();
+        buffer.lines.push_back(text);
+        while buffer.total_bytes > MAX_BYTES {
+            let Some(oldest) = buffer.lines.pop_front() else { break };
+            buffer.total_bytes -= oldest.len();
         }
         Ok(line.len())
     }
@@ -62,14 +61,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_lines_make_room() {
-        let recent = LogBuffer::default();
+    fn oldest_lines_are_evicted_when_full() {
+        let buffer = LogBuffer::default();
         let line = |number: usize| format!("{number:>99}\n");
         for number in 0..3000 {
-            recent.make_writer().write_all(line(number).as_bytes()).unwrap();
+            buffer.make_writer().write_all(line(number).as_bytes()).unwrap();
         }
-        let text = recent.text();
-        assert_eq!(text.len(), MOST / 100 * 100);
+        let text = buffer.text();
+        assert_eq!(text.len(), MAX_BYTES / 100 * 100);
         assert!(text.ends_with(&line(2999)) && !text.contains(&line(300)));
     }
 }

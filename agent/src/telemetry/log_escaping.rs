@@ -1,4 +1,4 @@
-//! Keeps each log record on one line, and away from the terminal's controls, whatever its fields hold.
+//! Escapes control characters in log fields, so that each record stays on one line and cannot control the terminal.
 
 use std::fmt;
 
@@ -8,9 +8,9 @@ use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 #[derive(Debug)]
-pub(super) struct OneLine;
+pub(super) struct EscapedFields;
 
-impl<'writer> FormatFields<'writer> for OneLine {
+impl<'writer> FormatFields<'writer> for EscapedFields {
     fn format_fields<R: RecordFields>(
         &self,
         mut writer: Writer<'writer>,

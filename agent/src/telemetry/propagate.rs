@@ -1,7 +1,6 @@
-//! Carries W3C trace context through gRPC metadata and through the replicated log.
+//! Propagates W3C trace context (`traceparent`) through gRPC metadata and Raft log entries.
 //!
-//! *In*: the current span, or a `traceparent` that came with a call or a log entry. *Out*: the same as text, and spans with remote parents.
-//! `tracestate` is not carried: nothing here writes it.
+//! `tracestate` is not propagated, because lvsmesh never sets it.
 
 use std::collections::HashMap;
 
@@ -11,7 +10,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-/// The header's name, in HTTP as in the propagator's map.
+/// The key in both HTTP headers and the propagator's carrier map.
 const TRACEPARENT: &str = "traceparent";
 
 /// The current span as a W3C `traceparent`; empty if there is no trace to continue.
@@ -22,21 +21,21 @@ pub fn current_traceparent() -> String {
     carrier.remove(TRACEPARENT).unwrap_or_default()
 }
 
-/// Makes `span` a child of the span that `traceparent` names, on whatever machine that is. Must come before the span is first entered.
-/// An empty or malformed `traceparent` leaves the span as it is.
+/// Makes `span` a child of the possibly remote span in `traceparent`. Must be called before `span` is first entered. An
+/// empty or malformed `traceparent` has no effect.
 pub fn set_parent(span: &Span, traceparent: &str) {
     if traceparent.is_empty() {
         return;
     }
     let carrier = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
     let parent = TraceContextPropagator::new().extract(&carrier);
-    // Fails only without an OpenTelemetry layer or for a span that the filter left out, when there is no trace to join.
+    // Fails only without an OpenTelemetry layer or for a filtered-out span. Then there is no trace to join.
     let _ = span.set_parent(parent);
 }
 
 /// Writes the current span's context into a request about to be sent.
 pub fn inject(metadata: &mut MetadataMap) {
-    // A traceparent is hexadecimal digits and dashes, which always make a metadata value.
+    // A traceparent consists of hex digits and dashes, so it is always a valid metadata value.
     if let Ok(value) = MetadataValue::try_from(current_traceparent())
         && !value.is_empty()
     {
@@ -44,7 +43,7 @@ pub fn inject(metadata: &mut MetadataMap) {
     }
 }
 
-/// The `traceparent` that came with a call; empty if none did.
+/// Returns a request's `traceparent`, or an empty string if it has none.
 #[must_use]
 pub fn extract(metadata: &MetadataMap) -> String {
     metadata.get(TRACEPARENT).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
@@ -59,27 +58,27 @@ mod tests {
 
     use super::*;
 
-    fn traced<T>(test: impl FnOnce() -> T) -> T {
+    fn with_tracing<T>(test: impl FnOnce() -> T) -> T {
         let provider = SdkTracerProvider::builder().build();
         let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), test)
     }
 
-    fn current() -> SpanContext {
+    fn current_span_context() -> SpanContext {
         Span::current().context().span().span_context().clone()
     }
 
     #[test]
     fn a_call_continues_the_callers_trace() {
-        traced(|| {
+        with_tracing(|| {
             let mut metadata = MetadataMap::new();
             let caller = info_span!("caller").in_scope(|| {
                 inject(&mut metadata);
-                current()
+                current_span_context()
             });
             let span = info_span!("callee");
             set_parent(&span, &extract(&metadata));
-            let callee = span.in_scope(current);
+            let callee = span.in_scope(current_span_context);
 
             assert!(caller.is_valid());
             assert_eq!(callee.trace_id(), caller.trace_id());
@@ -89,19 +88,19 @@ mod tests {
 
     #[test]
     fn a_log_entry_continues_its_proposers_trace() {
-        traced(|| {
-            let (text, proposer) =
-                info_span!("raft.propose").in_scope(|| (current_traceparent(), current()));
+        with_tracing(|| {
+            let (text, proposer) = info_span!("raft.propose")
+                .in_scope(|| (current_traceparent(), current_span_context()));
             let span = info_span!("raft.apply");
             set_parent(&span, &text);
 
             assert_eq!(text, format!("00-{}-{}-01", proposer.trace_id(), proposer.span_id()));
-            assert_eq!(span.in_scope(current).trace_id(), proposer.trace_id());
+            assert_eq!(span.in_scope(current_span_context).trace_id(), proposer.trace_id());
         });
     }
 
     #[test]
-    fn without_a_trace_nothing_is_carried() {
+    fn nothing_is_injected_without_a_trace() {
         let mut metadata = MetadataMap::new();
         inject(&mut metadata);
         assert!(metadata.is_empty());
@@ -110,12 +109,12 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_parent_starts_a_trace_of_its_own() {
-        traced(|| {
+    fn malformed_traceparent_starts_a_new_trace() {
+        with_tracing(|| {
             for text in ["", "00-zz", "00-00000000000000000000000000000000-0000000000000000-01"] {
                 let span = info_span!("callee");
                 set_parent(&span, text);
-                assert!(span.in_scope(current).is_valid(), "{text:?}");
+                assert!(span.in_scope(current_span_context).is_valid(), "{text:?}");
             }
         });
     }

@@ -1,29 +1,30 @@
-//! Which traces go to a receiver. The others are only remembered here.
+//! Selects the traces to export. The other traces are still recorded for the local trace buffer.
 
 use opentelemetry::trace::{Link, SpanKind, TraceId};
 use opentelemetry::{Context, KeyValue};
 use opentelemetry_sdk::trace::{Sampler, SamplingDecision, SamplingResult, ShouldSample};
 
-/// Also records the spans that are not sampled for export.
+/// A sampler that also records the spans that are not sampled for export.
 #[derive(Clone, Debug)]
 pub(super) struct RecordingSampler(Sampler);
 
 impl RecordingSampler {
-    /// As `OTEL_TRACES_SAMPLER` and `OTEL_TRACES_SAMPLER_ARG` say, which the SDK reads only where it is given no sampler. What it does not know is as if unset.
-    pub(super) fn of(variable: impl Fn(&str) -> Option<String>) -> Self {
+    /// Builds the sampler from `OTEL_TRACES_SAMPLER` and `OTEL_TRACES_SAMPLER_ARG`, which the SDK ignores when given a
+    /// custom sampler. Unknown values count as unset.
+    pub(super) fn from_env(env_var: impl Fn(&str) -> Option<String>) -> Self {
         let ratio = || {
-            let argument = variable("OTEL_TRACES_SAMPLER_ARG")?;
+            let argument = env_var("OTEL_TRACES_SAMPLER_ARG")?;
             argument.parse().ok().map(Sampler::TraceIdRatioBased)
         };
         let ratio = || ratio().unwrap_or(Sampler::TraceIdRatioBased(1.0));
-        let below = |sampler| Sampler::ParentBased(Box::new(sampler));
-        Self(match variable("OTEL_TRACES_SAMPLER").as_deref() {
+        let parent_based = |sampler| Sampler::ParentBased(Box::new(sampler));
+        Self(match env_var("OTEL_TRACES_SAMPLER").as_deref() {
             Some("always_on") => Sampler::AlwaysOn,
             Some("always_off") => Sampler::AlwaysOff,
             Some("traceidratio") => ratio(),
-            Some("parentbased_always_off") => below(Sampler::AlwaysOff),
-            Some("parentbased_traceidratio") => below(ratio()),
-            _ => below(Sampler::AlwaysOn),
+            Some("parentbased_always_off") => parent_based(Sampler::AlwaysOff),
+            Some("parentbased_traceidratio") => parent_based(ratio()),
+            _ => parent_based(Sampler::AlwaysOn),
         })
     }
 }
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_sent_is_remembered_all_the_same() {
+    fn unsampled_spans_are_still_recorded() {
         #[rustfmt::skip]
         let cases = [
             // sampler                    argument     sent
@@ -67,16 +68,17 @@ mod tests {
             (Some("traceidratio"),        Some("x"),   true),
             (Some("xray"),                None,        true),
         ];
-        for (sampler, argument, sent) in cases {
-            let variable = |name: &str| match name {
+        for (sampler, argument, is_sampled) in cases {
+            let env_var = |name: &str| match name {
                 "OTEL_TRACES_SAMPLER" => sampler.map(str::to_owned),
                 _ => argument.map(str::to_owned),
             };
-            let provider =
-                SdkTracerProvider::builder().with_sampler(RecordingSampler::of(variable)).build();
+            let provider = SdkTracerProvider::builder()
+                .with_sampler(RecordingSampler::from_env(env_var))
+                .build();
             let span = provider.tracer("test").start("change");
             assert!(span.is_recording(), "{sampler:?}");
-            assert_eq!(span.span_context().is_sampled(), sent, "{sampler:?} {argument:?}");
+            assert_eq!(span.span_context().is_sampled(), is_sampled, "{sampler:?} {argument:?}");
         }
     }
 }

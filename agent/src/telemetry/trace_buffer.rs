@@ -1,6 +1,7 @@
-//! What this agent remembers of the last changes of the desired state, without a receiver of traces.
+//! In-memory traces of recent changes to the desired state, available without an OTLP receiver.
 //!
-//! *In*: spans, as they end on any thread. *Out*: those of one revision. Spans of calls that changed nothing are soon forgotten.
+//! Collects finished spans from all threads and looks them up by revision. Traces that created no revision are evicted
+//! first.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -14,19 +15,18 @@ use opentelemetry::{Context, KeyValue, Value};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 
-/// Changes, as many as the fleet remembers revisions.
-const CHANGES: usize = MAX_REVISIONS;
-/// Other traces. A change is one of them until its entry is applied here.
-const OTHERS: usize = 64;
-/// Steps of all traces, some 300 bytes each.
-const STEPS: usize = 8192;
-/// Steps of one trace.
-const LONGEST: usize = 1024;
+/// Maximum number of traces that created a revision. Equals the length of the revision history.
+const MAX_CHANGE_TRACES: usize = MAX_REVISIONS;
+/// Maximum number of other traces. A change counts as one of these until this node has applied its log entry.
+const MAX_OTHER_TRACES: usize = 64;
+/// Each span takes about 300 bytes.
+const MAX_TOTAL_SPANS: usize = 8192;
+const MAX_SPANS_PER_TRACE: usize = 1024;
 
-/// The span that applies a log entry. Its `revision` says that the entry made one.
+/// Name of the span that applies a log entry. It has a `revision` attribute if the entry created a revision.
 pub const APPLY: &str = "raft.apply";
-/// What is remembered of a span, beside its name and times.
-const ABOUT: [&str; 8] = [
+/// The span attributes that are stored, in addition to the name and timestamps.
+const STORED_ATTRIBUTES: [&str; 8] = [
     "revision",
     "raft.index",
     "raft.term",
@@ -37,12 +37,12 @@ const ABOUT: [&str; 8] = [
     "rpc.grpc.status_code",
 ];
 
-/// The memory, shared by all threads.
+/// Span processor that buffers recent traces. Shared by all threads.
 #[derive(Clone, Debug, Default)]
-pub struct TraceBuffer(Arc<Mutex<Kept>>);
+pub struct TraceBuffer(Arc<Mutex<Traces>>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Traces {
     changes: VecDeque<Trace>,
     others: VecDeque<Trace>,
 }
@@ -50,140 +50,146 @@ struct Kept {
 #[derive(Debug)]
 struct Trace {
     id: TraceId,
-    /// Several, if a script made several changes in one trace.
+    /// The revisions that the trace created. A script may create several in one trace.
     revisions: Vec<u64>,
-    spans: Vec<Remembered>,
+    spans: Vec<StoredSpan>,
 }
 
 #[derive(Clone, Debug)]
-struct Remembered {
+struct StoredSpan {
     id: SpanId,
     parent: SpanId,
     name: Cow<'static, str>,
-    begun: SystemTime,
-    ended: SystemTime,
-    about: Vec<KeyValue>,
+    started_at: SystemTime,
+    ended_at: SystemTime,
+    attributes: Vec<KeyValue>,
 }
 
 impl TraceBuffer {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        // Nothing panics between two changes of it.
+    fn lock(&self) -> MutexGuard<'_, Traces> {
+        // Ignoring lock poisoning is safe, because nothing panics partway through an update.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The trace that made that revision, with its id in hexadecimal; the names of nodes are left to the caller.
+    /// Returns the hex ID and the steps of the trace that created `revision`. The caller fills in the node names.
     #[must_use]
     pub fn recall(&self, revision: u64) -> Option<(String, Vec<Step>)> {
         let (id, spans) = {
-            let kept = self.kept();
-            let of_it = |trace: &&Trace| trace.revisions.contains(&revision);
-            let trace = kept.changes.iter().rev().find(of_it)?;
+            let traces = self.lock();
+            let has_revision = |trace: &&Trace| trace.revisions.contains(&revision);
+            let trace = traces.changes.iter().rev().find(has_revision)?;
             (trace.id, trace.spans.clone())
         };
-        Some((id.to_string(), spans.iter().map(Remembered::step).collect()))
+        Some((id.to_string(), spans.iter().map(StoredSpan::to_step).collect()))
     }
 }
 
-impl Kept {
-    fn keep(&mut self, id: TraceId, span: Remembered) {
-        let revision = (span.name == APPLY).then(|| span.number("revision")).flatten();
-        let is_it = |trace: &Trace| trace.id == id;
-        // Nearly always one of the last.
-        let change = self.changes.iter().rposition(is_it);
-        let mut trace = match (change, self.others.iter().rposition(is_it)) {
-            (Some(at), _) => self.changes.remove(at),
-            (None, Some(at)) => self.others.remove(at),
+impl Traces {
+    fn insert_span(&mut self, id: TraceId, span: StoredSpan) {
+        let revision = (span.name == APPLY).then(|| span.numeric_attribute("revision")).flatten();
+        let has_id = |trace: &Trace| trace.id == id;
+        // Search from the back, because the trace is nearly always recent.
+        let change_index = self.changes.iter().rposition(has_id);
+        let mut trace = match (change_index, self.others.iter().rposition(has_id)) {
+            (Some(index), _) => self.changes.remove(index),
+            (None, Some(index)) => self.others.remove(index),
             (None, None) => None,
         }
         .unwrap_or_else(|| Trace { id, revisions: Vec::new(), spans: Vec::new() });
         trace.revisions.extend(revision);
-        if trace.spans.len() < LONGEST {
+        if trace.spans.len() < MAX_SPANS_PER_TRACE {
             trace.spans.push(span);
         }
         match trace.revisions.is_empty() {
             true => self.others.push_back(trace),
             false => self.changes.push_back(trace),
         }
-        self.forget();
+        self.evict();
     }
 
-    /// The oldest go first, and always those that changed nothing before those that did.
-    fn forget(&mut self) {
-        while self.others.len() > OTHERS {
+    /// Evicts the oldest traces beyond the limits. Traces without a revision are evicted first.
+    fn evict(&mut self) {
+        while self.others.len() > MAX_OTHER_TRACES {
             self.others.pop_front();
         }
-        while self.changes.len() > CHANGES {
+        while self.changes.len() > MAX_CHANGE_TRACES {
             self.changes.pop_front();
         }
-        while self.steps() > STEPS && self.others.len() + self.changes.len() > 1 {
+        while self.span_count() > MAX_TOTAL_SPANS && self.others.len() + self.changes.len() > 1 {
             if self.others.pop_front().is_none() {
                 self.changes.pop_front();
             }
         }
     }
 
-    fn steps(&self) -> usize {
+    fn span_count(&self) -> usize {
         self.others.iter().chain(&self.changes).map(|trace| trace.spans.len()).sum()
     }
 }
 
-impl Remembered {
-    fn of(span: SpanData) -> Self {
-        let mut about = span.attributes;
-        about.retain(|about| ABOUT.contains(&about.key.as_str()));
-        about.shrink_to_fit();
+impl StoredSpan {
+    fn from_span_data(span: SpanData) -> Self {
+        let mut attributes = span.attributes;
+        attributes.retain(|attributes| STORED_ATTRIBUTES.contains(&attributes.key.as_str()));
+        attributes.shrink_to_fit();
         Self {
             id: span.span_context.span_id(),
             parent: span.parent_span_id,
             name: span.name,
-            begun: span.start_time,
-            ended: span.end_time,
-            about,
+            started_at: span.start_time,
+            ended_at: span.end_time,
+            attributes,
         }
     }
 
-    fn get(&self, key: &str) -> Option<&Value> {
-        self.about.iter().find(|about| about.key.as_str() == key).map(|about| &about.value)
+    fn attribute(&self, key: &str) -> Option<&Value> {
+        self.attributes.iter().find(|pair| pair.key.as_str() == key).map(|pair| &pair.value)
     }
 
-    fn text(&self, key: &str) -> Option<String> {
-        self.get(key).map(|value| value.as_str().into_owned())
+    fn text_attribute(&self, key: &str) -> Option<String> {
+        self.attribute(key).map(|value| value.as_str().into_owned())
     }
 
-    fn number(&self, key: &str) -> Option<u64> {
-        self.text(key)?.parse().ok()
+    fn numeric_attribute(&self, key: &str) -> Option<u64> {
+        self.text_attribute(key)?.parse().ok()
     }
 
-    fn step(&self) -> Step {
-        let count = || Some(format!("{} of {}", self.text("count")?, self.text("op")?));
+    fn to_step(&self) -> Step {
+        let count =
+            || Some(format!("{} of {}", self.text_attribute("count")?, self.text_attribute("op")?));
         let entry = || {
-            Some(format!("entry {} of term {}", self.text("raft.index")?, self.text("raft.term")?))
+            Some(format!(
+                "entry {} of term {}",
+                self.text_attribute("raft.index")?,
+                self.text_attribute("raft.term")?
+            ))
         };
-        let revision = || Some(format!("revision {}", self.number("revision")?));
-        let what = self.text("object").or_else(count).or_else(entry).or_else(revision);
-        let refused = || Some(format!("code {}", self.text("rpc.grpc.status_code")?));
+        let revision = || Some(format!("revision {}", self.numeric_attribute("revision")?));
+        let description =
+            self.text_attribute("object").or_else(count).or_else(entry).or_else(revision);
+        let grpc_error = || Some(format!("code {}", self.text_attribute("rpc.grpc.status_code")?));
         Step {
             id: u64::from_be_bytes(self.id.to_bytes()),
             parent: u64::from_be_bytes(self.parent.to_bytes()),
             node: String::new(),
             name: self.name.to_string(),
-            what: what.unwrap_or_default(),
-            error: self.text("error").or_else(refused).unwrap_or_default(),
-            revision: (self.name == APPLY).then(|| self.number("revision")).flatten(),
-            begun_us: micros(self.begun.duration_since(UNIX_EPOCH).unwrap_or_default()),
-            took_us: micros(self.ended.duration_since(self.begun).unwrap_or_default()),
+            what: description.unwrap_or_default(),
+            error: self.text_attribute("error").or_else(grpc_error).unwrap_or_default(),
+            revision: (self.name == APPLY).then(|| self.numeric_attribute("revision")).flatten(),
+            begun_us: micros(self.started_at.duration_since(UNIX_EPOCH).unwrap_or_default()),
+            took_us: micros(self.ended_at.duration_since(self.started_at).unwrap_or_default()),
         }
     }
 }
 
-/// This machine's clock, in microseconds since 1970.
+/// Returns the current time in Unix microseconds.
 #[must_use]
 pub fn now_us() -> u64 {
     micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-fn micros(span: Duration) -> u64 {
-    span.as_micros().try_into().unwrap_or(u64::MAX)
+fn micros(duration: Duration) -> u64 {
+    duration.as_micros().try_into().unwrap_or(u64::MAX)
 }
 
 impl SpanProcessor for TraceBuffer {
@@ -191,8 +197,8 @@ impl SpanProcessor for TraceBuffer {
 
     fn on_end(&self, span: SpanData) {
         let id = span.span_context.trace_id();
-        let span = Remembered::of(span);
-        self.kept().keep(id, span);
+        let span = StoredSpan::from_span_data(span);
+        self.lock().insert_span(id, span);
     }
 
     fn force_flush(&self) -> OTelSdkResult {
@@ -212,34 +218,39 @@ pub use TraceBuffer as Memory;
 mod tests {
     use super::*;
 
-    fn span(id: u64, parent: u64, name: &'static str, about: &[(&'static str, i64)]) -> Remembered {
-        Remembered {
+    fn span(
+        id: u64,
+        parent: u64,
+        name: &'static str,
+        attributes: &[(&'static str, i64)],
+    ) -> StoredSpan {
+        StoredSpan {
             id: SpanId::from_bytes(id.to_be_bytes()),
             parent: SpanId::from_bytes(parent.to_be_bytes()),
             name: name.into(),
-            begun: UNIX_EPOCH + Duration::from_micros(id * 1000),
-            ended: UNIX_EPOCH + Duration::from_micros(id * 1000 + 7),
-            about: about.iter().map(|(key, value)| KeyValue::new(*key, *value)).collect(),
+            started_at: UNIX_EPOCH + Duration::from_micros(id * 1000),
+            ended_at: UNIX_EPOCH + Duration::from_micros(id * 1000 + 7),
+            attributes: attributes.iter().map(|(key, value)| KeyValue::new(*key, *value)).collect(),
         }
     }
 
-    fn trace(number: u128) -> TraceId {
+    fn trace_id(number: u128) -> TraceId {
         TraceId::from_bytes(number.to_be_bytes())
     }
 
     #[test]
-    fn a_change_is_remembered_whole_while_calls_that_change_nothing_come_and_go() {
-        let memory = TraceBuffer::default();
-        let keep = |id, span| memory.kept().keep(trace(id), span);
-        keep(1, span(2, 1, "raft.propose", &[]));
-        keep(1, span(3, 2, APPLY, &[("raft.index", 9), ("raft.term", 4), ("revision", 7)]));
+    fn change_trace_is_kept_while_other_traces_are_evicted() {
+        let buffer = TraceBuffer::default();
+        let insert = |id, span| buffer.lock().insert_span(trace_id(id), span);
+        insert(1, span(2, 1, "raft.propose", &[]));
+        insert(1, span(3, 2, APPLY, &[("raft.index", 9), ("raft.term", 4), ("revision", 7)]));
         for other in 0..1000 {
-            keep(100 + other, span(5, 0, "api.status", &[]));
-            keep(100 + other, span(6, 5, APPLY, &[("raft.index", 10), ("raft.term", 4)]));
+            insert(100 + other, span(5, 0, "api.status", &[]));
+            insert(100 + other, span(6, 5, APPLY, &[("raft.index", 10), ("raft.term", 4)]));
         }
-        keep(1, span(1, 0, "api.apply", &[]));
+        insert(1, span(1, 0, "api.apply", &[]));
 
-        let (id, steps) = memory.recall(7).unwrap();
+        let (id, steps) = buffer.recall(7).unwrap();
         assert_eq!(id, format!("{:032x}", 1));
         let names: Vec<_> = steps.iter().map(|step| (step.id, step.name.as_str())).collect();
         assert_eq!(names, [(2, "raft.propose"), (3, APPLY), (1, "api.apply")]);
@@ -254,30 +265,30 @@ mod tests {
             ..Step::default()
         };
         assert_eq!(steps[1], expected);
-        assert!(memory.recall(8).is_none());
-        assert!(memory.kept().others.len() <= OTHERS);
+        assert!(buffer.recall(8).is_none());
+        assert!(buffer.lock().others.len() <= MAX_OTHER_TRACES);
     }
 
     #[test]
-    fn the_memory_has_an_end() {
-        let memory = TraceBuffer::default();
+    fn buffer_size_is_bounded() {
+        let buffer = TraceBuffer::default();
         for change in 1..=500 {
             let revision = i64::try_from(change).unwrap();
-            let id = trace(change);
-            memory.kept().keep(id, span(1, 0, APPLY, &[("revision", revision)]));
+            let id = trace_id(change);
+            buffer.lock().insert_span(id, span(1, 0, APPLY, &[("revision", revision)]));
             for step in 2..100 {
-                memory.kept().keep(id, span(step, 1, "kernel.perform", &[]));
+                buffer.lock().insert_span(id, span(step, 1, "kernel.perform", &[]));
             }
         }
-        let kept = memory.kept();
-        assert!(kept.steps() <= STEPS, "{}", kept.steps());
-        assert!(kept.changes.len() > 50, "{}", kept.changes.len());
-        drop(kept);
-        assert!(memory.recall(1).is_none());
-        assert_eq!(memory.recall(500).unwrap().1.len(), 99);
+        let traces = buffer.lock();
+        assert!(traces.span_count() <= MAX_TOTAL_SPANS, "{}", traces.span_count());
+        assert!(traces.changes.len() > 50, "{}", traces.changes.len());
+        drop(traces);
+        assert!(buffer.recall(1).is_none());
+        assert_eq!(buffer.recall(500).unwrap().1.len(), 99);
         for step in 0..5000 {
-            memory.kept().keep(trace(500), span(step, 1, "kernel.perform", &[]));
+            buffer.lock().insert_span(trace_id(500), span(step, 1, "kernel.perform", &[]));
         }
-        assert_eq!(memory.recall(500).unwrap().1.len(), LONGEST);
+        assert_eq!(buffer.recall(500).unwrap().1.len(), MAX_SPANS_PER_TRACE);
     }
 }

@@ -1,69 +1,71 @@
-//! What a node's certificates say of themselves: for people, and for the replacement of the authority.
+//! Summary of a node's certificate and trusted CAs, for display and for CA rotation.
 
 use lvsmesh_proto::v1;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::fingerprint::Pin;
 
-/// As many certificates may stand between a node's and its authority's.
-const LONGEST_CHAIN: usize = 8;
+/// Maximum number of certificates followed from a node's certificate to its CA.
+const MAX_CHAIN_LEN: usize = 8;
 
-/// One authority that a node trusts.
+/// A CA that a node trusts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct TrustedCa {
     pub pin: Pin,
-    /// As its certificate says.
+    /// Subject of the CA certificate.
     pub name: String,
-    /// When it ends, in seconds since 1970.
+    /// Expiry time in Unix seconds.
     pub end: u64,
 }
 
-/// What a node shows and whom it trusts.
+/// Summary of a node's certificate and its trusted CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateInfo {
-    /// When its certificate ends, in seconds since 1970.
+    /// Expiry time of the node's certificate in Unix seconds.
     pub end: u64,
-    /// Which of those that it trusts has signed it.
+    /// The trusted CA that issued the node's certificate.
     pub authority: Option<Pin>,
-    pub trusts: Vec<Known>,
+    pub trusts: Vec<TrustedCa>,
 }
 
 impl CertificateInfo {
-    /// Of a certificate with those between it and its authority, and of the authorities; DER.
-    pub(crate) fn of(chain: &[impl AsRef<[u8]>], authorities: &[impl AsRef<[u8]>]) -> Self {
-        let authorities: Vec<_> = authorities.iter().filter_map(|der| read(der.as_ref())).collect();
-        let chain: Vec<_> = chain.iter().filter_map(|der| read(der.as_ref())).collect();
-        let mut shown = Self {
-            end: chain.first().map_or(0, end),
+    /// Builds the summary from a certificate chain (leaf first) and the trusted CA certificates, all DER.
+    pub(crate) fn from_der(chain: &[impl AsRef<[u8]>], authorities: &[impl AsRef<[u8]>]) -> Self {
+        let authorities: Vec<_> =
+            authorities.iter().filter_map(|der| parse_certificate(der.as_ref())).collect();
+        let chain: Vec<_> =
+            chain.iter().filter_map(|der| parse_certificate(der.as_ref())).collect();
+        let mut info = Self {
+            end: chain.first().map_or(0, expiry_unix_secs),
             authority: None,
-            trusts: authorities.iter().map(known).collect(),
+            trusts: authorities.iter().map(to_trusted_ca).collect(),
         };
         let mut last = chain.first();
-        for _ in 0..LONGEST_CHAIN {
+        for _ in 0..MAX_CHAIN_LEN {
             let Some(certificate) = last else { break };
-            let signed = |authority: &&X509Certificate<'_>| has_signed(authority, certificate);
-            if let Some(authority) = authorities.iter().find(signed) {
-                shown.authority = Some(known(authority).pin);
+            let is_issuer = |authority: &&X509Certificate<'_>| has_signed(authority, certificate);
+            if let Some(authority) = authorities.iter().find(is_issuer) {
+                info.authority = Some(to_trusted_ca(authority).pin);
                 break;
             }
-            last = chain.iter().skip(1).find(signed);
+            last = chain.iter().skip(1).find(is_issuer);
         }
-        shown
+        info
     }
 
-    /// Whether it trusts that authority.
+    /// Whether the node trusts the CA with this pin.
     #[must_use]
     pub fn trusts(&self, pin: Pin) -> bool {
-        self.trusts.iter().any(|known| known.pin == pin)
+        self.trusts.iter().any(|ca| ca.pin == pin)
     }
 
-    /// As other agents and clients read it, without the node's name.
+    /// Converts to the API message, leaving the node's name empty.
     #[must_use]
-    pub fn written(&self) -> v1::NodeCertificate {
-        let authority = |known: &Known| v1::Authority {
-            id: known.pin.to_string(),
-            name: known.name.clone(),
-            end_unix_ms: known.end.saturating_mul(1000),
+    pub fn to_proto(&self) -> v1::NodeCertificate {
+        let authority = |ca: &TrustedCa| v1::Authority {
+            id: ca.pin.to_string(),
+            name: ca.name.clone(),
+            end_unix_ms: ca.end.saturating_mul(1000),
         };
         v1::NodeCertificate {
             authority: self.authority.map_or_else(String::new, |pin| pin.to_string()),
@@ -74,23 +76,23 @@ impl CertificateInfo {
     }
 }
 
-fn read(der: &[u8]) -> Option<X509Certificate<'_>> {
+fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
 }
 
-fn end(certificate: &X509Certificate<'_>) -> u64 {
+fn expiry_unix_secs(certificate: &X509Certificate<'_>) -> u64 {
     u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0)
 }
 
-fn known(certificate: &X509Certificate<'_>) -> Known {
-    Known {
+fn to_trusted_ca(certificate: &X509Certificate<'_>) -> TrustedCa {
+    TrustedCa {
         pin: Pin::of(certificate.public_key().raw),
         name: certificate.subject().to_string(),
-        end: end(certificate),
+        end: expiry_unix_secs(certificate),
     }
 }
 
-/// By name and signature: two authorities of one fleet have the same name.
+/// Whether `authority` issued `certificate`. Checks the signature too, because all CAs of a fleet have the same name.
 fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     authority.subject().as_raw() == certificate.issuer().as_raw()
         && certificate.verify_signature(Some(authority.public_key())).is_ok()
@@ -99,6 +101,9 @@ fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>
 // Names of earlier releases.
 #[doc(hidden)]
 pub use CertificateInfo as Shown;
+
+#[doc(hidden)]
+pub use TrustedCa as Known;
 
 #[cfg(test)]
 mod tests {
@@ -112,27 +117,30 @@ mod tests {
     use crate::pki::issuer::{Issuer, Request, Subject};
 
     #[test]
-    fn of_two_authorities_with_one_name_the_one_that_signed_is_found() {
+    fn issuer_is_found_among_two_cas_with_the_same_name() {
         let der = |pem: &str| -> Vec<CertificateDer<'static>> {
             CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().unwrap()
         };
-        let (old, new) = (Issuer::found("web").unwrap(), Issuer::found("web").unwrap());
+        let (old, new) = (Issuer::generate("web").unwrap(), Issuer::generate("web").unwrap());
         let both = der(&format!("{}{}", old.certificate(), new.certificate()));
         let request = Request::write(&KeyPair::generate().unwrap()).unwrap();
         let request = Request::read(&request).unwrap();
         for issuer in [&old, &new] {
-            // As it is after a restart.
+            // Reload the CA, as after a restart.
             let issuer = Issuer::from_pem(issuer.certificate(), &issuer.key()).unwrap();
             let subject = Subject { fleet: "web", name: "lvs-1" };
             let chain = issuer.sign(&request, subject, Duration::from_secs(60)).unwrap();
-            let shown = CertificateInfo::of(&der(&chain), &both);
-            assert_eq!(shown.authority, Some(issuer.pin()));
-            assert!(shown.trusts(old.pin()) && shown.trusts(new.pin()));
-            assert_eq!(shown.written().trusts[0].name, "CN=lvsmesh fleet web");
+            let info = CertificateInfo::from_der(&der(&chain), &both);
+            assert_eq!(info.authority, Some(issuer.pin()));
+            assert!(info.trusts(old.pin()) && info.trusts(new.pin()));
+            assert_eq!(info.to_proto().trusts[0].name, "CN=lvsmesh fleet web");
             let other = [old.pin(), new.pin()].into_iter().position(|pin| pin != issuer.pin());
             assert_eq!(
-                CertificateInfo::of(&der(&chain)[..1], &both[other.unwrap()..=other.unwrap()])
-                    .authority,
+                CertificateInfo::from_der(
+                    &der(&chain)[..1],
+                    &both[other.unwrap()..=other.unwrap()]
+                )
+                .authority,
                 None
             );
         }

@@ -1,6 +1,7 @@
-//! Mutual TLS from files.
+//! Mutual TLS credentials.
 //!
-//! *In*: the PEM files that `agent.toml` names, again whenever they change. *Out*: what servers and clients of this process show and whom they trust.
+//! Builds this process's rustls server and client configurations from the PEM files named in `agent.toml`, and rebuilds
+//! them when the files change.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,158 +23,147 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::certificate_info::CertificateInfo;
 use super::expiry::Expiry;
-use super::member_verifier::{MemberKeys, Verifier};
+use super::member_verifier::{MemberKeys, MemberVerifier};
 pub use super::peer_identity::SERVER_NAME;
-use super::peer_identity::{Peer, PeerError, PeerKind, San, names};
+use super::peer_identity::{Peer, PeerError, PeerKind, San, subject_alt_names};
 use crate::config::TlsFiles;
 
-/// gRPC goes over HTTP/2.
+/// The ALPN protocol ID of HTTP/2, which gRPC requires.
 pub(crate) const ALPN: &[u8] = b"h2";
 
-/// Why the files that `agent.toml` names cannot be used.
+/// Why the TLS files named in `agent.toml` cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read.
     #[error("cannot read tls.{key} {}", path.display())]
     Read {
-        /// Its key in `agent.toml`.
+        /// The file's key under `tls` in `agent.toml`.
         key: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// There is no certificate in it.
     #[error("tls.cert {} contains no PEM certificate", path.display())]
     Empty { path: PathBuf },
-    /// It names nobody.
+    /// The certificate contains no valid identity.
     #[error("tls.cert {} is not a valid node certificate", path.display())]
     Peer {
         path: PathBuf,
         #[source]
         source: PeerError,
     },
-    /// It names another node.
+    /// The certificate belongs to another node or to an operator.
     #[error("tls.cert {} belongs to {found}, but agent.toml names this node `{name}`", path.display())]
-    OtherName {
-        path: PathBuf,
-        /// Whose it is.
-        found: Peer,
-        /// `name` in `agent.toml`.
-        name: String,
-    },
-    /// It names another fleet.
+    OtherName { path: PathBuf, found: Peer, name: String },
     #[error("tls.cert {} is for fleet `{found}`, but this node is in fleet `{fleet}`", path.display())]
-    OtherFleet {
-        path: PathBuf,
-        /// Its fleet.
-        found: String,
-        /// The node's.
-        fleet: String,
-    },
-    /// Other agents would refuse it as a server's.
+    OtherFleet { path: PathBuf, found: String, fleet: String },
     #[error("tls.cert {} lacks the DNS name `{SERVER_NAME}`, which other agents verify", path.display())]
     ServerName { path: PathBuf },
-    /// Other agents could not connect to this one.
     #[error("tls.cert {} is not valid as a server certificate: its extended key usage lacks `serverAuth`", path.display())]
     Purpose { path: PathBuf },
-    /// Certificate, key and authority do not match.
     #[error("tls.ca, tls.cert and tls.key do not match: {reason}")]
     Unusable {
-        /// In the TLS library's words.
+        /// The error message from rustls.
         reason: String,
     },
 }
 
-/// What one end of a connection needs: its certificate, its key, and whom it trusts. Clones share it, and all have it anew once it was renewed.
+/// A node's certificate, private key and trusted CAs. Clones share them, so a reload affects all clones.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    /// What the certificate says this node is.
+    /// This node's identity, from its certificate.
     pub own: Peer,
     files: TlsFiles,
-    origin: Origin,
-    members: MemberKeys,
-    current: watch::Sender<Arc<Material>>,
+    ca_kind: CaKind,
+    member_keys: MemberKeys,
+    current: watch::Sender<Arc<LoadedTls>>,
 }
 
-/// Who makes the certificates.
+/// The kind of CA that issues the certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
-    /// People, who name the files in `agent.toml`.
-    People,
-    /// The fleet, which machines without a certificate may ask for one.
-    Fleet,
+enum CaKind {
+    /// An external CA. The administrator names the files in `agent.toml`.
+    External,
+    /// The built-in CA. Clients without a certificate may connect to request one.
+    BuiltIn,
 }
 
-/// What was made of the files.
+/// TLS configurations and metadata built from the files.
 #[derive(Debug)]
-struct Material {
-    /// Of the files' contents.
+struct LoadedTls {
+    /// Digest of the files' contents, to detect changes.
     digest: [u8; 32],
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    ending: Expiry,
-    shown: Arc<CertificateInfo>,
-    /// Whether its extensions let a server use the certificate.
-    serves: bool,
+    expiry: Expiry,
+    certificate_info: Arc<CertificateInfo>,
+    /// Whether the certificate's extended key usage allows server authentication.
+    allows_server_auth: bool,
 }
 
 impl Credentials {
-    /// Reads the files, and refuses those with which no connection would ever succeed. A certificate that is out of date is not refused here:
-    /// its peers will refuse it, but the lease and the forwarding table do not depend on it.
+    /// Loads credentials from an external CA, and rejects files with which no connection could succeed. An expired
+    /// certificate is accepted: peers will reject it, but the lease and the IPVS table do not depend on it.
     ///
     /// # Errors
     ///
-    /// If a file cannot be read, the three do not go together, or the certificate is not that of a node of this name.
+    /// If a file cannot be read, the files do not match, or the certificate does not belong to node `name`.
     pub fn load(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
-        Self::of(Origin::People, files, name)
+        Self::load_with(CaKind::External, files, name)
     }
 
-    /// The same for files that the fleet has given this node. Whoever connects may do without a certificate; what they may call then is decided later.
+    /// Like [`Self::load`], for files issued by the built-in CA. Client certificates are optional, and each request is
+    /// authorized later.
     ///
     /// # Errors
     ///
     /// As [`Self::load`].
-    pub fn given(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
-        Self::of(Origin::Fleet, files, name)
+    pub fn load_built_in(files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
+        Self::load_with(CaKind::BuiltIn, files, name)
     }
 
-    fn of(origin: Origin, files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
-        let members = MemberKeys::default();
-        let (own, material) = Contents::read(files)?.check(files, name, origin, &members)?;
-        let current = watch::Sender::new(Arc::new(material));
-        Ok(Self { own, files: files.clone(), origin, members, current })
+    fn load_with(ca_kind: CaKind, files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
+        let member_keys = MemberKeys::default();
+        let (own, loaded) =
+            PemContents::read(files)?.validate_and_load(files, name, ca_kind, &member_keys)?;
+        let current = watch::Sender::new(Arc::new(loaded));
+        Ok(Self { own, files: files.clone(), ca_kind, member_keys, current })
     }
 
-    /// Takes the keys of the current members, whose certificates are accepted whatever the wall clock says. Only a fleet with its own CA records keys.
-    pub fn know_members(&self, doors: &JoinTokens) {
-        self.members.replace(doors.keys().map(|(_, key)| *key).collect());
+    /// Sets the keys of the current members, whose certificates are accepted regardless of the wall clock. Only a fleet
+    /// with the built-in CA records keys.
+    pub fn set_member_keys(&self, join_tokens: &JoinTokens) {
+        self.member_keys.replace(join_tokens.keys().map(|(_, key)| *key).collect());
     }
 
-    /// Reads the files again. Connections that are open stay as they are; new ones are made with what is there now. Returns whether anything is new.
+    /// Reloads the files and returns whether they changed. Only new connections use the new credentials.
     ///
     /// # Errors
     ///
-    /// As [`Self::load`], and if the certificate is another fleet's; then what was read before stands.
+    /// As [`Self::load`], or if the certificate belongs to another fleet. The previous credentials then stay in use.
     pub fn renew(&self) -> Result<bool, TlsError> {
-        let contents = Contents::read(&self.files)?;
+        let contents = PemContents::read(&self.files)?;
         if contents.digest() == self.current.borrow().digest {
             return Ok(false);
         }
-        let (own, material) =
-            contents.check(&self.files, &self.own.name, self.origin, &self.members)?;
+        let (own, loaded) = contents.validate_and_load(
+            &self.files,
+            &self.own.name,
+            self.ca_kind,
+            &self.member_keys,
+        )?;
         if own.fleet != self.own.fleet {
             let (path, fleet) = (self.files.cert.clone(), self.own.fleet.clone());
             return Err(TlsError::OtherFleet { path, found: own.fleet, fleet });
         }
-        self.current.send_replace(Arc::new(material));
+        self.current.send_replace(Arc::new(loaded));
         Ok(true)
     }
 
-    /// Refuses a certificate of another fleet than the node's.
+    /// Checks that the certificate belongs to `fleet`.
     ///
     /// # Errors
     ///
-    /// If it is one.
+    /// If it belongs to another fleet.
     pub fn check_fleet(&self, fleet: &str) -> Result<(), TlsError> {
         match self.own.fleet == fleet {
             true => Ok(()),
@@ -185,61 +175,62 @@ impl Credentials {
         }
     }
 
-    /// Refuses a certificate that is good for clients only, with which no other agent could connect to this one.
+    /// Checks that the certificate allows server authentication, without which other agents cannot connect to this one.
     ///
     /// # Errors
     ///
-    /// If it is one.
+    /// If the certificate is valid only for clients.
     pub fn check_purpose(&self) -> Result<(), TlsError> {
-        match self.current.borrow().serves {
+        match self.current.borrow().allows_server_auth {
             true => Ok(()),
             false => Err(TlsError::Purpose { path: self.files.cert.clone() }),
         }
     }
 
-    /// Which of the files ends first, and when.
+    /// Returns the expiry of the certificate that expires first.
     #[must_use]
-    pub fn ending(&self) -> Expiry {
-        self.current.borrow().ending
+    pub fn expiry(&self) -> Expiry {
+        self.current.borrow().expiry
     }
 
-    /// What the files say.
+    /// Returns a summary of the certificate and the trusted CAs.
     #[must_use]
-    pub fn shown(&self) -> Arc<CertificateInfo> {
-        Arc::clone(&self.current.borrow().shown)
+    pub fn certificate_info(&self) -> Arc<CertificateInfo> {
+        Arc::clone(&self.current.borrow().certificate_info)
     }
 
-    /// What to tell people about the end of the certificates at that moment, if it is near.
+    /// Returns a doctor finding if a certificate expires soon, has expired or is not valid yet.
     #[must_use]
     pub fn finding(&self, now: SystemTime) -> Option<Finding> {
-        self.ending().finding(now, self.origin == Origin::Fleet)
+        self.expiry().finding(now, self.ca_kind == CaKind::BuiltIn)
     }
 
-    /// The same in one line.
+    /// Returns [`Self::finding`] as one line of text.
     #[must_use]
     pub fn warning(&self, now: SystemTime) -> Option<String> {
         self.finding(now).map(|finding| finding.to_string())
     }
 
-    /// For the next connection that is accepted: a client's certificate has to be one that the fleet's authority signed.
-    pub(crate) fn server(&self) -> Arc<ServerConfig> {
+    /// Returns the current configuration for incoming connections. Client certificates must be signed by the fleet's
+    /// CA.
+    pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.current.borrow().server)
     }
 
-    /// For the next connection that is made.
-    pub(crate) fn client(&self) -> Arc<ClientConfig> {
+    /// Returns the current configuration for outgoing connections.
+    pub(crate) fn client_config(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.current.borrow().client)
     }
 }
 
-/// The three files as they are.
-struct Contents {
+/// Raw contents of the three PEM files.
+struct PemContents {
     ca: Vec<u8>,
     cert: Vec<u8>,
     key: Vec<u8>,
 }
 
-impl Contents {
+impl PemContents {
     fn read(files: &TlsFiles) -> Result<Self, TlsError> {
         let read = |key, path: &PathBuf| {
             std::fs::read(path).map_err(|source| TlsError::Read { key, path: path.clone(), source })
@@ -252,22 +243,22 @@ impl Contents {
     }
 
     fn digest(&self) -> [u8; 32] {
-        let each = [&self.ca, &self.cert, &self.key].map(Sha256::digest);
-        Sha256::digest(each.concat()).into()
+        let digests = [&self.ca, &self.cert, &self.key].map(Sha256::digest);
+        Sha256::digest(digests.concat()).into()
     }
 
-    fn check(
+    fn validate_and_load(
         &self,
         files: &TlsFiles,
         name: &str,
-        origin: Origin,
+        ca_kind: CaKind,
         members: &MemberKeys,
-    ) -> Result<(Peer, Material), TlsError> {
-        let own = own(&self.cert, name, &files.cert)?;
-        let unusable = |reason: String| TlsError::Unusable { reason: explained(reason) };
-        let text = |error: rustls::Error| unusable(error.to_string());
-        let authorities = certificates(&self.ca).map_err(unusable)?;
-        let chain = certificates(&self.cert).map_err(unusable)?;
+    ) -> Result<(Peer, LoadedTls), TlsError> {
+        let own = parse_own_identity(&self.cert, name, &files.cert)?;
+        let unusable = |reason: String| TlsError::Unusable { reason: explain_tls_error(reason) };
+        let rustls_error = |error: rustls::Error| unusable(error.to_string());
+        let authorities = parse_certificates(&self.ca).map_err(unusable)?;
+        let chain = parse_certificates(&self.cert).map_err(unusable)?;
         let key = PrivateKeyDer::from_pem_slice(&self.key)
             .map_err(|error| unusable(format!("tls.key contains no private key: {error}")))?;
         let mut roots = RootCertStore::empty();
@@ -275,72 +266,73 @@ impl Contents {
         let roots = Arc::new(roots);
 
         let verifier = WebPkiClientVerifier::builder(Arc::clone(&roots));
-        let verifier = match origin {
-            Origin::People => verifier,
-            Origin::Fleet => verifier.allow_unauthenticated(),
+        let verifier = match ca_kind {
+            CaKind::External => verifier,
+            CaKind::BuiltIn => verifier.allow_unauthenticated(),
         };
         let verifier = verifier
             .build()
             .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
         let mut server = ServerConfig::builder()
-            .with_client_cert_verifier(Arc::new(Verifier {
+            .with_client_cert_verifier(Arc::new(MemberVerifier {
                 inner: verifier,
                 members: members.clone(),
             }))
             .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(text)?;
+            .map_err(rustls_error)?;
         server.alpn_protocols = vec![ALPN.to_vec()];
         let inner: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder(roots)
             .build()
             .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
         let mut client = ClientConfig::builder()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier {
+            .with_custom_certificate_verifier(Arc::new(MemberVerifier {
                 inner,
                 members: members.clone(),
             }))
             .with_client_auth_cert(chain.clone(), key)
-            .map_err(text)?;
+            .map_err(rustls_error)?;
         client.alpn_protocols = vec![ALPN.to_vec()];
-        let material = Material {
+        let loaded = LoadedTls {
             digest: self.digest(),
             server: Arc::new(server),
             client: Arc::new(client),
-            ending: Expiry::of(&chain, &authorities),
-            shown: Arc::new(CertificateInfo::of(&chain, &authorities)),
-            serves: chain.first().is_none_or(|leaf| serves(leaf)),
+            expiry: Expiry::earliest(&chain, &authorities),
+            certificate_info: Arc::new(CertificateInfo::from_der(&chain, &authorities)),
+            allows_server_auth: chain.first().is_none_or(|leaf| allows_server_auth(leaf)),
         };
-        Ok((own, material))
+        Ok((own, loaded))
     }
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    read.map_err(|error| error.to_string())
+fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    parsed.map_err(|error| error.to_string())
 }
 
-/// Some words of the TLS library, in people's.
-fn explained(reason: String) -> String {
+/// Replaces a cryptic rustls error message with an actionable one.
+fn explain_tls_error(reason: String) -> String {
     if reason.contains("UnsupportedCertVersion") {
         return "a certificate is X.509 version 1; issue it as version 3, with extensions".into();
     }
     reason
 }
 
-/// Whether a server may show this certificate (RFC 5280, 4.2.1.12): whatever it does not say is allowed.
-fn serves(der: &[u8]) -> bool {
+/// Whether the certificate allows server authentication (RFC 5280, 4.2.1.12). A certificate without an extended key
+/// usage allows every purpose.
+fn allows_server_auth(der: &[u8]) -> bool {
     let Ok((_, certificate)) = X509Certificate::from_der(der) else { return true };
     let usage = certificate.extended_key_usage().ok().flatten();
     usage.is_none_or(|usage| usage.value.any || usage.value.server_auth)
 }
 
-fn own(cert: &[u8], name: &str, path: &Path) -> Result<Peer, TlsError> {
+fn parse_own_identity(cert: &[u8], name: &str, path: &Path) -> Result<Peer, TlsError> {
     let pem = Pem::iter_from_buffer(cert)
         .filter_map(Result::ok)
         .find(|pem| pem.label == "CERTIFICATE")
         .ok_or_else(|| TlsError::Empty { path: path.to_owned() })?;
-    let refused = |source| TlsError::Peer { path: path.to_owned(), source };
-    let own = Peer::from_der(&pem.contents).map_err(refused)?;
+    let peer_error = |source| TlsError::Peer { path: path.to_owned(), source };
+    let own = Peer::from_der(&pem.contents).map_err(peer_error)?;
     if own.kind != PeerKind::Node || own.name != name {
         return Err(TlsError::OtherName {
             path: path.to_owned(),
@@ -348,11 +340,11 @@ fn own(cert: &[u8], name: &str, path: &Path) -> Result<Peer, TlsError> {
             name: name.to_owned(),
         });
     }
-    let server = names(&pem.contents)
-        .map_err(refused)?
+    let has_server_name = subject_alt_names(&pem.contents)
+        .map_err(peer_error)?
         .iter()
         .any(|name| matches!(name, San::Dns(dns) if dns == SERVER_NAME));
-    match server {
+    match has_server_name {
         true => Ok(own),
         false => Err(TlsError::ServerName { path: path.to_owned() }),
     }
@@ -366,13 +358,13 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A certificate authority in a directory of its own.
-    pub(crate) struct Authority {
+    /// A test CA in a temporary directory.
+    pub(crate) struct TestCa {
         dir: TempDir,
         issuer: Issuer<'static, KeyPair>,
     }
 
-    impl Authority {
+    impl TestCa {
         pub(crate) fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let mut params = CertificateParams::default();
@@ -384,22 +376,22 @@ pub(crate) mod tests {
         }
 
         pub(crate) fn issue(&self, file: &str, uris: &[&str], dns: &[&str]) -> TlsFiles {
-            self.issue_for(file, uris, dns, &[])
+            self.issue_with_purposes(file, uris, dns, &[])
         }
 
-        fn issue_for(
+        fn issue_with_purposes(
             &self,
             file: &str,
             uris: &[&str],
             dns: &[&str],
             purposes: &[rcgen::ExtendedKeyUsagePurpose],
         ) -> TlsFiles {
-            let text = |text: &&str| Ia5String::try_from(*text).unwrap();
+            let ia5 = |ia5: &&str| Ia5String::try_from(*ia5).unwrap();
             let mut params = CertificateParams::default();
             params.subject_alt_names = uris
                 .iter()
-                .map(|uri| SanType::URI(text(uri)))
-                .chain(dns.iter().map(|dns| SanType::DnsName(text(dns))))
+                .map(|uri| SanType::URI(ia5(uri)))
+                .chain(dns.iter().map(|dns| SanType::DnsName(ia5(dns))))
                 .collect();
             params.extended_key_usages = purposes.to_vec();
             let key = KeyPair::generate().unwrap();
@@ -410,15 +402,15 @@ pub(crate) mod tests {
             TlsFiles { ca: self.dir.path().join("ca.pem"), cert: path("pem"), key: path("key") }
         }
 
-        pub(crate) fn node(&self, fleet: &str, name: &str) -> TlsFiles {
+        pub(crate) fn issue_node(&self, fleet: &str, name: &str) -> TlsFiles {
             self.issue(name, &[&format!("spiffe://{fleet}/node/{name}")], &[SERVER_NAME])
         }
     }
 
     #[test]
-    fn a_nodes_certificate_is_taken_under_its_own_name_alone() {
-        let authority = Authority::new();
-        let files = authority.node("web", "lvs-1");
+    fn certificate_must_match_node_name_and_fleet() {
+        let authority = TestCa::new();
+        let files = authority.issue_node("web", "lvs-1");
         let credentials = Credentials::load(&files, "lvs-1").unwrap();
 
         assert_eq!(credentials.own.to_string(), "node/lvs-1");
@@ -430,8 +422,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_certificate_that_no_peer_would_take_is_refused_at_the_start() {
-        let authority = Authority::new();
+    fn certificate_with_invalid_sans_is_rejected_on_load() {
+        let authority = TestCa::new();
         let node = "spiffe://web/node/lvs-1";
         #[rustfmt::skip]
         let cases: [(&str, &[&str], &[&str]); 6] = [
@@ -443,19 +435,19 @@ pub(crate) mod tests {
             ("no fleet",              &["spiffe:///node/lvs-1"],                    &[SERVER_NAME]),
             ("no server",             &[node],                                      &["lvs-1"]),
         ];
-        for (why, uris, dns) in cases {
+        for (case, uris, dns) in cases {
             let files = authority.issue("case", uris, dns);
-            assert!(Credentials::load(&files, "lvs-1").is_err(), "{why}");
+            assert!(Credentials::load(&files, "lvs-1").is_err(), "{case}");
         }
         let files = authority.issue("case", &[node, "https://example.com/"], &[SERVER_NAME]);
         Credentials::load(&files, "lvs-1").unwrap();
     }
 
     #[test]
-    fn files_that_do_not_go_together_are_refused() {
-        let authority = Authority::new();
-        let good = authority.node("web", "lvs-1");
-        let other = authority.node("web", "lvs-2");
+    fn mismatched_or_missing_files_are_rejected() {
+        let authority = TestCa::new();
+        let good = authority.issue_node("web", "lvs-1");
+        let other = authority.issue_node("web", "lvs-2");
 
         let files = TlsFiles { key: other.key, ..good.clone() };
         let error = Credentials::load(&files, "lvs-1").unwrap_err();
@@ -471,25 +463,25 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn renewed_files_are_taken_over_if_they_are_as_good() {
-        let authority = Authority::new();
-        let files = authority.node("web", "lvs-1");
+    fn renewed_files_are_reloaded_only_if_valid() {
+        let authority = TestCa::new();
+        let files = authority.issue_node("web", "lvs-1");
         let credentials = Credentials::load(&files, "lvs-1").unwrap();
-        let before = credentials.client();
+        let before = credentials.client_config();
         assert!(!credentials.renew().unwrap(), "nothing is new");
 
-        // The certificate is there and its key is not yet.
-        let fresh = authority.node("web", "fresh");
+        // The new certificate has been written, but its key has not.
+        let fresh = authority.issue_node("web", "fresh");
         let key = std::fs::read(&files.key).unwrap();
         let next = authority.issue("next", &["spiffe://web/node/lvs-1"], &[SERVER_NAME]);
         std::fs::copy(&next.cert, &files.cert).unwrap();
         let error = credentials.renew().unwrap_err();
         assert!(matches!(error, TlsError::Unusable { .. }), "{error}");
-        assert!(Arc::ptr_eq(&before, &credentials.client()), "what was read before stands");
+        assert!(Arc::ptr_eq(&before, &credentials.client_config()), "what was read before stands");
         std::fs::copy(&next.key, &files.key).unwrap();
         assert_ne!(std::fs::read(&files.key).unwrap(), key);
         assert!(credentials.clone().renew().unwrap());
-        assert!(!Arc::ptr_eq(&before, &credentials.client()), "every clone has it");
+        assert!(!Arc::ptr_eq(&before, &credentials.client_config()), "every clone has it");
 
         std::fs::copy(&fresh.cert, &files.cert).unwrap();
         std::fs::copy(&fresh.key, &files.key).unwrap();
@@ -498,10 +490,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_certificate_for_clients_alone_is_named() {
-        let authority = Authority::new();
+    fn client_only_certificate_fails_the_purpose_check() {
+        let authority = TestCa::new();
         let uri = "spiffe://web/node/lvs-1";
-        let files = authority.issue_for(
+        let files = authority.issue_with_purposes(
             "client",
             &[uri],
             &[SERVER_NAME],
@@ -510,7 +502,7 @@ pub(crate) mod tests {
         let credentials = Credentials::load(&files, "lvs-1").unwrap();
         let error = credentials.check_purpose().unwrap_err();
         assert!(error.to_string().contains("serverAuth"), "{error}");
-        let files = authority.node("web", "lvs-1");
+        let files = authority.issue_node("web", "lvs-1");
         Credentials::load(&files, "lvs-1").unwrap().check_purpose().unwrap();
     }
 }

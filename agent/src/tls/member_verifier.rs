@@ -1,7 +1,8 @@
 //! Certificate verification between current members, which does not depend on the wall clock.
 //!
-//! A node certificate whose key the replicated state records for a member is verified as of a time within its own validity period. The CA's signature,
-//! the name, the key usage and the handshake are verified as for anyone else. Operators and removed nodes get no such exception.
+//! A node certificate whose key the replicated state records for a member is verified as of a time within its own
+//! validity period. The CA's signature, the name, the key usage and the handshake are verified as for anyone else.
+//! Operators and removed nodes get no such exception.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,7 +17,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::fingerprint::{Fingerprint, fingerprint_of};
 use super::peer_identity::{Peer, PeerKind};
 
-/// The keys of the current members. Clones share them.
+/// Key fingerprints of the current members. Clones share the set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberKeys(Arc<RwLock<BTreeSet<Fingerprint>>>);
 
@@ -25,28 +26,28 @@ impl MemberKeys {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
     }
 
-    /// The time as of which that certificate is verified.
-    fn time_for(&self, leaf: &[u8], now: UnixTime) -> UnixTime {
+    /// Returns the time at which to verify `leaf`: the start of its validity for a member, otherwise `now`.
+    fn verification_time(&self, leaf: &[u8], now: UnixTime) -> UnixTime {
         let within_validity = || {
             let key = fingerprint_of(leaf)?;
-            let recorded = self.0.read().unwrap_or_else(PoisonError::into_inner).contains(&key);
-            Peer::from_der(leaf).ok().filter(|peer| recorded && peer.kind == PeerKind::Node)?;
+            let is_recorded = self.0.read().unwrap_or_else(PoisonError::into_inner).contains(&key);
+            Peer::from_der(leaf).ok().filter(|peer| is_recorded && peer.kind == PeerKind::Node)?;
             let (_, certificate) = X509Certificate::from_der(leaf).ok()?;
-            let begins = u64::try_from(certificate.validity().not_before.timestamp()).ok()?;
-            Some(UnixTime::since_unix_epoch(Duration::from_secs(begins)))
+            let not_before = u64::try_from(certificate.validity().not_before.timestamp()).ok()?;
+            Some(UnixTime::since_unix_epoch(Duration::from_secs(not_before)))
         };
         within_validity().unwrap_or(now)
     }
 }
 
-/// Another verifier, with the exception for members.
+/// Wraps a rustls verifier to ignore the validity period of members' certificates.
 #[derive(Debug)]
-pub(crate) struct Verifier<V: ?Sized> {
+pub(crate) struct MemberVerifier<V: ?Sized> {
     pub(crate) inner: Arc<V>,
     pub(crate) members: MemberKeys,
 }
 
-/// The methods of both traits that only delegate.
+/// Implements the methods that both verifier traits delegate unchanged.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -73,7 +74,7 @@ macro_rules! signatures {
     };
 }
 
-impl ServerCertVerifier for Verifier<dyn ServerCertVerifier> {
+impl ServerCertVerifier for MemberVerifier<dyn ServerCertVerifier> {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -82,21 +83,25 @@ impl ServerCertVerifier for Verifier<dyn ServerCertVerifier> {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let time = self.members.time_for(leaf, now);
+        let time = self.members.verification_time(leaf, now);
         self.inner.verify_server_cert(leaf, intermediates, name, ocsp, time)
     }
 
     signatures!();
 }
 
-impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
+impl ClientCertVerifier for MemberVerifier<dyn ClientCertVerifier> {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.inner.verify_client_cert(leaf, intermediates, self.members.time_for(leaf, now))
+        self.inner.verify_client_cert(
+            leaf,
+            intermediates,
+            self.members.verification_time(leaf, now),
+        )
     }
 
     fn client_auth_mandatory(&self) -> bool {
@@ -123,8 +128,8 @@ mod tests {
     const YEAR: u64 = 365 * 24 * 3600;
 
     #[test]
-    fn only_the_dates_of_a_current_members_certificate_are_ignored() {
-        let (own, other) = (Issuer::found("web").unwrap(), Issuer::found("web").unwrap());
+    fn validity_period_is_ignored_only_for_current_members() {
+        let (own, other) = (Issuer::generate("web").unwrap(), Issuer::generate("web").unwrap());
         let request = Request::write(&KeyPair::generate().unwrap()).unwrap();
         let request = Request::read(&request).unwrap();
         let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
@@ -136,7 +141,8 @@ mod tests {
         roots.add(der(own.certificate())).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let inner = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let verifier = Verifier { inner: inner.build().unwrap(), members: MemberKeys::default() };
+        let verifier =
+            MemberVerifier { inner: inner.build().unwrap(), members: MemberKeys::default() };
         let now = UnixTime::now().as_secs();
         let accepted = |issuer: &Issuer| {
             let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));

@@ -10,35 +10,34 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::fingerprint::fingerprint_of;
 
-/// The DNS name in every node's certificate. Nodes are reached by address, and addresses change; this says only "an agent of lvsmesh", and the
-/// fleet's own certificate authority says of which fleet.
+/// The DNS name in every node's certificate. It is constant because nodes are reached by address, and addresses change.
+/// The name only marks an lvsmesh agent. The CA identifies the fleet.
 pub const SERVER_NAME: &str = "lvsmesh";
 
-/// Before the role of an operator, in a URI of its own: versions that know no roles pass it over and still read the name.
-const ROLE: &str = "lvsmesh:role/";
-/// Before a node's ID, in a URI of its own, which earlier releases ignore.
-pub(crate) const NODE_ID: &str = "lvsmesh:id/";
+/// Prefix of the URI with an operator's role. The URI is separate so that releases without roles ignore it and still
+/// read the name.
+const ROLE_URI_PREFIX: &str = "lvsmesh:role/";
+/// Prefix of the URI with a node's ID. The URI is separate so that earlier releases ignore it.
+pub(crate) const NODE_ID_URI_PREFIX: &str = "lvsmesh:id/";
 
-/// What begins a URI that is meant for lvsmesh.
-const OURS: &str = "lvsmesh:";
+const LVSMESH_URI_SCHEME: &str = "lvsmesh:";
 
-/// What a certificate says its owner is: the URI `spiffe://FLEET/node/NAME` or `spiffe://FLEET/operator/NAME`. An operator's may have another one,
-/// `lvsmesh:role/ROLE`.
+/// The identity in a certificate: the URI `spiffe://FLEET/node/NAME` or `spiffe://FLEET/operator/NAME`. An operator
+/// certificate may also have the URI `lvsmesh:role/ROLE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub fleet: String,
-    /// Node or operator.
     pub kind: PeerKind,
-    /// Its name: a node's as in `agent.toml`.
+    /// The operator's name, or the node's name as in `agent.toml`.
     pub name: String,
 }
 
-/// The kinds of owners that certificates have.
+/// The kind of a certificate's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerKind {
     /// A machine's agent.
     Node,
-    /// A person or a program that runs the fleet, and may do that much: everything, if the certificate names no role.
+    /// A user or program that manages the fleet. A certificate without a role grants the admin role.
     Operator(OperatorRole),
 }
 
@@ -52,21 +51,21 @@ impl fmt::Display for Peer {
     }
 }
 
-/// Who calls; among the extensions of every request that reaches a handler.
+/// The caller's identity. Stored in the extensions of every request that reaches a handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// The certificate says so.
+    /// Authenticated by a client certificate.
     Certified(Peer),
-    /// Whoever runs the machine of the node with that name, over the socket there.
+    /// A local user on the Unix socket of the node with this name.
     Local(String),
-    /// Certificates are on, and the caller has shown none.
+    /// TLS is enabled, and the caller presented no certificate.
     Stranger,
-    /// Certificates are off.
+    /// TLS is disabled.
     Unverified,
 }
 
 impl Caller {
-    /// Whether the caller may say on whose behalf it calls: agents pass writes on to the leader.
+    /// Whether the caller may act on behalf of another caller, as agents do when they forward writes to the leader.
     #[must_use]
     pub fn speaks_for_others(&self) -> bool {
         match self {
@@ -77,69 +76,63 @@ impl Caller {
     }
 }
 
-/// What was found of a call that was let in; among the extensions of its request, beside the [`Caller`].
+/// The authorization result of an accepted call. Stored in the request's extensions next to the [`Caller`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// Of whoever asked first, whether the call came straight here or was passed on.
+    /// Role of the original caller, even if the call was forwarded.
     pub role: OperatorRole,
-    /// The role is not enough for the fleet, and the call is good for what belongs to that node alone.
+    /// If set, the role is insufficient for fleet-wide access, and the call may affect only the node with this name.
     pub only: Option<String>,
 }
 
-/// Why a certificate names nobody.
+/// Why a certificate has no valid identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// It is no X.509 certificate.
     #[error("cannot parse the certificate: {reason}")]
-    Unreadable {
-        /// In the parser's words.
-        reason: String,
-    },
-    /// It must name its owner exactly once; with two names nobody could tell which one counts.
+    Unreadable { reason: String },
+    /// A certificate must have exactly one SPIFFE URI, because several would be ambiguous.
     #[error(
         "the certificate has {found} URIs of the form spiffe://FLEET/node/NAME; exactly one is needed"
     )]
-    Names {
-        /// How many it has.
-        found: usize,
-    },
-    /// The URI has another form.
+    Names { found: usize },
     #[error(
         "the certificate's URI `{uri}` is not of the form spiffe://FLEET/node/NAME or spiffe://FLEET/operator/NAME"
     )]
     Form { uri: String },
-    /// What it may do is not for guessing.
-    #[error("the certificate's URI `{uri}` has an invalid role: expected one of {}", roles())]
+    /// An unknown role is rejected, because permissions must not be guessed.
+    #[error(
+        "the certificate's URI `{uri}` has an invalid role: expected one of {}",
+        valid_role_uris()
+    )]
     Role { uri: String },
-    /// It may have one role.
     #[error("the certificate names {found} roles; one is allowed")]
     Roles { found: usize },
 }
 
-fn roles() -> String {
-    OperatorRole::ALL.map(|role| format!("{ROLE}{role}")).join(", ")
+fn valid_role_uris() -> String {
+    OperatorRole::ALL.map(|role| format!("{ROLE_URI_PREFIX}{role}")).join(", ")
 }
 
-/// The URI by which a certificate says what its owner may do.
+/// Returns the certificate URI that grants `role`.
 #[must_use]
 pub fn role_uri(role: OperatorRole) -> String {
-    format!("{ROLE}{role}")
+    format!("{ROLE_URI_PREFIX}{role}")
 }
 
 impl Peer {
-    /// Reads the name out of a certificate. Whether the certificate can be trusted is decided by the TLS handshake, before.
+    /// Parses the identity from a certificate. Does not verify the certificate, which is the job of the TLS handshake.
     ///
     /// # Errors
     ///
-    /// If it is no certificate, or does not name its owner exactly once in the form above, or names a role that there is not.
+    /// If the certificate cannot be parsed, does not have exactly one valid SPIFFE URI, or has an invalid role.
     pub fn from_der(der: &[u8]) -> Result<Self, PeerError> {
-        let names = names(der)?;
-        let uris = |wanted: fn(&str) -> bool| {
+        let names = subject_alt_names(der)?;
+        let uris = |predicate: fn(&str) -> bool| {
             let uris = names.iter().filter_map(|name| match name {
                 San::Uri(uri) => Some(uri.as_str()),
                 San::Dns(_) => None,
             });
-            uris.filter(|uri| wanted(uri)).collect::<Vec<_>>()
+            uris.filter(|uri| predicate(uri)).collect::<Vec<_>>()
         };
         let peer = match uris(|uri| uri.starts_with("spiffe://")).as_slice() {
             [uri] => {
@@ -147,11 +140,11 @@ impl Peer {
             }
             several => return Err(PeerError::Names { found: several.len() }),
         };
-        let kind = match (peer.kind, uris(is_ours).as_slice()) {
+        let kind = match (peer.kind, uris(has_lvsmesh_scheme).as_slice()) {
             (PeerKind::Node, _) => PeerKind::Node,
-            (whole @ PeerKind::Operator(_), []) => whole,
+            (admin @ PeerKind::Operator(_), []) => admin,
             (PeerKind::Operator(_), [uri]) => {
-                let role = uri.strip_prefix(ROLE).and_then(OperatorRole::named);
+                let role = uri.strip_prefix(ROLE_URI_PREFIX).and_then(OperatorRole::named);
                 PeerKind::Operator(role.ok_or_else(|| PeerError::Role { uri: (*uri).to_owned() })?)
             }
             (PeerKind::Operator(_), several) => {
@@ -170,39 +163,41 @@ impl Peer {
             "operator" => PeerKind::Operator(OperatorRole::Admin),
             _ => return None,
         };
-        let complete = parts.next().is_none() && !fleet.is_empty() && !name.is_empty();
-        complete.then(|| Self { fleet: fleet.to_owned(), kind, name: name.to_owned() })
+        let is_valid = parts.next().is_none() && !fleet.is_empty() && !name.is_empty();
+        is_valid.then(|| Self { fleet: fleet.to_owned(), kind, name: name.to_owned() })
     }
 }
 
-/// What identifies the node that `der` was issued to.
+/// Extracts the name, key fingerprint and node ID from a node's certificate.
 pub(crate) fn node_certificate(peer: &Peer, der: &[u8]) -> NodeCertificate {
-    let node = names(der).unwrap_or_default().iter().find_map(|name| match name {
-        San::Uri(uri) => uri.strip_prefix(NODE_ID)?.parse().ok().map(NodeId),
+    let node = subject_alt_names(der).unwrap_or_default().iter().find_map(|name| match name {
+        San::Uri(uri) => uri.strip_prefix(NODE_ID_URI_PREFIX)?.parse().ok().map(NodeId),
         San::Dns(_) => None,
     });
     NodeCertificate { name: peer.name.clone(), key: fingerprint_of(der).unwrap_or_default(), node }
 }
 
-/// Whether the certificate has expired by that time, in milliseconds since 1970.
+/// Whether the certificate has expired at `unix_ms`.
 pub(crate) fn has_expired(der: &[u8], unix_ms: u64) -> bool {
-    let last =
+    let not_after =
         X509Certificate::from_der(der).map_or(0, |(_, it)| it.validity().not_after.timestamp());
-    i128::from(unix_ms / 1000) > i128::from(last)
+    i128::from(unix_ms / 1000) > i128::from(not_after)
 }
 
-/// Whether the URI is meant to say a role. One that is misspelt is refused, and not passed over: without a role, its owner could do everything.
-fn is_ours(uri: &str) -> bool {
-    uri.get(..OURS.len()).is_some_and(|scheme| scheme.eq_ignore_ascii_case(OURS))
+/// Whether the URI has the `lvsmesh:` scheme, in any case. A misspelt role URI must be rejected rather than ignored,
+/// because a certificate without a role grants full access.
+fn has_lvsmesh_scheme(uri: &str) -> bool {
+    uri.get(..LVSMESH_URI_SCHEME.len())
+        .is_some_and(|scheme| scheme.eq_ignore_ascii_case(LVSMESH_URI_SCHEME))
 }
 
-/// The alternative names that matter here.
+/// A subject alternative name of a type that lvsmesh uses.
 pub(crate) enum San {
     Uri(String),
     Dns(String),
 }
 
-pub(crate) fn names(der: &[u8]) -> Result<Vec<San>, PeerError> {
+pub(crate) fn subject_alt_names(der: &[u8]) -> Result<Vec<San>, PeerError> {
     let unreadable = |reason: String| PeerError::Unreadable { reason };
     let (_, certificate) =
         X509Certificate::from_der(der).map_err(|error| unreadable(error.to_string()))?;

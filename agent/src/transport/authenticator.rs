@@ -1,5 +1,5 @@
-//! Sends this node's identity with every call and response between agents, and checks that of the other end.
-//! [`lvsmesh_core::peer_identity`] decides.
+//! Adds this node's identity to every request and response between agents, and verifies the peer's identity with
+//! [`lvsmesh_core::peer_identity`].
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -19,12 +19,12 @@ use tower::{BoxError, Service};
 
 use crate::tls::peer_identity::{Peer, PeerKind, node_certificate};
 
-const FLEET_ID: &str = "lvsmesh-fleet-id";
-const NODE: &str = "lvsmesh-node";
-const EPOCH: &str = "lvsmesh-epoch";
-const TO: &str = "lvsmesh-to";
+const FLEET_ID_HEADER: &str = "lvsmesh-fleet-id";
+const NODE_HEADER: &str = "lvsmesh-node";
+const EPOCH_HEADER: &str = "lvsmesh-epoch";
+const CALLEE_HEADER: &str = "lvsmesh-to";
 
-/// Reads this node's current view of its fleet.
+/// Verifies peers against this node's current view of its fleet.
 #[derive(Clone)]
 pub(crate) struct Authenticator(Arc<dyn Fn() -> FleetView + Send + Sync>);
 
@@ -39,7 +39,8 @@ impl Authenticator {
         Self(Arc::new(view))
     }
 
-    /// For a command that reads the state from the disk while the agent is stopped.
+    /// Creates an authenticator with a fixed view, for commands that read the state from disk while the agent is
+    /// stopped.
     pub(crate) fn offline(own: NodeId, epoch: u64, state: State) -> Self {
         let view = FleetView { own, epoch, state: Arc::new(state), ..FleetView::default() };
         Self::new(move || view.clone())
@@ -66,11 +67,12 @@ impl Authenticator {
     }
 }
 
-/// Whom a call is for.
+/// The target of an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Callee {
     pub(crate) address: SocketAddr,
-    /// `None`: any member at that address, if the handler itself checks that it is the leader or the real server.
+    /// The expected node. `None` accepts any member at the address, for RPCs whose handler checks that it is the leader
+    /// or the intended real server.
     pub(crate) node: Option<NodeId>,
 }
 
@@ -88,30 +90,30 @@ impl From<SocketAddr> for Callee {
 
 /// Adds this node's fleet ID and node ID.
 pub(crate) fn write_identity(view: &FleetView, headers: &mut HeaderMap) {
-    headers.insert(NODE, view.own.0.into());
+    headers.insert(NODE_HEADER, view.own.0.into());
     if let Some(id) =
         view.state.fleet_id().and_then(|id| HeaderValue::try_from(id.to_string()).ok())
     {
-        headers.insert(FLEET_ID, id);
+        headers.insert(FLEET_ID_HEADER, id);
     }
 }
 
-/// What the headers claim of their sender.
+/// Returns the identity that the sender claims in the headers.
 pub(crate) fn read_claim(headers: &HeaderMap) -> Claim {
     Claim {
-        fleet_id: read(headers, FLEET_ID),
-        node: read(headers, NODE).map(NodeId),
-        epoch: read(headers, EPOCH),
+        fleet_id: parse_header(headers, FLEET_ID_HEADER),
+        node: parse_header(headers, NODE_HEADER).map(NodeId),
+        epoch: parse_header(headers, EPOCH_HEADER),
         certificate: None,
     }
 }
 
-/// The node that a request is meant for.
+/// Returns the node that a request is addressed to.
 pub(crate) fn read_callee(headers: &HeaderMap) -> Option<NodeId> {
-    read(headers, TO).map(NodeId)
+    parse_header(headers, CALLEE_HEADER).map(NodeId)
 }
 
-fn read<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
+fn parse_header<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
@@ -137,15 +139,15 @@ impl Service<Request<Body>> for PeerChannel {
         if let Some(view) = authenticator.as_ref().map(Authenticator::view) {
             let headers = request.headers_mut();
             write_identity(&view, headers);
-            headers.insert(EPOCH, view.epoch.into());
+            headers.insert(EPOCH_HEADER, view.epoch.into());
             if let Some(node) = expected {
-                headers.insert(TO, node.0.into());
+                headers.insert(CALLEE_HEADER, node.0.into());
             }
         }
         let call = self.channel.call(request);
         Box::pin(async move {
             let response = call.await?;
-            // An error has no result that could be used, and explains itself better.
+            // Skip the check for an error response: it has no result to use, and its own message is more helpful.
             let failed =
                 Status::from_header_map(response.headers()).is_some_and(|it| it.code() != Code::Ok);
             if let Some(authenticator) = authenticator.filter(|_| !failed) {

@@ -1,4 +1,4 @@
-//! Channels to other agents, kept open, and what a failed call over one of them says.
+//! Cache of gRPC channels to other agents, and helpers for the status of a failed call.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,12 +16,12 @@ use super::authenticator::{Callee, PeerChannel};
 use super::dial::Connector;
 use super::trailers::REASON;
 
-/// A channel that no call has started on for this long is closed; open streams keep their connection.
-const IDLE: Duration = Duration::from_secs(20);
-/// Longest answer: an IPVS table of a hundred thousand real servers with their counters has about 15 MiB.
-const LONGEST_ANSWER: usize = 64 << 20;
+/// A channel is closed if no call has started on it for this long. Open streams keep their connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum response size. An IPVS table of 100,000 real servers with counters takes about 15 MiB.
+const MAX_RESPONSE_LEN: usize = 64 << 20;
 
-/// One channel for each callee that was asked for.
+/// Caches one channel per callee.
 #[derive(Clone, Debug)]
 pub struct Channels {
     connector: Connector,
@@ -29,72 +29,72 @@ pub struct Channels {
 }
 
 impl Channels {
-    /// No channel yet.
     #[must_use]
     pub fn new(connector: Connector) -> Self {
         Self { connector, channels: Arc::default() }
     }
 
-    /// What operators may ask the agent there. The calls carry no node identity.
+    /// Returns a client for the operator API of the agent at `address`. Its calls carry no node identity.
     #[must_use]
     pub fn control(&self, address: SocketAddr) -> ControlClient<Channel> {
         ControlClient::new(self.channel(address.into()).channel)
-            .max_decoding_message_size(LONGEST_ANSWER)
+            .max_decoding_message_size(MAX_RESPONSE_LEN)
     }
 
-    /// The `Peer` calls that need no membership: joining, and renewing a certificate.
+    /// Returns a client for the `Peer` RPCs that need no membership: joining and certificate renewal.
     #[must_use]
     pub fn peer(&self, address: SocketAddr) -> PeerClient<Channel> {
         PeerClient::new(self.channel(address.into()).channel)
-            .max_decoding_message_size(LONGEST_ANSWER)
+            .max_decoding_message_size(MAX_RESPONSE_LEN)
     }
 
-    /// For forwarding an operator's call to another member.
+    /// Returns a client for forwarding an operator's call to another member.
     pub(crate) fn control_client(&self, callee: impl Into<Callee>) -> ControlClient<PeerChannel> {
-        ControlClient::new(self.channel(callee.into())).max_decoding_message_size(LONGEST_ANSWER)
+        ControlClient::new(self.channel(callee.into())).max_decoding_message_size(MAX_RESPONSE_LEN)
     }
 
-    /// For calls between members.
+    /// Returns a client for calls between members.
     pub(crate) fn peer_client(&self, callee: impl Into<Callee>) -> PeerClient<PeerChannel> {
-        PeerClient::new(self.channel(callee.into())).max_decoding_message_size(LONGEST_ANSWER)
+        PeerClient::new(self.channel(callee.into())).max_decoding_message_size(MAX_RESPONSE_LEN)
     }
 
     fn channel(&self, callee: Callee) -> PeerChannel {
-        // Nothing panics between two changes of the map.
+        // Ignoring lock poisoning is safe, because nothing panics partway through an update of the map.
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        let (channel, used) = channels
+        let (channel, last_used_at) = channels
             .entry(callee)
             .or_insert_with(|| (self.connector.peer_channel(callee), Instant::now()));
-        *used = Instant::now();
+        *last_used_at = Instant::now();
         channel.clone()
     }
 
-    /// Closes idle channels until `shutdown` is cancelled. Otherwise each node that ever called all others would keep pinging them.
+    /// Closes idle channels until `shutdown` is cancelled. Otherwise a node that once called all other nodes would send
+    /// them keepalive pings forever.
     pub(crate) async fn close_idle(self, shutdown: CancellationToken) {
-        while shutdown.run_until_cancelled(sleep(IDLE / 2)).await.is_some() {
-            self.retain(|used| used.elapsed() < IDLE);
+        while shutdown.run_until_cancelled(sleep(IDLE_TIMEOUT / 2)).await.is_some() {
+            self.retain(|used| used.elapsed() < IDLE_TIMEOUT);
         }
     }
 
     fn retain(&self, is_recent: impl Fn(Instant) -> bool) {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        channels.retain(|_, (_, used)| is_recent(*used));
+        channels.retain(|_, (_, last_used_at)| is_recent(*last_used_at));
     }
 }
 
-/// The word for programs in another agent's refusal, if it has one.
+/// Returns the machine-readable reason in another agent's error status, if any.
 #[must_use]
 pub fn reason(status: &Status) -> Option<&str> {
     status.metadata().get(REASON)?.to_str().ok()
 }
 
-/// A failed call as one line, with the deepest cause that the transport knows.
+/// Formats an error status as one line, including its root cause.
 #[must_use]
 pub fn one_line(status: &Status) -> String {
     let source = std::error::Error::source(status);
-    let deepest = std::iter::successors(source, |error| error.source()).last();
-    match deepest.map(ToString::to_string).filter(|deepest| deepest != status.message()) {
-        Some(deepest) => format!("{}: {deepest}", status.message()),
+    let root_cause = std::iter::successors(source, |error| error.source()).last();
+    match root_cause.map(ToString::to_string).filter(|root_cause| root_cause != status.message()) {
+        Some(root_cause) => format!("{}: {root_cause}", status.message()),
         None => status.message().to_owned(),
     }
 }
@@ -104,22 +104,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_idle_channels_are_closed_however_many_there_are() {
+    async fn only_idle_channels_are_closed_regardless_of_their_number() {
         let channels = Channels::new(Connector::new(None));
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let open = || channels.channels.lock().unwrap().len();
+        let open_count = || channels.channels.lock().unwrap().len();
         (1..=2000).for_each(|port| drop(channels.peer(address(port))));
-        assert_eq!(open(), 2000);
+        assert_eq!(open_count(), 2000);
         sleep(Duration::from_millis(1)).await;
         let since = Instant::now();
         drop(channels.peer(address(1)));
         channels.retain(|used| used >= since);
-        assert_eq!(open(), 1);
+        assert_eq!(open_count(), 1);
     }
 
     #[test]
-    fn a_cause_is_said_once() {
-        let late = Status::from_error(Box::new(std::io::Error::other("too late")));
-        assert_eq!(one_line(&late), "too late");
+    fn root_cause_is_not_repeated() {
+        let status = Status::from_error(Box::new(std::io::Error::other("too late")));
+        assert_eq!(one_line(&status), "too late");
     }
 }

@@ -1,4 +1,4 @@
-//! Connections that this agent makes to others.
+//! Outgoing connections to other agents.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,65 +19,66 @@ use tower::service_fn;
 use super::authenticator::{Authenticator, Callee, PeerChannel};
 use crate::tls::credentials::{Credentials, SERVER_NAME};
 
-/// A peer that does not finish the TCP handshake, or after it the TLS handshake, within this is unreachable.
+/// Timeout for the TCP handshake, and again for the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a silent connection is asked whether it is still there, and how long the answer may take: a peer that lost its power is noticed
-/// after their sum, where TCP alone would wait for minutes.
+/// HTTP/2 keepalive ping interval and timeout. A peer that lost power is detected after their sum, whereas TCP alone
+/// would take minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long `lvs-agent join` waits for either handshake, and for a sign of life. It has one attempt, where a running agent tries again.
+/// Handshake and keepalive timeout for `lvs-agent join`, which makes only one attempt, unlike a running agent.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens channels to agents.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
-    shown: ClientAuth,
-    joining: bool,
+    client_auth: ClientAuth,
+    is_joining: bool,
     authenticator: Option<Authenticator>,
 }
 
 /// How this end of a connection authenticates.
 #[derive(Clone, Debug, Default)]
 enum ClientAuth {
-    /// Nothing, and nothing is encrypted.
+    /// No TLS.
     #[default]
     Nothing,
-    /// Its certificate, as it is at that time.
+    /// Mutual TLS with the current credentials.
     Certificate(Credentials),
-    /// Nothing: the other end alone shows a certificate.
-    Stranger(Arc<ClientConfig>),
+    /// TLS without a client certificate.
+    Anonymous(Arc<ClientConfig>),
 }
 
 impl Connector {
-    /// Channels on which both ends show certificates: this one what the credentials are at that time. Without credentials nothing is encrypted.
+    /// Creates a connector that uses mutual TLS with the credentials current at connection time, or no TLS if
+    /// `credentials` is `None`.
     #[must_use]
     pub fn new(credentials: Option<Credentials>) -> Self {
         Self {
-            shown: credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate),
-            joining: false,
+            client_auth: credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate),
+            is_joining: false,
             authenticator: None,
         }
     }
 
-    /// Channels of a machine without a certificate, which trusts whom that says: see [`crate::pki::anonymous_client`].
+    /// Creates a connector without a client certificate. See [`crate::pki::anonymous_client`] for `config`.
     #[must_use]
-    pub const fn stranger(config: Arc<ClientConfig>) -> Self {
-        Self { shown: ClientAuth::Stranger(config), joining: false, authenticator: None }
+    pub const fn anonymous(config: Arc<ClientConfig>) -> Self {
+        Self { client_auth: ClientAuth::Anonymous(config), is_joining: false, authenticator: None }
     }
 
-    /// Makes its channels wait [`JOIN_TIMEOUT`] for a busy agent.
+    /// Makes the channels wait up to [`JOIN_TIMEOUT`] for a busy agent.
     #[must_use]
     pub const fn for_joining(mut self) -> Self {
-        self.joining = true;
+        self.is_joining = true;
         self
     }
 
-    /// For a member of a fleet: both ends of its channels are identified.
+    /// Makes the channels send this member's identity and verify the peer's.
     pub(crate) fn with_authenticator(self, authenticator: Authenticator) -> Self {
         Self { authenticator: Some(authenticator), ..self }
     }
 
-    /// As [`Self::channel`], to another member.
+    /// Like [`Self::channel`], for calls to another member.
     pub(crate) fn peer_channel(&self, callee: Callee) -> PeerChannel {
         PeerChannel {
             channel: self.connect(callee),
@@ -86,7 +87,7 @@ impl Connector {
         }
     }
 
-    /// A channel that connects when it is first used, and again whenever it was lost. Must be called inside a tokio runtime.
+    /// Returns a channel that connects on first use and reconnects when needed. Must be called inside a Tokio runtime.
     #[must_use]
     pub fn channel(&self, addr: SocketAddr) -> Channel {
         self.connect(addr.into())
@@ -96,29 +97,30 @@ impl Connector {
         let uri = |scheme| {
             format!("{scheme}://{addr}").parse::<Uri>().expect("a socket address makes a URI")
         };
-        let (handshake, keepalive) = match self.joining {
+        let (handshake_timeout, keepalive_timeout) = match self.is_joining {
             true => (JOIN_TIMEOUT, JOIN_TIMEOUT),
             false => (HANDSHAKE_TIMEOUT, KEEPALIVE_TIMEOUT),
         };
-        // To the channel this is a plain connection: TLS is made below it. What it says of itself in its requests is the origin.
+        // The endpoint uses `http` because the connector handles TLS below the channel. `origin` sets the scheme that
+        // requests carry.
         let endpoint = Endpoint::from(uri("http"))
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(keepalive)
+            .keep_alive_timeout(keepalive_timeout)
             .keep_alive_while_idle(true);
-        if matches!(self.shown, ClientAuth::Nothing) {
-            return endpoint.connect_timeout(handshake).connect_lazy();
+        if matches!(self.client_auth, ClientAuth::Nothing) {
+            return endpoint.connect_timeout(handshake_timeout).connect_lazy();
         }
-        let (shown, authenticator) = (self.shown.clone(), self.authenticator.clone());
+        let (client_auth, authenticator) = (self.client_auth.clone(), self.authenticator.clone());
         let connect = service_fn(move |_: Uri| {
-            let config = match &shown {
-                ClientAuth::Certificate(credentials) => Ok(credentials.client()),
-                ClientAuth::Stranger(config) => Ok(Arc::clone(config)),
+            let config = match &client_auth {
+                ClientAuth::Certificate(credentials) => Ok(credentials.client_config()),
+                ClientAuth::Anonymous(config) => Ok(Arc::clone(config)),
                 ClientAuth::Nothing => Err(io::Error::other("TLS is not configured")),
             };
             let authenticator = authenticator.clone();
             async move {
-                let connected = shake_hands(config?, addr, handshake).await;
+                let connected = connect_tls(config?, addr, handshake_timeout).await;
                 let Some(authenticator) = authenticator else { return connected.map(TokioIo::new) };
                 let stream = connected.map_err(explain_other_ca)?;
                 let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -133,7 +135,7 @@ impl Connector {
 }
 
 fn explain_other_ca(error: io::Error) -> io::Error {
-    if !is_by_another_authority(&error) {
+    if !is_untrusted_ca_error(&error) {
         return error;
     }
     io::Error::other(format!(
@@ -141,32 +143,37 @@ fn explain_other_ca(error: io::Error) -> io::Error {
     ))
 }
 
-/// Whether that is why there is no connection: the other end's certificate is by an authority that this end does not trust.
+/// Whether the connection failed because the peer's certificate is from an untrusted CA.
 #[must_use]
-pub fn is_by_another_authority(error: &io::Error) -> bool {
+pub fn is_untrusted_ca_error(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-    // Two authorities of one fleet have the same name: then it is the signature that is wrong.
-    let unknown = [CertificateError::UnknownIssuer, CertificateError::BadSignature];
-    matches!(cause, Some(rustls::Error::InvalidCertificate(why)) if unknown.contains(why))
+    // All CAs of a fleet have the same name, so another CA of this fleet causes a bad signature.
+    let untrusted_ca_errors = [CertificateError::UnknownIssuer, CertificateError::BadSignature];
+    matches!(cause, Some(rustls::Error::InvalidCertificate(reason)) if untrusted_ca_errors.contains(reason))
 }
 
-/// Connects with TLS, for somebody who wants to know why that fails. TCP and TLS may each take `limit`.
+/// Opens a TLS connection directly, so that the caller can inspect the error. `step_timeout` applies to TCP and TLS
+/// separately.
 ///
 /// # Errors
 ///
-/// If nobody answers there, or one end does not trust the other. In TLS 1.3 what the other end says of us comes only later.
-pub async fn shake_hands(
+/// If the peer is unreachable or the handshake fails. In TLS 1.3, a rejection of the client certificate arrives only
+/// after the handshake.
+pub async fn connect_tls(
     config: Arc<ClientConfig>,
     addr: SocketAddr,
-    limit: Duration,
+    step_timeout: Duration,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let late = |what: &'static str| {
-        move |_| io::Error::new(io::ErrorKind::TimedOut, format!("{what} timed out"))
+    let timeout_error = |step: &'static str| {
+        move |_| io::Error::new(io::ErrorKind::TimedOut, format!("{step} timed out"))
     };
-    let tcp = timeout(limit, TcpStream::connect(addr));
-    let tcp = tcp.await.map_err(late("connecting"))??;
+    let tcp = timeout(step_timeout, TcpStream::connect(addr));
+    let tcp = tcp.await.map_err(timeout_error("connecting"))??;
     tcp.set_nodelay(true)?;
     let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
     let tls = TlsConnector::from(config).connect(name, tcp);
-    timeout(limit, tls).await.map_err(late("the TLS handshake"))?
+    timeout(step_timeout, tls).await.map_err(timeout_error("the TLS handshake"))?
 }
+
+#[doc(hidden)]
+pub use {connect_tls as shake_hands, is_untrusted_ca_error as is_by_another_authority};

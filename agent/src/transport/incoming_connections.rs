@@ -1,4 +1,4 @@
-//! Connections that others make to this agent.
+//! Accepts incoming TCP and TLS connections.
 
 use std::convert::Infallible;
 use std::io;
@@ -14,43 +14,45 @@ use tokio_rustls::server::TlsStream;
 use super::dial::HANDSHAKE_TIMEOUT;
 use crate::tls::credentials::Credentials;
 
-/// TLS handshakes at once; further connections wait for their turn.
-const HANDSHAKES: usize = 256;
-/// A machine without a free descriptor is asked again after this.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Further connections wait until a handshake finishes.
+const MAX_CONCURRENT_HANDSHAKES: usize = 256;
+/// Delay before retrying `accept` after an error such as running out of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Every connection to that port. What goes wrong with one, or because this machine has no descriptor left, does not end the stream.
+/// Returns the stream of accepted connections. Neither a failed connection nor running out of file descriptors ends the
+/// stream.
 pub fn connections(listener: TcpListener) -> impl Stream<Item = Result<TcpStream, Infallible>> {
-    stream::unfold((listener, false), |(listener, mut short)| async move {
+    stream::unfold((listener, false), |(listener, mut error_logged)| async move {
         loop {
             match listener.accept().await {
                 Ok((connection, _)) => {
-                    // It fails if the other end is gone already, which whoever reads will notice.
-                    let _slower = connection.set_nodelay(true);
+                    // This fails only if the peer has already disconnected, which the reader will detect.
+                    let _result = connection.set_nodelay(true);
                     return Some((Ok(connection), (listener, false)));
                 }
-                Err(error) if is_of_one(&error) => {}
+                Err(error) if is_per_connection_error(&error) => {}
                 Err(error) => {
-                    if !short {
+                    if !error_logged {
                         tracing::error!(%error, "cannot accept new connections; retrying");
-                        short = true;
+                        error_logged = true;
                     }
-                    sleep(PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
     })
 }
 
-/// Connections of those who show a certificate of the fleet's authority, and of those who show none if the fleet makes its own.
-pub fn certified(
+/// Returns the stream of TLS connections whose client certificate is from the fleet's CA. With the built-in CA, clients
+/// without a certificate are accepted too.
+pub fn tls_connections(
     listener: TcpListener,
     credentials: Credentials,
 ) -> impl Stream<Item = Result<TlsStream<TcpStream>, Infallible>> {
     connections(listener)
         .map(move |Ok(connection)| tokio::spawn(handshake(credentials.clone(), connection)))
-        .buffer_unordered(HANDSHAKES)
-        .filter_map(|shaken| future::ready(shaken.ok().flatten().map(Ok)))
+        .buffer_unordered(MAX_CONCURRENT_HANDSHAKES)
+        .filter_map(|result| future::ready(result.ok().flatten().map(Ok)))
 }
 
 async fn handshake(
@@ -58,11 +60,11 @@ async fn handshake(
     connection: TcpStream,
 ) -> Option<TlsStream<TcpStream>> {
     let from = connection.peer_addr().ok();
-    let accepted = TlsAcceptor::from(credentials.server()).accept(connection);
+    let accepted = TlsAcceptor::from(credentials.server_config()).accept(connection);
     match timeout(HANDSHAKE_TIMEOUT, accepted).await {
         Ok(Ok(connection)) => Some(connection),
         Ok(Err(error)) => {
-            refused(from, &error);
+            log_handshake_failure(from, &error);
             None
         }
         Err(_) => {
@@ -72,8 +74,9 @@ async fn handshake(
     }
 }
 
-/// Says why somebody with a certificate was refused. Whoever has none, or only looks whether the port is open, is no news.
-fn refused(from: Option<SocketAddr>, error: &io::Error) {
+/// Logs a failed handshake. Only an invalid certificate is a warning. Clients without a certificate and port probes are
+/// logged at debug level.
+fn log_handshake_failure(from: Option<SocketAddr>, error: &io::Error) {
     let from = from.map_or_else(|| "an unknown address".to_owned(), |from| from.to_string());
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     match cause {
@@ -90,8 +93,8 @@ fn refused(from: Option<SocketAddr>, error: &io::Error) {
     }
 }
 
-/// Errors of a single connection (accept(2)): the next one may be well.
-fn is_of_one(error: &io::Error) -> bool {
+/// Whether an accept(2) error affects only one connection, so that the next call may succeed.
+fn is_per_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted
@@ -100,24 +103,28 @@ fn is_of_one(error: &io::Error) -> bool {
     )
 }
 
+#[doc(hidden)]
+pub use tls_connections as certified;
+
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
 
     use super::*;
     use crate::tls::credentials::SERVER_NAME;
-    use crate::tls::credentials::tests::Authority;
-    use crate::transport::dial::shake_hands;
+    use crate::tls::credentials::tests::TestCa;
+    use crate::transport::dial::connect_tls;
 
     #[tokio::test]
-    async fn renewed_certificates_are_shown_to_whoever_connects_next() {
-        let authority = Authority::new();
-        let (files, own) = (authority.node("web", "lvs-2"), authority.node("web", "lvs-1"));
+    async fn new_connections_use_renewed_certificates() {
+        let authority = TestCa::new();
+        let (files, server_files) =
+            (authority.issue_node("web", "lvs-2"), authority.issue_node("web", "lvs-1"));
         let client = Credentials::load(&files, "lvs-2").unwrap();
-        let server = Credentials::load(&own, "lvs-1").unwrap();
+        let server = Credentials::load(&server_files, "lvs-1").unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let mut incoming = pin!(certified(listener, server.clone()));
+        let address = listener.local_addr().unwrap();
+        let mut incoming = pin!(tls_connections(listener, server.clone()));
 
         let renew = |files: &crate::config::TlsFiles, credentials: &Credentials| {
             let uri = format!("spiffe://web/{}", credentials.own);
@@ -126,43 +133,44 @@ mod tests {
             std::fs::copy(&next.key, &files.key).unwrap();
             assert!(credentials.renew().unwrap());
         };
-        let mut shown = Vec::new();
+        let mut presented = Vec::new();
         for _ in 0..2 {
-            let (made, Some(Ok(accepted))) =
-                tokio::join!(shake_hands(client.client(), at, HANDSHAKE_TIMEOUT), incoming.next())
-            else {
+            let (connected, Some(Ok(accepted))) = tokio::join!(
+                connect_tls(client.client_config(), address, HANDSHAKE_TIMEOUT),
+                incoming.next()
+            ) else {
                 panic!("nobody is accepted any more");
             };
-            let servers = made.unwrap().get_ref().1.peer_certificates().unwrap().to_vec();
-            let clients = accepted.get_ref().1.peer_certificates().unwrap().to_vec();
-            shown.push((servers, clients));
+            let server_chain = connected.unwrap().get_ref().1.peer_certificates().unwrap().to_vec();
+            let client_chain = accepted.get_ref().1.peer_certificates().unwrap().to_vec();
+            presented.push((server_chain, client_chain));
             renew(&files, &client);
-            renew(&own, &server);
+            renew(&server_files, &server);
         }
-        assert_ne!(shown[0].0, shown[1].0);
-        assert_ne!(shown[0].1, shown[1].1);
+        assert_ne!(presented[0].0, presented[1].0);
+        assert_ne!(presented[0].1, presented[1].1);
     }
 
     #[tokio::test]
-    async fn whoever_is_refused_keeps_nobody_else_out() {
-        let (ours, others) = (Authority::new(), Authority::new());
-        let load = |authority: &Authority, name: &str| {
-            Credentials::load(&authority.node("web", name), name).unwrap()
+    async fn failed_or_stalled_handshake_does_not_block_other_clients() {
+        let (fleet_ca, other_ca) = (TestCa::new(), TestCa::new());
+        let load = |authority: &TestCa, name: &str| {
+            Credentials::load(&authority.issue_node("web", name), name).unwrap()
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
-        let mut incoming = pin!(certified(listener, load(&ours, "lvs-1")));
-        let stranger = load(&others, "lvs-2");
-        let _silent = TcpStream::connect(at).await.unwrap();
-        let client = load(&ours, "lvs-2");
+        let address = listener.local_addr().unwrap();
+        let mut incoming = pin!(tls_connections(listener, load(&fleet_ca, "lvs-1")));
+        let untrusted = load(&other_ca, "lvs-2");
+        let _stalled = TcpStream::connect(address).await.unwrap();
+        let client = load(&fleet_ca, "lvs-2");
         let attempts = async {
             assert!(
-                shake_hands(stranger.client(), at, HANDSHAKE_TIMEOUT).await.is_err(),
+                connect_tls(untrusted.client_config(), address, HANDSHAKE_TIMEOUT).await.is_err(),
                 "it does not trust the server either"
             );
-            shake_hands(client.client(), at, HANDSHAKE_TIMEOUT).await.unwrap()
+            connect_tls(client.client_config(), address, HANDSHAKE_TIMEOUT).await.unwrap()
         };
-        let (_made, accepted) = tokio::join!(attempts, incoming.next());
+        let (_connected, accepted) = tokio::join!(attempts, incoming.next());
         assert!(accepted.is_some());
     }
 }

@@ -1,58 +1,57 @@
-//! How often somebody without a certificate may try to get one.
+//! Rate limit for certificate requests from unauthenticated clients.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Tries that failed or are under way, from one address within [`SPAN`].
-const MOST: usize = 10;
-const SPAN: Duration = Duration::from_secs(60);
-/// So many addresses are told apart. More than that at a time are an attack, and share what is left.
-const SOURCES: usize = 1024;
+/// Maximum number of failed or pending attempts from one source within [`WINDOW`].
+const MAX_ATTEMPTS: usize = 10;
+const WINDOW: Duration = Duration::from_secs(60);
+/// Maximum number of sources tracked separately. More at once indicates an attack, so further sources share one bucket.
+const MAX_SOURCES: usize = 1024;
 
-/// Recent tries by where they came from.
+/// Sliding-window rate limiter, keyed by source address.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimiter(Arc<Mutex<BTreeMap<IpAddr, VecDeque<Instant>>>>);
 
 impl RateLimiter {
-    /// Counts a try from that address.
+    /// Records an attempt from `from`.
     ///
     /// # Errors
     ///
-    /// If there were too many: for how long there must be none.
+    /// If the limit is exceeded. The error is the time until the next attempt is allowed.
     pub fn begin(&self, from: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut sources = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut source = network(from);
-        if sources.len() >= SOURCES && !sources.contains_key(&source) {
-            sources
-                .retain(|_, rate_limit| rate_limit.back().is_some_and(|last| now < *last + SPAN));
-            if sources.len() >= SOURCES {
+        let mut source = source_key(from);
+        if sources.len() >= MAX_SOURCES && !sources.contains_key(&source) {
+            sources.retain(|_, attempts| attempts.back().is_some_and(|last| now < *last + WINDOW));
+            if sources.len() >= MAX_SOURCES {
                 source = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
             }
         }
-        let rate_limit = sources.entry(source).or_default();
-        while rate_limit.front().is_some_and(|first| now >= *first + SPAN) {
-            rate_limit.pop_front();
+        let attempts = sources.entry(source).or_default();
+        while attempts.front().is_some_and(|first| now >= *first + WINDOW) {
+            attempts.pop_front();
         }
-        if let Some(first) = rate_limit.front().filter(|_| rate_limit.len() >= MOST) {
-            return Err(*first + SPAN - now);
+        if let Some(first) = attempts.front().filter(|_| attempts.len() >= MAX_ATTEMPTS) {
+            return Err(*first + WINDOW - now);
         }
-        rate_limit.push_back(now);
+        attempts.push_back(now);
         Ok(())
     }
 
-    /// The last try from that address was right: it does not count.
+    /// Removes the latest attempt from `from` from the count, because it succeeded.
     pub fn forgive(&self, from: IpAddr) {
         let mut sources = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(rate_limit) = sources.get_mut(&network(from)) {
-            rate_limit.pop_back();
+        if let Some(attempts) = sources.get_mut(&source_key(from)) {
+            attempts.pop_back();
         }
     }
 }
 
-/// A machine has one IPv4 address, but a whole /64 of IPv6.
-fn network(address: IpAddr) -> IpAddr {
+/// Returns the rate limit key: the IPv4 address, or the /64 prefix for IPv6, because one machine may own a whole /64.
+fn source_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),
         v4 @ IpAddr::V4(_) => v4,
@@ -68,35 +67,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guessing_is_slowed_down_for_each_address_and_nobody_else() {
+    fn limit_applies_per_source_and_resets_after_the_window() {
         let (rate_limit, now) = (RateLimiter::default(), Instant::now());
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
-        for _ in 0..MOST {
+        for _ in 0..MAX_ATTEMPTS {
             assert_eq!(rate_limit.begin(address("2001:db8::1"), now), Ok(()));
         }
         let later = now + Duration::from_secs(20);
         assert_eq!(rate_limit.begin(address("2001:db8::2"), later), Err(Duration::from_secs(40)));
         assert_eq!(rate_limit.begin(address("192.0.2.1"), later), Ok(()));
-        assert_eq!(rate_limit.begin(address("2001:db8::2"), now + SPAN), Ok(()));
+        assert_eq!(rate_limit.begin(address("2001:db8::2"), now + WINDOW), Ok(()));
     }
 
     #[test]
-    fn whoever_is_let_in_has_not_guessed() {
+    fn successful_attempts_do_not_count() {
         let (rate_limit, now) = (RateLimiter::default(), Instant::now());
         let from = IpAddr::from([192, 0, 2, 1]);
-        for _ in 0..3 * MOST {
+        for _ in 0..3 * MAX_ATTEMPTS {
             assert_eq!(rate_limit.begin(from, now), Ok(()));
             rate_limit.forgive(from);
         }
     }
 
     #[test]
-    fn very_many_addresses_share_what_is_left() {
+    fn excess_sources_share_one_bucket() {
         let (rate_limit, now) = (RateLimiter::default(), Instant::now());
         let address = |number: usize| IpAddr::from(u32::try_from(number).unwrap().to_be_bytes());
         let passed =
-            (0..2 * SOURCES).filter(|number| rate_limit.begin(address(*number), now).is_ok());
-        assert_eq!(passed.count(), SOURCES + MOST);
-        assert_eq!(rate_limit.begin(address(2 * SOURCES), now + SPAN), Ok(()));
+            (0..2 * MAX_SOURCES).filter(|number| rate_limit.begin(address(*number), now).is_ok());
+        assert_eq!(passed.count(), MAX_SOURCES + MAX_ATTEMPTS);
+        assert_eq!(rate_limit.begin(address(2 * MAX_SOURCES), now + WINDOW), Ok(()));
     }
 }

@@ -1,26 +1,26 @@
-//! What an error carries across gRPC beside its code and its line: the trailers that `control.proto` promises.
+//! The gRPC trailers that accompany an error's code and message, as documented in `control.proto`.
 
-/// Trailer: what to do about it, UTF-8.
+/// Trailer with a suggested fix, in UTF-8.
 pub const HINT: &str = "lvsmesh-hint-bin";
-/// Trailer: one of a few words that programs may act on.
+/// Trailer with a machine-readable reason.
 pub const REASON: &str = "lvsmesh-reason";
-/// Trailer: an encoded `Faults`.
+/// Trailer with an encoded `Faults`.
 pub const FAULTS: &str = "lvsmesh-faults-bin";
-/// Trailer: an encoded `HistoryResponse`.
+/// Trailer with an encoded `HistoryResponse`.
 pub const CONFLICT: &str = "lvsmesh-conflict-bin";
-/// The value of [`REASON`] when no majority of voters can be reached.
+/// [`REASON`] value: there is no quorum.
 pub const NO_QUORUM: &str = "no-quorum";
-/// The value of [`REASON`] when a change was proposed but not confirmed, and no majority can be reached: it may or may not be made.
+/// [`REASON`] value: the change was proposed but not confirmed, and there is no quorum. It may or may not take effect.
 pub const UNCONFIRMED: &str = "unconfirmed";
-/// As [`UNCONFIRMED`], while a majority can be reached.
+/// Like [`UNCONFIRMED`], but there is a quorum.
 pub const UNCONFIRMED_YET: &str = "unconfirmed-yet";
-/// The value of [`REASON`] when a call that was passed on reached an agent that does not lead.
+/// [`REASON`] value: a forwarded call reached an agent that is not the leader.
 pub const NOT_LEADER: &str = "not-leader";
-/// The value of [`REASON`] when the caller, or the agent that was asked, is no longer a member of the fleet.
+/// [`REASON`] value: the caller or the called agent is no longer a fleet member.
 pub const NO_MEMBER: &str = "no-member";
-/// The value of [`REASON`] when a token does not let a machine in.
+/// [`REASON`] value: the join token was rejected.
 pub const TOKEN: &str = "token";
-/// The value of [`REASON`] when the log of the agent that was asked has failed, and it takes no part.
+/// [`REASON`] value: the called agent's Raft log has failed, so it does not participate in Raft.
 pub const NO_LOG: &str = "no-log";
-/// The value of [`REASON`] when an agent's call reached another node or fleet than it was meant for.
+/// [`REASON`] value: an agent's call reached a different node or fleet than intended.
 pub(crate) const WRONG_NODE: &str = "wrong-node";

@@ -1,7 +1,6 @@
-//! The socket on which whoever runs this machine asks its agent without a certificate.
+//! The Unix socket `control.sock` in the run directory, on which local users call the agent without a certificate.
 //!
-//! *In*: connections to `control.sock` in the run directory. *Out*: those of root and of the agent's own user; the file's mode keeps others out, and
-//! who they are is checked once more.
+//! Only root and the agent's own user may connect. The file mode enforces this, and the peer's UID is checked as well.
 
 use std::convert::Infallible;
 use std::fs::{self, Permissions};
@@ -15,12 +14,11 @@ use nix::unistd::{Uid, geteuid};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::sleep;
 
-/// Name of the socket below the run directory.
-const FILE: &str = "control.sock";
-/// A machine without a free descriptor is asked again after this.
-const PAUSE: Duration = Duration::from_millis(100);
+const SOCKET_FILE: &str = "control.sock";
+/// Delay before retrying `accept` after an error such as running out of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The socket, bound. Its file goes when this is dropped.
+/// A bound Unix socket. Its file is removed on drop.
 #[derive(Debug)]
 pub struct LocalSocket {
     listener: UnixListener,
@@ -28,30 +26,30 @@ pub struct LocalSocket {
 }
 
 impl LocalSocket {
-    /// Takes the place of the socket that an earlier agent has left. The file appears with its final mode.
+    /// Binds the socket, replacing any stale one. The file appears atomically with its final mode.
     ///
     /// # Errors
     ///
     /// If the directory cannot be written to, or its path is too long for a socket (about 90 bytes).
     pub fn bind(run_dir: &Path) -> io::Result<Self> {
-        Self::bind_as(run_dir, FILE)
+        Self::bind_as(run_dir, SOCKET_FILE)
     }
 
-    /// The same with another file name.
+    /// Like [`Self::bind`], with another file name.
     pub(crate) fn bind_as(run_dir: &Path, file: &str) -> io::Result<Self> {
         let path = run_dir.join(file);
-        let unfinished = run_dir.join(format!("{file}.new"));
-        match fs::remove_file(&unfinished) {
+        let temp_path = run_dir.join(format!("{file}.new"));
+        match fs::remove_file(&temp_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
-        let listener = UnixListener::bind(&unfinished)?;
-        fs::set_permissions(&unfinished, Permissions::from_mode(0o600))?;
-        fs::rename(&unfinished, &path)?;
+        let listener = UnixListener::bind(&temp_path)?;
+        fs::set_permissions(&temp_path, Permissions::from_mode(0o600))?;
+        fs::rename(&temp_path, &path)?;
         Ok(Self { listener, path })
     }
 
-    /// Every connection of somebody who may ask.
+    /// Returns the stream of connections from authorized users.
     pub fn connections(self) -> impl Stream<Item = Result<UnixStream, Infallible>> {
         stream::unfold(self, |socket| async move {
             loop {
@@ -59,10 +57,10 @@ impl LocalSocket {
                     Ok((connection, _)) if is_trusted(&connection) => {
                         return Some((Ok(connection), socket));
                     }
-                    Ok(_) => tracing::warn!("rejected a non-root user on {FILE}"),
+                    Ok(_) => tracing::warn!("rejected a non-root user on {SOCKET_FILE}"),
                     Err(error) => {
-                        tracing::debug!(%error, "cannot accept connections on {FILE}");
-                        sleep(PAUSE).await;
+                        tracing::debug!(%error, "cannot accept connections on {SOCKET_FILE}");
+                        sleep(ACCEPT_BACKOFF).await;
                     }
                 }
             }
@@ -72,7 +70,7 @@ impl LocalSocket {
 
 impl Drop for LocalSocket {
     fn drop(&mut self) {
-        // Whoever finds the file would wait for an agent that does not run.
+        // A stale file would make clients wait for an agent that is not running.
         drop(fs::remove_file(&self.path));
     }
 }
@@ -91,10 +89,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_socket_is_its_owners_alone_and_takes_the_place_of_a_dead_one() {
+    async fn socket_is_owner_only_and_replaces_a_stale_one() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(FILE);
-        // As after a crash.
+        let path = dir.path().join(SOCKET_FILE);
+        // Leave a stale socket, as after a crash.
         std::mem::forget(LocalSocket::bind(dir.path()).unwrap());
         assert!(path.exists());
 
@@ -103,8 +101,9 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a leftover stays behind");
         {
             let mut connections = pin!(socket.connections());
-            let (made, accepted) = tokio::join!(UnixStream::connect(&path), connections.next());
-            assert!(made.is_ok() && accepted.is_some());
+            let (connected, accepted) =
+                tokio::join!(UnixStream::connect(&path), connections.next());
+            assert!(connected.is_ok() && accepted.is_some());
         }
         assert!(!path.exists(), "nobody is there any more");
     }

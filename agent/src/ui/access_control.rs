@@ -1,4 +1,4 @@
-//! What the page's handlers need, and who may ask them.
+//! Shared state and access control for the web UI's handlers.
 
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
@@ -12,49 +12,49 @@ use crate::status::ipvs_table::KernelReader;
 use crate::status::{traffic, watch};
 use crate::transport::rate_limit::RateLimiter;
 
-/// Browsers send it back to this machine alone, over TLS alone.
-pub(super) const PASS: &str = "__Host-lvsmesh";
+/// Name of the session cookie. The `__Host-` prefix restricts it to this host and to TLS.
+pub(super) const SESSION_COOKIE: &str = "__Host-lvsmesh";
 
-/// What the web UI needs of the agent.
+/// The agent's handles that the web UI uses.
 #[derive(Clone, Debug)]
 pub struct WebUi {
     pub(crate) fleet: FleetHandle,
     pub(crate) kernel: KernelReader,
-    /// `None`: this node does not serve the web UI.
+    /// `None` if this node does not serve the web UI.
     pub(crate) sessions: Option<Sessions>,
-    /// Whether the fleet has certificates, and so browsers must log in.
-    pub(crate) authenticated: bool,
+    /// Whether browsers must log in, which is the case if the fleet uses TLS.
+    pub(crate) requires_login: bool,
     pub(crate) rate_limit: RateLimiter,
     pub(crate) shutdown: CancellationToken,
 }
 
-/// What the handlers need.
+/// State shared by the HTTP handlers.
 #[derive(Clone, Debug)]
-pub(super) struct Site {
+pub(super) struct UiState {
     pub(super) ui: WebUi,
-    pub(super) status: watch::StatusCache,
-    pub(super) figures: traffic::TrafficCache,
+    pub(super) status_cache: watch::StatusCache,
+    pub(super) traffic_cache: traffic::TrafficCache,
 }
 
-impl Site {
-    /// Who asks; `None`: somebody who has to log in. Where there are no certificates, everybody may do everything.
-    pub(super) fn visitor(&self, headers: &HeaderMap) -> Option<Session> {
-        let Some(sessions) = &self.ui.sessions else { return Some(anybody()) };
-        if !self.ui.authenticated {
-            return Some(anybody());
+impl UiState {
+    /// Returns the request's session, or `None` if the client must log in. Without TLS, every client has access.
+    pub(super) fn authenticate(&self, headers: &HeaderMap) -> Option<Session> {
+        let Some(sessions) = &self.ui.sessions else { return Some(anonymous_session()) };
+        if !self.ui.requires_login {
+            return Some(anonymous_session());
         }
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let mut pairs =
             cookies.flat_map(|line| line.split(';')).filter_map(|it| it.split_once('='));
-        let (_, pass) = pairs.find(|(name, _)| name.trim() == PASS)?;
-        sessions.visitor(pass.trim()).filter(|visitor| self.may_look(visitor))
+        let (_, cookie_value) = pairs.find(|(name, _)| name.trim() == SESSION_COOKIE)?;
+        sessions.verify_cookie(cookie_value.trim()).filter(|session| self.is_session_valid(session))
     }
 
-    pub(super) fn may_look(&self, visitor: &Session) -> bool {
-        visitor.may_look(&self.ui.fleet.applied_state(), unix_ms())
+    pub(super) fn is_session_valid(&self, session: &Session) -> bool {
+        session.is_valid(&self.ui.fleet.applied_state(), unix_ms())
     }
 }
 
-fn anybody() -> Session {
+fn anonymous_session() -> Session {
     Session { name: String::new(), key: None, end_ms: u64::MAX }
 }

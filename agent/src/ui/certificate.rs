@@ -1,5 +1,8 @@
-//! The certificate that browsers see: one from files, or one that this machine makes and keeps, so that whoever has said once that it is right is not asked
-//! again. It is none of the fleet's: those last days, and their authority would have to be trusted for every site in the world.
+//! The web UI's TLS certificate: either configured files, or a self-signed certificate that is stored so that users
+//! accept it only once.
+//!
+//! The fleet's certificates are not used, because they last only days, and a browser would have to trust their CA for
+//! every site.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,123 +22,132 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::node::private_file;
 
-/// Browsers take certificates of up to 825 days.
+/// Validity of the self-signed certificate. Browsers accept at most 825 days.
 const LIFETIME: Duration = Duration::from_secs(800 * 24 * 60 * 60);
-/// One that ends sooner is replaced.
-const LEFT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-/// Files are read again after this, as something renews them.
-const AGAIN: Duration = Duration::from_secs(10);
+/// The self-signed certificate is replaced when less validity than this remains.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+/// Interval for rereading the files, which another program may renew.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Why browsers cannot be shown a certificate.
+/// Why the web UI certificate is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// A file cannot be read or written.
     #[error("cannot {doing} {}", path.display())]
     Io {
-        /// `read`, `write`.
+        /// `read` or `write`.
         doing: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// They hold something else, or do not go together.
+    /// The files are invalid or do not match.
     #[error("cannot use page.cert {} and page.key: {reason}", path.display())]
     Unusable { path: PathBuf, reason: String },
-    /// None can be made.
     #[error("cannot create a certificate for the web UI")]
     Make(#[source] rcgen::Error),
 }
 
-/// Certificate and key, as PEM files.
+/// Paths of a PEM certificate and its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
     pub cert: PathBuf,
     pub key: PathBuf,
 }
 
-/// What is shown to browsers.
+/// The web UI's certificate, reloaded or renewed as needed.
 #[derive(Debug)]
 pub struct UiCertificate {
     files: Pair,
-    /// By which the machine is reached, if it makes the certificate itself.
-    made_for: Option<Vec<String>>,
-    read: Mutex<(Instant, Material)>,
+    /// The names and addresses of the self-signed certificate. `None` for configured files.
+    self_signed_names: Option<Vec<String>>,
+    /// The current certificate and the time of the last reload check.
+    loaded: Mutex<(Instant, LoadedCertificate)>,
 }
 
 #[derive(Clone, Debug)]
-struct Material {
+struct LoadedCertificate {
     leaf: CertificateDer<'static>,
     config: Arc<ServerConfig>,
     fingerprint: String,
 }
 
 impl UiCertificate {
-    /// The certificate in these files of somebody else's.
+    /// Loads the certificate from configured files.
     ///
     /// # Errors
     ///
-    /// If they cannot be used.
-    pub fn given(files: Pair) -> Result<Self, CertificateError> {
-        let read = Mutex::new((Instant::now(), Material::read(&files)?));
-        Ok(Self { files, made_for: None, read })
+    /// If the files are unreadable or invalid.
+    pub fn from_files(files: Pair) -> Result<Self, CertificateError> {
+        let loaded = Mutex::new((Instant::now(), LoadedCertificate::read(&files)?));
+        Ok(Self { files, self_signed_names: None, loaded })
     }
 
-    /// One that this machine keeps in that directory, for itself under these names and addresses; a new one if there is none, or it is about to end.
+    /// Loads the self-signed certificate in `dir`. Generates a new one if it is missing, expires soon or lacks one of
+    /// `names`.
     ///
     /// # Errors
     ///
-    /// If the disk fails.
-    pub fn own(dir: &Path, names: Vec<String>) -> Result<Self, CertificateError> {
+    /// If the certificate cannot be generated or written.
+    pub fn self_signed(dir: &Path, names: Vec<String>) -> Result<Self, CertificateError> {
         let files = Pair { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
-        let known = Material::read(&files).ok().filter(|known| known.is_good_for(&names));
-        let material = match known {
-            Some(known) => known,
-            None => make(&files, &names)?,
+        let existing =
+            LoadedCertificate::read(&files).ok().filter(|existing| existing.is_valid_for(&names));
+        let loaded = match existing {
+            Some(existing) => existing,
+            None => generate_self_signed(&files, &names)?,
         };
-        Ok(Self { files, made_for: Some(names), read: Mutex::new((Instant::now(), material)) })
+        Ok(Self {
+            files,
+            self_signed_names: Some(names),
+            loaded: Mutex::new((Instant::now(), loaded)),
+        })
     }
 
-    /// SHA-256 of the certificate, as browsers show it; `None`: it is from files, and browsers judge it themselves.
+    /// Returns the SHA-256 of the self-signed certificate, formatted as in browsers. Returns `None` for configured
+    /// files, which browsers verify themselves.
     #[must_use]
     pub fn fingerprint(&self) -> Option<String> {
-        let read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        self.made_for.as_ref().map(|_| read.1.fingerprint.clone())
+        let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        self.self_signed_names.as_ref().map(|_| loaded.1.fingerprint.clone())
     }
 
-    /// For the next connection. Files that were replaced are read again; as long as they cannot be used, what was there before is shown.
+    /// Returns the TLS configuration for a new connection. Reloads replaced files, and keeps the previous certificate
+    /// while they are unusable.
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
-        let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        if read.0.elapsed() >= AGAIN {
-            read.0 = Instant::now();
-            let again = match &self.made_for {
-                Some(names) if !read.1.is_good_for(names) => make(&self.files, names),
-                Some(_) => Ok(read.1.clone()),
-                None => Material::read(&self.files),
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if loaded.0.elapsed() >= RELOAD_INTERVAL {
+            loaded.0 = Instant::now();
+            let reloaded = match &self.self_signed_names {
+                Some(names) if !loaded.1.is_valid_for(names) => {
+                    generate_self_signed(&self.files, names)
+                }
+                Some(_) => Ok(loaded.1.clone()),
+                None => LoadedCertificate::read(&self.files),
             };
-            match again {
-                Ok(material) => read.1 = material,
+            match reloaded {
+                Ok(certificate) => loaded.1 = certificate,
                 Err(error) => {
                     tracing::warn!(%error, "cannot reload the web UI certificate; keeping the previous one");
                 }
             }
         }
-        Arc::clone(&read.1.config)
+        Arc::clone(&loaded.1.config)
     }
 }
 
-impl Material {
+impl LoadedCertificate {
     fn read(files: &Pair) -> Result<Self, CertificateError> {
         let read = |path: &PathBuf| {
-            let failed =
+            let io_error =
                 |source| CertificateError::Io { doing: "read", path: path.clone(), source };
-            std::fs::read(path).map_err(failed)
+            std::fs::read(path).map_err(io_error)
         };
-        Self::of(&read(&files.cert)?, &read(&files.key)?)
+        Self::from_pem(&read(&files.cert)?, &read(&files.key)?)
             .map_err(|reason| CertificateError::Unusable { path: files.cert.clone(), reason })
     }
 
-    fn of(cert: &[u8], key: &[u8]) -> Result<Self, String> {
+    fn from_pem(cert: &[u8], key: &[u8]) -> Result<Self, String> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(cert).collect();
         let chain = chain.map_err(|error| error.to_string())?;
         let leaf = chain.first().ok_or("the file contains no PEM certificate")?.clone();
@@ -150,15 +162,15 @@ impl Material {
         Ok(Self { config: Arc::new(config), fingerprint: fingerprint.join(":"), leaf })
     }
 
-    /// Whether it names all of these, and does not end soon.
-    fn is_good_for(&self, names: &[String]) -> bool {
+    /// Whether the certificate covers all of `names` and does not expire soon.
+    fn is_valid_for(&self, names: &[String]) -> bool {
         let Ok((_, leaf)) = X509Certificate::from_der(&self.leaf) else { return false };
-        let unix = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let end = u64::try_from(leaf.validity().not_after.timestamp()).unwrap_or_default();
-        let alternatives = leaf.subject_alternative_name().ok().flatten();
-        let known: Vec<String> = alternatives
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let not_after = u64::try_from(leaf.validity().not_after.timestamp()).unwrap_or_default();
+        let san_extension = leaf.subject_alternative_name().ok().flatten();
+        let covered_names: Vec<String> = san_extension
             .iter()
-            .flat_map(|all| &all.value.general_names)
+            .flat_map(|extension| &extension.value.general_names)
             .filter_map(|name| {
                 if let GeneralName::DNSName(name) = name {
                     return Some((*name).to_owned());
@@ -169,11 +181,15 @@ impl Material {
                 address.ok().map(|address| address.to_string())
             })
             .collect();
-        unix + LEFT < Duration::from_secs(end) && names.iter().all(|name| known.contains(name))
+        now + RENEWAL_MARGIN < Duration::from_secs(not_after)
+            && names.iter().all(|name| covered_names.contains(name))
     }
 }
 
-fn make(files: &Pair, names: &[String]) -> Result<Material, CertificateError> {
+fn generate_self_signed(
+    files: &Pair,
+    names: &[String],
+) -> Result<LoadedCertificate, CertificateError> {
     let key = KeyPair::generate().map_err(CertificateError::Make)?;
     let mut params = CertificateParams::default();
     for name in names {
@@ -193,10 +209,10 @@ fn make(files: &Pair, names: &[String]) -> Result<Material, CertificateError> {
     let cert = params.self_signed(&key).map_err(CertificateError::Make)?.pem();
     let key = key.serialize_pem();
     for (path, text) in [(&files.key, &key), (&files.cert, &cert)] {
-        let failed = |source| CertificateError::Io { doing: "write", path: path.clone(), source };
-        private_file::write(path, text).map_err(failed)?;
+        let io_error = |source| CertificateError::Io { doing: "write", path: path.clone(), source };
+        private_file::write(path, text).map_err(io_error)?;
     }
-    Material::of(cert.as_bytes(), key.as_bytes())
+    LoadedCertificate::from_pem(cert.as_bytes(), key.as_bytes())
         .map_err(|reason| CertificateError::Unusable { path: files.cert.clone(), reason })
 }
 
@@ -209,27 +225,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn browsers_see_the_same_certificate_until_the_machine_is_called_otherwise() {
+    fn self_signed_certificate_is_reused_until_a_name_is_added() {
         let dir = tempfile::tempdir().unwrap();
-        let own = |names: &[&str]| {
+        let fingerprint_for = |names: &[&str]| {
             let names = names.iter().map(|&name| name.to_owned()).collect();
-            UiCertificate::own(dir.path(), names).unwrap().fingerprint().unwrap()
+            UiCertificate::self_signed(dir.path(), names).unwrap().fingerprint().unwrap()
         };
-        let first = own(&["lvs-1", "192.0.2.1", "2001:db8::1"]);
+        let first = fingerprint_for(&["lvs-1", "192.0.2.1", "2001:db8::1"]);
         assert_eq!(first.len(), 32 * 3 - 1, "{first}");
-        assert_eq!(own(&["192.0.2.1", "2001:db8::1"]), first);
-        assert_ne!(own(&["lvs-1", "192.0.2.7"]), first);
+        assert_eq!(fingerprint_for(&["192.0.2.1", "2001:db8::1"]), first);
+        assert_ne!(fingerprint_for(&["lvs-1", "192.0.2.7"]), first);
     }
 
     #[test]
-    fn files_of_others_are_taken_as_they_are_or_refused_by_name() {
+    fn configured_files_are_loaded_and_errors_name_the_file() {
         let dir = tempfile::tempdir().unwrap();
-        let made = UiCertificate::own(dir.path(), vec!["lvs-1".into()]).unwrap();
-        assert_eq!(UiCertificate::given(made.files.clone()).unwrap().fingerprint(), None);
-        let mixed = Pair { cert: made.files.key.clone(), key: made.files.key.clone() };
-        let error = UiCertificate::given(mixed).unwrap_err().to_string();
+        let generated = UiCertificate::self_signed(dir.path(), vec!["lvs-1".into()]).unwrap();
+        assert_eq!(UiCertificate::from_files(generated.files.clone()).unwrap().fingerprint(), None);
+        let mixed = Pair { cert: generated.files.key.clone(), key: generated.files.key.clone() };
+        let error = UiCertificate::from_files(mixed).unwrap_err().to_string();
         assert!(error.contains("key.pem") && error.contains("no PEM certificate"), "{error}");
-        let none = Pair { cert: dir.path().join("none"), ..made.files };
-        assert!(UiCertificate::given(none).unwrap_err().to_string().starts_with("cannot read"));
+        let missing = Pair { cert: dir.path().join("none"), ..generated.files };
+        assert!(
+            UiCertificate::from_files(missing).unwrap_err().to_string().starts_with("cannot read")
+        );
     }
 }

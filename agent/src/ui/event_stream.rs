@@ -1,4 +1,4 @@
-//! The page's stream: the fleet whenever it differs, its traffic every two seconds, and what happens.
+//! The web UI's server-sent events: fleet status on every change, traffic every two seconds, and timeline entries.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -14,76 +14,81 @@ use lvsmesh_proto::v1::StatusResponse;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
-use super::access_control::Site;
+use super::access_control::UiState;
 use super::sessions::Session;
 use super::view_model::{self, TimelineCursor};
 use crate::status::{traffic, watch};
 
-/// How often the fleet is looked at for whoever reads.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which each stream checks the fleet status.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) async fn follow(State(site): State<Site>, headers: HeaderMap) -> Response {
-    let Some(visitor) = site.visitor(&headers) else {
+pub(super) async fn get_event_stream(
+    State(ui_state): State<UiState>,
+    headers: HeaderMap,
+) -> Response {
+    let Some(session) = ui_state.authenticate(&headers) else {
         return StatusCode::UNAUTHORIZED.into_response();
     };
-    let stopping = site.ui.shutdown.clone().cancelled_owned();
+    let stopping = ui_state.ui.shutdown.clone().cancelled_owned();
     let now = Instant::now();
-    let reader = Reader {
-        site,
-        visitor,
-        seen: None,
-        told: TimelineCursor::default(),
-        next: now,
-        figures: now,
-        ready: VecDeque::new(),
+    let subscriber = Subscriber {
+        ui_state,
+        session,
+        last_status: None,
+        timeline_cursor: TimelineCursor::default(),
+        next_poll_at: now,
+        next_traffic_at: now,
+        pending_events: VecDeque::new(),
     };
-    let events = stream::unfold(reader, Reader::next);
+    let events = stream::unfold(subscriber, Subscriber::next_event);
     Sse::new(events.take_until(stopping)).into_response()
 }
 
-/// Somebody who reads the stream. One that is slow skips some.
-struct Reader {
-    site: Site,
-    visitor: Session,
-    seen: Option<StatusResponse>,
-    told: TimelineCursor,
-    /// When the fleet, and when its traffic is looked at again.
-    next: Instant,
-    figures: Instant,
-    ready: VecDeque<(&'static str, Value)>,
+/// State of one client's stream. A slow client skips intermediate updates.
+struct Subscriber {
+    ui_state: UiState,
+    session: Session,
+    last_status: Option<StatusResponse>,
+    timeline_cursor: TimelineCursor,
+    next_poll_at: Instant,
+    next_traffic_at: Instant,
+    pending_events: VecDeque<(&'static str, Value)>,
 }
 
-impl Reader {
-    /// `None`: they may look no more.
-    async fn next(mut self) -> Option<(Result<Event, Infallible>, Self)> {
+impl Subscriber {
+    /// Waits for the next event. Returns `None` once the session has expired or was revoked.
+    async fn next_event(mut self) -> Option<(Result<Event, Infallible>, Self)> {
         loop {
-            if let Some((name, data)) = self.ready.pop_front() {
+            if let Some((name, data)) = self.pending_events.pop_front() {
                 return Some((Ok(Event::default().event(name).data(data.to_string())), self));
             }
-            sleep_until(self.next).await;
-            if !self.site.may_look(&self.visitor) {
+            sleep_until(self.next_poll_at).await;
+            if !self.ui_state.is_session_valid(&self.session) {
                 return None;
             }
-            self.next = Instant::now() + INTERVAL;
-            self.look().await;
+            self.next_poll_at = Instant::now() + POLL_INTERVAL;
+            self.queue_updates().await;
         }
     }
 
-    async fn look(&mut self) {
-        let ui = &self.site.ui;
-        let status = self.site.status.get_or_refresh(&ui.fleet).await;
+    async fn queue_updates(&mut self) {
+        let ui = &self.ui_state.ui;
+        let status = self.ui_state.status_cache.get_or_refresh(&ui.fleet).await;
         let state = ui.fleet.applied_state();
-        let telling = watch::without_volatile_fields(&status);
-        if self.seen.as_ref() != Some(&telling) {
+        let comparable_status = watch::without_volatile_fields(&status);
+        if self.last_status.as_ref() != Some(&comparable_status) {
             let revision = state.history().summaries().next_back();
-            self.ready.push_back(("fleet", view_model::fleet(&status, revision, unix_ms())));
-            self.seen = Some(telling);
+            self.pending_events
+                .push_back(("fleet", view_model::fleet_json(&status, revision, unix_ms())));
+            self.last_status = Some(comparable_status);
         }
-        self.ready.extend(view_model::past(&state, &mut self.told).map(|past| ("past", past)));
-        if Instant::now() >= self.figures {
-            self.figures = Instant::now() + traffic::UPDATE_INTERVAL;
-            let figures = self.site.figures.get_or_refresh(&ui.kernel).await;
-            self.ready.push_back(("traffic", view_model::traffic(&figures)));
+        self.pending_events.extend(
+            view_model::timeline_json(&state, &mut self.timeline_cursor).map(|past| ("past", past)),
+        );
+        if Instant::now() >= self.next_traffic_at {
+            self.next_traffic_at = Instant::now() + traffic::UPDATE_INTERVAL;
+            let rates = self.ui_state.traffic_cache.get_or_refresh(&ui.kernel).await;
+            self.pending_events.push_back(("traffic", view_model::traffic_json(&rates)));
         }
     }
 }

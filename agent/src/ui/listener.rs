@@ -1,4 +1,4 @@
-//! The page's listener: browsers' connections, so many at once and each with little time to say what it wants.
+//! The web UI's HTTP listener, with a connection limit and timeouts for slow clients.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,16 +17,16 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::access_control::WebUi;
-use super::{From, router};
+use super::{ClientAddress, router};
 
-/// Browsers at once. Each follows the stream over one connection, and has up to five more for a moment.
-const CONNECTIONS: usize = 256;
-/// For the TLS handshake, and for the head of each request.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A machine without a free descriptor is asked again after this.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Each browser keeps one connection for the event stream, and briefly opens up to five more.
+const MAX_CONNECTIONS: usize = 256;
+/// Timeout for the TLS handshake, and for the headers of each request.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before retrying `accept` after an error such as running out of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Why there is no page.
+/// The web UI's address cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on listen.page {address}")]
 pub struct ListenError {
@@ -35,64 +35,64 @@ pub struct ListenError {
     source: io::Error,
 }
 
-/// The page's listener, bound.
+/// The web UI's bound TCP listener.
 #[derive(Debug)]
 pub struct UiListener(TcpListener);
 
 impl UiListener {
-    /// Takes the address.
+    /// Binds `address`.
     ///
     /// # Errors
     ///
-    /// If another program has it.
+    /// If the address is in use or unavailable.
     pub async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
         let bound = TcpListener::bind(address).await;
         bound.map(Self).map_err(|source| ListenError { address, source })
     }
 
-    /// Serves the page until the agent stops; without a certificate in clear.
+    /// Serves the web UI until the agent stops. Uses plain HTTP if there is no certificate.
     pub async fn serve(self, ui: WebUi) {
-        let shown = ui.sessions.as_ref().and_then(|sessions| sessions.shown.clone());
+        let certificate = ui.sessions.as_ref().and_then(|sessions| sessions.shown.clone());
         let router = router(ui.clone());
-        let slots = Arc::new(Semaphore::new(CONNECTIONS));
-        let mut browsers = JoinSet::new();
+        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let mut connection_tasks = JoinSet::new();
         loop {
             let accepted = tokio::select! {
                 accepted = self.0.accept() => accepted,
-                Some(_) = browsers.join_next() => continue,
+                Some(_) = connection_tasks.join_next() => continue,
                 () = ui.shutdown.cancelled() => break,
             };
             let Ok((connection, from)) = accepted else {
-                sleep(PAUSE).await;
+                sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
-            // Whoever comes now is one too many.
+            // Drop the connection if the limit is reached.
             let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
-            let router = router.clone().layer(Extension(From(from.ip().to_canonical())));
-            let (shown, stopping) =
-                (shown.clone(), Box::pin(ui.shutdown.clone().cancelled_owned()));
-            browsers.spawn(async move {
-                match shown {
-                    Some(shown) => {
-                        let acceptor = TlsAcceptor::from(shown.config());
-                        // A browser that has not been told to trust the certificate hangs up here.
-                        if let Ok(Ok(secured)) =
-                            timeout(PATIENCE, acceptor.accept(connection)).await
+            let router = router.clone().layer(Extension(ClientAddress(from.ip().to_canonical())));
+            let (certificate, stopping) =
+                (certificate.clone(), Box::pin(ui.shutdown.clone().cancelled_owned()));
+            connection_tasks.spawn(async move {
+                match certificate {
+                    Some(certificate) => {
+                        let acceptor = TlsAcceptor::from(certificate.config());
+                        // A browser that does not trust the certificate disconnects here.
+                        if let Ok(Ok(tls_stream)) =
+                            timeout(CLIENT_TIMEOUT, acceptor.accept(connection)).await
                         {
-                            converse(secured, router, stopping).await;
+                            serve_http(tls_stream, router, stopping).await;
                         }
                     }
-                    None => converse(connection, router, stopping).await,
+                    None => serve_http(connection, router, stopping).await,
                 }
                 drop(slot);
             });
         }
-        while browsers.join_next().await.is_some() {}
+        while connection_tasks.join_next().await.is_some() {}
     }
 }
 
-/// Answers one browser until it has enough, or the agent stops.
-async fn converse<S>(connection: S, router: Router, stopping: impl Future<Output = ()>)
+/// Serves one connection until the client closes it or the agent stops.
+async fn serve_http<S>(connection: S, router: Router, stopping: impl Future<Output = ()>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -100,7 +100,7 @@ where
     let mut serving = std::pin::pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(PATIENCE)
+            .header_read_timeout(CLIENT_TIMEOUT)
             .serve_connection(TokioIo::new(connection), service)
     );
     let outcome = tokio::select! {

@@ -1,4 +1,4 @@
-//! `lvsctl open`: a link that logs one browser in to the page of a node.
+//! Handles `lvsctl open`: creates a single-use login link for a node's web UI.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,32 +10,33 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::access_control::WebUi;
 use super::certificate::UiCertificate;
-use super::sessions::{PATIENCE, Session};
+use super::sessions::{LOGIN_TOKEN_LIFETIME, Session};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::Caller;
 
-/// Whoever has no certificate is root on a machine of the fleet. What was opened there cannot be withdrawn, so it ends soon.
-const WITHOUT_CERTIFICATE: Duration = Duration::from_secs(24 * 60 * 60);
+/// Session lifetime for a caller without a certificate, which is root on a fleet node. It is short because such a
+/// session cannot be revoked.
+const LOCAL_SESSION_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-pub(crate) async fn open(
+pub(crate) async fn create_login_link(
     ui: &WebUi,
     request: Request<v1::OpenPageRequest>,
 ) -> Result<v1::OpenPageResponse, CallError> {
     let context = CallContext::from_call(&request, "", true);
-    let visitor = visitor(&request, &context);
+    let session = session_for_caller(&request, &context);
     let node = match request.into_inner().node {
-        name if name.is_empty() => nearest(ui).await?,
+        name if name.is_empty() => find_ui_node(ui).await?,
         name => name,
     };
-    let key = visitor.key.map(Vec::from).unwrap_or_default();
-    let end_unix_ms = visitor.end_ms;
+    let key = session.key.map(Vec::from).unwrap_or_default();
+    let end_unix_ms = session.end_ms;
     ui.fleet
         .call_node(
             &context,
             &node,
-            async || here(ui, visitor),
+            async || create_local_link(ui, session),
             async |mut control, node| {
                 let message = v1::OpenPageRequest { node, key, end_unix_ms };
                 control.open_page(context.request(message)).await
@@ -44,67 +45,75 @@ pub(crate) async fn open(
         .await
 }
 
-/// Who is to be let in: the caller, or for whom another agent asks.
-fn visitor(request: &Request<v1::OpenPageRequest>, context: &CallContext) -> Session {
+/// Builds the session for the caller, or for the original caller of a forwarded request.
+fn session_for_caller(request: &Request<v1::OpenPageRequest>, context: &CallContext) -> Session {
     let name = context.author.clone();
     let message = request.get_ref();
     let speaks_for_others =
         request.extensions().get::<Caller>().is_some_and(Caller::speaks_for_others);
-    let a_day = unix_ms() + u64::try_from(WITHOUT_CERTIFICATE.as_millis()).unwrap_or_default();
+    let local_expiry_ms =
+        unix_ms() + u64::try_from(LOCAL_SESSION_LIFETIME.as_millis()).unwrap_or_default();
     if context.forwarded && speaks_for_others {
         let key = message.key.as_slice().try_into().ok();
-        let end_ms =
-            if key.is_some() { message.end_unix_ms } else { message.end_unix_ms.min(a_day) };
+        let end_ms = if key.is_some() {
+            message.end_unix_ms
+        } else {
+            message.end_unix_ms.min(local_expiry_ms)
+        };
         return Session { name, key, end_ms };
     }
     let certificates = request.peer_certs();
     let leaf = certificates.as_ref().and_then(|chain| chain.first());
-    let certified = leaf.filter(|_| !speaks_for_others).and_then(|leaf| {
-        let (_, read) = X509Certificate::from_der(leaf).ok()?;
-        let end = u64::try_from(read.validity().not_after.timestamp()).ok()?;
-        Some((fingerprint_of(leaf)?, end.saturating_mul(1000)))
+    let key_and_expiry = leaf.filter(|_| !speaks_for_others).and_then(|leaf| {
+        let (_, parsed) = X509Certificate::from_der(leaf).ok()?;
+        let not_after = u64::try_from(parsed.validity().not_after.timestamp()).ok()?;
+        Some((fingerprint_of(leaf)?, not_after.saturating_mul(1000)))
     });
-    match certified {
+    match key_and_expiry {
         Some((key, end_ms)) => Session { name, key: Some(key), end_ms },
-        None => Session { name, key: None, end_ms: a_day },
+        None => Session { name, key: None, end_ms: local_expiry_ms },
     }
 }
 
-/// This node if it serves the page, or else the first that does.
-async fn nearest(ui: &WebUi) -> Result<String, CallError> {
+/// Returns this node's name if it serves the web UI, otherwise that of the first member that does.
+async fn find_ui_node(ui: &WebUi) -> Result<String, CallError> {
     if ui.sessions.is_some() {
         return Ok(ui.fleet.identity.name.clone());
     }
-    let answers = ui.fleet.collect_statuses().await;
-    let serves = answers.iter().find(|(_, said)| said.as_ref().is_ok_and(|it| !it.page.is_empty()));
+    let responses = ui.fleet.collect_statuses().await;
+    let serving =
+        responses.iter().find(|(_, status)| status.as_ref().is_ok_and(|it| !it.page.is_empty()));
     let state = ui.fleet.applied_state();
-    let member = serves.and_then(|(id, _)| state.member(*id));
+    let member = serving.and_then(|(id, _)| state.member(*id));
     member.map(|member| member.name.clone()).ok_or(CallError::NoPage { name: None })
 }
 
-fn here(ui: &WebUi, visitor: Session) -> Result<v1::OpenPageResponse, CallError> {
+fn create_local_link(ui: &WebUi, session: Session) -> Result<v1::OpenPageResponse, CallError> {
     let name = &ui.fleet.identity.name;
     let sessions =
         ui.sessions.as_ref().ok_or_else(|| CallError::NoPage { name: Some(name.clone()) })?;
-    let mut answer = v1::OpenPageResponse {
+    let mut response = v1::OpenPageResponse {
         node: name.clone(),
         link: format!("{}/", sessions.origin),
         ..v1::OpenPageResponse::default()
     };
-    // Without certificates there is nobody to tell from others.
-    if ui.authenticated {
-        let failed = |error: std::io::Error| CallError::Internal {
+    // Without TLS there are no identities, so the link needs no token.
+    if ui.requires_login {
+        let internal_error = |error: std::io::Error| CallError::Internal {
             doing: "generate a token",
             reason: error.to_string(),
         };
-        answer.end_unix_ms = visitor.end_ms;
-        answer.link += &format!("#{}", sessions.token(visitor, Instant::now()).map_err(failed)?);
-        answer.link_seconds = PATIENCE.as_secs();
-        answer.fingerprint = sessions
+        response.end_unix_ms = session.end_ms;
+        response.link += &format!(
+            "#{}",
+            sessions.issue_login_token(session, Instant::now()).map_err(internal_error)?
+        );
+        response.link_seconds = LOGIN_TOKEN_LIFETIME.as_secs();
+        response.fingerprint = sessions
             .shown
             .as_ref()
-            .and_then(|shown: &Arc<UiCertificate>| shown.fingerprint())
+            .and_then(|certificate: &Arc<UiCertificate>| certificate.fingerprint())
             .unwrap_or_default();
     }
-    Ok(answer)
+    Ok(response)
 }

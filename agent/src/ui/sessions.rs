@@ -1,7 +1,7 @@
-//! Who may look at the page: a token logs one browser in, once, and a pass lets it in from then on.
+//! Web UI sessions. A browser exchanges a single-use login token for a session cookie.
 //!
-//! Tokens are in memory, for minutes. Passes are nowhere but in browsers: each says whose it is and until when, under a seal that only this machine can make,
-//! so that a restart logs nobody out.
+//! Login tokens are kept in memory for a few minutes. Sessions are stored only in the cookie, which holds the user and
+//! the expiry time. The cookie is signed with this node's persistent HMAC key, so sessions survive a restart.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,47 +18,46 @@ use super::certificate::UiCertificate;
 use crate::node::private_file;
 use crate::tls::fingerprint::Fingerprint;
 
-/// So long somebody has to open a link.
-pub const PATIENCE: Duration = Duration::from_secs(600);
-/// More links at a time are nobody's who means to open them.
-const TOKENS: usize = 100;
-/// Longer ones are no passes.
-const LONGEST: usize = 1000;
+/// Validity of a login link.
+pub const LOGIN_TOKEN_LIFETIME: Duration = Duration::from_secs(600);
+/// Maximum number of unused login tokens. Legitimate use stays far below this.
+const MAX_LOGIN_TOKENS: usize = 100;
+const MAX_COOKIE_LEN: usize = 1000;
 
 /// A logged-in browser.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// As in the history: `operator/ada`, `local/lvs-1`.
+    /// The user, named as in the history: `operator/ada`, `local/lvs-1`.
     pub name: String,
-    /// Key of the certificate with which they asked for the link; none on a machine of the fleet.
+    /// Key fingerprint of the certificate that requested the login link. `None` for a local user on a fleet node.
     pub key: Option<Fingerprint>,
-    /// Until when, in milliseconds since 1970.
+    /// Expiry time in Unix milliseconds.
     pub end_ms: u64,
 }
 
 impl Session {
-    /// Whether they still may: the time is not over, and the certificate was not withdrawn.
+    /// Whether the session has not expired and its certificate has not been revoked.
     #[must_use]
-    pub fn may_look(&self, state: &State, now_ms: u64) -> bool {
-        let withdrawn =
+    pub fn is_valid(&self, state: &State, now_ms: u64) -> bool {
+        let is_revoked =
             |key| !state.join_tokens().are_unused() && state.operators().of_key(&key).is_none();
-        now_ms < self.end_ms && !self.key.is_some_and(withdrawn)
+        now_ms < self.end_ms && !self.key.is_some_and(is_revoked)
     }
 }
 
-/// By the digest of their text, with the moment at which they end.
-type Tokens = BTreeMap<[u8; 32], (Instant, Session)>;
+/// Unused login tokens by their SHA-256, each with its expiry time and session.
+type LoginTokens = BTreeMap<[u8; 32], (Instant, Session)>;
 
-/// Clones share the tokens.
+/// Issues and verifies login tokens and session cookies. Clones share the tokens.
 #[derive(Clone, Debug)]
 pub struct Sessions {
-    /// Where the page is: `https://192.0.2.1:7403`.
+    /// The web UI's origin, such as `https://192.0.2.1:7403`.
     pub origin: String,
-    /// What browsers see; none where there are no certificates.
+    /// The web UI's certificate. `None` without TLS.
     pub shown: Option<Arc<UiCertificate>>,
     fleet: String,
-    seal: CookieMac,
-    tokens: Arc<Mutex<Tokens>>,
+    cookie_key: CookieMac,
+    tokens: Arc<Mutex<LoginTokens>>,
 }
 
 #[derive(Clone)]
@@ -71,81 +70,87 @@ impl std::fmt::Debug for CookieMac {
 }
 
 impl Sessions {
-    /// The door of this machine to that fleet, with the secret in that file, which is made if there is none.
+    /// Loads the cookie signing key from `secret_path`, generating it if necessary.
     ///
     /// # Errors
     ///
-    /// If the disk or the kernel's random numbers fail.
+    /// If the file cannot be read or written, or random number generation fails.
     pub fn open(
         fleet: &str,
-        secret: &Path,
+        secret_path: &Path,
         origin: String,
-        shown: Option<Arc<UiCertificate>>,
+        certificate: Option<Arc<UiCertificate>>,
     ) -> io::Result<Self> {
-        let known = match std::fs::read_to_string(secret) {
+        let stored = match std::fs::read_to_string(secret_path) {
             Ok(text) => HEXLOWER.decode(text.trim().as_bytes()).ok(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let seal = match known.and_then(|known| known.try_into().ok()) {
-            Some(known) => known,
+        let cookie_key = match stored.and_then(|stored| stored.try_into().ok()) {
+            Some(stored) => stored,
             None => {
-                let mut drawn = [0; 32];
-                getrandom::fill(&mut drawn).map_err(io::Error::other)?;
-                private_file::write(secret, &HEXLOWER.encode(&drawn))?;
-                drawn
+                let mut random_bytes = [0; 32];
+                getrandom::fill(&mut random_bytes).map_err(io::Error::other)?;
+                private_file::write(secret_path, &HEXLOWER.encode(&random_bytes))?;
+                random_bytes
             }
         };
-        let (fleet, seal) = (fleet.to_owned(), CookieMac(seal));
-        Ok(Self { origin, shown, fleet, seal, tokens: Arc::default() })
+        let (fleet, cookie_key) = (fleet.to_owned(), CookieMac(cookie_key));
+        Ok(Self { origin, shown: certificate, fleet, cookie_key, tokens: Arc::default() })
     }
 
-    /// A token for a browser of that visitor's.
+    /// Issues a single-use login token for `session`.
     ///
     /// # Errors
     ///
-    /// If the kernel gives no random numbers.
-    pub fn token(&self, visitor: Session, now: Instant) -> io::Result<String> {
-        let mut drawn = [0; 20];
-        getrandom::fill(&mut drawn).map_err(io::Error::other)?;
-        let token = BASE32_NOPAD.encode(&drawn).to_ascii_lowercase();
+    /// If random number generation fails.
+    pub fn issue_login_token(&self, session: Session, now: Instant) -> io::Result<String> {
+        let mut random_bytes = [0; 20];
+        getrandom::fill(&mut random_bytes).map_err(io::Error::other)?;
+        let token = BASE32_NOPAD.encode(&random_bytes).to_ascii_lowercase();
         let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        tokens.retain(|_, (end, _)| now < *end);
-        if tokens.len() >= TOKENS {
-            let oldest = tokens.iter().min_by_key(|(_, (end, _))| *end).map(|(digest, _)| *digest);
+        tokens.retain(|_, (expires_at, _)| now < *expires_at);
+        if tokens.len() >= MAX_LOGIN_TOKENS {
+            let oldest = tokens
+                .iter()
+                .min_by_key(|(_, (expires_at, _))| *expires_at)
+                .map(|(digest, _)| *digest);
             drop(oldest.and_then(|oldest| tokens.remove(&oldest)));
         }
-        tokens.insert(Sha256::digest(&token).into(), (now + PATIENCE, visitor));
+        tokens.insert(Sha256::digest(&token).into(), (now + LOGIN_TOKEN_LIFETIME, session));
         Ok(token)
     }
 
-    /// Whose token that is. It is good for nothing afterwards.
+    /// Consumes a login token. Returns its session, unless the token is unknown or has expired.
     #[must_use]
-    pub fn take(&self, token: &str, now: Instant) -> Option<Session> {
-        // Looked up by digest, the time that it takes says nothing about other tokens.
+    pub fn redeem_login_token(&self, token: &str, now: Instant) -> Option<Session> {
+        // The lookup is by digest, so its timing reveals nothing about other tokens.
         let digest: [u8; 32] = Sha256::digest(token.trim().to_ascii_lowercase()).into();
         let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        tokens.remove(&digest).filter(|(end, _)| now < *end).map(|(_, visitor)| visitor)
+        tokens
+            .remove(&digest)
+            .filter(|(expires_at, _)| now < *expires_at)
+            .map(|(_, session)| session)
     }
 
-    /// What the visitor's browser shows from now on.
+    /// Returns the signed cookie value for `session`.
     #[must_use]
-    pub fn pass(&self, visitor: &Session) -> String {
-        let key = visitor.key.map_or_else(String::new, |key| HEXLOWER.encode(&key));
-        let said = format!("{}\n{key}\n{}", visitor.end_ms, visitor.name);
-        let seal = self.seal(said.as_bytes()).finalize().into_bytes();
-        format!("{}.{}", BASE64URL_NOPAD.encode(said.as_bytes()), BASE64URL_NOPAD.encode(&seal))
+    pub fn sign_cookie(&self, session: &Session) -> String {
+        let key = session.key.map_or_else(String::new, |key| HEXLOWER.encode(&key));
+        let payload = format!("{}\n{key}\n{}", session.end_ms, session.name);
+        let tag = self.cookie_hmac(payload.as_bytes()).finalize().into_bytes();
+        format!("{}.{}", BASE64URL_NOPAD.encode(payload.as_bytes()), BASE64URL_NOPAD.encode(&tag))
     }
 
-    /// Whose pass that is; `None`: this machine did not make it.
+    /// Returns the session in a cookie, or `None` if this node did not sign the cookie.
     #[must_use]
-    pub fn visitor(&self, pass: &str) -> Option<Session> {
-        let (said, seal) = pass.split_once('.').filter(|_| pass.len() <= LONGEST)?;
-        let said = BASE64URL_NOPAD.decode(said.as_bytes()).ok()?;
-        let seal = BASE64URL_NOPAD.decode(seal.as_bytes()).ok()?;
-        self.seal(&said).verify_slice(&seal).ok()?;
-        let said = String::from_utf8(said).ok()?;
-        let mut lines = said.splitn(3, '\n');
+    pub fn verify_cookie(&self, cookie: &str) -> Option<Session> {
+        let (payload, tag) = cookie.split_once('.').filter(|_| cookie.len() <= MAX_COOKIE_LEN)?;
+        let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?;
+        let tag = BASE64URL_NOPAD.decode(tag.as_bytes()).ok()?;
+        self.cookie_hmac(&payload).verify_slice(&tag).ok()?;
+        let payload = String::from_utf8(payload).ok()?;
+        let mut lines = payload.splitn(3, '\n');
         let (end, key, name) = (lines.next()?, lines.next()?, lines.next()?);
         let key = match key {
             "" => None,
@@ -155,20 +160,23 @@ impl Sessions {
     }
 
     #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
-    fn seal(&self, said: &[u8]) -> Hmac<Sha256> {
-        let mut seal =
-            <Hmac<Sha256> as hmac::Mac>::new_from_slice(&self.seal.0).expect("any length will do");
-        seal.update(b"lvsmesh page\n");
-        seal.update(self.fleet.as_bytes());
-        seal.update(b"\n");
-        seal.update(said);
-        seal
+    fn cookie_hmac(&self, payload: &[u8]) -> Hmac<Sha256> {
+        let mut mac = <Hmac<Sha256> as hmac::Mac>::new_from_slice(&self.cookie_key.0)
+            .expect("any length will do");
+        mac.update(b"lvsmesh page\n");
+        mac.update(self.fleet.as_bytes());
+        mac.update(b"\n");
+        mac.update(payload);
+        mac
     }
 }
 
 // Names of earlier releases.
 #[doc(hidden)]
 pub use {Session as Visitor, Sessions as Door};
+
+#[doc(hidden)]
+pub use LOGIN_TOKEN_LIFETIME as PATIENCE;
 
 #[cfg(test)]
 mod tests {
@@ -179,62 +187,66 @@ mod tests {
     use super::*;
     use crate::fixtures::{LVS_1, TestFleet};
 
-    fn open(fleet: &str, secret: &Path) -> Sessions {
+    fn open_sessions(fleet: &str, secret: &Path) -> Sessions {
         Sessions::open(fleet, secret, String::new(), None).unwrap()
     }
 
-    fn ada() -> Session {
+    fn ada_session() -> Session {
         Session { name: "operator/ada".into(), key: Some([5; 32]), end_ms: 1000 }
     }
 
     #[test]
-    fn a_token_lets_one_browser_in_and_in_time() {
+    fn login_token_is_single_use_and_expires() {
         let dir = tempfile::tempdir().unwrap();
-        let sessions = open("blue", &dir.path().join("seal"));
+        let sessions = open_sessions("blue", &dir.path().join("seal"));
         let now = Instant::now();
-        let token = sessions.token(ada(), now).unwrap();
-        assert_eq!(sessions.take("aaaa", now), None);
-        assert_eq!(sessions.take(&format!("{token}\n"), now), Some(ada()));
-        assert_eq!(sessions.take(&token, now), None, "once");
-        let late = sessions.token(ada(), now).unwrap();
-        assert_eq!(sessions.take(&late, now + PATIENCE), None);
-        // Whoever asks again and again does not fill the memory, and the last link is good.
-        let tokens =
-            (0..3 * TOKENS).map(|_| sessions.token(ada(), now).unwrap()).collect::<Vec<_>>();
-        assert_eq!(sessions.tokens.lock().unwrap().len(), TOKENS);
-        assert_eq!(sessions.take(tokens.last().unwrap(), now), Some(ada()));
+        let token = sessions.issue_login_token(ada_session(), now).unwrap();
+        assert_eq!(sessions.redeem_login_token("aaaa", now), None);
+        assert_eq!(sessions.redeem_login_token(&format!("{token}\n"), now), Some(ada_session()));
+        assert_eq!(sessions.redeem_login_token(&token, now), None, "once");
+        let late = sessions.issue_login_token(ada_session(), now).unwrap();
+        assert_eq!(sessions.redeem_login_token(&late, now + LOGIN_TOKEN_LIFETIME), None);
+        // Repeated requests cannot exhaust memory, and the newest token stays valid.
+        let tokens = (0..3 * MAX_LOGIN_TOKENS)
+            .map(|_| sessions.issue_login_token(ada_session(), now).unwrap())
+            .collect::<Vec<_>>();
+        assert_eq!(sessions.tokens.lock().unwrap().len(), MAX_LOGIN_TOKENS);
+        assert_eq!(sessions.redeem_login_token(tokens.last().unwrap(), now), Some(ada_session()));
     }
 
     #[test]
-    fn a_pass_outlives_the_agent_and_cannot_be_made_by_others() {
+    fn session_cookie_survives_a_restart_and_cannot_be_forged() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("seal");
-        let pass = open("blue", &file).pass(&ada());
-        let sessions = open("blue", &file);
-        assert_eq!(sessions.visitor(&pass), Some(ada()));
+        let cookie = open_sessions("blue", &file).sign_cookie(&ada_session());
+        let sessions = open_sessions("blue", &file);
+        assert_eq!(sessions.verify_cookie(&cookie), Some(ada_session()));
         let root = Session { name: "local/lvs-1".into(), key: None, end_ms: 7 };
-        assert_eq!(sessions.visitor(&sessions.pass(&root)), Some(root));
+        assert_eq!(sessions.verify_cookie(&sessions.sign_cookie(&root)), Some(root));
 
-        assert_eq!(open("red", &file).visitor(&pass), None);
-        let other = open("blue", &dir.path().join("other"));
-        assert_eq!(other.visitor(&pass), None);
-        let (said, seal) = pass.split_once('.').unwrap();
-        let longer = Session { end_ms: u64::MAX, ..ada() };
-        let forged = sessions.pass(&longer).split_once('.').unwrap().0.to_owned();
-        for wrong in ["", ".", said, &format!("{forged}.{seal}"), &format!("{said}.")] {
-            assert_eq!(sessions.visitor(wrong), None, "{wrong}");
+        assert_eq!(open_sessions("red", &file).verify_cookie(&cookie), None);
+        let other = open_sessions("blue", &dir.path().join("other"));
+        assert_eq!(other.verify_cookie(&cookie), None);
+        let (payload, tag) = cookie.split_once('.').unwrap();
+        let longer = Session { end_ms: u64::MAX, ..ada_session() };
+        let forged = sessions.sign_cookie(&longer).split_once('.').unwrap().0.to_owned();
+        for invalid in ["", ".", payload, &format!("{forged}.{tag}"), &format!("{payload}.")] {
+            assert_eq!(sessions.verify_cookie(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn whoever_has_lost_the_certificate_looks_no_more() {
+    fn session_ends_when_its_certificate_is_revoked() {
         let mut fleet = TestFleet::new();
-        // Nobody keeps a record of certificates from files.
-        assert!(ada().may_look(&fleet.state, 999) && !ada().may_look(&fleet.state, 1000));
-        let mut doors = JoinTokens::default();
-        doors.record_key(LVS_1, [7; 32]);
-        fleet.state = fleet.state.clone().with_join_tokens(doors);
-        assert!(!ada().may_look(&fleet.state, 1));
+        // Certificates from an external CA are not recorded, so only the expiry time applies.
+        assert!(
+            ada_session().is_valid(&fleet.state, 999)
+                && !ada_session().is_valid(&fleet.state, 1000)
+        );
+        let mut join_tokens = JoinTokens::default();
+        join_tokens.record_key(LVS_1, [7; 32]);
+        fleet.state = fleet.state.clone().with_join_tokens(join_tokens);
+        assert!(!ada_session().is_valid(&fleet.state, 1));
         let operator = Operator {
             name: "ada".into(),
             role: OperatorRole::Viewer,
@@ -245,9 +257,12 @@ mod tests {
             ahead_by: None,
         };
         fleet.run(Command::AddOperator { operator, unix_ms: 0 });
-        assert!(ada().may_look(&fleet.state, 1));
+        assert!(ada_session().is_valid(&fleet.state, 1));
         fleet.run(Command::RevokeOperator { which: "ada".into() });
-        assert!(!ada().may_look(&fleet.state, 1));
-        assert!(Session { key: None, ..ada() }.may_look(&fleet.state, 1), "root of a machine");
+        assert!(!ada_session().is_valid(&fleet.state, 1));
+        assert!(
+            Session { key: None, ..ada_session() }.is_valid(&fleet.state, 1),
+            "root of a machine"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! What the page shows, as its script reads it. Names, and whatever else people or checks have written, are data here and text there.
+//! Builds the JSON that the web UI's script renders. Names and other strings from users or health checks are passed
+//! unescaped, because the script displays them as plain text.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,11 @@ use lvsmesh_proto::v1::{
 };
 use serde_json::{Value, json};
 
-/// A longer list of changes is cut: `lvsctl history` has all.
-const CHANGES: usize = 3;
+/// Maximum number of changes listed for a revision. `lvsctl history` shows all of them.
+const MAX_LISTED_CHANGES: usize = 3;
 
-/// The fleet at one moment, without its traffic.
-pub(super) fn fleet(
+/// Returns the fleet's status at time `now`, without traffic.
+pub(super) fn fleet_json(
     status: &StatusResponse,
     revision: Option<&RevisionSummary>,
     now: u64,
@@ -40,8 +41,9 @@ pub(super) fn fleet(
         vip
     });
     let nodes = status.nodes.iter().map(|it| {
-        let director = it.roles.iter().any(|role| role == "director");
-        let mut node = json!({ "name": it.name, "director": director, "reachable": it.reachable });
+        let is_director = it.roles.iter().any(|role| role == "director");
+        let mut node =
+            json!({ "name": it.name, "director": is_director, "reachable": it.reachable });
         if !it.unready.is_empty() {
             node["unready"] = it.unready.clone().into();
         }
@@ -59,19 +61,19 @@ pub(super) fn fleet(
         "concerns": concerns.collect::<Vec<_>>(),
         "vips": vips.collect::<Vec<_>>(),
         "nodes": nodes.collect::<Vec<_>>(),
-        "services": status.services.iter().map(service).collect::<Vec<_>>(),
+        "services": status.services.iter().map(service_json).collect::<Vec<_>>(),
     })
 }
 
-fn service(it: &ServiceStatus) -> Value {
-    let instead = it.sorry.iter().find(|sorry| !sorry.reason.is_empty());
-    let server = |it: &RealServerStatus, reason: &str| {
+fn service_json(it: &ServiceStatus) -> Value {
+    let active_sorry = it.sorry.iter().find(|sorry| !sorry.reason.is_empty());
+    let server_json = |it: &RealServerStatus, reason: &str| {
         json!([it.address, it.node, it.weight, it.state, reason])
     };
-    let own = it.real_servers.iter().map(|it| server(it, &it.reason));
-    let behind = instead.iter().flat_map(|sorry| &sorry.real_servers);
-    let behind =
-        behind.map(|it| server(it, if it.reason.is_empty() { "sorry server" } else { &it.reason }));
+    let pool_servers = it.real_servers.iter().map(|it| server_json(it, &it.reason));
+    let sorry_servers = active_sorry.iter().flat_map(|sorry| &sorry.real_servers);
+    let sorry_servers = sorry_servers
+        .map(|it| server_json(it, if it.reason.is_empty() { "sorry server" } else { &it.reason }));
     let mut service = json!({
         "name": it.name,
         "listens": it.listens,
@@ -80,8 +82,8 @@ fn service(it: &ServiceStatus) -> Value {
         "reason": it.reasons.first().map_or("", |reason| &reason.message),
         "ready": it.ready,
         "total": it.total,
-        "stands_in": instead.map_or("", |sorry| &sorry.pool),
-        "servers": own.chain(behind).collect::<Vec<_>>(),
+        "stands_in": active_sorry.map_or("", |sorry| &sorry.pool),
+        "servers": pool_servers.chain(sorry_servers).collect::<Vec<_>>(),
     });
     if let Some(path) =
         it.reasons.iter().find_map(|it| Some(format!("{}. Fix: {}", it.message, it.fix.as_ref()?)))
@@ -91,78 +93,90 @@ fn service(it: &ServiceStatus) -> Value {
     service
 }
 
-/// New connections, packets and bytes a second, and open connections. What has nothing is left out of long lists.
-pub(super) fn traffic(figures: &WatchTrafficResponse) -> Value {
-    let all = |it: &Option<Traffic>| {
+/// Returns new connections, packets and bytes per second, and active connections. Idle real servers are omitted.
+pub(super) fn traffic_json(rates: &WatchTrafficResponse) -> Value {
+    let to_array = |it: &Option<Traffic>| {
         let it = it.unwrap_or_default();
         let packets = it.packets_in_per_second + it.packets_out_per_second;
-        [it.connections_per_second, packets, bytes(&it), it.active]
+        [it.connections_per_second, packets, bytes_per_second(&it), it.active]
     };
-    let read = figures.directors.iter().filter(|it| it.unread.is_empty());
-    let directors: BTreeMap<_, _> = read.map(|it| (&it.director, all(&it.traffic))).collect();
+    let readable = rates.directors.iter().filter(|it| it.unread.is_empty());
+    let directors: BTreeMap<_, _> =
+        readable.map(|it| (&it.director, to_array(&it.traffic))).collect();
     let services: BTreeMap<_, _> =
-        figures.services.iter().map(|it| (&it.service, all(&it.traffic))).collect();
-    let servers: BTreeMap<_, BTreeMap<_, _>> = figures
+        rates.services.iter().map(|it| (&it.service, to_array(&it.traffic))).collect();
+    let servers: BTreeMap<_, BTreeMap<_, _>> = rates
         .services
         .iter()
         .map(|service| {
-            let some = service.real_servers.iter().filter_map(|it| {
-                let [rate, _, bytes, connections] = all(&it.traffic);
-                let some = rate + bytes + connections > 0;
-                some.then_some((&it.address, [rate, bytes, connections]))
+            let active = service.real_servers.iter().filter_map(|it| {
+                let [rate, _, bytes, connections] = to_array(&it.traffic);
+                let active = rate + bytes + connections > 0;
+                active.then_some((&it.address, [rate, bytes, connections]))
             });
-            (&service.service, some.collect())
+            (&service.service, active.collect())
         })
         .collect();
-    // Without a table there are no figures, which is not the same as none.
+    // If no director's IPVS table was read, the rates are unknown rather than zero.
     let services = if directors.is_empty() { BTreeMap::new() } else { services };
-    json!({ "now": figures.unix_ms, "directors": directors, "services": services, "servers": servers })
+    json!({ "now": rates.unix_ms, "directors": directors, "services": services, "servers": servers })
 }
 
-const fn bytes(it: &Traffic) -> u64 {
+const fn bytes_per_second(it: &Traffic) -> u64 {
     it.bytes_in_per_second + it.bytes_out_per_second
 }
 
 /// The newest entries that a browser has received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TimelineCursor {
-    event: u64,
-    revision: u64,
-    /// When the last other act was.
-    act: u64,
+    last_event: u64,
+    last_revision: u64,
+    /// Time of the last audit log entry, in Unix milliseconds.
+    last_audit_ms: u64,
 }
 
-/// What has happened since then, as `[when, kind, text]`; `None`: nothing.
-pub(super) fn past(state: &State, told: &mut TimelineCursor) -> Option<Value> {
-    let before = *told;
+/// Returns the timeline entries after `cursor` as `[time, kind, text]`, and advances the cursor. Returns `None` if
+/// nothing is new, except on the first call.
+pub(super) fn timeline_json(state: &State, cursor: &mut TimelineCursor) -> Option<Value> {
+    let before = *cursor;
     let event = |it: &Event| json!([it.unix_ms, it.kind.name(), it.to_string()]);
-    let events = state.events().after(before.event).map(event);
+    let events = state.events().after(before.last_event).map(event);
     let revision = |it: &RevisionSummary| {
-        let why = match (it.message.as_str(), it.changes.as_slice()) {
+        let summary = match (it.message.as_str(), it.changes.as_slice()) {
             ("", []) => String::new(),
-            ("", changes) if changes.len() > CHANGES => {
-                format!(": {} and {} more", changes[..CHANGES].join("; "), changes.len() - CHANGES)
+            ("", changes) if changes.len() > MAX_LISTED_CHANGES => {
+                format!(
+                    ": {} and {} more",
+                    changes[..MAX_LISTED_CHANGES].join("; "),
+                    changes.len() - MAX_LISTED_CHANGES
+                )
             }
             ("", changes) => format!(": {}", changes.join("; ")),
             (message, _) => format!(": {message}"),
         };
-        json!([it.unix_ms, "change", format!("Revision {} by {}{why}", it.revision, it.author)])
+        json!([it.unix_ms, "change", format!("Revision {} by {}{summary}", it.revision, it.author)])
     };
-    let revisions = state.history().summaries().filter(|it| it.revision > before.revision);
-    let acts = state.audit_log().all().map(|(_, act)| act).filter(|act| act.unix_ms > before.act);
-    // Events tell of drains already.
-    let acts =
-        acts.filter(|act| !act.what.starts_with("drain") && !act.what.starts_with("undrain"));
-    let acts = acts.map(|act| json!([act.unix_ms, "act", format!("{}: {}", act.author, act.what)]));
-    let events: Vec<Value> = events.chain(revisions.map(revision)).chain(acts).collect();
-    *told = TimelineCursor {
-        event: state.events().reported_state().last,
-        revision: state.revision(),
-        act: state.audit_log().all().next_back().map_or(0, |(_, act)| act.unix_ms),
+    let revisions = state.history().summaries().filter(|it| it.revision > before.last_revision);
+    let audit_entries = state
+        .audit_log()
+        .all()
+        .map(|(_, entry)| entry)
+        .filter(|entry| entry.unix_ms > before.last_audit_ms);
+    // Drains already appear as events.
+    let audit_entries = audit_entries
+        .filter(|entry| !entry.what.starts_with("drain") && !entry.what.starts_with("undrain"));
+    let audit_entries = audit_entries
+        .map(|entry| json!([entry.unix_ms, "act", format!("{}: {}", entry.author, entry.what)]));
+    let events: Vec<Value> = events.chain(revisions.map(revision)).chain(audit_entries).collect();
+    *cursor = TimelineCursor {
+        last_event: state.events().reported_state().last,
+        last_revision: state.revision(),
+        last_audit_ms: state.audit_log().all().next_back().map_or(0, |(_, entry)| entry.unix_ms),
     };
-    let all = before == TimelineCursor::default();
+    let is_initial = before == TimelineCursor::default();
     let since = state.history_start_ms();
-    (all || !events.is_empty()).then(|| json!({ "events": events, "since": since, "all": all }))
+    (is_initial || !events.is_empty())
+        .then(|| json!({ "events": events, "since": since, "all": is_initial }))
 }
 
 #[cfg(test)]
@@ -174,13 +188,13 @@ mod tests {
     use crate::fixtures::{TestFleet, ip};
 
     #[test]
-    fn everything_that_happened_is_told_once() {
+    fn each_timeline_entry_is_sent_once() {
         let mut fleet = TestFleet::new();
         fleet.run(Command::Seen(vec![]));
-        let mut told = TimelineCursor::default();
-        let first = past(&fleet.state, &mut told).expect("there is a revision");
+        let mut cursor = TimelineCursor::default();
+        let first = timeline_json(&fleet.state, &mut cursor).expect("there is a revision");
         assert_eq!((&first["all"], &first["events"][0][1]), (&json!(true), &json!("change")));
-        assert_eq!(past(&fleet.state, &mut told), None);
+        assert_eq!(timeline_json(&fleet.state, &mut cursor), None);
         let drain = Drain {
             author: "operator/<b>ann</b>".into(),
             unix_ms: 1,
@@ -189,33 +203,33 @@ mod tests {
         };
         let places = vec![Place::all_ports(ip(3))];
         fleet.run(Command::Drain { places, drain: Some(drain) });
-        let next = past(&fleet.state, &mut told).expect("a real server was drained");
+        let next = timeline_json(&fleet.state, &mut cursor).expect("a real server was drained");
         let text = "real server 192.168.3.3 is drained by operator/<b>ann</b>";
         assert_eq!(next["events"], json!([[0, "drained", text]]), "as it was written");
         assert_eq!(next["all"], json!(false));
     }
 
     #[test]
-    fn no_figures_are_not_the_same_as_none() {
+    fn unknown_traffic_is_distinct_from_zero_traffic() {
         let traffic_of =
             |connections_per_second| Some(Traffic { connections_per_second, ..Traffic::default() });
-        let real = |address: &str, rate| RealServerTraffic {
+        let real_server = |address: &str, rate| RealServerTraffic {
             address: address.into(),
             traffic: traffic_of(rate),
         };
-        let mut figures = WatchTrafficResponse {
+        let mut rates = WatchTrafficResponse {
             services: vec![ServiceTraffic {
                 service: "web".into(),
                 traffic: traffic_of(0),
-                real_servers: vec![real("a", 0), real("b", 7)],
+                real_servers: vec![real_server("a", 0), real_server("b", 7)],
             }],
             directors: vec![DirectorTraffic { director: "lvs-1".into(), ..Default::default() }],
             ..WatchTrafficResponse::default()
         };
-        let seen = traffic(&figures);
-        assert_eq!(seen["services"], json!({ "web": [0, 0, 0, 0] }));
-        assert_eq!(seen["servers"], json!({ "web": { "b": [7, 0, 0] } }));
-        figures.directors[0].unread = "no IPVS".into();
-        assert_eq!(traffic(&figures)["services"], json!({}));
+        let rendered = traffic_json(&rates);
+        assert_eq!(rendered["services"], json!({ "web": [0, 0, 0, 0] }));
+        assert_eq!(rendered["servers"], json!({ "web": { "b": [7, 0, 0] } }));
+        rates.directors[0].unread = "no IPVS".into();
+        assert_eq!(traffic_json(&rates)["services"], json!({}));
     }
 }

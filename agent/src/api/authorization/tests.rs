@@ -6,7 +6,7 @@ use x509_parser::pem::Pem;
 
 use super::*;
 use crate::fixtures::{LVS_1, TestFleet, WEB_1};
-use crate::tls::credentials::tests::Authority as Issuer;
+use crate::tls::credentials::tests::TestCa as Issuer;
 
 impl Authorization {
     /// Authorizes a request without identity headers, as agents before 0.3.0 send it.

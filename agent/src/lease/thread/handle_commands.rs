@@ -39,7 +39,7 @@ impl LeaseThread {
             LeaseCommand::Probe => {
                 let others = self.fleet.voters.iter().filter_map(|id| self.transport.peers.get(id));
                 for (address, probe) in
-                    others.zip(self.transport.authenticator.probe().iter().cycle())
+                    others.zip(self.transport.authenticator.write_probe().iter().cycle())
                 {
                     // Ignore send errors: the recipient reports missing probes.
                     let _sent = self.transport.socket.send_to(probe, address);

@@ -244,7 +244,7 @@ impl LeaseThread {
 
     /// Replaces the HMAC keys. The first one signs, and only datagrams signed with one of them are accepted.
     pub(super) fn set_keys(&mut self, keys: &[LeaseKey]) {
-        self.transport.authenticator.go_by(keys);
+        self.transport.authenticator.set_keys(keys);
         self.send_credentials_to_guard(keys);
     }
 
@@ -317,8 +317,8 @@ impl LeaseThread {
         }
     }
 
-    /// Records until when this node is bound by promises, and no earlier than `at_least`. Call it before sending a
-    /// promise (ADR 0002 rule 7). Returns whether the write succeeded.
+    /// Records until when this node is bound by promises, and no earlier than `clamp_interval`. Call it before sending
+    /// a promise (ADR 0002 rule 7). Returns whether the write succeeded.
     pub(super) fn persist_promise_record(&mut self, at_least: Mono, holding: bool) -> bool {
         let bound_until = self.lease.bound_until().max(at_least);
         match self.promise_record.store(PromiseState {

@@ -1,4 +1,4 @@
-//! Disks of survivors, made by hand.
+//! Recovery tests on synthetic data directories.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::raft::initial_log;
 
-/// Node 2 of three, whose log has one document that is confirmed and a second that is not.
+/// Node 2 of three. Its log has a committed document and an uncommitted removal of node 3.
 struct Survivor {
     _dir: TempDir,
     config: Config,
@@ -33,7 +33,7 @@ fn entry(index: u64, command: &Command) -> Entry {
     Entry { index, term: 4, data, ..Entry::default() }
 }
 
-fn document(ipv6: &str) -> Command {
+fn apply_command(message: &str) -> Command {
     Command::Apply(Apply {
         document: Document {
             fleet: Fleet { name: "web".into(), ..Fleet::default() },
@@ -41,18 +41,18 @@ fn document(ipv6: &str) -> Command {
         },
         expected_revision: None,
         author: "test".into(),
-        message: ipv6.into(),
+        message: message.into(),
         unix_ms: 0,
     })
 }
 
 impl Survivor {
-    fn new(other: u16) -> Self {
+    fn new(n1_port: u16) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let config = Self::config(dir.path());
-        let mut state = State::init("web", candidate("n1", other));
+        let mut state = State::init("web", candidate("n1", n1_port));
         for (index, name) in [(1, "n2"), (2, "n3")] {
-            // Port 1 of the loopback: nothing listens there.
+            // Nothing listens on loopback port 1.
             state.apply(index, Command::Admit(candidate(name, 1)));
         }
         let keys = [(NodeId(1), [1; 32]), (NodeId(2), [2; 32]), (NodeId(3), [3; 32])];
@@ -69,7 +69,7 @@ impl Survivor {
             .write(&Batch {
                 snapshot: Some(snapshot),
                 entries: vec![
-                    entry(3, &document("confirmed")),
+                    entry(3, &apply_command("confirmed")),
                     Entry { index: 4, term: 4, ..Entry::default() },
                     entry(5, &Command::Remove { name: "n3".into(), vacates: true }),
                 ],
@@ -105,7 +105,7 @@ impl Survivor {
 }
 
 #[test]
-fn a_survivors_disk_is_shown_and_not_changed() {
+fn inspect_reports_the_log_without_changing_it() {
     let survivor = Survivor::new(1);
     let file = log_path(&survivor.config.data_dir);
     let findings = inspect(&survivor.config).unwrap();
@@ -128,7 +128,7 @@ fn a_survivors_disk_is_shown_and_not_changed() {
 }
 
 #[tokio::test]
-async fn a_survivor_becomes_a_fleet_of_its_own_in_a_new_epoch() {
+async fn survivor_becomes_a_single_node_fleet_in_a_new_epoch() {
     let survivor = Survivor::new(1);
     let before = survivor.identity();
     let forced = force_new_fleet(&survivor.config, "web", "n2").await.unwrap();
@@ -149,23 +149,23 @@ async fn a_survivor_becomes_a_fleet_of_its_own_in_a_new_epoch() {
     assert_eq!(state.departed().map(|member| member.id.0).collect::<Vec<_>>(), [3, 1]);
     assert_eq!(state.join_tokens().keys().collect::<Vec<_>>(), [(NodeId(2), &[2; 32])]);
     drop(store);
-    // Again, as after a failure on the way.
+    // Recovery can be repeated, as after a failure partway through.
     assert_eq!(force_new_fleet(&survivor.config, "web", "n2").await.unwrap().epoch, 2);
 }
 
 #[tokio::test]
-async fn nothing_is_forced_by_mistake() {
+async fn recovery_is_refused_for_wrong_names_live_voters_or_a_running_agent() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let survivor = Survivor::new(listener.local_addr().unwrap().port());
-    let refused = |fleet: &'static str, name: &'static str| {
+    let recovery_error = |fleet: &'static str, name: &'static str| {
         let config = survivor.config.clone();
         async move { force_new_fleet(&config, fleet, name).await.unwrap_err() }
     };
-    let error = refused("mail", "n2").await;
+    let error = recovery_error("mail", "n2").await;
     assert_eq!(error.to_string(), "--fleet mail: this is web");
-    let error = refused("web", "n1").await;
+    let error = recovery_error("web", "n1").await;
     assert_eq!(error.to_string(), "--survivor n1: this is n2");
-    let error = refused("web", "n2").await;
+    let error = recovery_error("web", "n2").await;
     assert!(
         error.to_string().starts_with("voters of this fleet are still reachable: n1 (127.0.0.1:"),
         "{error}"
@@ -174,7 +174,7 @@ async fn nothing_is_forced_by_mistake() {
     drop(listener);
 
     let running = RedbStore::open(&log_path(&survivor.config.data_dir)).unwrap();
-    let error = refused("web", "n2").await;
+    let error = recovery_error("web", "n2").await;
     assert!(matches!(error, RecoverError::Running { .. }), "{error}");
     assert!(matches!(inspect(&survivor.config).unwrap_err(), RecoverError::Running { .. }));
     drop(running);
@@ -183,7 +183,7 @@ async fn nothing_is_forced_by_mistake() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_nothing_or_was_removed_is_no_survivor() {
+async fn recovery_is_refused_on_an_empty_or_removed_node() {
     let survivor = Survivor::new(1);
     let path = log_path(&survivor.config.data_dir);
     let mut store = RedbStore::open(&path).unwrap();
