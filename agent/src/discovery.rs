@@ -24,7 +24,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
-use lvsmesh_core::discovery::{Safeguards, Targets, note_unhealthy, usable};
+use lvsmesh_core::discovery::{Safeguards, Targets, filter_usable_real_servers, note_unhealthy};
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
@@ -169,7 +169,8 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
                 }
                 Err(reason) => (Err(reason), BTreeSet::new(), Vec::new()),
             };
-            let (answer, left_out) = usable(answer, self.state.borrow().state.document());
+            let (answer, left_out) =
+                filter_usable_real_servers(answer, self.state.borrow().state.document());
             let unused = [ignored, left_out].concat();
             let mut due = pin!(source.due());
             let mut rest = Instant::now();
@@ -207,9 +208,9 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
         unused: &[String],
         now: Mono,
     ) -> Result<(bool, Option<Mono>), String> {
-        let in_use = if self.intake.drains() { self.means.usage.in_use().await } else { None };
+        let in_use = if self.intake.is_draining() { self.means.usage.in_use().await } else { None };
         let last = self.state.borrow().state.discovered(&self.pool).cloned();
-        let mut taken = self.intake.take(&self.pool, answer, last.as_ref(), in_use.as_ref(), now);
+        let mut taken = self.intake.apply(&self.pool, answer, last.as_ref(), in_use.as_ref(), now);
         let recordable = self.state.borrow().state.allows(Feature::UnhealthyInstances);
         note_unhealthy(&mut taken.discovered, unhealthy, last.as_ref(), recordable);
         let restless = taken

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::model::{self, Publication};
-use lvsmesh_core::service_registration::{Ledger, wanted};
+use lvsmesh_core::service_registration::{Ledger, desired_entries};
 use lvsmesh_core::state::State;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -220,7 +220,7 @@ impl Publisher {
             if !self.leaving && !registry.renew(&there).await? {
                 ledger = Ledger::default();
             }
-            ledger.found(there);
+            ledger.record_observed(there);
             let due = Instant::now() + self.publication.ttl / 3;
             while Instant::now() < due {
                 let refused = self.change(registry, &mut ledger).await?;
@@ -248,7 +248,7 @@ impl Publisher {
         let wanted = if self.leaving {
             BTreeMap::new()
         } else {
-            wanted(&state, &self.means.observer.verdict_facts(&state), &self.publication)
+            desired_entries(&state, &self.means.observer.verdict_facts(&state), &self.publication)
         };
         let place = self.publication.registry.description();
         let mut refused = Vec::new();
@@ -256,7 +256,7 @@ impl Publisher {
             let (put, gone) = (change.put.len(), change.gone.len());
             match registry.change(&change).await? {
                 Ok(()) => {
-                    ledger.changed(change);
+                    ledger.record_applied(change);
                     tracing::debug!(%place, service, put, gone, "published");
                 }
                 Err(reason) => refused.push(format!("service `{service}`: {reason}")),

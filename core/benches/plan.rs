@@ -1,7 +1,7 @@
-//! How long the pure planner takes over a large table: `cargo bench -p lvsmesh-core`. It reports and judges nothing.
+//! Benchmarks the planner on a large table: `cargo bench -p lvsmesh-core`. Prints timings and enforces no threshold.
 //!
-//! 2,277 services with 37,205 real servers, once as machines that lvsmesh does not manage, once as those of a hundred nodes that have confirmed
-//! their side. Each line is the median of five.
+//! Uses 2,277 services with 37,205 real servers, first unmanaged and then on 100 nodes that have reported readiness.
+//! Each result is the median of five runs.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 use std::collections::BTreeSet;
@@ -32,10 +32,10 @@ fn main() {
 }
 
 fn bench(managed: bool) {
-    let document = document(managed);
-    let changed = with_weight(&document);
-    let mut state = state(managed);
-    apply(&mut state, document.clone());
+    let document = large_document(managed);
+    let changed = with_one_weight_changed(&document);
+    let mut state = initial_state(managed);
+    apply_document(&mut state, document.clone());
     if managed {
         for node in 2..=u64::from(NODES) + 1 {
             let node = NodeId(node);
@@ -53,33 +53,37 @@ fn bench(managed: bool) {
     let empty = Observed { table: Some([].into()), ..Observed::default() };
     let full = Observed { table: Some(plan.table.clone()), ..Observed::default() };
     let owned = Owned { services: plan.table.keys().copied().collect(), ..Owned::default() };
-    time("place the table", || plan_node(&state, director, false));
-    time("compare with an empty kernel", || diff(&empty, &plan, &Owned::default()).ops.len());
-    time("compare with a kernel that has it", || diff(&full, &plan, &owned).ops.len());
-    time("place and compare", || {
+    report_median_time("place the table", || plan_node(&state, director, false));
+    report_median_time("compare with an empty kernel", || {
+        diff(&empty, &plan, &Owned::default()).ops.len()
+    });
+    report_median_time("compare with a kernel that has it", || {
+        diff(&full, &plan, &owned).ops.len()
+    });
+    report_median_time("place and compare", || {
         diff(&empty, &plan_node(&state, director, false), &owned).ops.len()
     });
-    time("what differs, in words", || changes(&document, &changed));
-    time("apply a document with one weight changed", || {
+    report_median_time("what differs, in words", || changes(&document, &changed));
+    report_median_time("apply a document with one weight changed", || {
         let mut state = state.clone();
-        apply(&mut state, changed.clone());
+        apply_document(&mut state, changed.clone());
         state
     });
-    time("explain for the status", || explain(&state).len());
+    report_median_time("explain for the status", || explain(&state).len());
     let before = Arc::new(state.clone());
-    apply(&mut state, changed);
+    apply_document(&mut state, changed);
     let after = Arc::new(state);
     let mut placer = IncrementalPlanner::new(director);
     placer.update(&before, false);
-    // There and back again: each run follows two changes.
+    // Each run applies two changes: the weight change and its reversal.
     let mut extent = Extent::NONE;
-    time("place two changes of one weight, one by one", || {
+    report_median_time("place two changes of one weight, one by one", || {
         extent = placer.update(&after, false).services;
         placer.update(&before, false)
     });
     placer.update(&after, false);
     let plan = placer.plan();
-    time("compare what one weight touches", || {
+    report_median_time("compare what one weight touches", || {
         diff_within(&extent, &full, &plan, &owned).ops.len()
     });
     assert_eq!(diff(&full, &plan, &owned).ops.len(), 1, "one weight is one operation");
@@ -87,19 +91,19 @@ fn bench(managed: bool) {
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark is there to look at the clock")]
-fn time<T>(what: &str, mut work: impl FnMut() -> T) {
-    let mut took: Vec<Duration> = (0..RUNS)
+fn report_median_time<T>(label: &str, mut work: impl FnMut() -> T) {
+    let mut durations: Vec<Duration> = (0..RUNS)
         .map(|_| {
             let started = Instant::now();
             drop(std::hint::black_box(work()));
             started.elapsed()
         })
         .collect();
-    took.sort_unstable();
-    println!("  {what:<44} {:>8.2} ms", took[RUNS / 2].as_secs_f64() * 1000.0);
+    durations.sort_unstable();
+    println!("  {label:<44} {:>8.2} ms", durations[RUNS / 2].as_secs_f64() * 1000.0);
 }
 
-fn state(managed: bool) -> State {
+fn initial_state(managed: bool) -> State {
     let candidate = |name: String, address: IpAddr, role| Candidate {
         name,
         roles: BTreeSet::from([role]),
@@ -110,14 +114,15 @@ fn state(managed: bool) -> State {
     let director = candidate("lvs-1".into(), Ipv4Addr::new(192, 0, 2, 1).into(), Role::Director);
     let mut state = State::init("bench", director);
     for node in 0..if managed { NODES } else { 0 } {
-        let candidate = candidate(format!("web-{node}"), address(node), Role::RealServer);
+        let candidate =
+            candidate(format!("web-{node}"), real_server_address(node), Role::RealServer);
         let index = state.applied() + 1;
         state.apply(index, Command::Admit(candidate));
     }
     state
 }
 
-fn apply(state: &mut State, document: Document) {
+fn apply_document(state: &mut State, document: Document) {
     let apply = Apply {
         document,
         expected_revision: None,
@@ -130,32 +135,37 @@ fn apply(state: &mut State, document: Document) {
     assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
 }
 
-fn address(at: u32) -> IpAddr {
-    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + at).into()
+fn real_server_address(index: u32) -> IpAddr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + index).into()
 }
 
-/// Every service has a pool of its own, of 16 or 17 real servers.
-fn document(managed: bool) -> Document {
+/// Builds a document in which each service has its own pool of 16 or 17 real servers.
+fn large_document(managed: bool) -> Document {
     let addresses = vec![Ipv4Addr::new(192, 0, 2, 100).into()];
     let vip = Vip { attach: Attach::Address, ..Vip::new("web", "eth0", 51, addresses) };
     let mut pools = vec![];
     let mut services = vec![];
-    let mut given = 0;
-    for at in 0..SERVICES {
-        let upto = REAL_SERVERS * (u32::from(at) + 1) / u32::from(SERVICES);
-        let name = format!("s{at}");
-        let port = 1000 + at;
-        let listed = (given..upto)
-            .map(|at| RealServer::new(address(if managed { at % NODES } else { at }), port, 1));
+    let mut assigned = 0;
+    for index in 0..SERVICES {
+        let upto = REAL_SERVERS * (u32::from(index) + 1) / u32::from(SERVICES);
+        let name = format!("s{index}");
+        let port = 1000 + index;
+        let listed = (assigned..upto).map(|index| {
+            RealServer::new(
+                real_server_address(if managed { index % NODES } else { index }),
+                port,
+                1,
+            )
+        });
         pools.push(Pool::new(&name, listed.collect()));
         services.push(Service::new(&name, "web", port, &name));
-        given = upto;
+        assigned = upto;
     }
     let fleet = Fleet { name: "bench".into(), ..Fleet::default() };
     Document { fleet, vips: vec![vip], pools, services }
 }
 
-fn with_weight(document: &Document) -> Document {
+fn with_one_weight_changed(document: &Document) -> Document {
     let mut changed = document.clone();
     if let PoolSource::Listed(listed) = &mut changed.pools[1000].source {
         listed[3].weight = 7;

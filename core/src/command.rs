@@ -182,9 +182,10 @@ impl Command {
             | Self::AddOperator { .. }
             | Self::RevokeOperator { .. }
             | Self::Authority(_) => Feature::OwnCa.level(),
-            Self::Seen(facts) => {
-                facts.iter().map(Fact::level).fold(Feature::Events.level(), u32::max)
-            }
+            Self::Seen(facts) => facts
+                .iter()
+                .map(Fact::required_feature_level)
+                .fold(Feature::Events.level(), u32::max),
             Self::Asked { command, .. } => {
                 command.as_deref().map_or(OLDEST, Self::level).max(Feature::Audit.level())
             }

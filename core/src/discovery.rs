@@ -1,7 +1,7 @@
-//! What a discovery source's answers mean.
+//! Turns a discovery source's results into the replicated state of a pool.
 //!
-//! *In*: a full snapshot or a failure, and the last good set. *Out*: what is replicated. A source that falls silent, breaks or says that
-//! there is nothing never empties a pool that serves: an operator who means it takes the pool out of the document.
+//! A source that fails, stops responding or returns nothing never empties a serving pool. To empty one, the operator
+//! removes the pool from the document.
 
 mod file_sd;
 mod safeguards;
@@ -15,56 +15,57 @@ use crate::model::{Document, RealServer};
 pub use file_sd::{Targets, targets};
 pub use safeguards::{SafeguardedResult, Safeguards};
 
-/// Takes out of an answer what can be no real server of this document, and says why, a line for each.
+/// Removes VIPs and non-unicast addresses from a discovery result. Returns the rest, and one warning per removed
+/// address.
 ///
 /// # Errors
 ///
-/// The answer's own, or the first reason if nothing is left.
-pub fn usable(
-    answer: Result<Vec<RealServer>, String>,
+/// If `result` is an error, or if all addresses were removed. The error is then the first warning.
+pub fn filter_usable_real_servers(
+    result: Result<Vec<RealServer>, String>,
     document: &Document,
 ) -> (Result<Vec<RealServer>, String>, Vec<String>) {
-    let Ok(found) = answer else { return (answer, Vec::new()) };
+    let Ok(found) = result else { return (result, Vec::new()) };
     let vips: BTreeMap<IpAddr, &str> = document
         .vips
         .iter()
         .flat_map(|vip| vip.addresses.iter().map(|&address| (address, vip.name.as_str())))
         .collect();
-    let mut left_out = BTreeSet::new();
+    let mut warnings = BTreeSet::new();
     let usable: Vec<_> = found
         .into_iter()
         .filter(|server| {
             let address = server.address;
-            let broadcast = matches!(address, IpAddr::V4(v4) if v4.is_broadcast());
-            let why = if let Some(vip) = vips.get(&address) {
+            let is_broadcast = matches!(address, IpAddr::V4(v4) if v4.is_broadcast());
+            let reason = if let Some(vip) = vips.get(&address) {
                 format!("{address} is an address of VIP group `{vip}`")
-            } else if address.is_unspecified() || address.is_multicast() || broadcast {
+            } else if address.is_unspecified() || address.is_multicast() || is_broadcast {
                 format!("{address} is not a unicast address")
             } else {
                 return true;
             };
-            left_out.insert(why);
+            warnings.insert(reason);
             false
         })
         .collect();
-    let left_out: Vec<_> = left_out.into_iter().collect();
-    match left_out.first() {
-        Some(why) if usable.is_empty() => (Err(why.clone()), left_out),
-        Some(_) | None => (Ok(usable), left_out),
+    let warnings: Vec<_> = warnings.into_iter().collect();
+    match warnings.first() {
+        Some(reason) if usable.is_empty() => (Err(reason.clone()), warnings),
+        Some(_) | None => (Ok(usable), warnings),
     }
 }
 
-/// What a source's answer makes of what was known about the pool. `last`: as replicated, `None` if nothing is.
+/// Combines a discovery result with the pool's `last` replicated state, if any.
 ///
-/// An empty answer and a failed one keep the last good set: stale, or lost if there never was one. Real servers that are named twice are
-/// taken once, with the weight named first.
+/// An empty or failed result keeps the last good set and marks it stale, or lost if there is none. For a duplicate real
+/// server, the first weight wins.
 #[doc(hidden)]
-pub fn digest(
+pub fn merge_discovery_result(
     pool: &str,
-    answer: Result<Vec<RealServer>, String>,
+    result: Result<Vec<RealServer>, String>,
     last: Option<&Discovered>,
 ) -> Discovered {
-    let failure = match answer {
+    let failure = match result {
         Ok(found) if !found.is_empty() => {
             let mut by_address = BTreeMap::new();
             for real_server in found {
@@ -89,18 +90,18 @@ pub fn digest(
     Discovered { pool: pool.to_owned(), status, real_servers, unhealthy: BTreeSet::new() }
 }
 
-/// Adds which instances the source reports as unhealthy. While it is stale its last report stands. Unless the cluster version makes that `recordable`,
-/// they get weight 0.
+/// Marks the real servers that the source reports as unhealthy. A stale source keeps its last report. If the cluster
+/// version cannot record health (`can_record_health` is false), they get weight 0 instead.
 pub fn note_unhealthy(
     next: &mut Discovered,
     reported: &BTreeSet<SocketAddr>,
     last: Option<&Discovered>,
-    recordable: bool,
+    can_record_health: bool,
 ) {
     let stale = last.filter(|_| next.status != SourceStatus::Synced);
     let reported = stale.map_or(reported, |last| &last.unhealthy);
     for server in next.real_servers.iter_mut().filter(|it| reported.contains(&it.socket_addr())) {
-        if recordable {
+        if can_record_health {
             next.unhealthy.insert(server.socket_addr());
         } else {
             server.weight = 0;
@@ -112,65 +113,79 @@ pub fn note_unhealthy(
 #[doc(hidden)]
 pub use {SafeguardedResult as Taken, Safeguards as Intake};
 
+#[doc(hidden)]
+pub use {filter_usable_real_servers as usable, merge_discovery_result as digest};
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::model::Vip;
 
-    fn rs(last: u8, port: u16, weight: u32) -> RealServer {
-        RealServer::new([192, 0, 2, last].into(), port, weight)
+    fn real_server(last_octet: u8, port: u16, weight: u32) -> RealServer {
+        RealServer::new([192, 0, 2, last_octet].into(), port, weight)
     }
 
     #[test]
-    fn a_pool_follows_good_answers_and_outlives_bad_ones() {
+    fn failed_or_empty_result_keeps_last_good_set() {
         let good = Discovered {
             pool: "web".into(),
             status: SourceStatus::Synced,
-            real_servers: vec![rs(3, 80, 1)],
+            real_servers: vec![real_server(3, 80, 1)],
             unhealthy: [].into(),
         };
         let empty = "the discovery source returned no real servers";
-        let stale = |why: &str| SourceStatus::Stale(why.into());
-        let lost = |why: &str| SourceStatus::Lost(why.into());
+        let stale = |reason: &str| SourceStatus::Stale(reason.into());
+        let lost = |reason: &str| SourceStatus::Lost(reason.into());
         #[rustfmt::skip]
         let cases = [
-            ("first answer",            Ok(vec![rs(3, 80, 1)]),                 None,           SourceStatus::Synced,   vec![rs(3, 80, 1)]),
-            ("another set",             Ok(vec![rs(4, 80, 1)]),                 Some(&good),    SourceStatus::Synced,   vec![rs(4, 80, 1)]),
-            ("sorted",                  Ok(vec![rs(4, 80, 1), rs(3, 81, 1), rs(3, 80, 1)]), None, SourceStatus::Synced, vec![rs(3, 80, 1), rs(3, 81, 1), rs(4, 80, 1)]),
-            ("named twice",             Ok(vec![rs(3, 80, 2), rs(3, 80, 5)]),   None,           SourceStatus::Synced,   vec![rs(3, 80, 2)]),
+            ("first answer",            Ok(vec![real_server(3, 80, 1)]),                 None,           SourceStatus::Synced,   vec![real_server(3, 80, 1)]),
+            ("another set",             Ok(vec![real_server(4, 80, 1)]),                 Some(&good),    SourceStatus::Synced,   vec![real_server(4, 80, 1)]),
+            ("sorted",                  Ok(vec![real_server(4, 80, 1), real_server(3, 81, 1), real_server(3, 80, 1)]), None, SourceStatus::Synced, vec![real_server(3, 80, 1), real_server(3, 81, 1), real_server(4, 80, 1)]),
+            ("named twice",             Ok(vec![real_server(3, 80, 2), real_server(3, 80, 5)]),   None,           SourceStatus::Synced,   vec![real_server(3, 80, 2)]),
             ("empty, and never good",   Ok(vec![]),                             None,           lost(empty),            vec![]),
-            ("empty after good",        Ok(vec![]),                             Some(&good),    stale(empty),           vec![rs(3, 80, 1)]),
+            ("empty after good",        Ok(vec![]),                             Some(&good),    stale(empty),           vec![real_server(3, 80, 1)]),
             ("failed, and never good",  Err("no such file".into()),             None,           lost("no such file"),   vec![]),
-            ("failed after good",       Err("timed out".into()),                Some(&good),    stale("timed out"),     vec![rs(3, 80, 1)]),
+            ("failed after good",       Err("timed out".into()),                Some(&good),    stale("timed out"),     vec![real_server(3, 80, 1)]),
         ];
-        for (why, answer, last, status, real_servers) in cases {
+        for (reason, result, last, status, real_servers) in cases {
             let expected =
                 Discovered { pool: "web".into(), status, real_servers, unhealthy: [].into() };
-            assert_eq!(digest("web", answer, last), expected, "{why}");
+            assert_eq!(merge_discovery_result("web", result, last), expected, "{reason}");
         }
     }
 
     #[test]
-    fn what_can_be_no_real_server_is_left_out_by_name() {
+    fn vips_and_non_unicast_addresses_are_dropped_with_warning() {
         let vip = Vip::new("web", "eth0", 51, vec![[192, 0, 2, 100].into()]);
         let document = Document { vips: vec![vip], ..Document::default() };
-        let nobody = RealServer::new([0, 0, 0, 0].into(), 80, 1);
-        let found = vec![rs(3, 80, 1), rs(100, 80, 1), nobody, rs(100, 81, 1)];
-        let (answer, left_out) = usable(Ok(found), &document);
-        assert_eq!(answer, Ok(vec![rs(3, 80, 1)]));
+        let unspecified = RealServer::new([0, 0, 0, 0].into(), 80, 1);
+        let found = vec![
+            real_server(3, 80, 1),
+            real_server(100, 80, 1),
+            unspecified,
+            real_server(100, 81, 1),
+        ];
+        let (result, warnings) = filter_usable_real_servers(Ok(found), &document);
+        assert_eq!(result, Ok(vec![real_server(3, 80, 1)]));
         let reasons =
             ["0.0.0.0 is not a unicast address", "192.0.2.100 is an address of VIP group `web`"];
-        assert_eq!(left_out, reasons);
-        assert_eq!(usable(Ok(vec![nobody]), &document).0, Err(reasons[0].to_owned()));
-        assert_eq!(usable(Ok(vec![]), &document), (Ok(vec![]), vec![]));
+        assert_eq!(warnings, reasons);
+        assert_eq!(
+            filter_usable_real_servers(Ok(vec![unspecified]), &document).0,
+            Err(reasons[0].to_owned())
+        );
+        assert_eq!(filter_usable_real_servers(Ok(vec![]), &document), (Ok(vec![]), vec![]));
     }
 
     #[test]
-    fn a_source_that_comes_back_is_synced_again() {
-        let first = digest("web", Ok(vec![rs(3, 80, 1)]), None);
-        let down = digest("web", Err("timed out".into()), Some(&first));
-        let twice = digest("web", Err("timed out".into()), Some(&down));
+    fn recovered_source_is_synced_again() {
+        let first = merge_discovery_result("web", Ok(vec![real_server(3, 80, 1)]), None);
+        let down = merge_discovery_result("web", Err("timed out".into()), Some(&first));
+        let twice = merge_discovery_result("web", Err("timed out".into()), Some(&down));
         assert_eq!(twice, down, "the same failure is no news");
-        assert_eq!(digest("web", Ok(vec![rs(3, 80, 1)]), Some(&twice)), first);
+        assert_eq!(
+            merge_discovery_result("web", Ok(vec![real_server(3, 80, 1)]), Some(&twice)),
+            first
+        );
     }
 }

@@ -1,7 +1,7 @@
-//! What happened to the fleet, told alike by every node: in the log's order, each event with a number.
+//! Fleet events. They are numbered in Raft log order, so every node reports the same sequence.
 //!
-//! Most events follow from what the log decides anyway: a real server that is down, a drain. The others are about what only the leader sees, and it
-//! puts [`Fact`]s into the log for them. [`crate::state::Events`] remembers them all.
+//! Most events derive from ordinary log entries, such as a health change or a drain. For conditions that only the
+//! leader observes, it appends [`Fact`]s to the log. [`crate::state::Events`] stores all events.
 
 mod integration_failures;
 mod leader_observation;
@@ -9,119 +9,117 @@ mod node_monitor;
 
 use std::fmt;
 
-pub use integration_failures::Partners;
-pub use leader_observation::{Fact, Partner};
-pub use node_monitor::{Leads, Look, NodeMonitor};
+pub use integration_failures::FailureTracker;
+pub use leader_observation::{Fact, MonitoredComponent};
+pub use node_monitor::{ClusterSample, Leadership, NodeMonitor};
 
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use crate::notify::batching::{BatchAction as Turn, BatchTiming as Patience, Batcher};
 
-/// One thing that happened.
+/// An entry in the fleet's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// One more than that of the event before; the first has 1.
+    /// Sequence number, starting at 1.
     pub number: u64,
-    /// When, by the leader's wall clock, in milliseconds since 1970.
+    /// Time of the event by the leader's wall clock, in Unix milliseconds.
     pub unix_ms: u64,
-    /// What.
     pub kind: Kind,
-    /// Name of the node that it is about; of VIPs that moved, the one that holds them now.
+    /// Name of the affected node. For [`Kind::VipsMoved`], the new holder.
     pub node: String,
-    /// Of VIPs that moved: the node that held them before, if one did.
+    /// For [`Kind::VipsMoved`], the name of the previous holder, if any.
     pub from: String,
-    /// Name of the pool that it is about.
+    /// Name of the affected pool.
     pub pool: String,
-    /// `192.0.2.3:80`; of a drain, `192.0.2.3` for all ports.
+    /// The affected real server, such as `192.0.2.3:80`. A drain of all ports has only the address.
     pub real_server: String,
-    /// Of a drain for one service alone: its name.
+    /// Name of the affected service, for a drain of a single service or a data path event.
     pub service: String,
-    /// Why, or what exactly, in one line.
+    /// The cause or details, in one line.
     pub reason: String,
-    /// Of a drain: who asked for it.
+    /// For a drain, the operator who requested it.
     pub author: String,
-    /// Of a drain: its author's reason.
+    /// For a drain, the reason that the operator gave.
     pub message: String,
-    /// The registry, the notification target or the routed VIP groups that it is about.
+    /// The affected registry, notification target or routed VIP groups.
     pub target: String,
 }
 
-/// Kinds of events.
+/// The type of an [`Event`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// Another director holds the VIPs.
     #[default]
     VipsMoved,
-    /// There is a leader, and no director can hold the VIPs.
+    /// There is a leader, but no director can hold the VIPs.
     VipsLost,
-    /// A real server fails its check, or its node cannot set up its side.
+    /// A real server fails its health check, or its agent cannot apply its network settings.
     RealServerDown,
-    /// It does no longer.
+    /// A real server has recovered.
     RealServerUp,
-    /// Real servers get no new connection, because somebody wants it so.
+    /// An operator drained real servers, so they get no new connections.
     Drained,
-    /// They are taken back.
+    /// A drain has ended.
     Undrained,
-    /// Less of a pool is up than it needs.
+    /// A pool is below its quorum.
     PoolShort,
-    /// Enough is up again.
+    /// A pool has regained its quorum.
     PoolBack,
-    /// Others changed what is lvsmesh's in a kernel, and that was undone.
+    /// The agent reverted an external change to kernel state that it manages.
     DriftRepaired,
-    /// A node does not answer the leader.
+    /// The leader cannot reach a node.
     NodeLost,
-    /// It answers again.
+    /// A node is reachable again.
     NodeBack,
-    /// There was no majority of voters; told when there is one again.
+    /// The fleet had no quorum of voters. Recorded when the quorum returns.
     NoQuorum,
-    /// A node's certificate ends soon, and nobody has renewed it.
+    /// A node's certificate expires soon and has not been renewed.
     CertificateEnds,
-    /// A change will be taken back unless somebody confirms it.
+    /// A change is awaiting confirmation and will be rolled back without it.
     OnTrial,
-    /// Somebody has confirmed it.
+    /// An operator confirmed a change.
     Confirmed,
-    /// Nobody has, or the fleet fared ill with it.
+    /// A change was rolled back because it was not confirmed or harmed the fleet's health.
     TakenBack,
-    /// A director reaches other real servers than the leader.
+    /// A director's health check results differ from the leader's.
     DirectorsDisagree,
-    /// It reaches the same again.
+    /// A director's health check results match the leader's again.
     DirectorsAgree,
-    /// A pool's discovery source is stale, or has never answered.
+    /// A pool's discovery source is stale or has never responded.
     SourceFailed,
-    /// It answers again.
+    /// A pool's discovery source has recovered.
     SourceBack,
     /// Services cannot be published to a registry.
     PublishingFailed,
-    /// They can again.
+    /// Publishing to a registry has recovered.
     PublishingBack,
     /// A mail or a webhook cannot be delivered.
     NotificationFailed,
-    /// It can again.
+    /// Delivery to a notification target has recovered.
     NotificationBack,
     /// A director announces routed VIP groups with the best metric.
     RouteReady,
-    /// It announces them as a last resort.
+    /// A director announces routed VIP groups as a last resort.
     RouteSpare,
-    /// It does not announce them, or no BGP session exports them.
+    /// A director does not announce routed VIP groups, or no BGP session exports them.
     RouteWithdrawn,
     /// A node's replicated state or log contradicts the leader's.
     StateDiverged,
-    /// It no longer does, or the node was removed.
+    /// A diverged node matches the leader again, or was removed.
     StateRepaired,
     /// A drain or override that was made without a quorum was not committed.
     LocalChangeDropped,
     /// A tracked item fails on a director.
     TrackingFailed,
-    /// All of them pass again.
+    /// All tracked items of a director pass again.
     TrackingRecovered,
     /// Connections or probes to a service do not complete.
     PathFailed,
-    /// There is no such evidence any more.
+    /// A service no longer has failing connections or probes.
     PathRecovered,
 }
 
 impl Kind {
-    /// All of them.
     pub const ALL: [Self; 34] = [
         Self::VipsMoved,
         Self::VipsLost,
@@ -159,7 +157,7 @@ impl Kind {
         Self::PathRecovered,
     ];
 
-    /// The word for it, which stays.
+    /// Returns the kind's name, which is stable across releases.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -200,15 +198,15 @@ impl Kind {
         }
     }
 
-    /// The kind with that word.
+    /// Returns the kind with the given [`Self::name`].
     #[must_use]
-    pub fn named(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == word)
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
 impl Event {
-    /// Of that kind, about nothing yet.
+    /// Creates an event of `kind` with all other fields empty.
     #[must_use]
     pub fn new(kind: Kind) -> Self {
         Self { kind, ..Self::default() }
@@ -216,67 +214,80 @@ impl Event {
 }
 
 impl fmt::Display for Event {
-    /// In one line, without number and time: `real server 192.0.2.3:80 of pool web is down: connection refused`.
+    /// Formats the event in one line, without number and time: `real server 192.0.2.3:80 of pool web is down:
+    /// connection refused`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, node, from, pool, real_server, service, reason, target, .. } = self;
-        let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-        let alone =
+        let reason_suffix = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+        let service_suffix =
             if service.is_empty() { String::new() } else { format!(" of service {service}") };
         let text = match kind {
-            Kind::VipsMoved if from.is_empty() => format!("{node} holds the VIPs{because}"),
-            Kind::VipsMoved if from == node => format!("{node} holds the VIPs again{because}"),
-            Kind::VipsMoved => format!("the VIPs moved from {from} to {node}{because}"),
-            Kind::VipsLost => format!("no director holds the VIPs{because}"),
+            Kind::VipsMoved if from.is_empty() => format!("{node} holds the VIPs{reason_suffix}"),
+            Kind::VipsMoved if from == node => {
+                format!("{node} holds the VIPs again{reason_suffix}")
+            }
+            Kind::VipsMoved => format!("the VIPs moved from {from} to {node}{reason_suffix}"),
+            Kind::VipsLost => format!("no director holds the VIPs{reason_suffix}"),
             Kind::RealServerDown if real_server.is_empty() => {
-                format!("{node} is not ready as a real server{because}")
+                format!("{node} is not ready as a real server{reason_suffix}")
             }
             Kind::RealServerUp if real_server.is_empty() => {
                 format!("{node} is ready as a real server again")
             }
             Kind::RealServerDown => {
-                format!("real server {real_server} of pool {pool} is down{because}")
+                format!("real server {real_server} of pool {pool} is down{reason_suffix}")
             }
             Kind::RealServerUp => format!("real server {real_server} of pool {pool} is up"),
-            Kind::Drained => format!("real server {real_server}{alone} is {reason}"),
-            Kind::Undrained => format!("real server {real_server}{alone} is no longer drained"),
-            Kind::PoolShort => format!("pool {pool} is below its quorum{because}"),
+            Kind::Drained => format!("real server {real_server}{service_suffix} is {reason}"),
+            Kind::Undrained => {
+                format!("real server {real_server}{service_suffix} is no longer drained")
+            }
+            Kind::PoolShort => format!("pool {pool} is below its quorum{reason_suffix}"),
             Kind::PoolBack => format!("pool {pool} has recovered"),
-            Kind::DriftRepaired => format!("{node}: reverted external kernel changes{because}"),
+            Kind::DriftRepaired => {
+                format!("{node}: reverted external kernel changes{reason_suffix}")
+            }
             Kind::NodeLost => format!("node {node} is unreachable"),
             Kind::NodeBack => format!("node {node} is reachable again"),
             Kind::NoQuorum => format!("quorum was lost {reason}"),
             Kind::CertificateEnds => format!("{node}: {reason}"),
             Kind::OnTrial | Kind::Confirmed | Kind::TakenBack => reason.clone(),
-            Kind::SourceFailed => format!("discovery for pool {pool} is failing{because}"),
+            Kind::SourceFailed => format!("discovery for pool {pool} is failing{reason_suffix}"),
             Kind::SourceBack => format!("discovery for pool {pool} has recovered"),
-            Kind::PublishingFailed => format!("publishing to {target} is failing{because}"),
+            Kind::PublishingFailed => format!("publishing to {target} is failing{reason_suffix}"),
             Kind::PublishingBack => format!("publishing to {target} has recovered"),
-            Kind::NotificationFailed => format!("notifications to {target} are failing{because}"),
+            Kind::NotificationFailed => {
+                format!("notifications to {target} are failing{reason_suffix}")
+            }
             Kind::NotificationBack => format!("notifications to {target} have recovered"),
             Kind::RouteReady => format!("director {node} is ready for VIP group {target}"),
-            Kind::RouteSpare => format!("director {node} is spare for VIP group {target}{because}"),
-            Kind::RouteWithdrawn => {
-                format!("director {node} does not announce VIP group {target}{because}")
+            Kind::RouteSpare => {
+                format!("director {node} is spare for VIP group {target}{reason_suffix}")
             }
-            Kind::StateDiverged => format!("node {node} has diverged from the leader{because}"),
+            Kind::RouteWithdrawn => {
+                format!("director {node} does not announce VIP group {target}{reason_suffix}")
+            }
+            Kind::StateDiverged => {
+                format!("node {node} has diverged from the leader{reason_suffix}")
+            }
             Kind::StateRepaired => format!("node {node} no longer diverges from the leader"),
             Kind::LocalChangeDropped => format!(
-                "an uncommitted change to real server {real_server}{alone} was dropped{because}"
+                "an uncommitted change to real server {real_server}{service_suffix} was dropped{reason_suffix}"
             ),
-            Kind::PathFailed => format!("service {service}{because}"),
+            Kind::PathFailed => format!("service {service}{reason_suffix}"),
             Kind::PathRecovered => {
                 format!("service {service} no longer has failing connections or probes")
             }
-            Kind::TrackingFailed => format!("director {node}{because}"),
+            Kind::TrackingFailed => format!("director {node}{reason_suffix}"),
             Kind::TrackingRecovered => format!("the tracked items of director {node} pass again"),
             Kind::DirectorsDisagree => format!("director {node} {reason}"),
             Kind::DirectorsAgree => {
                 format!("director {node} reaches the same real servers as the leader again")
             }
         };
-        // What checks and people say may have anything in it.
-        let plain = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-        f.write_str(&plain.collect::<String>())
+        // Text from health checks and operators may contain control characters.
+        let sanitized = text.chars().map(|c| if c.is_control() { ' ' } else { c });
+        f.write_str(&sanitized.collect::<String>())
     }
 }
 
@@ -284,12 +295,18 @@ impl fmt::Display for Event {
 #[doc(hidden)]
 pub use {Batcher as Rhythm, NodeMonitor as Lookout};
 
+#[doc(hidden)]
+pub use {
+    ClusterSample as Look, FailureTracker as Partners, Leadership as Leads,
+    MonitoredComponent as Partner,
+};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn an_event_says_what_happened_in_one_line() {
+    fn event_is_displayed_in_one_line() {
         let event = |kind, [node, from, pool, real_server, reason]: [&str; 5]| Event {
             number: 1,
             unix_ms: 0,
@@ -330,11 +347,11 @@ mod tests {
             assert_eq!(Kind::named(kind.name()), Some(kind));
         }
         assert_eq!(Kind::named("dance"), None);
-        let alone = Event {
+        let service_drain = Event {
             service: "web".into(),
             ..event(Kind::Drained, ["", "", "", "192.0.2.3", "drained by operator/ann"])
         };
         let expected = "real server 192.0.2.3 of service web is drained by operator/ann";
-        assert_eq!(alone.to_string(), expected);
+        assert_eq!(service_drain.to_string(), expected);
     }
 }

@@ -4,28 +4,29 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
-/// 127 random bits, and one that is set if the fleet got its ID in an upgrade.
+/// A fleet's ID: 127 random bits, plus a low bit that is set if the ID was assigned in an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FleetId(u128);
 
 impl FleetId {
-    /// For a new fleet, whose members all know the ID from the start.
+    /// Creates the ID of a new fleet, whose members all have it from the start.
     #[must_use]
     pub const fn for_new_fleet(random: u128) -> Self {
         Self(random & !1)
     }
 
-    /// For an existing fleet, whose members learn the ID from the log.
+    /// Creates the ID of an existing fleet, whose members receive it through the log.
     #[must_use]
     pub const fn for_upgraded_fleet(random: u128) -> Self {
         Self(random | 1)
     }
 
-    /// Whether two nodes can be in the same fleet. One without an ID may not have applied the upgrade yet.
-    pub(crate) fn compatible(one: Option<Self>, other: Option<Self>) -> bool {
-        match (one, other) {
+    /// Returns whether nodes with these IDs can be in the same fleet. A node without an ID may not have applied the
+    /// upgrade yet.
+    pub(crate) fn are_compatible(left: Option<Self>, right: Option<Self>) -> bool {
+        match (left, right) {
             (Some(id), None) | (None, Some(id)) => id.0 & 1 == 1,
-            _ => one == other,
+            _ => left == right,
         }
     }
 }

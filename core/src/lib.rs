@@ -5,11 +5,13 @@
 //! 1. [`model`] has the types of the desired state, and [`document`] reads them from YAML.
 //! 2. [`command`] defines log entries, and [`state`] applies them.
 //! 3. [`kernel_planner`] computes one node's desired kernel state.
-//! 4. [`plan`] compares that with the kernel and orders the operations. [`change_preview`] does steps 2 to 4 as a dry run.
-//! 5. [`service_health`] and [`failover`] judge the result, and [`doctor`] judges a machine.
+//! 4. [`plan`] compares that with the kernel and orders the operations. [`change_preview`] does steps 2 to 4 as a dry
+//!    run.
+//! 5. [`service_health`] and [`failover`] evaluate the result, and [`doctor`] diagnoses a machine.
 //!
-//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`health_probes`], [`discovery`], [`failback`], [`director_ranking`],
-//! [`auto_rollback`], [`events`], [`notify`], [`service_registration`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
+//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`health_probes`],
+//! [`discovery`], [`failback`], [`director_ranking`], [`auto_rollback`], [`events`], [`notify`],
+//! [`service_registration`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
 //!
 //! # Stability
 //!

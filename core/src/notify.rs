@@ -1,4 +1,4 @@
-//! What notifications say, and when they are sent.
+//! The content and timing of notifications.
 
 pub mod batching;
 pub mod hooks;

@@ -132,7 +132,7 @@ impl FleetView {
     ///
     /// The first check that fails.
     pub fn identify(&self, claim: &Claim) -> Result<Identified, Mismatch> {
-        if !FleetId::compatible(self.state.fleet_id(), claim.fleet_id) {
+        if !FleetId::are_compatible(self.state.fleet_id(), claim.fleet_id) {
             return Err(Mismatch::OtherFleet);
         }
         match (self.identify_node(claim.node, claim.certificate.as_ref()), claim.epoch) {

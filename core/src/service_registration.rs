@@ -1,8 +1,8 @@
-//! What others find of a fleet's services in a registry: Consul, DNS or etcd.
+//! Computes the entries that a fleet publishes in a service registry (Consul, DNS or etcd), and the changes per
+//! service.
 //!
-//! *In*: the state, what one item of `fleet.publish` asks for, and what the fleet has in that registry. *Out*: by service, what is put there and what goes.
-//! Each [`Entry`] says in the same words to whom it belongs, wherever it is, so that a new leader finds what the last one has left and touches
-//! nothing else.
+//! Each [`Entry`] has the same ownership marker in every registry type, so that a new leader finds its predecessor's
+//! entries and touches no others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,21 +14,20 @@ use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service};
 use crate::service_health::{Facts, Level, Reason, Verdict};
 use crate::state::State;
 
-/// A service on one of its addresses.
+/// A registry entry: one service on one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// The fleet that it belongs to.
+    /// Name of the fleet that owns the entry.
     pub fleet: String,
-    /// Name of the service.
     pub service: String,
-    /// Of the VIP.
+    /// The VIP.
     pub address: IpAddr,
-    /// Where clients knock; `None`: at several ports or any.
+    /// The service's protocol and port, or `None` if it listens on several ports or on all.
     pub port: Option<(Protocol, u16)>,
 }
 
 impl fmt::Display for Entry {
-    /// The owner's mark: `lvsmesh/shop/web/192.0.2.1/tcp/80`, `lvsmesh/shop/ftp/192.0.2.1`.
+    /// Formats the ownership marker: `lvsmesh/shop/web/192.0.2.1/tcp/80` or `lvsmesh/shop/ftp/192.0.2.1`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { fleet, service, address, port } = self;
         write!(f, "lvsmesh/{fleet}/{service}/{address}")?;
@@ -39,7 +38,7 @@ impl fmt::Display for Entry {
     }
 }
 
-/// A text that is no entry's mark.
+/// Error from parsing text that is not an lvsmesh ownership marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an entry published by lvsmesh")]
 pub struct Foreign;
@@ -63,46 +62,50 @@ impl FromStr for Entry {
     }
 }
 
-/// How clients of a service fare.
+/// A service's health as published in a registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Well.
+    /// Clients are served normally.
     Passing,
-    /// They are answered, but not as they should be, in one line.
+    /// Clients are served, but with the problem described in one line.
     Warning(String),
-    /// Nobody answers them.
+    /// Clients are not served.
     Critical,
 }
 
-/// What the registry should have.
+/// Returns the entries that the registry of `publication` should have, with their health.
 #[must_use]
-pub fn wanted(state: &State, facts: &Facts, publication: &Publication) -> BTreeMap<Entry, Health> {
+pub fn desired_entries(
+    state: &State,
+    facts: &Facts,
+    publication: &Publication,
+) -> BTreeMap<Entry, Health> {
     let document = state.document();
     let chosen: BTreeSet<&str> = publication.services.iter().map(String::as_str).collect();
     let views = explain(state);
     let views: BTreeMap<&str, &ServiceView> =
         views.iter().map(|view| (view.name.as_str(), view)).collect();
-    let mut wanted = BTreeMap::new();
+    let mut desired = BTreeMap::new();
     for service in &document.services {
         if !chosen.is_empty() && !chosen.contains(service.name.as_str()) {
             continue;
         }
         let vip = document.vip(&service.vip);
         let Some((vip, view)) = vip.zip(views.get(service.name.as_str())) else { continue };
-        let health = match (&publication.registry, health(&facts.verdict(view))) {
+        let health = match (&publication.registry, health_from_verdict(&facts.verdict(view))) {
             (Registry::Etcd(_), Health::Critical) => continue,
             (Registry::Etcd(_) | Registry::Dns(_), Health::Warning(_)) => Health::Passing,
             (Registry::Consul(_) | Registry::Dns(_) | Registry::Etcd(_), health) => health,
         };
-        wanted.extend(service.served(vip).map(|address| {
+        desired.extend(service.served(vip).map(|address| {
             let (fleet, name) = (document.fleet.name.clone(), service.name.clone());
-            (Entry { fleet, service: name, address, port: port(service) }, health.clone())
+            (Entry { fleet, service: name, address, port: single_port(service) }, health.clone())
         }));
     }
-    wanted
+    desired
 }
 
-fn port(service: &Service) -> Option<(Protocol, u16)> {
+fn single_port(service: &Service) -> Option<(Protocol, u16)> {
     match &service.listen {
         Listen::Port { protocol, port } => Some((*protocol, *port)).filter(|(_, port)| *port > 0),
         Listen::Mark { marking: Some(Marking { protocol, ports }), .. } => match ports.as_slice() {
@@ -113,61 +116,64 @@ fn port(service: &Service) -> Option<(Protocol, u16)> {
     }
 }
 
-fn health(verdict: &Verdict) -> Health {
+fn health_from_verdict(verdict: &Verdict) -> Health {
     if verdict.is_outage() {
         return Health::Critical;
     }
-    // Consul's clients may avoid a service that warns, which these do not justify.
-    let minor =
+    // Consul clients may avoid a service with a warning, which minor degradations do not justify.
+    let is_minor =
         |it: &Reason| it.level() == Level::Degraded && !matches!(it, Reason::BelowQuorum(_));
     verdict
         .0
         .iter()
-        .find(|it| !minor(it) && !matches!(it, Reason::Path(_)))
+        .find(|it| !is_minor(it) && !matches!(it, Reason::Path(_)))
         .map_or(Health::Passing, |it| Health::Warning(it.to_string()))
 }
 
-/// What the fleet has in a registry, as far as its leader knows.
+/// The leader's record of the fleet's entries in one registry. The health is `None` until this leader has published the
+/// entry.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger(BTreeMap<Entry, Option<Health>>);
 
-/// What becomes of one service in a registry. It is changed as a whole: its entries may share what others find.
+/// The changes to one service in a registry. They are applied together, because the service's entries may share
+/// records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
-    /// All that it should have there.
+    /// All desired entries of the service.
     pub put: Vec<(Entry, Health)>,
-    /// What it has there and should not.
+    /// Published entries to delete.
     pub gone: Vec<Entry>,
 }
 
 impl Ledger {
-    /// Takes note of what is there. Whatever this leader has not put there itself, it puts there again.
-    pub fn found(&mut self, there: BTreeSet<Entry>) {
-        self.0.retain(|entry, _| there.contains(entry));
-        for entry in there {
+    /// Records the entries found in the registry. Entries that this leader has not published itself will be
+    /// republished.
+    pub fn record_observed(&mut self, observed: BTreeSet<Entry>) {
+        self.0.retain(|entry, _| observed.contains(entry));
+        for entry in observed {
             self.0.entry(entry).or_default();
         }
     }
 
-    /// What is there.
+    /// Returns the entries known to be in the registry.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.0.keys()
     }
 
-    /// What makes the registry so, by service.
+    /// Returns the changes, by service name, that bring the registry to `desired`.
     #[must_use]
-    pub fn changes(&self, wanted: &BTreeMap<Entry, Health>) -> BTreeMap<String, Change> {
+    pub fn changes(&self, desired: &BTreeMap<Entry, Health>) -> BTreeMap<String, Change> {
         let mut changes: BTreeMap<String, Change> = BTreeMap::new();
-        for gone in self.0.keys().filter(|entry| !wanted.contains_key(entry)) {
-            changes.entry(gone.service.clone()).or_default().gone.push(gone.clone());
+        for obsolete in self.0.keys().filter(|entry| !desired.contains_key(entry)) {
+            changes.entry(obsolete.service.clone()).or_default().gone.push(obsolete.clone());
         }
-        let news = |(entry, health): &(&Entry, &Health)| {
+        let is_outdated = |(entry, health): &(&Entry, &Health)| {
             self.0.get(entry).and_then(Option::as_ref) != Some(health)
         };
-        for (entry, _) in wanted.iter().filter(news) {
+        for (entry, _) in desired.iter().filter(is_outdated) {
             changes.entry(entry.service.clone()).or_default();
         }
-        for (entry, health) in wanted {
+        for (entry, health) in desired {
             if let Some(change) = changes.get_mut(&entry.service) {
                 change.put.push((entry.clone(), health.clone()));
             }
@@ -175,14 +181,17 @@ impl Ledger {
         changes
     }
 
-    /// Takes note that a change was made.
-    pub fn changed(&mut self, change: Change) {
-        for gone in change.gone {
-            self.0.remove(&gone);
+    /// Records that `change` was applied to the registry.
+    pub fn record_applied(&mut self, change: Change) {
+        for deleted in change.gone {
+            self.0.remove(&deleted);
         }
         self.0.extend(change.put.into_iter().map(|(entry, health)| (entry, Some(health))));
     }
 }
+
+#[doc(hidden)]
+pub use desired_entries as wanted;
 
 #[cfg(test)]
 mod tests;

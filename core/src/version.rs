@@ -1,7 +1,8 @@
-//! Feature levels: what a release can read, and what a fleet may use.
+//! Feature levels, which determine the data that a release can read and a fleet may use.
 //!
-//! Each release has a feature level. A fleet has a *cluster version*, which is the highest level that its agents write to the log, to snapshots and to
-//! lease datagrams. It is part of the replicated state, and never decreases. Any release of at least that level can run in the fleet.
+//! Each release has a feature level. A fleet has a *cluster version*, which is the highest level that its agents write
+//! to the log, to snapshots and to lease datagrams. It is part of the replicated state, and never decreases. Any
+//! release of at least that level can run in the fleet.
 //!
 //! | level | release |
 //! |---|---|
@@ -11,18 +12,18 @@
 //! | 5 | 0.3.0, commit a2eefaa |
 //! | 6 | 0.4.0 |
 //!
-//! Document keys have their levels in [`crate::document::feature_level`], everything else in [`Feature`].
+//! [`crate::document::feature_level`] gives the levels of document keys, and [`Feature`] those of everything else.
 
 /// The feature level of this release, and the cluster version of a fleet that it creates.
 pub const LEVEL: u32 = 6;
 
-/// The level of the oldest release. What every release reads has this level.
+/// The feature level of the oldest release, which every release can read.
 pub const OLDEST: u32 = 2;
 
 /// The level of a client that does not declare one.
 pub const UNDECLARED: u32 = 3;
 
-/// Something in the replicated state that not every release reads.
+/// A feature of the replicated state that older releases cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// Document keys of level 3, and the entries for their slow starts and dynamic weights.
@@ -33,7 +34,7 @@ pub enum Feature {
     Overrides,
     /// Changes that are rolled back unless they are confirmed.
     Rollback,
-    /// Entries that record who asked for them, and under which request ID.
+    /// Log entries that record their author and request ID.
     Audit,
     /// The event log.
     Events,
@@ -41,40 +42,40 @@ pub enum Feature {
     Deltas,
     /// A removed node's addresses get no traffic while pools still list them.
     Vacating,
-    /// The fleet's own CA: join tokens, operators' certificates, rotation.
+    /// The built-in CA: join tokens, operator certificates and rotation.
     OwnCa,
     /// A new lease key after a node has left.
     LeaseKeyRotation,
     /// Document keys of level 4.
     Level4Keys,
-    /// Readiness by VIP, tunnel and rule; a machine that serves keeps serving when it joins.
+    /// Readiness per VIP, tunnel and rule, so that a serving machine keeps its traffic while it joins.
     ItemReadiness,
     /// Instances that a discovery source reports as unhealthy.
     UnhealthyInstances,
     /// Events for failing discovery sources, registries and notification targets.
     FailureEvents,
-    /// Voters test the lease port between each other.
+    /// Voters probe each other's lease ports.
     LinkProbes,
-    /// Whoever rotates the CA gets a certificate from the new one.
+    /// The operator who rotates the CA gets a certificate from the new CA.
     RenewalAtRotation,
     /// VIP groups that all directors announce, and drained directors.
     RoutedVips,
     /// A random ID for the fleet.
     FleetId,
-    /// A holder's journal is committed in one entry, and loses to newer changes.
+    /// A holder's journal is committed in one entry, and newer changes take precedence over it.
     JournalMerge,
     /// Events for nodes whose replicated state differs from the leader's.
     DivergenceEvents,
-    /// Expired and used join tokens make room for new ones.
+    /// Expired and used join tokens are evicted to make room for new ones.
     TokenEviction,
-    /// Fitness in lease datagrams and adverts, events for tracked items, and drains of holders.
+    /// Eligibility in lease datagrams and adverts, events for tracked items, and draining of holders.
     FitnessReports,
     /// Events for the data path, and routes that are exported in one address family.
     PathReports,
 }
 
 impl Feature {
-    /// All of them, oldest first.
+    /// All features, oldest first.
     pub const ALL: [Self; 23] = [
         Self::Level3Keys,
         Self::Drains,
@@ -101,7 +102,7 @@ impl Feature {
         Self::PathReports,
     ];
 
-    /// The cluster version that it needs.
+    /// Returns the minimum cluster version that the feature requires.
     #[must_use]
     pub const fn level(self) -> u32 {
         match self {
@@ -131,7 +132,7 @@ impl Feature {
         }
     }
 
-    /// What an operator gains, for `lvsctl upgrade status`. `None`: only a new fleet can have it.
+    /// Describes the feature for `lvsctl upgrade status`. Returns `None` if only a new fleet can have it.
     #[must_use]
     pub const fn benefit(self) -> Option<&'static str> {
         Some(match self {

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::director_ranking::{Fitness, Programs};
-use lvsmesh_core::events::{Fact, Leads, Look, NodeMonitor, Partner, Partners};
+use lvsmesh_core::events::{
+    ClusterSample, Fact, FailureTracker, Leadership, MonitoredComponent, NodeMonitor,
+};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, redacted};
 use lvsmesh_core::state::State;
@@ -51,7 +53,7 @@ async fn record_events(monitor: &EventMonitor) {
     let mut ticks = interval(LOCAL_CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut queried_at = Instant::now();
-    let mut partners = Partners::default();
+    let mut partners = FailureTracker::default();
     // By node: the notify script failure in its last status response.
     let mut script_failures: BTreeMap<NodeId, Option<String>> = BTreeMap::new();
     loop {
@@ -62,9 +64,12 @@ async fn record_events(monitor: &EventMonitor) {
         let status = monitor.fleet.raft.status.borrow().clone();
         let is_holder = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
         // The Raft status of a node with a failed log is stale: another node may be the leader by now.
-        let leads =
-            if monitor.fleet.raft.fault().is_some() { Leads::Other } else { leadership(&status) };
-        let facts = node_monitor.look(&Look {
+        let leads = if monitor.fleet.raft.fault().is_some() {
+            Leadership::Other
+        } else {
+            leadership(&status)
+        };
+        let facts = node_monitor.observe(&ClusterSample {
             now: raw_now(),
             unix_ms: unix_ms(),
             leads,
@@ -83,25 +88,28 @@ async fn record_events(monitor: &EventMonitor) {
             let mut failing = failing_components(monitor, &state);
             failing.extend(script_failures.iter().filter_map(|(id, reason)| {
                 Some((
-                    Partner::Target(format!("the scripts of {}", state.member(*id)?.name)),
+                    MonitoredComponent::Target(format!(
+                        "the scripts of {}",
+                        state.member(*id)?.name
+                    )),
                     reason.clone()?,
                 ))
             }));
-            record_facts(&monitor.fleet, partners.look(raw_now(), &failing, recorded)).await;
+            record_facts(&monitor.fleet, partners.observe(raw_now(), &failing, recorded)).await;
         } else {
             (partners, script_failures) = Default::default();
         }
-        if leads != Leads::Own {
+        if leads != Leadership::Own {
             monitor.observer.other_path_faults.send_modify(BTreeMap::clear);
         }
-        if is_holder && leads != Leads::Own {
+        if is_holder && leads != Leadership::Own {
             let is_query_due = queried_at.elapsed() >= QUERY_INTERVAL;
             if is_query_due {
                 queried_at = Instant::now();
             }
             record_without_quorum(&monitor.fleet, is_query_due).await;
         }
-        if leads == Leads::Own && queried_at.elapsed() >= QUERY_INTERVAL {
+        if leads == Leadership::Own && queried_at.elapsed() >= QUERY_INTERVAL {
             queried_at = Instant::now();
             let responses = monitor.fleet.collect_statuses().await;
             let others = responses.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
@@ -174,11 +182,14 @@ async fn record_facts(fleet: &FleetHandle, mut facts: Vec<Fact>) {
 }
 
 /// Returns the failing discovery sources, registries, notification targets and replicas, each with the reason.
-fn failing_components(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
+fn failing_components(
+    monitor: &EventMonitor,
+    state: &State,
+) -> BTreeMap<MonitoredComponent, String> {
     let sources = state.document().pools.iter().filter_map(|pool| {
         match &state.discovered(&pool.name)?.status {
             SourceStatus::Stale(reason) | SourceStatus::Lost(reason) => {
-                Some((Partner::Source(pool.name.clone()), reason.clone()))
+                Some((MonitoredComponent::Source(pool.name.clone()), reason.clone()))
             }
             SourceStatus::Synced => None,
         }
@@ -187,23 +198,23 @@ fn failing_components(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner
         .registry_failures
         .all()
         .into_iter()
-        .map(|(registry, reason)| (Partner::Registry(registry), reason));
+        .map(|(registry, reason)| (MonitoredComponent::Registry(registry), reason));
     let targets = monitor
         .notification_failures
         .all()
         .into_iter()
-        .map(|(name, reason)| (Partner::Target(redacted(&name)), reason));
+        .map(|(name, reason)| (MonitoredComponent::Target(redacted(&name)), reason));
     let diverged = monitor.observer.faults.borrow().diverged.clone().into_iter();
     let replicas = diverged
         .filter(|_| state.allows(Feature::DivergenceEvents))
-        .map(|(node, difference)| (Partner::Replica(node), difference));
+        .map(|(node, difference)| (MonitoredComponent::Replica(node), difference));
     let paths = monitor
         .observer
         .all_path_faults()
         .into_iter()
         .filter(|_| state.allows(Feature::PathReports));
     sources
-        .chain(paths.map(|(service, fault)| (Partner::Path(service), fault.message)))
+        .chain(paths.map(|(service, fault)| (MonitoredComponent::Path(service), fault.message)))
         .chain(registries)
         .chain(targets)
         .chain(replicas)
@@ -212,10 +223,10 @@ fn failing_components(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner
 }
 
 /// Returns the directors on which a tracked item fails. A director that sends no reports keeps its recorded state.
-fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(Partner, String)> {
+fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(MonitoredComponent, String)> {
     let view = &monitor.observer.failover.borrow().view;
     let failure = |id: &NodeId| {
-        let partner = Partner::Tracked(state.member(*id)?.name.clone());
+        let partner = MonitoredComponent::Tracked(state.member(*id)?.name.clone());
         let reason = match view.nodes.get(id).map(|node| &node.fitness) {
             Some(Fitness { programs: Programs::Fail(reason), .. }) => reason.clone(),
             Some(fitness) => fitness.score.lowered.clone()?,
@@ -234,11 +245,11 @@ fn health_view(response: &SelfResponse) -> HealthView {
     response.opinion.clone().map(HealthView::from).unwrap_or_default()
 }
 
-fn leadership(status: &RaftStatus) -> Leads {
+fn leadership(status: &RaftStatus) -> Leadership {
     match status.leader {
-        _ if status.settled && status.backed => Leads::Own,
-        Some(leader) if leader != status.id => Leads::Other,
-        Some(_) | None => Leads::Nobody,
+        _ if status.settled && status.backed => Leadership::Own,
+        Some(leader) if leader != status.id => Leadership::Other,
+        Some(_) | None => Leadership::Nobody,
     }
 }
 

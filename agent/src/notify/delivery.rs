@@ -183,7 +183,7 @@ impl<P: Proposer> TargetSender<P> {
         // What is not kept any more cannot be repeated.
         let kept = events.all().next().map_or(0, |first| first.number);
         let begun = if told.begun < kept { 0 } else { told.begun };
-        rhythm.turn(raw_now(), events.reported_state().last, told.done, begun)
+        rhythm.next_action(raw_now(), events.reported_state().last, told.done, begun)
     }
 
     async fn send(&self, rhythm: &mut Batcher, state: &State, upto: u64) {

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::kernel_planner;
-use lvsmesh_core::notify::hooks::{NotifiedGroups, NotifiedQuorums, NotifiedRealServers, Part};
+use lvsmesh_core::notify::hooks::{
+    NotifiedGroups, NotifiedQuorums, NotifiedRealServers, NotifyState,
+};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -115,7 +117,7 @@ pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationTok
     shutdown.run_until_cancelled(caller.follow(&mut inputs, &mut groups)).await;
     inputs.released().await;
     let (vips, end) = (caller.hooks.vips(), Instant::now() + FAREWELL);
-    while let Some(notice) = groups.next(&vips, |_| Part::Stop) {
+    while let Some(notice) = groups.next(&vips, |_| NotifyState::Stop) {
         caller.call(&notice.arguments(), end).await;
     }
 }
@@ -155,13 +157,15 @@ impl Caller {
                 && let Some(standing) = backlog
                     .get_or_insert_with(|| {
                         real_servers
-                            .news(self.hooks.read(kernel_planner::real_server_availability))
+                            .pending_changes(
+                                self.hooks.read(kernel_planner::real_server_availability),
+                            )
                             .into_iter()
                     })
                     .next()
             {
                 self.call(&standing.arguments(), end).await;
-                real_servers.told(&standing);
+                real_servers.mark_notified(&standing);
             } else {
                 inputs.changed().await;
                 backlog = None;
@@ -225,7 +229,7 @@ fn record(hooks: &Hooks, script: &str, words: &[String], result: Result<(), Stri
     let subject = if words[0] == "INSTANCE" { &words[1] } else { &words[0] };
     let key = (script.to_owned(), subject.clone());
     hooks.results.send_modify(|results| match result {
-        Err(why) if !words.iter().any(|word| word == Part::Deleted.name()) => {
+        Err(why) if !words.iter().any(|word| word == NotifyState::Deleted.name()) => {
             drop(results.failing.insert(key, why));
         }
         Ok(()) | Err(_) => drop(results.failing.remove(&key)),

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::events::Event;
-use lvsmesh_core::notify::mail_text::{MailText, letter};
+use lvsmesh_core::notify::mail_text::{MailText, compose_mail};
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
 
@@ -39,7 +39,7 @@ impl Message {
             // A fleet that is started anew under the same name counts from 1 again, at another time.
             id: format!("{fleet}.{}-{upto}.{}", done + 1, last.unix_ms),
             fleet,
-            letter: letter(state, facts, &events, lost),
+            letter: compose_mail(state, facts, &events, lost),
             at: UNIX_EPOCH + Duration::from_millis(last.unix_ms),
             events: events.into_iter().cloned().collect(),
         })

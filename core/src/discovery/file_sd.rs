@@ -1,12 +1,12 @@
-//! What a discovery file says, in the form of Prometheus' `file_sd`.
+//! Parses discovery files in Prometheus `file_sd` format.
 //!
 //! ```json
 //! [{"targets": ["10.0.0.1:80", "[2001:db8::1]:80"], "labels": {"weight": "3"}}]
 //! ```
 //!
-//! A target is an address with a port: the file says where real servers are, not how to find out. A weight is for all targets of its group;
-//! other labels are for other readers. Programs write these files, each in its own way, so what is meant is taken: `null` for a list or map
-//! that was never filled, a weight beside the labels, a key that is nearly right. What means nothing here is passed over by name.
+//! A target is an IP address and port. Host names are not resolved. A weight applies to all targets of its group, and
+//! other labels are ignored. Generators differ, so parsing is lenient: it accepts `null` for an empty list or map,
+//! `weight` next to `labels`, and slightly misspelled keys. Unknown keys are skipped with a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,37 +16,37 @@ use crate::document::reading::{At, Faults, list, nearest, string};
 use crate::document::{Fault, Value};
 use crate::model::RealServer;
 
-/// Most real servers of one file: more than a document can list.
-const MOST: usize = 500_000;
+/// Limit per file. Exceeds the number that a document can list.
+const MAX_REAL_SERVERS: usize = 500_000;
 
-const WEIGHT: RangeInclusive<u32> = 0..=65_535;
+const WEIGHT_RANGE: RangeInclusive<u32> = 0..=65_535;
 
-const KEYS: [&str; 3] = ["targets", "labels", "weight"];
+const GROUP_KEYS: [&str; 3] = ["targets", "labels", "weight"];
 
-/// A file's real servers.
+/// The real servers that a discovery source returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Targets {
-    /// By address, each once.
+    /// The discovered real servers. The `file_sd` parser sorts them by address and removes duplicates.
     pub real_servers: Vec<RealServer>,
-    /// Those of them that a registry reports as unhealthy.
+    /// Real servers that the registry reports as unhealthy.
     pub unhealthy: BTreeSet<SocketAddr>,
-    /// What was passed over, a line for each.
+    /// One warning for each item that was skipped.
     pub ignored: Vec<String>,
 }
 
-/// Reads the groups of a file.
+/// Parses a list of `file_sd` target groups.
 ///
 /// # Errors
 ///
-/// What is wrong first.
+/// Returns the first error in the input.
 pub fn targets(tree: &Value) -> Result<Targets, Fault> {
-    // Any file may be named, and what it says is not for everybody who reads the status.
-    let unquoted = Value::Text("…".to_owned());
-    let tree = if matches!(tree, Value::Text(_)) { &unquoted } else { tree };
+    // The document can name any file, so do not quote the file's content in the status.
+    let redacted = Value::Text("…".to_owned());
+    let tree = if matches!(tree, Value::Text(_)) { &redacted } else { tree };
     let mut faults = Faults::default();
     let mut ignored = Vec::new();
     let groups = list(At { path: String::new(), value: tree }, &mut faults, |at, faults| {
-        Group::read(&at, faults, &mut ignored)
+        Group::parse(&at, faults, &mut ignored)
     });
     let mut found: BTreeMap<SocketAddr, u32> = BTreeMap::new();
     for (index, group) in groups.into_iter().enumerate() {
@@ -59,8 +59,11 @@ pub fn targets(tree: &Value) -> Result<Targets, Fault> {
             }
         }
     }
-    if found.len() > MOST {
-        faults.add("", format!("{} real servers exceed the limit of {MOST}", found.len()));
+    if found.len() > MAX_REAL_SERVERS {
+        faults.add(
+            "",
+            format!("{} real servers exceed the limit of {MAX_REAL_SERVERS}", found.len()),
+        );
     }
     match faults.0.into_iter().next() {
         Some(fault) => Err(fault),
@@ -76,30 +79,30 @@ pub fn targets(tree: &Value) -> Result<Targets, Fault> {
 }
 
 struct Group {
-    /// `None` for one that cannot be read, which is a fault.
+    /// `None` for a target that is invalid or a host name.
     targets: Vec<Option<SocketAddr>>,
     weight: u32,
 }
 
 impl Group {
-    fn read(at: &At<'_>, faults: &mut Faults, ignored: &mut Vec<String>) -> Self {
+    fn parse(at: &At<'_>, faults: &mut Faults, ignored: &mut Vec<String>) -> Self {
         let mut group = Self { targets: Vec::new(), weight: 1 };
         let Value::Map(entries) = at.value else {
             faults.add(&at.path, "expected a map with `targets`");
             return group;
         };
-        let has = |key: &str| entries.iter().any(|(other, _)| other == key);
-        let (mut targets, mut labels, mut beside) = (None, None, None);
+        let has_key = |key: &str| entries.iter().any(|(other, _)| other == key);
+        let (mut targets, mut labels, mut group_weight) = (None, None, None);
         for (key, value) in entries {
             let path = format!("{}.{key}", at.path);
-            let exact = KEYS.into_iter().find(|known| known == key);
+            let exact = GROUP_KEYS.into_iter().find(|known| known == key);
             if exact.is_some() && entries.iter().filter(|(other, _)| other == key).count() > 1 {
                 faults.add(&path, "duplicate key");
             }
-            match exact.or_else(|| nearest(key, KEYS).filter(|known| !has(known))) {
+            match exact.or_else(|| nearest(key, GROUP_KEYS).filter(|known| !has_key(known))) {
                 Some("targets") => targets = Some(At { path, value }),
                 Some("labels") => labels = Some(At { path, value }),
-                Some("weight") => beside = Some(At { path, value }),
+                Some("weight") => group_weight = Some(At { path, value }),
                 Some(_) | None => {
                     ignored.push(format!(
                         "{path}: unknown key: expected `targets`, `labels` or `weight`"
@@ -110,47 +113,49 @@ impl Group {
         match targets {
             None => faults.add(&format!("{}.targets", at.path), "is missing"),
             Some(At { value: Value::Null, .. }) => {}
-            Some(at) => group.targets = list(at, faults, |at, faults| target(at, faults, ignored)),
+            Some(at) => {
+                group.targets = list(at, faults, |at, faults| parse_target(at, faults, ignored))
+            }
         }
-        let label = labels.and_then(|at| weight_label(&at, faults));
-        if let Some(at) = label.or(beside) {
-            match weight(at.value) {
+        let label = labels.and_then(|at| find_weight_label(&at, faults));
+        if let Some(at) = label.or(group_weight) {
+            match parse_weight(at.value) {
                 Ok(weight) => group.weight = weight,
-                Err(why) if at.path.ends_with(".labels.weight") => faults.add(&at.path, why),
-                // Other spellings did not count once, and must not empty a pool now.
-                Err(why) => ignored.push(format!("{}: {why}", at.path)),
+                Err(reason) if at.path.ends_with(".labels.weight") => faults.add(&at.path, reason),
+                // Earlier releases ignored these spellings, so an invalid value must not fail the whole file.
+                Err(reason) => ignored.push(format!("{}: {reason}", at.path)),
             }
         }
         group
     }
 }
 
-fn target(at: At<'_>, faults: &mut Faults, ignored: &mut Vec<String>) -> Option<SocketAddr> {
-    let Value::Text(given) = at.value else {
+fn parse_target(at: At<'_>, faults: &mut Faults, ignored: &mut Vec<String>) -> Option<SocketAddr> {
+    let Value::Text(text) = at.value else {
         string(at, faults);
         return None;
     };
-    let address = given.trim().parse().ok().filter(|address: &SocketAddr| address.port() != 0);
-    if address.is_none() && names_a_host(given.trim()) {
-        ignored.push(format!("{}: `{given}` is a host name, not an address", at.path));
+    let address = text.trim().parse().ok().filter(|address: &SocketAddr| address.port() != 0);
+    if address.is_none() && is_host_name_target(text.trim()) {
+        ignored.push(format!("{}: `{text}` is a host name, not an address", at.path));
     } else if address.is_none() {
-        faults.add(&at.path, format!("`{given}` is not ADDRESS:PORT"));
+        faults.add(&at.path, format!("`{text}` is not ADDRESS:PORT"));
     }
     address
 }
 
-/// Prometheus takes `HOST:PORT` too.
-fn names_a_host(target: &str) -> bool {
+/// Returns whether `target` has the form `HOST:PORT`, which Prometheus accepts.
+fn is_host_name_target(target: &str) -> bool {
     target.split_once(':').is_some_and(|(host, port)| {
-        let legal = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        let is_host_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         port.parse::<u16>().is_ok()
-            && host.chars().all(legal)
+            && host.chars().all(is_host_char)
             && host.chars().any(char::is_alphabetic)
     })
 }
 
-/// The label `weight`, or one that differs from it by capitals only.
-fn weight_label<'a>(labels: &At<'a>, faults: &mut Faults) -> Option<At<'a>> {
+/// Finds the `weight` label, falling back to a case-insensitive match.
+fn find_weight_label<'a>(labels: &At<'a>, faults: &mut Faults) -> Option<At<'a>> {
     let entries = match labels.value {
         Value::Null => return None,
         Value::Map(entries) => entries,
@@ -159,16 +164,16 @@ fn weight_label<'a>(labels: &At<'a>, faults: &mut Faults) -> Option<At<'a>> {
             return None;
         }
     };
-    // Of two alike the last one counts, as in most readers of JSON.
-    let mut last = entries.iter().rev();
-    let exact = last.clone().find(|(key, _)| key == "weight");
+    // Of duplicate keys the last one wins, as in most JSON parsers.
+    let mut reversed = entries.iter().rev();
+    let exact = reversed.clone().find(|(key, _)| key == "weight");
     let (key, value) =
-        exact.or_else(|| last.find(|(key, _)| key.eq_ignore_ascii_case("weight")))?;
+        exact.or_else(|| reversed.find(|(key, _)| key.eq_ignore_ascii_case("weight")))?;
     Some(At { path: format!("{}.{key}", labels.path), value })
 }
 
-fn weight(value: &Value) -> Result<u32, String> {
-    let (read, shown) = match value {
+fn parse_weight(value: &Value) -> Result<u32, String> {
+    let (parsed, description) = match value {
         Value::Null => return Ok(1),
         Value::Integer(number) => (u32::try_from(*number).ok(), number.to_string()),
         Value::Text(text) => (text.trim().parse().ok(), text.clone()),
@@ -176,8 +181,12 @@ fn weight(value: &Value) -> Result<u32, String> {
             (None, value.describe())
         }
     };
-    read.filter(|weight| WEIGHT.contains(weight)).ok_or_else(|| {
-        format!("`{shown}` is not a number from {} to {}", WEIGHT.start(), WEIGHT.end())
+    parsed.filter(|weight| WEIGHT_RANGE.contains(weight)).ok_or_else(|| {
+        format!(
+            "`{description}` is not a number from {} to {}",
+            WEIGHT_RANGE.start(),
+            WEIGHT_RANGE.end()
+        )
     })
 }
 
@@ -193,7 +202,7 @@ mod tests {
         Value::Map(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
     }
 
-    fn read(group: Value) -> Result<String, String> {
+    fn parse_group(group: Value) -> Result<String, String> {
         let found = targets(&Value::List(vec![group])).map_err(|fault| fault.to_string())?;
         let servers = found.real_servers.iter();
         let servers: Vec<_> =
@@ -202,40 +211,41 @@ mod tests {
     }
 
     #[test]
-    fn what_is_meant_is_taken() {
-        let one = || ("targets", Value::List(vec![text("10.0.0.1:80")]));
+    fn null_values_and_alternative_spellings_are_accepted() {
+        let one_target = || ("targets", Value::List(vec![text("10.0.0.1:80")]));
         let weight = |key, value| map([(key, value)]);
         #[rustfmt::skip]
         let cases = [
-            (map([one()]),                                                          "10.0.0.1:80 1"),
+            (map([one_target()]),                                                          "10.0.0.1:80 1"),
             (map([("targets", Value::List(vec![text(" [2001:db8::1]:80 ")]))]),     "[2001:db8::1]:80 1"),
             (map([("Targets", Value::List(vec![text("10.0.0.1:80")]))]),            "10.0.0.1:80 1"),
             (map([("targets", Value::Null)]),                                       ""),
-            (map([one(), ("labels", Value::Null)]),                                 "10.0.0.1:80 1"),
-            (map([one(), ("labels", weight("rack", Value::Integer(3)))]),           "10.0.0.1:80 1"),
-            (map([one(), ("labels", weight("height", Value::Integer(3)))]),         "10.0.0.1:80 1"),
-            (map([one(), ("labels", weight("weight", Value::Integer(3)))]),         "10.0.0.1:80 3"),
-            (map([one(), ("labels", weight("Weight", text("3")))]),                 "10.0.0.1:80 3"),
-            (map([one(), ("label", weight("weight", text("3")))]),                  "10.0.0.1:80 3"),
-            (map([one(), ("weight", text("0"))]),                                   "10.0.0.1:80 0"),
-            (map([one(), ("weight", text("0")), ("labels", weight("weight", text("3")))]), "10.0.0.1:80 3"),
+            (map([one_target(), ("labels", Value::Null)]),                                 "10.0.0.1:80 1"),
+            (map([one_target(), ("labels", weight("rack", Value::Integer(3)))]),           "10.0.0.1:80 1"),
+            (map([one_target(), ("labels", weight("height", Value::Integer(3)))]),         "10.0.0.1:80 1"),
+            (map([one_target(), ("labels", weight("weight", Value::Integer(3)))]),         "10.0.0.1:80 3"),
+            (map([one_target(), ("labels", weight("Weight", text("3")))]),                 "10.0.0.1:80 3"),
+            (map([one_target(), ("label", weight("weight", text("3")))]),                  "10.0.0.1:80 3"),
+            (map([one_target(), ("weight", text("0"))]),                                   "10.0.0.1:80 0"),
+            (map([one_target(), ("weight", text("0")), ("labels", weight("weight", text("3")))]), "10.0.0.1:80 3"),
         ];
         for (group, expected) in cases {
-            assert_eq!(read(group.clone()).as_deref(), Ok(expected), "{group:?}");
+            assert_eq!(parse_group(group.clone()).as_deref(), Ok(expected), "{group:?}");
         }
     }
 
     #[test]
-    fn what_means_nothing_is_passed_over_by_name() {
-        let one = || ("targets", Value::List(vec![text("10.0.0.1:80")]));
+    fn unknown_key_and_invalid_group_weight_are_skipped_with_warning() {
+        let one_target = || ("targets", Value::List(vec![text("10.0.0.1:80")]));
         assert_eq!(
-            read(map([one(), ("source", text("cmdb")), ("weight", text("high"))])).unwrap(),
+            parse_group(map([one_target(), ("source", text("cmdb")), ("weight", text("high"))]))
+                .unwrap(),
             "10.0.0.1:80 1; [0].source: unknown key: expected `targets`, `labels` or `weight`; [0].weight: `high` is not a number from 0 to 65535"
         );
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused() {
+    fn malformed_group_is_rejected() {
         let labels = |value| map([("targets", Value::List(vec![])), ("labels", value)]);
         #[rustfmt::skip]
         let cases = [
@@ -248,7 +258,7 @@ mod tests {
             (labels(map([("weight", text("70000"))])),                      "[0].labels.weight: `70000` is not a number from 0 to 65535"),
         ];
         for (group, expected) in cases {
-            assert_eq!(read(group.clone()).unwrap_err(), expected, "{group:?}");
+            assert_eq!(parse_group(group.clone()).unwrap_err(), expected, "{group:?}");
         }
     }
 }

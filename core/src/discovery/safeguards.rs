@@ -1,187 +1,212 @@
-//! What a pool takes of its source's answers, one after the other.
+//! Safeguards that protect a pool from abrupt changes in discovery results.
 //!
-//! *In*: each answer, what is replicated, the time, and which real servers still have connections. *Out*: what is to be replicated, and when to look again.
-//! Only the leader has one of these for a pool. A new leader begins with what is replicated: there a real server that leaves has weight 0.
+//! A result with less than half of the pool is held back, removed real servers are drained, and flapping ones are
+//! damped. Only the leader keeps this state. A new leader starts from the replicated state, in which a draining real
+//! server has weight 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::digest;
+use super::merge_discovery_result;
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Guard, RealServer, text};
 use crate::time::Mono;
 
-/// In this time a weight of 0 reaches every kernel, and the last new connections are counted there.
-const SETTLE: Duration = Duration::from_secs(2);
+/// Time for weight 0 to reach every kernel and for the last new connections to show in its counters.
+const MIN_DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// How often it is looked whether connections have ended.
-const LOOK: Duration = Duration::from_secs(2);
+/// Interval for re-evaluating draining and flapping real servers.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A real server that has left this often within [`MEMORY`] comes and goes.
-const OFTEN: usize = 3;
+/// A real server is flapping if it disappears this many times within [`FLAP_WINDOW`] plus [`STABLE_PERIOD`].
+const FLAP_THRESHOLD: usize = 3;
 
-/// How long it is remembered that a real server has left.
-const MEMORY: Duration = Duration::from_secs(60);
+/// How long a disappearance is remembered, in addition to [`STABLE_PERIOD`].
+const FLAP_WINDOW: Duration = Duration::from_secs(60);
 
-/// One that comes and goes gets new connections when it has stayed for so long.
-const CALM: Duration = Duration::from_secs(30);
+/// How long a flapping real server must be present before it gets new connections.
+const STABLE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Keeps a pool from what its source says in haste.
+/// Applies hold-back, draining and flap damping to one pool's discovery results.
 #[derive(Clone, Debug)]
 pub struct Safeguards {
     guard: Guard,
-    /// Since when the source names less than half.
-    thin: Option<Mono>,
-    /// Real servers that the source names no more, and since when.
-    leaving: BTreeMap<SocketAddr, Mono>,
-    /// Real servers that left lately.
-    restless: BTreeMap<SocketAddr, FlapRecord>,
+    /// When the source began to return less than half of the pool.
+    below_half_since: Option<Mono>,
+    /// Real servers that the source no longer returns, with the time they disappeared.
+    draining_since: BTreeMap<SocketAddr, Mono>,
+    flap_records: BTreeMap<SocketAddr, FlapRecord>,
 }
 
 /// A real server that recently disappeared from the source.
 #[derive(Clone, Debug, Default)]
 struct FlapRecord {
-    /// Oldest first; at most [`OFTEN`].
-    left: Vec<Mono>,
-    /// Since when it is there again.
-    back: Option<Mono>,
+    /// Oldest first, at most [`FLAP_THRESHOLD`] entries.
+    disappeared_at: Vec<Mono>,
+    present_since: Option<Mono>,
 }
 
 /// A discovery result after the safeguards were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SafeguardedResult {
-    /// To be replicated if it is news.
+    /// The pool's new state, to be replicated if it changed.
     pub discovered: Discovered,
-    /// When the same answer may come to something else.
+    /// When to re-evaluate the same result, because the outcome may change with time.
     pub again: Option<Mono>,
-    /// Real servers that come and go, and get no new connections for now.
+    /// Flapping real servers, which get no new connections for now.
     pub restless: Vec<SocketAddr>,
 }
 
 impl Safeguards {
-    /// For a pool that nothing is known of but what is replicated.
     #[must_use]
     pub const fn new(guard: Guard) -> Self {
-        Self { guard, thin: None, leaving: BTreeMap::new(), restless: BTreeMap::new() }
+        Self {
+            guard,
+            below_half_since: None,
+            draining_since: BTreeMap::new(),
+            flap_records: BTreeMap::new(),
+        }
     }
 
-    /// Whether a real server leaves, so that it matters who still has connections.
+    /// Returns whether any real server is draining. Only then does [`Self::apply`] need connection counts.
     #[must_use]
-    pub fn drains(&self) -> bool {
-        !self.leaving.is_empty()
+    pub fn is_draining(&self) -> bool {
+        !self.draining_since.is_empty()
     }
 
-    /// Takes an answer, or the same one again. `in_use`: real servers with open connections; `None` if nobody knows.
+    /// Applies the safeguards to a new or repeated discovery result. `last` is the replicated state. `in_use` has the
+    /// real servers with open connections, or is `None` if unknown.
     #[must_use]
-    pub fn take(
+    pub fn apply(
         &mut self,
         pool: &str,
-        answer: Result<Vec<RealServer>, String>,
+        result: Result<Vec<RealServer>, String>,
         last: Option<&Discovered>,
         in_use: Option<&BTreeSet<SocketAddr>>,
         now: Mono,
     ) -> SafeguardedResult {
-        let had: Vec<RealServer> = last.map(|last| last.real_servers.clone()).unwrap_or_default();
-        let mut next = digest(pool, answer, last);
-        let mut again = None;
-        let mut sooner = |at: Mono| again = Some(again.map_or(at, |other: Mono| other.min(at)));
-        let mut restless = Vec::new();
+        let previous: Vec<RealServer> =
+            last.map(|last| last.real_servers.clone()).unwrap_or_default();
+        let mut next = merge_discovery_result(pool, result, last);
+        let mut reevaluate_at = None;
+        let mut reevaluate_by =
+            |at: Mono| reevaluate_at = Some(reevaluate_at.map_or(at, |other: Mono| other.min(at)));
+        let mut flapping = Vec::new();
         if next.status == SourceStatus::Synced {
-            let named: BTreeSet<SocketAddr> =
+            let listed: BTreeSet<SocketAddr> =
                 next.real_servers.iter().map(RealServer::socket_addr).collect();
-            // What has weight 0 and is named no more is on its way out already.
-            let counts =
-                |server: &&RealServer| server.weight > 0 || named.contains(&server.socket_addr());
-            let before = had.iter().filter(counts).count();
-            if let Some(until) = self.thin(named.len(), before, now) {
-                sooner(until);
+            // Do not count real servers that are already draining: unlisted, with weight 0.
+            let is_active =
+                |server: &&RealServer| server.weight > 0 || listed.contains(&server.socket_addr());
+            let previous_count = previous.iter().filter(is_active).count();
+            if let Some(until) = self.hold_back_until(listed.len(), previous_count, now) {
+                reevaluate_by(until);
                 next.status = SourceStatus::Stale(format!(
-                    "the source returned only {} of {before} real servers; this is accepted if it persists for {}",
-                    named.len(),
+                    "the source returned only {} of {previous_count} real servers; this is accepted if it persists for {}",
+                    listed.len(),
                     text::duration(self.guard.hold_back)
                 ));
-                next.real_servers = had;
+                next.real_servers = previous;
             } else {
-                self.note(&had, &named, now);
-                restless = self.calm(&mut next.real_servers, now);
-                if !restless.is_empty() {
-                    sooner(now.after(LOOK));
+                self.record_membership_changes(&previous, &listed, now);
+                flapping = self.damp_flapping(&mut next.real_servers, now);
+                if !flapping.is_empty() {
+                    reevaluate_by(now.after(RECHECK_INTERVAL));
                 }
-                let gone = had.into_iter().filter(|server| !named.contains(&server.socket_addr()));
+                let gone =
+                    previous.into_iter().filter(|server| !listed.contains(&server.socket_addr()));
                 next.real_servers.extend(gone.map(|server| RealServer { weight: 0, ..server }));
                 next.real_servers.sort_unstable_by_key(RealServer::socket_addr);
             }
         }
         next.real_servers.retain(|server| {
             let at = server.socket_addr();
-            let Some(&since) = self.leaving.get(&at) else { return true };
-            let (drained, end) = (now.since(since), since.after(self.guard.drain));
-            let idle = in_use.is_some_and(|in_use| !in_use.contains(&at));
-            let stays = drained < self.guard.drain && !(idle && drained >= SETTLE);
-            if stays {
-                sooner(now.after(LOOK).min(end));
+            let Some(&since) = self.draining_since.get(&at) else { return true };
+            let (elapsed, drain_deadline) = (now.since(since), since.after(self.guard.drain));
+            let is_idle = in_use.is_some_and(|in_use| !in_use.contains(&at));
+            let keep = elapsed < self.guard.drain && !(is_idle && elapsed >= MIN_DRAIN_TIME);
+            if keep {
+                reevaluate_by(now.after(RECHECK_INTERVAL).min(drain_deadline));
             } else {
-                self.leaving.remove(&at);
+                self.draining_since.remove(&at);
             }
-            stays
+            keep
         });
-        SafeguardedResult { discovered: next, again, restless }
+        SafeguardedResult { discovered: next, again: reevaluate_at, restless: flapping }
     }
 
-    /// Until when an answer with so many real servers is held back, if it is.
-    fn thin(&mut self, named: usize, before: usize, now: Mono) -> Option<Mono> {
-        let until = self.thin.unwrap_or(now).after(self.guard.hold_back);
-        if 2 * named < before && until > now {
-            self.thin.get_or_insert(now);
+    /// Returns the end of the hold-back period, if a result with `listed_count` real servers is held back.
+    fn hold_back_until(
+        &mut self,
+        listed_count: usize,
+        previous_count: usize,
+        now: Mono,
+    ) -> Option<Mono> {
+        let until = self.below_half_since.unwrap_or(now).after(self.guard.hold_back);
+        if 2 * listed_count < previous_count && until > now {
+            self.below_half_since.get_or_insert(now);
             return Some(until);
         }
-        self.thin = None;
+        self.below_half_since = None;
         None
     }
 
-    /// Keeps books of who leaves and who is back.
-    fn note(&mut self, had: &[RealServer], named: &BTreeSet<SocketAddr>, now: Mono) {
-        for at in named {
-            self.leaving.remove(at);
-            if let Some(known) = self.restless.get_mut(at) {
-                known.back.get_or_insert(now);
+    /// Records which real servers have disappeared or returned.
+    fn record_membership_changes(
+        &mut self,
+        previous: &[RealServer],
+        listed: &BTreeSet<SocketAddr>,
+        now: Mono,
+    ) {
+        for address in listed {
+            self.draining_since.remove(address);
+            if let Some(record) = self.flap_records.get_mut(address) {
+                record.present_since.get_or_insert(now);
             }
         }
-        for at in had.iter().map(RealServer::socket_addr).filter(|at| !named.contains(at)) {
-            self.leaving.entry(at).or_insert_with(|| {
-                let known = self.restless.entry(at).or_default();
-                if known.left.len() == OFTEN {
-                    known.left.remove(0);
+        for address in
+            previous.iter().map(RealServer::socket_addr).filter(|address| !listed.contains(address))
+        {
+            self.draining_since.entry(address).or_insert_with(|| {
+                let record = self.flap_records.entry(address).or_default();
+                if record.disappeared_at.len() == FLAP_THRESHOLD {
+                    record.disappeared_at.remove(0);
                 }
-                known.left.push(now);
-                known.back = None;
+                record.disappeared_at.push(now);
+                record.present_since = None;
                 now
             });
         }
-        self.restless.retain(|_, known| {
-            known.left.last().is_some_and(|&left| now.since(left) < MEMORY + CALM)
+        self.flap_records.retain(|_, record| {
+            record
+                .disappeared_at
+                .last()
+                .is_some_and(|&left| now.since(left) < FLAP_WINDOW + STABLE_PERIOD)
         });
     }
 
-    /// Gives real servers that come and go no new connections until they have stayed for a while; none of them if that would take half of the pool.
-    fn calm(&self, found: &mut [RealServer], now: Mono) -> Vec<SocketAddr> {
-        let comes_and_goes = |server: &&mut RealServer| {
-            self.restless.get(&server.socket_addr()).is_some_and(|known| {
-                let often = known.left.len() == OFTEN && now.since(known.left[0]) < MEMORY + CALM;
-                often && known.back.is_none_or(|back| now.since(back) < CALM)
+    /// Sets the weight of flapping real servers to 0 and returns their addresses. Does nothing if they are half of the
+    /// pool or more.
+    fn damp_flapping(&self, servers: &mut [RealServer], now: Mono) -> Vec<SocketAddr> {
+        let is_flapping = |server: &&mut RealServer| {
+            self.flap_records.get(&server.socket_addr()).is_some_and(|record| {
+                let exceeds_threshold = record.disappeared_at.len() == FLAP_THRESHOLD
+                    && now.since(record.disappeared_at[0]) < FLAP_WINDOW + STABLE_PERIOD;
+                exceeds_threshold
+                    && record.present_since.is_none_or(|back| now.since(back) < STABLE_PERIOD)
             })
         };
-        let all = found.len();
-        let held: Vec<&mut RealServer> = found.iter_mut().filter(comes_and_goes).collect();
-        if 2 * held.len() >= all {
+        let total = servers.len();
+        let flapping: Vec<&mut RealServer> = servers.iter_mut().filter(is_flapping).collect();
+        if 2 * flapping.len() >= total {
             return Vec::new();
         }
-        let hold = |server: &mut RealServer| {
+        let suppress = |server: &mut RealServer| {
             server.weight = 0;
             server.socket_addr()
         };
-        held.into_iter().map(hold).collect()
+        flapping.into_iter().map(suppress).collect()
     }
 }
 

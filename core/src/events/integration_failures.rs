@@ -1,48 +1,48 @@
-//! Turns failures of discovery sources, registries and notification targets into facts, once they have lasted.
+//! Debounces failures and recoveries of discovery sources, registries and notification targets into [`Fact`]s.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::leader_observation::{Fact, Partner};
+use super::leader_observation::{Fact, MonitoredComponent};
 use crate::time::Mono;
 
-/// One failed attempt makes no event.
-const LASTS: Duration = Duration::from_secs(5);
+/// How long a failure or recovery must persist, so that one failed attempt creates no event.
+const DEBOUNCE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A new leader knows of no failure before its own first attempt has timed out.
-const FIRST_ATTEMPT: Duration = Duration::from_secs(40);
+/// A new leader cannot detect a failure until its first attempt times out, so it reports no recovery before this time.
+const FIRST_ATTEMPT_GRACE: Duration = Duration::from_secs(40);
 
-/// One node's memory, while it is in charge.
+/// Tracks which components are failing, on the node that currently runs the integrations.
 #[derive(Clone, Debug, Default)]
-pub struct Partners {
-    began: Option<Mono>,
-    /// Since when each differs from what is recorded.
-    differing: BTreeMap<Partner, Mono>,
-    /// This node has seen them fail itself.
-    failed: BTreeSet<Partner>,
+pub struct FailureTracker {
+    started_at: Option<Mono>,
+    /// Since when each component's observed state has differed from its recorded state.
+    differs_since: BTreeMap<MonitoredComponent, Mono>,
+    /// Components that this node has itself observed failing.
+    observed_failing: BTreeSet<MonitoredComponent>,
 }
 
-impl Partners {
-    /// What is news, given what fails now and what is recorded as failing.
-    pub fn look(
+impl FailureTracker {
+    /// Compares the currently `failing` components with those `recorded` as failing, and returns the changes to record.
+    pub fn observe(
         &mut self,
         now: Mono,
-        failing: &BTreeMap<Partner, String>,
-        recorded: &BTreeSet<Partner>,
+        failing: &BTreeMap<MonitoredComponent, String>,
+        recorded: &BTreeSet<MonitoredComponent>,
     ) -> Vec<Fact> {
-        let settled = now.since(*self.began.get_or_insert(now)) >= FIRST_ATTEMPT;
-        self.failed.retain(|partner| recorded.contains(partner));
-        self.failed.extend(failing.keys().cloned());
-        let before = std::mem::take(&mut self.differing);
+        let is_grace_over = now.since(*self.started_at.get_or_insert(now)) >= FIRST_ATTEMPT_GRACE;
+        self.observed_failing.retain(|partner| recorded.contains(partner));
+        self.observed_failing.extend(failing.keys().cloned());
+        let previous = std::mem::take(&mut self.differs_since);
         let mut facts = Vec::new();
-        let all: BTreeSet<Partner> = failing.keys().cloned().collect();
-        for partner in all.symmetric_difference(recorded).cloned() {
-            let since = before.get(&partner).copied().unwrap_or(now);
-            self.differing.insert(partner.clone(), since);
+        let failing_now: BTreeSet<MonitoredComponent> = failing.keys().cloned().collect();
+        for partner in failing_now.symmetric_difference(recorded).cloned() {
+            let since = previous.get(&partner).copied().unwrap_or(now);
+            self.differs_since.insert(partner.clone(), since);
             match failing.get(&partner) {
-                _ if now.since(since) < LASTS => {}
-                Some(why) => facts.push(Fact::Fails { partner, why: why.clone() }),
-                None if settled || self.failed.contains(&partner) => {
+                _ if now.since(since) < DEBOUNCE_PERIOD => {}
+                Some(reason) => facts.push(Fact::Fails { partner, why: reason.clone() }),
+                None if is_grace_over || self.observed_failing.contains(&partner) => {
                     facts.push(Fact::Works(partner));
                 }
                 None => {}
@@ -61,27 +61,28 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_and_a_recovery_count_when_they_have_lasted() {
-        let partner = Partner::Source("web".into());
-        let (failing, fine) = ([(partner.clone(), "refused".to_owned())].into(), BTreeMap::new());
+    fn failure_and_recovery_are_reported_after_debounce() {
+        let partner = MonitoredComponent::Source("web".into());
+        let (failing, healthy) =
+            ([(partner.clone(), "refused".to_owned())].into(), BTreeMap::new());
         let (none, recorded) = (BTreeSet::new(), [partner.clone()].into());
-        let mut partners = Partners::default();
-        for (second, now) in [(0, &failing), (4, &fine), (5, &failing), (9, &failing)] {
-            assert_eq!(partners.look(at(second), now, &none), []);
+        let mut tracker = FailureTracker::default();
+        for (second, observed) in [(0, &failing), (4, &healthy), (5, &failing), (9, &failing)] {
+            assert_eq!(tracker.observe(at(second), observed, &none), []);
         }
         let fails = Fact::Fails { partner: partner.clone(), why: "refused".into() };
-        assert_eq!(partners.look(at(10), &failing, &none), [fails]);
-        assert_eq!(partners.look(at(11), &failing, &recorded), []);
-        assert_eq!(partners.look(at(12), &fine, &recorded), []);
-        assert_eq!(partners.look(at(17), &fine, &recorded), [Fact::Works(partner)]);
+        assert_eq!(tracker.observe(at(10), &failing, &none), [fails]);
+        assert_eq!(tracker.observe(at(11), &failing, &recorded), []);
+        assert_eq!(tracker.observe(at(12), &healthy, &recorded), []);
+        assert_eq!(tracker.observe(at(17), &healthy, &recorded), [Fact::Works(partner)]);
     }
 
     #[test]
-    fn a_new_leader_reports_no_recovery_before_it_has_tried() {
-        let partner = Partner::Target("mail".into());
-        let (mut partners, recorded) = (Partners::default(), [partner.clone()].into());
-        assert_eq!(partners.look(at(0), &BTreeMap::new(), &recorded), []);
-        assert_eq!(partners.look(at(39), &BTreeMap::new(), &recorded), []);
-        assert_eq!(partners.look(at(40), &BTreeMap::new(), &recorded), [Fact::Works(partner)]);
+    fn new_leader_reports_no_recovery_during_grace_period() {
+        let partner = MonitoredComponent::Target("mail".into());
+        let (mut tracker, recorded) = (FailureTracker::default(), [partner.clone()].into());
+        assert_eq!(tracker.observe(at(0), &BTreeMap::new(), &recorded), []);
+        assert_eq!(tracker.observe(at(39), &BTreeMap::new(), &recorded), []);
+        assert_eq!(tracker.observe(at(40), &BTreeMap::new(), &recorded), [Fact::Works(partner)]);
     }
 }

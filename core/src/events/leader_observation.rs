@@ -1,126 +1,116 @@
-//! What the leader puts into the log for events that do not follow from it otherwise.
+//! Observations that the leader appends to the log, for events that no other log entry implies.
 
 use super::{Event, Kind};
 use crate::model::NodeId;
 use crate::version::Feature;
 
-/// Something that the leader sees and the log does not say otherwise. It is about how things are, not about a change: what is known already makes no event,
-/// so that it can be said twice.
+/// A condition that the leader observes and the log does not otherwise record. Facts describe state, not changes, so
+/// they are idempotent: a known fact creates no event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// That node holds the VIPs.
+    /// `node` holds the VIPs.
     Holds {
-        /// Which.
         node: NodeId,
-        /// Why they moved there, as far as the new holder can tell; may be empty.
+        /// Why the VIPs moved, as far as the new holder can determine. May be empty.
         why: String,
     },
-    /// The holder is about to give the VIPs away, and this is why.
+    /// The holder is about to relinquish the VIPs.
     Yields {
-        /// In one line.
+        /// The reason, in one line.
         why: String,
     },
     /// No director holds the VIPs.
     Unheld {
-        /// Why none can, in one line.
+        /// Why no director can hold the VIPs, in one line.
         why: String,
     },
-    /// That node does not answer.
+    /// The node is unreachable.
     Silent(NodeId),
-    /// That node answers.
+    /// The node is reachable.
     Answers(NodeId),
-    /// That director finds other real servers well than the leader does.
+    /// A director's health check results differ from the leader's.
     Differs {
-        /// Which.
         node: NodeId,
-        /// In one line.
+        /// One-line description of the difference.
         what: String,
     },
-    /// It finds the same.
+    /// The director's health check results match the leader's.
     Agrees(NodeId),
-    /// A node has undone changes that others made.
+    /// A node has reverted drift.
     Repaired {
-        /// Which.
         node: NodeId,
-        /// Which run of its agent; it counts anew in each.
+        /// Identifies the agent's process run. `count` restarts with each run.
         run: u64,
-        /// How many, in that run.
+        /// Number of reverted changes in this run.
         count: u64,
-        /// The last one, in one line.
+        /// One-line description of the last reverted change.
         last: String,
     },
-    /// A node's certificate ends soon.
+    /// A node's certificate expires soon.
     Ends {
-        /// Which node's.
         node: NodeId,
-        /// When, in milliseconds since 1970.
+        /// Expiry time in Unix milliseconds.
         end_ms: u64,
-        /// In one line.
+        /// One-line description of the expiry.
         what: String,
     },
-    /// There is a majority of voters, and there was none before.
+    /// The fleet has regained its quorum of voters.
     Regained {
-        /// From when on there was none, in milliseconds since 1970.
+        /// When the quorum was lost, in Unix milliseconds.
         since_ms: u64,
-        /// For how long.
+        /// Duration of the quorum loss.
         span_ms: u64,
     },
-    /// A [`Partner`] fails.
+    /// A [`MonitoredComponent`] is failing.
     Fails {
-        /// What.
-        partner: Partner,
-        /// In one line.
+        partner: MonitoredComponent,
+        /// The error, in one line.
         why: String,
     },
-    /// It works again, or the document no longer names it.
-    Works(Partner),
-    /// A message is about to be sent to a target. It keeps what it has until it has arrived, so that a leader that dies over it has it repeated, and nothing
-    /// else told twice.
+    /// The component has recovered or was removed from the document.
+    Works(MonitoredComponent),
+    /// A notification is about to be sent. Its event range is fixed until delivery, so that after a leader failure the
+    /// same message is resent and nothing else is duplicated.
     Sending {
-        /// As [`crate::model::Notifications::targets`] has it.
+        /// The target's name in [`crate::model::Notifications::targets`].
         target: String,
-        /// Number of its last event.
+        /// Number of the message's last event.
         upto: u64,
     },
-    /// It has arrived.
-    Sent {
-        /// As in [`Self::Sending`].
-        target: String,
-        /// As in [`Self::Sending`].
-        upto: u64,
-    },
+    /// The notification announced by [`Self::Sending`] was delivered.
+    Sent { target: String, upto: u64 },
 }
 
 impl Fact {
-    /// The feature level that reads it.
-    pub(crate) const fn level(&self) -> u32 {
+    /// Returns the feature level that a node needs to decode this fact.
+    pub(crate) const fn required_feature_level(&self) -> u32 {
         let (Self::Fails { partner, .. } | Self::Works(partner)) = self else {
             return Feature::Events.level();
         };
-        partner.level()
+        partner.required_feature_level()
     }
 }
 
-/// Something whose failure and recovery are events.
+/// A component whose failure and recovery are recorded as events.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Partner {
-    /// The discovery source of that pool.
+pub enum MonitoredComponent {
+    /// The discovery source of the named pool.
     Source(String),
-    /// That registry of `fleet.publish`.
+    /// A registry in `fleet.publish`.
     Registry(String),
-    /// That target of `fleet.notifications`, [redacted](crate::model::redacted).
+    /// A target in `fleet.notifications`, with its name [redacted](crate::model::redacted).
     Target(String),
-    /// That node's copy of the replicated state.
+    /// The named node's copy of the replicated state.
     Replica(String),
-    /// The tracked items of that director.
+    /// The tracked items of the named director.
     Tracked(String),
-    /// The data path of that service.
+    /// The data path of the named service.
     Path(String),
 }
 
-impl Partner {
-    /// The feature level that reads it.
-    pub(crate) const fn level(&self) -> u32 {
+impl MonitoredComponent {
+    /// Returns the feature level that a node needs to decode this component.
+    pub(crate) const fn required_feature_level(&self) -> u32 {
         match self {
             Self::Source(_) | Self::Registry(_) | Self::Target(_) => Feature::FailureEvents.level(),
             Self::Path(_) => Feature::PathReports.level(),
@@ -129,31 +119,32 @@ impl Partner {
         }
     }
 
-    /// That it fails for that reason, or works again.
-    pub(crate) fn event(self, why: Option<String>) -> Event {
+    /// Returns the failure event if `failure` is set, or else the recovery event.
+    pub(crate) fn into_event(self, failure: Option<String>) -> Event {
         let (kinds, pool, target) = match self {
             Self::Path(service) => {
-                let kind = if why.is_some() { Kind::PathFailed } else { Kind::PathRecovered };
-                return Event { service, reason: why.unwrap_or_default(), ..Event::new(kind) };
+                let kind = if failure.is_some() { Kind::PathFailed } else { Kind::PathRecovered };
+                return Event { service, reason: failure.unwrap_or_default(), ..Event::new(kind) };
             }
             Self::Tracked(node) => {
                 let kind =
-                    if why.is_some() { Kind::TrackingFailed } else { Kind::TrackingRecovered };
-                return Event { node, reason: why.unwrap_or_default(), ..Event::new(kind) };
+                    if failure.is_some() { Kind::TrackingFailed } else { Kind::TrackingRecovered };
+                return Event { node, reason: failure.unwrap_or_default(), ..Event::new(kind) };
             }
             Self::Replica(node) => {
-                let kind = if why.is_some() { Kind::StateDiverged } else { Kind::StateRepaired };
-                return Event { node, reason: why.unwrap_or_default(), ..Event::new(kind) };
+                let kind =
+                    if failure.is_some() { Kind::StateDiverged } else { Kind::StateRepaired };
+                return Event { node, reason: failure.unwrap_or_default(), ..Event::new(kind) };
             }
             Self::Source(pool) => ([Kind::SourceFailed, Kind::SourceBack], pool, String::new()),
-            Self::Registry(place) => {
-                ([Kind::PublishingFailed, Kind::PublishingBack], String::new(), place)
+            Self::Registry(registry) => {
+                ([Kind::PublishingFailed, Kind::PublishingBack], String::new(), registry)
             }
             Self::Target(name) => {
                 ([Kind::NotificationFailed, Kind::NotificationBack], String::new(), name)
             }
         };
-        let kind = kinds[usize::from(why.is_none())];
-        Event { pool, target, reason: why.unwrap_or_default(), ..Event::new(kind) }
+        let kind = kinds[usize::from(failure.is_none())];
+        Event { pool, target, reason: failure.unwrap_or_default(), ..Event::new(kind) }
     }
 }

@@ -1,7 +1,7 @@
-//! What a node makes of the others' silence.
+//! Detects unreachable nodes, VIPs without a holder and quorum loss, from periodic samples of Raft and lease state.
 //!
-//! *In*: looks at Raft and at the lease, one after another. *Out*: facts that hold long enough to be told. A leader that has just been elected has heard from
-//! nobody yet, and a failover is no time without a quorum: short silences are none.
+//! Short gaps are ignored, because a new leader has not received from any node yet, and a failover is not a quorum
+//! loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,108 +10,117 @@ use super::leader_observation::Fact;
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// A node that the leader has not heard from for so long is lost.
-const SILENCE: Duration = Duration::from_secs(3);
-/// A node that has just joined has this long to start its agent.
-const FIRST_START: Duration = Duration::from_secs(300);
+/// Time without a response after which the leader reports a node as unreachable.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time that a newly joined node has to start its agent.
+const FIRST_START_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// VIPs that nobody has held for so long are lost.
-const UNHELD: Duration = Duration::from_secs(5);
+/// Time without a holder after which the VIPs are reported as lost.
+const NO_HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Who leads.
+/// Which node is the Raft leader, from this node's view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leads {
-    /// This node, with a majority behind it.
+pub enum Leadership {
+    /// This node is the leader and has a quorum.
     Own,
-    /// Another one.
+    /// Another node is the leader.
     Other,
-    /// Nobody, as far as this node knows, or nobody with a majority.
+    /// No leader is known, or the leader has no quorum.
     Nobody,
 }
 
-/// What is seen at one moment.
+/// A sample of Raft and lease state.
 #[derive(Clone, Debug)]
-pub struct Look<'a> {
-    /// The moment.
+pub struct ClusterSample<'a> {
+    /// Time of the sample on the monotonic clock.
     pub now: Mono,
-    /// The same in milliseconds since 1970.
+    /// Time of the sample in Unix milliseconds.
     pub unix_ms: u64,
-    /// Who leads.
-    pub leads: Leads,
+    /// Which node is the leader.
+    pub leads: Leadership,
     /// Whether this node holds the VIPs.
     pub holds: bool,
-    /// Who is to answer.
+    /// Nodes that are expected to respond.
     pub nodes: &'a BTreeSet<NodeId>,
-    /// Who has answered lately.
+    /// Nodes that have responded recently.
     pub heard: &'a BTreeSet<NodeId>,
 }
 
-/// What is remembered from one look to the next.
+/// Turns successive [`ClusterSample`]s into facts about conditions that have persisted.
 #[derive(Clone, Debug)]
 pub struct NodeMonitor {
-    own: NodeId,
-    /// What an election may take, and a few more of them.
-    election: Duration,
-    silent: BTreeMap<NodeId, Mono>,
-    /// The nodes that were members when this one began to lead, or have answered since.
-    started: Option<BTreeSet<NodeId>>,
-    unheld: Option<Mono>,
-    /// Since when nobody leads, by both clocks.
-    leaderless: Option<(Mono, u64)>,
+    node_id: NodeId,
+    /// Time allowed for several elections. A shorter time without a leader is not a quorum loss.
+    election_grace: Duration,
+    silent_since: BTreeMap<NodeId, Mono>,
+    /// Nodes that were members when this node became the leader, or have responded since.
+    started_nodes: Option<BTreeSet<NodeId>>,
+    no_holder_since: Option<Mono>,
+    /// Start of the time without a leader, on the monotonic clock and in Unix milliseconds.
+    leaderless_since: Option<(Mono, u64)>,
 }
 
 impl NodeMonitor {
-    /// Of that node. Without a leader for less than `election` there was none needed.
+    /// Creates the monitor for `node_id`. A time without a leader shorter than `election_grace` is not reported.
     #[must_use]
-    pub const fn new(own: NodeId, election: Duration) -> Self {
+    pub const fn new(node_id: NodeId, election_grace: Duration) -> Self {
         Self {
-            own,
-            election,
-            silent: BTreeMap::new(),
-            started: None,
-            unheld: None,
-            leaderless: None,
+            node_id,
+            election_grace,
+            silent_since: BTreeMap::new(),
+            started_nodes: None,
+            no_holder_since: None,
+            leaderless_since: None,
         }
     }
 
-    /// What can be said now. Why the VIPs are where they are, the caller finds out.
+    /// Returns the facts that currently hold, or none if this node is not the leader. The caller fills in the reasons
+    /// in facts about the VIPs.
     #[must_use]
-    pub fn look(&mut self, look: &Look<'_>) -> Vec<Fact> {
-        match look.leads {
-            Leads::Own => {}
-            other @ (Leads::Other | Leads::Nobody) => {
-                self.silent.clear();
-                self.started = None;
-                self.unheld = None;
-                self.leaderless = match other {
-                    Leads::Nobody => self.leaderless.or(Some((look.now, look.unix_ms))),
-                    Leads::Other | Leads::Own => None,
+    pub fn observe(&mut self, sample: &ClusterSample<'_>) -> Vec<Fact> {
+        match sample.leads {
+            Leadership::Own => {}
+            other @ (Leadership::Other | Leadership::Nobody) => {
+                self.silent_since.clear();
+                self.started_nodes = None;
+                self.no_holder_since = None;
+                self.leaderless_since = match other {
+                    Leadership::Nobody => {
+                        self.leaderless_since.or(Some((sample.now, sample.unix_ms)))
+                    }
+                    Leadership::Other | Leadership::Own => None,
                 };
                 return Vec::new();
             }
         }
         let mut facts = Vec::new();
-        if let Some((since, since_ms)) = self.leaderless.take() {
-            let span = look.now.since(since);
-            if span >= self.election {
-                let span_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+        if let Some((since, since_ms)) = self.leaderless_since.take() {
+            let duration = sample.now.since(since);
+            if duration >= self.election_grace {
+                let span_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
                 facts.push(Fact::Regained { since_ms, span_ms });
             }
         }
-        if look.holds {
-            self.unheld = None;
-            facts.push(Fact::Holds { node: self.own, why: String::new() });
-        } else if look.now.since(*self.unheld.get_or_insert(look.now)) >= UNHELD {
+        if sample.holds {
+            self.no_holder_since = None;
+            facts.push(Fact::Holds { node: self.node_id, why: String::new() });
+        } else if sample.now.since(*self.no_holder_since.get_or_insert(sample.now))
+            >= NO_HOLDER_TIMEOUT
+        {
             facts.push(Fact::Unheld { why: String::new() });
         }
-        self.silent.retain(|node, _| look.nodes.contains(node) && !look.heard.contains(node));
-        let started = self.started.get_or_insert_with(|| look.nodes.clone());
-        started.extend(look.heard);
-        for &node in look.nodes {
-            let patience = if started.contains(&node) { SILENCE } else { FIRST_START };
-            if look.heard.contains(&node) {
+        self.silent_since
+            .retain(|node, _| sample.nodes.contains(node) && !sample.heard.contains(node));
+        let started = self.started_nodes.get_or_insert_with(|| sample.nodes.clone());
+        started.extend(sample.heard);
+        for &node in sample.nodes {
+            let timeout =
+                if started.contains(&node) { UNREACHABLE_TIMEOUT } else { FIRST_START_TIMEOUT };
+            if sample.heard.contains(&node) {
                 facts.push(Fact::Answers(node));
-            } else if look.now.since(*self.silent.entry(node).or_insert(look.now)) >= patience {
+            } else if sample.now.since(*self.silent_since.entry(node).or_insert(sample.now))
+                >= timeout
+            {
                 facts.push(Fact::Silent(node));
             }
         }
@@ -123,43 +132,43 @@ impl NodeMonitor {
 mod tests {
     use super::*;
 
-    const OWN: NodeId = NodeId(1);
-    const OTHER: NodeId = NodeId(2);
+    const THIS_NODE: NodeId = NodeId(1);
+    const OTHER_NODE: NodeId = NodeId(2);
 
     #[test]
-    fn short_silences_are_none() {
-        let mut lookout = NodeMonitor::new(OWN, Duration::from_secs(6));
-        let holds = || Fact::Holds { node: OWN, why: String::new() };
+    fn outages_are_reported_only_after_their_timeouts() {
+        let mut monitor = NodeMonitor::new(THIS_NODE, Duration::from_secs(6));
+        let holds = || Fact::Holds { node: THIS_NODE, why: String::new() };
         let regained = |since_ms, span_ms| Fact::Regained { since_ms, span_ms };
         #[rustfmt::skip]
-        let looks = [
+        let samples = [
             // s    leads           holds   other answers   facts
-            (0,     Leads::Nobody,  false,  false,          vec![]),
-            (2,     Leads::Own,     true,   false,          vec![holds(), Fact::Answers(OWN)]),
-            (4,     Leads::Own,     true,   false,          vec![holds(), Fact::Answers(OWN)]),
-            (5,     Leads::Own,     true,   false,          vec![holds(), Fact::Answers(OWN), Fact::Silent(OTHER)]),
-            (6,     Leads::Own,     true,   true,           vec![holds(), Fact::Answers(OWN), Fact::Answers(OTHER)]),
-            (7,     Leads::Own,     false,  true,           vec![Fact::Answers(OWN), Fact::Answers(OTHER)]),
-            (12,    Leads::Own,     false,  true,           vec![Fact::Unheld { why: String::new() }, Fact::Answers(OWN), Fact::Answers(OTHER)]),
-            (13,    Leads::Nobody,  false,  false,          vec![]),
-            (20,    Leads::Nobody,  false,  false,          vec![]),
-            (21,    Leads::Own,     false,  true,           vec![regained(13_000, 8000), Fact::Answers(OWN), Fact::Answers(OTHER)]),
-            (22,    Leads::Nobody,  false,  false,          vec![]),
-            // Whoever led meanwhile tells it.
-            (29,    Leads::Other,   false,  false,          vec![]),
-            (30,    Leads::Own,     true,   true,           vec![holds(), Fact::Answers(OWN), Fact::Answers(OTHER)]),
+            (0,     Leadership::Nobody,  false,  false,          vec![]),
+            (2,     Leadership::Own,     true,   false,          vec![holds(), Fact::Answers(THIS_NODE)]),
+            (4,     Leadership::Own,     true,   false,          vec![holds(), Fact::Answers(THIS_NODE)]),
+            (5,     Leadership::Own,     true,   false,          vec![holds(), Fact::Answers(THIS_NODE), Fact::Silent(OTHER_NODE)]),
+            (6,     Leadership::Own,     true,   true,           vec![holds(), Fact::Answers(THIS_NODE), Fact::Answers(OTHER_NODE)]),
+            (7,     Leadership::Own,     false,  true,           vec![Fact::Answers(THIS_NODE), Fact::Answers(OTHER_NODE)]),
+            (12,    Leadership::Own,     false,  true,           vec![Fact::Unheld { why: String::new() }, Fact::Answers(THIS_NODE), Fact::Answers(OTHER_NODE)]),
+            (13,    Leadership::Nobody,  false,  false,          vec![]),
+            (20,    Leadership::Nobody,  false,  false,          vec![]),
+            (21,    Leadership::Own,     false,  true,           vec![regained(13_000, 8000), Fact::Answers(THIS_NODE), Fact::Answers(OTHER_NODE)]),
+            (22,    Leadership::Nobody,  false,  false,          vec![]),
+            // The node that was leader in between reports that quorum loss.
+            (29,    Leadership::Other,   false,  false,          vec![]),
+            (30,    Leadership::Own,     true,   true,           vec![holds(), Fact::Answers(THIS_NODE), Fact::Answers(OTHER_NODE)]),
         ];
-        for (second, leads, holds, answers, expected) in looks {
-            let heard = if answers { vec![OWN, OTHER] } else { vec![OWN] };
-            let look = Look {
+        for (second, leads, holds, other_responds, expected) in samples {
+            let heard = if other_responds { vec![THIS_NODE, OTHER_NODE] } else { vec![THIS_NODE] };
+            let sample = ClusterSample {
                 now: Mono(second * 1_000_000_000),
                 unix_ms: second * 1000,
                 leads,
                 holds,
-                nodes: &[OWN, OTHER].into(),
+                nodes: &[THIS_NODE, OTHER_NODE].into(),
                 heard: &heard.into_iter().collect(),
             };
-            assert_eq!(lookout.look(&look), expected, "after {second} s");
+            assert_eq!(monitor.observe(&sample), expected, "after {second} s");
         }
     }
 }

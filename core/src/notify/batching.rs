@@ -1,7 +1,7 @@
-//! When a target is told.
+//! Decides when to send a notification to a target, and up to which event.
 //!
-//! *In*: the number of the last event, and what became of each message. *Out*: when to send the next one, and up to which event. Things that happen together
-//! make one message; a target that takes none is tried again and again, less and less often.
+//! Events that occur close together are batched into one message. Failed deliveries are retried with exponential
+//! backoff.
 
 use std::time::Duration;
 
@@ -10,23 +10,24 @@ use crate::time::Mono;
 /// How long a target's events are batched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchTiming {
-    /// When nothing has happened for so long, the rest belongs to the next message.
+    /// A batch is sent after this time without a new event.
     pub quiet: Duration,
-    /// However much goes on, the first event waits no longer than this.
+    /// Maximum time that the first event of a batch waits, even if events keep arriving.
     pub longest: Duration,
-    /// Messages are at least this far apart.
+    /// Minimum interval between messages.
     pub apart: Duration,
 }
 
 impl BatchTiming {
-    /// A failed director is missed some seconds after the VIPs have moved, and a failed rack within a round of checks.
+    /// Timing for mail. Long enough to batch related events: a failed director is reported some seconds after the VIPs
+    /// move, and a failed rack within one round of health checks.
     pub const MAIL: Self = Self {
         quiet: Duration::from_secs(10),
         longest: Duration::from_secs(30),
         apart: Duration::from_secs(60),
     };
 
-    /// Programs read faster.
+    /// Timing for webhooks, whose receivers can handle more frequent messages.
     pub const WEBHOOK: Self = Self {
         quiet: Duration::from_secs(1),
         longest: Duration::from_secs(5),
@@ -37,80 +38,81 @@ impl BatchTiming {
     pub const DINGTALK: Self = Self { apart: Duration::from_secs(7), ..Self::WEBHOOK };
 }
 
-/// After the first failure; doubled after each further one.
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// Delay after the first failure. Doubles with each further failure.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
-/// What to do about a target.
+/// The next step for a target's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchAction {
-    /// Nothing, until something happens.
+    /// Wait for a new event.
     Wait,
-    /// Nothing, until something happens or that moment has come.
+    /// Wait for a new event, or until this time.
     Until(Mono),
-    /// Send a message that ends with the event of that number.
+    /// Send a message that ends with this event number.
     Send(u64),
 }
 
-/// One target's messages, as the leader sees them. A new leader knows no more than the replicated state, and may be a little early.
+/// Batching and retry state for one target. Not replicated, so a new leader may send slightly early.
 #[derive(Clone, Debug)]
 pub struct Batcher {
-    patience: BatchTiming,
-    /// Number of the newest event, and when it and the first one that waits were seen.
-    waiting: Option<(u64, Mono, Mono)>,
-    sent: Option<Mono>,
-    /// How many attempts have failed in a row, and when the last one did.
-    failed: (u32, Mono),
+    timing: BatchTiming,
+    /// The newest pending event's number, and when the first and the newest pending event were seen.
+    pending: Option<(u64, Mono, Mono)>,
+    last_sent_at: Option<Mono>,
+    /// Number of consecutive failed attempts, and the time of the last one.
+    failures: (u32, Mono),
 }
 
 impl Batcher {
-    /// Of a target that nothing was sent to lately.
     #[must_use]
-    pub const fn new(patience: BatchTiming) -> Self {
-        Self { patience, waiting: None, sent: None, failed: (0, Mono(0)) }
+    pub const fn new(timing: BatchTiming) -> Self {
+        Self { timing, pending: None, last_sent_at: None, failures: (0, Mono(0)) }
     }
 
-    /// What to do now. `last`: number of the newest event; `done`: up to which the target was told. `begun`: up to which a message goes that was sent
-    /// before and may not have arrived; 0 if there is none.
-    pub fn turn(&mut self, now: Mono, last: u64, done: u64, begun: u64) -> BatchAction {
+    /// Returns the next action. `last` is the newest event number, and `done` the last one delivered. `begun` is the
+    /// last event of a message that was sent but may not have arrived, or 0 if there is none.
+    pub fn next_action(&mut self, now: Mono, last: u64, done: u64, begun: u64) -> BatchAction {
         if last <= done {
-            self.waiting = None;
+            self.pending = None;
             return BatchAction::Wait;
         }
-        let (first, newest) = match self.waiting {
-            Some((known, first, newest)) if known == last => (first, newest),
-            Some((_, first, _)) => (first, now),
+        let (first_seen_at, newest_seen_at) = match self.pending {
+            Some((pending_last, first_seen_at, newest_seen_at)) if pending_last == last => {
+                (first_seen_at, newest_seen_at)
+            }
+            Some((_, first_seen_at, _)) => (first_seen_at, now),
             None => (now, now),
         };
-        self.waiting = Some((last, first, newest));
-        let (failures, at) = self.failed;
+        self.pending = Some((last, first_seen_at, newest_seen_at));
+        let (failures, failed_at) = self.failures;
         if failures > 0 {
-            let pause = FIRST_PAUSE.saturating_mul(1 << (failures - 1).min(16)).min(LONGEST_PAUSE);
-            let next = at.after(pause);
-            if now < next {
-                return BatchAction::Until(next);
+            let backoff =
+                INITIAL_BACKOFF.saturating_mul(1 << (failures - 1).min(16)).min(MAX_BACKOFF);
+            let retry_at = failed_at.after(backoff);
+            if now < retry_at {
+                return BatchAction::Until(retry_at);
             }
         }
         if begun > done {
             return BatchAction::Send(begun);
         }
-        let BatchTiming { quiet, longest, apart } = self.patience;
-        let due = newest.after(quiet).min(first.after(longest));
-        let due = self.sent.map_or(due, |sent| due.max(sent.after(apart)));
+        let BatchTiming { quiet, longest, apart } = self.timing;
+        let due = newest_seen_at.after(quiet).min(first_seen_at.after(longest));
+        let due = self.last_sent_at.map_or(due, |sent| due.max(sent.after(apart)));
         if now < due { BatchAction::Until(due) } else { BatchAction::Send(last) }
     }
 
-    /// Notes that a message has arrived.
+    /// Records a successful delivery.
     pub fn sent(&mut self, now: Mono) {
-        self.sent = Some(now);
-        self.waiting = None;
-        self.failed = (0, now);
+        self.last_sent_at = Some(now);
+        self.pending = None;
+        self.failures = (0, now);
     }
 
-    /// Notes that a message has not, as far as is known.
+    /// Records a failed or unconfirmed delivery.
     pub fn failed(&mut self, now: Mono) {
-        self.failed = (self.failed.0.saturating_add(1), now);
+        self.failures = (self.failures.0.saturating_add(1), now);
     }
 }
 
@@ -118,73 +120,79 @@ impl Batcher {
 mod tests {
     use super::*;
 
-    /// What happens at a moment.
-    enum Then {
-        /// This is the newest event.
-        Last(u64),
-        /// A message up to that event was begun, and arrived.
+    enum Input {
+        /// The newest event has this number.
+        Newest(u64),
+        /// A message up to this event was delivered.
         Arrives(u64),
-        /// It did not.
+        /// A message up to this event failed.
         Fails(u64),
     }
-    use Then::{Arrives, Fails, Last};
+    use Input::{Arrives, Fails, Newest};
 
     #[test]
-    fn what_happens_together_is_one_message_and_failures_are_tried_again() {
+    fn events_are_batched_and_failures_retried_with_backoff() {
         let at = |second: u64| Mono(second * 1_000_000_000);
         let until = |second| BatchAction::Until(at(second));
         #[rustfmt::skip]
         let steps = [
-            // s    what happens    what to do
-            (0,     Last(0),        BatchAction::Wait),
-            (10,    Last(1),        until(20)),
-            (13,    Last(90),       until(23)),
-            (16,    Last(100),      until(26)),
-            (26,    Last(100),      BatchAction::Send(100)),
+            // s    input           expected action
+            (0,     Newest(0),        BatchAction::Wait),
+            (10,    Newest(1),        until(20)),
+            (13,    Newest(90),       until(23)),
+            (16,    Newest(100),      until(26)),
+            (26,    Newest(100),      BatchAction::Send(100)),
             (26,    Arrives(100),   BatchAction::Wait),
-            // Too soon after that one.
-            (30,    Last(101),      until(86)),
-            (86,    Last(102),      BatchAction::Send(102)),
+            // Delayed by the minimum interval between messages.
+            (30,    Newest(101),      until(86)),
+            (86,    Newest(102),      BatchAction::Send(102)),
             (93,    Fails(102),     until(98)),
-            (98,    Last(103),      BatchAction::Send(102)),
+            (98,    Newest(103),      BatchAction::Send(102)),
             (99,    Fails(102),     until(109)),
             (110,   Fails(102),     until(130)),
             (131,   Arrives(102),   until(191)),
-            (191,   Last(103),      BatchAction::Send(103)),
+            (191,   Newest(103),      BatchAction::Send(103)),
             (191,   Arrives(103),   BatchAction::Wait),
-            // It never ends.
-            (300,   Last(104),      until(310)),
-            (309,   Last(105),      until(319)),
-            (318,   Last(106),      until(328)),
-            (327,   Last(107),      until(330)),
-            (330,   Last(108),      BatchAction::Send(108)),
+            // Continuous events are sent after the maximum wait.
+            (300,   Newest(104),      until(310)),
+            (309,   Newest(105),      until(319)),
+            (318,   Newest(106),      until(328)),
+            (327,   Newest(107),      until(330)),
+            (330,   Newest(108),      BatchAction::Send(108)),
         ];
-        let mut rhythm = Batcher::new(BatchTiming::MAIL);
+        let mut batcher = Batcher::new(BatchTiming::MAIL);
         let (mut last, mut done, mut begun) = (0, 0, 0);
-        for (second, what, expected) in steps {
-            match what {
-                Last(number) => last = number,
+        for (second, input, expected) in steps {
+            match input {
+                Newest(number) => last = number,
                 Arrives(upto) => {
                     (done, begun) = (upto, upto);
-                    rhythm.sent(at(second));
+                    batcher.sent(at(second));
                 }
                 Fails(upto) => {
                     begun = upto;
-                    rhythm.failed(at(second));
+                    batcher.failed(at(second));
                 }
             }
-            assert_eq!(rhythm.turn(at(second), last, done, begun), expected, "after {second} s");
+            assert_eq!(
+                batcher.next_action(at(second), last, done, begun),
+                expected,
+                "after {second} s"
+            );
         }
     }
 
     #[test]
-    fn a_new_leader_finishes_what_another_had_begun() {
-        let mut rhythm = Batcher::new(BatchTiming::MAIL);
-        assert_eq!(rhythm.turn(Mono(0), 9, 3, 7), BatchAction::Send(7));
+    fn new_leader_resends_unconfirmed_batch() {
+        let mut batcher = Batcher::new(BatchTiming::MAIL);
+        assert_eq!(batcher.next_action(Mono(0), 9, 3, 7), BatchAction::Send(7));
         for failures in 1..40 {
-            rhythm.failed(Mono(0));
-            let pause = Duration::from_secs(5 << (failures - 1).min(6)).min(LONGEST_PAUSE);
-            assert_eq!(rhythm.turn(Mono(0), 9, 3, 7), BatchAction::Until(Mono(0).after(pause)));
+            batcher.failed(Mono(0));
+            let backoff = Duration::from_secs(5 << (failures - 1).min(6)).min(MAX_BACKOFF);
+            assert_eq!(
+                batcher.next_action(Mono(0), 9, 3, 7),
+                BatchAction::Until(Mono(0).after(backoff))
+            );
         }
     }
 }

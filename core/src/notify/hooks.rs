@@ -1,7 +1,7 @@
-//! What a machine's script is told of the VIP groups: keepalived's words, each change once and in order.
+//! Computes the notify calls for VIP group state changes, with keepalived's arguments.
 //!
-//! *In*: the groups, and what this machine is for each of them now. *Out*: the next thing that the script does not know yet. While it runs, things may
-//! change again; it is then told how they are, not how they were in between.
+//! Each change is reported once and in order. If the state changes repeatedly while a script runs, only the latest
+//! state is reported.
 
 mod group;
 mod quorum;
@@ -22,26 +22,25 @@ pub use {
 
 use crate::model::Vip;
 
-/// What a machine is for a VIP group.
+/// This node's state for a VIP group, as reported to notify hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
-    /// It holds the VIPs.
+pub enum NotifyState {
+    /// The node holds the VIPs.
     Master,
-    /// It could hold them.
+    /// The node is eligible to hold the VIPs.
     Backup,
-    /// It could not.
+    /// The node is not eligible to hold the VIPs.
     Fault,
-    /// Its agent stops.
+    /// The agent is stopping.
     Stop,
-    /// The group is in the document no more.
+    /// The group was removed from the document.
     Deleted,
 }
 
-impl Part {
-    /// All of them.
+impl NotifyState {
     pub const ALL: [Self; 5] = [Self::Master, Self::Backup, Self::Fault, Self::Stop, Self::Deleted];
 
-    /// keepalived's word.
+    /// Returns keepalived's name for the state.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,19 +53,19 @@ impl Part {
     }
 }
 
-/// One thing to tell.
+/// A notification that a VIP group changed state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// Name of the VIP group.
     pub group: String,
-    /// What the machine is for it now.
-    pub part: Part,
+    /// This node's new state for the group.
+    pub part: NotifyState,
     /// The group's VRRP priority.
     pub priority: u8,
 }
 
 impl Notice {
-    /// As keepalived calls a `notify` script.
+    /// Returns the arguments that keepalived passes to a `notify` script.
     #[must_use]
     pub fn arguments(&self) -> [String; 4] {
         let Self { group, part, priority } = self;
@@ -74,120 +73,139 @@ impl Notice {
     }
 }
 
-/// Whether this machine has a group's addresses.
+/// Whether this node has a VIP group's addresses and routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// It has neither them nor the group's routes.
+    /// The node has neither the addresses nor the routes.
     Released,
-    /// It is probing for them, or the routes have not followed yet.
+    /// The node is probing for the addresses, or the routes do not match the claim yet.
     Pending,
-    /// It has both. The number changes when another machine may have been master meanwhile.
+    /// The node has the addresses and routes. The claim number changes if another node may have been master in between.
     Held(u64),
 }
 
 impl Claim {
-    /// The state for scripts, with the number of a claim; `None` while it is changing.
+    /// Returns the state to report to scripts and the claim number, or `None` while the claim is pending.
     #[must_use]
-    pub const fn state(self, fit: bool) -> Option<(Part, u64)> {
+    pub const fn state(self, is_eligible: bool) -> Option<(NotifyState, u64)> {
         match self {
             Self::Pending => None,
-            Self::Held(number) => Some((Part::Master, number)),
-            Self::Released => Some((if fit { Part::Backup } else { Part::Fault }, 0)),
+            Self::Held(number) => Some((NotifyState::Master, number)),
+            Self::Released => {
+                Some((if is_eligible { NotifyState::Backup } else { NotifyState::Fault }, 0))
+            }
         }
     }
 }
 
-/// What the script knows, by group: the state, the priority, and the claim behind a MASTER.
+/// The last notification for each VIP group: its state, priority and, for MASTER, claim number.
 #[derive(Clone, Debug, Default)]
-pub struct NotifiedGroups(BTreeMap<String, (Part, u8, u64)>);
+pub struct NotifiedGroups(BTreeMap<String, (NotifyState, u8, u64)>);
 
 impl NotifiedGroups {
-    /// The next notice, given each group's claim and whether this machine is fit to serve it.
+    /// Returns the next notice. `claim` returns a group's claim and whether this node is eligible to serve the group.
     pub fn next_for_claims(
         &mut self,
         vips: &[Vip],
         claim: impl Fn(&Vip) -> (Claim, bool),
     ) -> Option<Notice> {
-        self.advance(vips, |vip| {
-            let (claim, fit) = claim(vip);
-            claim.state(fit)
+        self.next_notice(vips, |vip| {
+            let (claim, is_eligible) = claim(vip);
+            claim.state(is_eligible)
         })
     }
 
-    /// The next thing to tell, which from then on counts as told. Losses come first, so that one machine stops what another is about to start.
-    pub fn next(&mut self, vips: &[Vip], part: impl Fn(&Vip) -> Part) -> Option<Notice> {
-        self.advance(vips, |vip| Some((part(vip), 0)))
+    /// Returns the next notice and marks it as sent. MASTER comes last, so that this node first stops whatever another
+    /// node is about to start.
+    pub fn next(&mut self, vips: &[Vip], part: impl Fn(&Vip) -> NotifyState) -> Option<Notice> {
+        self.next_notice(vips, |vip| Some((part(vip), 0)))
     }
 
-    fn advance(
+    fn next_notice(
         &mut self,
         vips: &[Vip],
-        state: impl Fn(&Vip) -> Option<(Part, u64)>,
+        state: impl Fn(&Vip) -> Option<(NotifyState, u64)>,
     ) -> Option<Notice> {
-        let gone = self.0.iter().find(|(group, _)| vips.iter().all(|vip| vip.name != **group));
-        if let Some((group, (_, priority, _))) = gone {
-            let notice = Notice { group: group.clone(), part: Part::Deleted, priority: *priority };
+        let deleted = self.0.iter().find(|(group, _)| vips.iter().all(|vip| vip.name != **group));
+        if let Some((group, (_, priority, _))) = deleted {
+            let notice =
+                Notice { group: group.clone(), part: NotifyState::Deleted, priority: *priority };
             self.0.remove(&notice.group);
             return Some(notice);
         }
-        let known = |vip: &Vip| self.0.get(&vip.name).map(|&(part, _, number)| (part, number));
-        let news = vips
+        let notified = |vip: &Vip| self.0.get(&vip.name).map(|&(part, _, number)| (part, number));
+        let changes = vips
             .iter()
             .filter_map(|vip| Some((vip, state(vip)?)))
-            .filter(|(vip, new)| known(vip) != Some(*new));
-        let (vip, (part, number)) = news.min_by_key(|(_, (part, _))| *part == Part::Master)?;
+            .filter(|(vip, new)| notified(vip) != Some(*new));
+        let (vip, (part, number)) =
+            changes.min_by_key(|(_, (part, _))| *part == NotifyState::Master)?;
         self.0.insert(vip.name.clone(), (part, vip.vrrp.priority, number));
         Some(Notice { group: vip.name.clone(), part, priority: vip.vrrp.priority })
     }
 }
 
 #[doc(hidden)]
-pub use RealServerAvailability as Standing;
+pub use {NotifyState as Part, RealServerAvailability as Standing};
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The groups, what the machine is for each, and what is told of it.
-    type Step<'a> = (&'a [Vip], fn(&Vip) -> Part, &'a [&'a str]);
+    /// The groups, this node's state for each, and the expected notifications.
+    type Step<'a> = (&'a [Vip], fn(&Vip) -> NotifyState, &'a [&'a str]);
 
-    fn said(told: &mut NotifiedGroups, vips: &[Vip], part: impl Fn(&Vip) -> Part) -> Vec<String> {
+    fn drain_notices(
+        notified: &mut NotifiedGroups,
+        vips: &[Vip],
+        part: impl Fn(&Vip) -> NotifyState,
+    ) -> Vec<String> {
         let mut lines = Vec::new();
-        while let Some(notice) = told.next(vips, &part) {
+        while let Some(notice) = notified.next(vips, &part) {
             lines.push(notice.arguments().join(" "));
         }
         lines
     }
 
     #[test]
-    fn each_change_is_told_once_and_losses_first() {
+    fn each_state_change_is_notified_once_with_master_last() {
         let vip = |name| Vip::new(name, "eth0", 51, vec![]);
-        let (mut told, both) = (NotifiedGroups::default(), [vip("web"), vip("mail")]);
+        let (mut notified, both) = (NotifiedGroups::default(), [vip("web"), vip("mail")]);
         let steps: [Step<'_>; 7] = [
-            (&both, |_| Part::Backup, &["INSTANCE web BACKUP 200", "INSTANCE mail BACKUP 200"]),
-            (&both, |_| Part::Backup, &[]),
             (
                 &both,
-                |vip| if vip.name == "web" { Part::Master } else { Part::Fault },
+                |_| NotifyState::Backup,
+                &["INSTANCE web BACKUP 200", "INSTANCE mail BACKUP 200"],
+            ),
+            (&both, |_| NotifyState::Backup, &[]),
+            (
+                &both,
+                |vip| if vip.name == "web" { NotifyState::Master } else { NotifyState::Fault },
                 &["INSTANCE mail FAULT 200", "INSTANCE web MASTER 200"],
             ),
-            (&both[..1], |_| Part::Master, &["INSTANCE mail DELETED 200"]),
-            (&both, |_| Part::Master, &["INSTANCE mail MASTER 200"]),
-            (&both, |_| Part::Stop, &["INSTANCE web STOP 200", "INSTANCE mail STOP 200"]),
-            (&[], |_| Part::Stop, &["INSTANCE mail DELETED 200", "INSTANCE web DELETED 200"]),
+            (&both[..1], |_| NotifyState::Master, &["INSTANCE mail DELETED 200"]),
+            (&both, |_| NotifyState::Master, &["INSTANCE mail MASTER 200"]),
+            (&both, |_| NotifyState::Stop, &["INSTANCE web STOP 200", "INSTANCE mail STOP 200"]),
+            (
+                &[],
+                |_| NotifyState::Stop,
+                &["INSTANCE mail DELETED 200", "INSTANCE web DELETED 200"],
+            ),
         ];
         for (number, (vips, part, expected)) in steps.into_iter().enumerate() {
-            assert_eq!(said(&mut told, vips, part), expected, "step {number}");
+            assert_eq!(drain_notices(&mut notified, vips, part), expected, "step {number}");
         }
     }
 
     #[test]
     fn master_follows_the_claim_and_is_repeated_only_after_another_master() {
         use Claim::{Held, Pending, Released};
-        let (mut told, vips) = (NotifiedGroups::default(), [Vip::new("web", "eth0", 51, vec![])]);
-        let parts = [Pending, Released, Pending, Held(0), Pending, Held(0), Held(1), Released].map(
-            |claim| told.next_for_claims(&vips, |_| (claim, true)).map_or("", |it| it.part.name()),
-        );
-        assert_eq!(parts, ["", "BACKUP", "", "MASTER", "", "", "MASTER", "BACKUP"]);
+        let (mut notified, vips) =
+            (NotifiedGroups::default(), [Vip::new("web", "eth0", 51, vec![])]);
+        let states = [Pending, Released, Pending, Held(0), Pending, Held(0), Held(1), Released]
+            .map(|claim| {
+                notified.next_for_claims(&vips, |_| (claim, true)).map_or("", |it| it.part.name())
+            });
+        assert_eq!(states, ["", "BACKUP", "", "MASTER", "", "", "MASTER", "BACKUP"]);
     }
 }

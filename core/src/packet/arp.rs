@@ -1,35 +1,33 @@
-//! ARP over Ethernet for IPv4 (RFC 826): frames in, frames out.
+//! Encodes and decodes ARP frames for IPv4 over Ethernet (RFC 826).
 
 use std::net::Ipv4Addr;
 
 /// An Ethernet address.
 pub type Mac = [u8; 6];
 
-/// Every station on the segment.
+/// The Ethernet broadcast address.
 pub const BROADCAST: Mac = [0xff; 6];
 
-/// Ethernet header and ARP packet, without padding: network cards pad to the minimum of 60 bytes themselves.
+/// Length of the Ethernet header and ARP packet. Excludes padding, because the NIC pads to the 60-byte minimum.
 pub const FRAME_LEN: usize = 42;
 
 /// EtherType of ARP.
 pub const ETHERTYPE: u16 = 0x0806;
 
 /// Hardware type Ethernet, protocol type IPv4, address lengths 6 and 4.
-const FORMAT: [u8; 6] = [0, 1, 8, 0, 6, 4];
+const ETHERNET_IPV4_HEADER: [u8; 6] = [0, 1, 8, 0, 6, 4];
 
-/// What a packet asks or says.
+/// The ARP opcode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operation {
-    /// 1: who has the target address?
+    /// Opcode 1.
     Request,
-    /// 2: the sender has.
+    /// Opcode 2.
     Reply,
 }
 
-/// An ARP packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Packet {
-    /// Request or reply.
     pub operation: Operation,
     /// Sender's hardware address.
     pub sender_mac: Mac,
@@ -41,27 +39,23 @@ pub struct Packet {
     pub target: Ipv4Addr,
 }
 
-/// Why a frame is not one of ours to read.
+/// Error from decoding an ARP frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Shorter than an ARP frame.
     #[error("frame has {0} bytes, ARP over Ethernet has at least {FRAME_LEN}")]
     Incomplete(usize),
-    /// Another EtherType.
     #[error("EtherType {0:#06x} is not ARP (0x0806)")]
     EtherType(u16),
-    /// Not Ethernet and IPv4.
     #[error("not ARP for IPv4 over Ethernet")]
     Format,
-    /// Neither request nor reply.
     #[error("ARP operation {0} is neither request (1) nor reply (2)")]
     Operation(u16),
 }
 
-/// The frame that tells a whole segment that `vip` is at `mac`: a broadcast *request* for the address, by the address, with the target's
-/// hardware address all ones.
+/// Builds a gratuitous ARP frame announcing that `vip` is at `mac`: a broadcast request with `vip` as sender and
+/// target, and an all-ones target hardware address.
 ///
-/// Requests update more caches than replies do; this is the form that keepalived 2.2.7 sends.
+/// Requests update more caches than replies do. keepalived 2.2.7 sends the same form.
 #[must_use]
 pub fn gratuitous(mac: Mac, vip: Ipv4Addr) -> [u8; FRAME_LEN] {
     let packet = Packet {
@@ -74,8 +68,7 @@ pub fn gratuitous(mac: Mac, vip: Ipv4Addr) -> [u8; FRAME_LEN] {
     packet.encode(BROADCAST)
 }
 
-/// The frame that asks a whole segment who has `vip`, from a machine that does not say it has any address (RFC 5227 §2.1.1): it changes
-/// nobody's cache.
+/// Builds an ARP probe for `vip` (RFC 5227 §2.1.1). The sender address is 0.0.0.0, so no ARP cache is updated.
 #[must_use]
 pub fn probe(mac: Mac, vip: Ipv4Addr) -> [u8; FRAME_LEN] {
     let packet = Packet {
@@ -89,7 +82,7 @@ pub fn probe(mac: Mac, vip: Ipv4Addr) -> [u8; FRAME_LEN] {
 }
 
 impl Packet {
-    /// The answer to this request, from the machine whose address is `mac`; to be sent to [`Packet::sender_mac`].
+    /// Returns the reply from `mac` to this request, to be sent to [`Packet::sender_mac`].
     #[must_use]
     pub fn reply(&self, mac: Mac) -> Self {
         Self {
@@ -101,24 +94,25 @@ impl Packet {
         }
     }
 
-    /// The whole frame that answers this, from the machine whose address is `mac`; `None` if it asks nothing, or if the answer would go to more than
-    /// one station.
+    /// Builds the reply frame from `mac`. Returns `None` if this packet is a reply, is gratuitous or has a multicast
+    /// sender MAC.
     ///
-    /// A probe (RFC 5227 §1.1, sender 0.0.0.0) is answered like any other question: that is how whoever probes learns that the address is taken.
+    /// A probe (RFC 5227 §1.1, sender 0.0.0.0) is answered like any request, so that the prober detects that the
+    /// address is in use.
     #[must_use]
     pub fn answer(&self, mac: Mac) -> Option<[u8; FRAME_LEN]> {
-        let asks = self.operation == Operation::Request && !self.is_gratuitous();
-        let by_one = self.sender_mac[0] & 1 == 0;
-        (asks && by_one).then(|| self.reply(mac).encode(self.sender_mac))
+        let is_query = self.operation == Operation::Request && !self.is_gratuitous();
+        let is_unicast_sender = self.sender_mac[0] & 1 == 0;
+        (is_query && is_unicast_sender).then(|| self.reply(mac).encode(self.sender_mac))
     }
 
-    /// Whether the sender announces its own address rather than asking for another's.
+    /// Returns whether the sender announces its own address.
     #[must_use]
     pub fn is_gratuitous(&self) -> bool {
         self.sender == self.target
     }
 
-    /// The whole frame, to `destination`, from the packet's sender.
+    /// Encodes the packet as an Ethernet frame from its sender to `destination`.
     #[must_use]
     pub fn encode(&self, destination: Mac) -> [u8; FRAME_LEN] {
         let operation: u16 = match self.operation {
@@ -129,7 +123,7 @@ impl Packet {
         frame[0..6].copy_from_slice(&destination);
         frame[6..12].copy_from_slice(&self.sender_mac);
         frame[12..14].copy_from_slice(&ETHERTYPE.to_be_bytes());
-        frame[14..20].copy_from_slice(&FORMAT);
+        frame[14..20].copy_from_slice(&ETHERNET_IPV4_HEADER);
         frame[20..22].copy_from_slice(&operation.to_be_bytes());
         frame[22..28].copy_from_slice(&self.sender_mac);
         frame[28..32].copy_from_slice(&self.sender.octets());
@@ -138,39 +132,42 @@ impl Packet {
         frame
     }
 
-    /// Reads a frame; what follows the packet is padding.
+    /// Decodes an Ethernet frame, ignoring trailing padding.
     ///
     /// # Errors
     ///
-    /// If it is too short, or anything but an ARP request or reply for IPv4 over Ethernet.
+    /// If the frame is too short, or is not an ARP request or reply for IPv4 over Ethernet.
     pub fn decode(frame: &[u8]) -> Result<Self, DecodeError> {
         let Some(frame) = frame.first_chunk::<FRAME_LEN>() else {
             return Err(DecodeError::Incomplete(frame.len()));
         };
-        let ethertype = u16::from_be_bytes(take(frame, 12));
+        let ethertype = u16::from_be_bytes(bytes_at(frame, 12));
         if ethertype != ETHERTYPE {
             return Err(DecodeError::EtherType(ethertype));
         }
-        if take(frame, 14) != FORMAT {
+        if bytes_at(frame, 14) != ETHERNET_IPV4_HEADER {
             return Err(DecodeError::Format);
         }
-        let operation = match u16::from_be_bytes(take(frame, 20)) {
+        let operation = match u16::from_be_bytes(bytes_at(frame, 20)) {
             1 => Operation::Request,
             2 => Operation::Reply,
             other => return Err(DecodeError::Operation(other)),
         };
         Ok(Self {
             operation,
-            sender_mac: take(frame, 22),
-            sender: take::<4, _>(frame, 28).into(),
-            target_mac: take(frame, 32),
-            target: take::<4, _>(frame, 38).into(),
+            sender_mac: bytes_at(frame, 22),
+            sender: bytes_at::<4, _>(frame, 28).into(),
+            target_mac: bytes_at(frame, 32),
+            target: bytes_at::<4, _>(frame, 38).into(),
         })
     }
 }
 
-/// The `N` bytes from `offset` on.
-pub(crate) fn take<const N: usize, const LEN: usize>(frame: &[u8; LEN], offset: usize) -> [u8; N] {
+/// Returns the `N` bytes at `offset`.
+pub(crate) fn bytes_at<const N: usize, const LEN: usize>(
+    frame: &[u8; LEN],
+    offset: usize,
+) -> [u8; N] {
     let mut bytes = [0; N];
     bytes.copy_from_slice(&frame[offset..offset + N]);
     bytes
@@ -185,7 +182,7 @@ mod tests {
     const MAC: Mac = [0x02, 0, 0, 0, 0, 0x65];
 
     #[test]
-    fn a_gratuitous_frame_is_a_broadcast_request_for_the_senders_own_address() {
+    fn gratuitous_arp_is_broadcast_request_for_own_address() {
         let frame = gratuitous(MAC, Ipv4Addr::new(192, 168, 3, 100));
         #[rustfmt::skip]
         let expected = [
@@ -199,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_names_no_sender() {
+    fn probe_has_unspecified_sender_address() {
         let vip = Ipv4Addr::new(192, 168, 3, 100);
         let frame = probe(MAC, vip);
         assert_eq!((&frame[0..6], &frame[6..12]), (&BROADCAST[..], &MAC[..]));
@@ -210,52 +207,52 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_answers_the_one_who_asked() {
-        let asked = Packet {
+    fn reply_is_addressed_to_the_requester() {
+        let request = Packet {
             operation: Operation::Request,
             sender_mac: [0x02, 0, 0, 0, 0, 9],
             sender: Ipv4Addr::new(192, 168, 3, 9),
             target_mac: [0; 6],
             target: Ipv4Addr::new(192, 168, 3, 100),
         };
-        let answer = Packet::decode(&asked.reply(MAC).encode(asked.sender_mac)).unwrap();
-        assert_eq!(answer.operation, Operation::Reply);
-        assert_eq!((answer.sender, answer.sender_mac), (asked.target, MAC));
-        assert_eq!((answer.target, answer.target_mac), (asked.sender, asked.sender_mac));
-        assert!(!answer.is_gratuitous());
+        let reply = Packet::decode(&request.reply(MAC).encode(request.sender_mac)).unwrap();
+        assert_eq!(reply.operation, Operation::Reply);
+        assert_eq!((reply.sender, reply.sender_mac), (request.target, MAC));
+        assert_eq!((reply.target, reply.target_mac), (request.sender, request.sender_mac));
+        assert!(!reply.is_gratuitous());
     }
 
     #[test]
-    fn questions_and_probes_are_answered_and_nothing_else() {
+    fn only_requests_and_probes_are_answered() {
         let vip = Ipv4Addr::new(192, 168, 3, 100);
-        let question = Packet {
+        let request = Packet {
             operation: Operation::Request,
             sender_mac: [0x02, 0, 0, 0, 0, 9],
             sender: Ipv4Addr::new(192, 168, 3, 9),
             target_mac: [0; 6],
             target: vip,
         };
-        let probe = Packet { sender: Ipv4Addr::UNSPECIFIED, ..question };
-        for asked in [question, probe] {
-            let frame = asked.answer(MAC).unwrap();
-            assert_eq!(frame[..6], asked.sender_mac, "to the one who asked alone");
-            assert_eq!(Packet::decode(&frame), Ok(asked.reply(MAC)));
+        let probe = Packet { sender: Ipv4Addr::UNSPECIFIED, ..request };
+        for query in [request, probe] {
+            let frame = query.answer(MAC).unwrap();
+            assert_eq!(frame[..6], query.sender_mac, "to the one who asked alone");
+            assert_eq!(Packet::decode(&frame), Ok(query.reply(MAC)));
         }
         #[rustfmt::skip]
         let others = [
-            ("an announcement", Packet { sender: vip, ..question }),
-            ("a reply",         Packet { operation: Operation::Reply, ..question }),
-            ("from everybody",  Packet { sender_mac: BROADCAST, ..question }),
+            ("an announcement", Packet { sender: vip, ..request }),
+            ("a reply",         Packet { operation: Operation::Reply, ..request }),
+            ("from everybody",  Packet { sender_mac: BROADCAST, ..request }),
         ];
-        for (why, packet) in others {
-            assert_eq!(packet.answer(MAC), None, "{why}");
+        for (case, packet) in others {
+            assert_eq!(packet.answer(MAC), None, "{case}");
         }
     }
 
     #[test]
-    fn frames_that_are_not_arp_are_named() {
+    fn invalid_frames_return_specific_errors() {
         let good = gratuitous(MAC, Ipv4Addr::LOCALHOST);
-        let with = |offset: usize, byte: u8| {
+        let decode_with_byte = |offset: usize, byte: u8| {
             let mut frame = good;
             frame[offset] = byte;
             Packet::decode(&frame)
@@ -264,12 +261,12 @@ mod tests {
         let cases = [
             ("empty",                   Packet::decode(&[]),            DecodeError::Incomplete(0)),
             ("one byte short",          Packet::decode(&good[..41]),    DecodeError::Incomplete(41)),
-            ("IPv4",                    with(13, 0x00),                 DecodeError::EtherType(0x0800)),
-            ("8-byte hardware address", with(18, 8),                    DecodeError::Format),
-            ("RARP",                    with(21, 3),                    DecodeError::Operation(3)),
+            ("IPv4",                    decode_with_byte(13, 0x00),                 DecodeError::EtherType(0x0800)),
+            ("8-byte hardware address", decode_with_byte(18, 8),                    DecodeError::Format),
+            ("RARP",                    decode_with_byte(21, 3),                    DecodeError::Operation(3)),
         ];
-        for (why, found, expected) in cases {
-            assert_eq!(found, Err(expected), "{why}");
+        for (case, found, expected) in cases {
+            assert_eq!(found, Err(expected), "{case}");
         }
     }
 
@@ -280,7 +277,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_encoded_is_read_back_under_padding(
+        fn encode_decode_round_trips_with_padding(
             request in any::<bool>(), macs in any::<[Mac; 3]>(), ips in any::<[u32; 2]>(),
         ) {
             let packet = Packet {

@@ -1,4 +1,4 @@
-//! Neighbour solicitations and advertisements over Ethernet (RFC 4861 §4.3, §4.4): what ARP is to IPv4.
+//! IPv6 neighbour solicitations and advertisements over Ethernet (RFC 4861 §4.3, §4.4).
 
 mod advertisement;
 mod icmpv6;

@@ -1,6 +1,6 @@
 //! Released names of methods that have been renamed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -8,22 +8,26 @@ use crate::auto_rollback::{Countdown, CountdownAction};
 use crate::change_preview::ProjectedState;
 use crate::change_trace::Offset;
 use crate::command::{
-    Command, ConfirmationUpdate, DynamicWeight, Export, HealthChange, Outcome, Place, Rejection,
-    Route, SlowStartStep,
+    Command, ConfirmationUpdate, Discovered, DynamicWeight, Export, HealthChange, Outcome, Place,
+    Rejection, Route, SlowStartStep,
 };
 use crate::data_path::{Monitor, Probe};
 use crate::director_ranking::{Criterion, Damping};
+use crate::discovery::{SafeguardedResult, Safeguards};
 use crate::doctor::Purpose;
+use crate::events::{ClusterSample, Fact, FailureTracker, MonitoredComponent, NodeMonitor};
 use crate::failback::{Machine, Observation, Sample, Verdict};
 use crate::failover::{Posture, Rival};
 use crate::health_probes::{HealthView, HealthViewTracker, ProbeScheduler, Query, SlowStart};
-use crate::kernel_planner::{Change, ServiceView, SorryView};
+use crate::kernel_planner::{Change, RealServerAvailability, ServiceView, SorryView};
 use crate::lease::{Span, Timing};
 use crate::model::ipvs::Setting;
 use crate::model::{
     CheckKind, Discovery, Document, DocumentDelta, Failback, NoQuorum, NodeId, Pattern, Pool,
-    Registry, Role, Scheduler, SchedulerFlag, Sorry, Vip,
+    RealServer, Registry, Role, Scheduler, SchedulerFlag, Sorry, Vip,
 };
+use crate::notify::batching::{BatchAction, Batcher};
+use crate::notify::hooks::NotifiedRealServers;
 use crate::pki::join_tokens::{Bearer, JoinTokens, TokenRefusal};
 use crate::pki::lease_keys::{KeyName, LeaseKeys};
 use crate::pki::operators::{Operator, Operators};
@@ -31,6 +35,7 @@ use crate::plan::hash_schedulers::RestingWeights;
 use crate::plan::{Action, Failed, ServiceKey, TableAction, VirtualService};
 use crate::routed_vips::{ExportMonitor, Freshness, Session};
 use crate::service_health::{Announced, Reason};
+use crate::service_registration::{Entry, Ledger};
 use crate::state::{
     AuditLog, EarlierRevision, Events, History, IdempotencyCache, Inconsistent, Journal,
     PendingChange, RecordedRoute, ReportedState, Revision, Routes, State,
@@ -96,9 +101,46 @@ impl Damping {
 }
 
 #[doc(hidden)]
+impl Safeguards {
+    pub fn drains(&self) -> bool {
+        self.is_draining()
+    }
+
+    pub fn take(
+        &mut self,
+        pool: &str,
+        result: Result<Vec<RealServer>, String>,
+        last: Option<&Discovered>,
+        in_use: Option<&BTreeSet<SocketAddr>>,
+        now: Mono,
+    ) -> SafeguardedResult {
+        self.apply(pool, result, last, in_use, now)
+    }
+}
+
+#[doc(hidden)]
 impl Purpose {
     pub fn directs(&self) -> bool {
         self.is_director()
+    }
+}
+
+#[doc(hidden)]
+impl FailureTracker {
+    pub fn look(
+        &mut self,
+        now: Mono,
+        failing: &BTreeMap<MonitoredComponent, String>,
+        recorded: &BTreeSet<MonitoredComponent>,
+    ) -> Vec<Fact> {
+        self.observe(now, failing, recorded)
+    }
+}
+
+#[doc(hidden)]
+impl NodeMonitor {
+    pub fn look(&mut self, sample: &ClusterSample<'_>) -> Vec<Fact> {
+        self.observe(sample)
     }
 }
 
@@ -330,6 +372,24 @@ impl Vip {
 }
 
 #[doc(hidden)]
+impl Batcher {
+    pub fn turn(&mut self, now: Mono, last: u64, done: u64, begun: u64) -> BatchAction {
+        self.next_action(now, last, done, begun)
+    }
+}
+
+#[doc(hidden)]
+impl NotifiedRealServers {
+    pub fn news(&mut self, statuses: Vec<RealServerAvailability>) -> Vec<RealServerAvailability> {
+        self.pending_changes(statuses)
+    }
+
+    pub fn told(&mut self, status: &RealServerAvailability) {
+        self.mark_notified(status)
+    }
+}
+
+#[doc(hidden)]
 impl JoinTokens {
     pub fn enter(
         &mut self,
@@ -440,6 +500,17 @@ impl crate::service_health::Verdict {
 impl Announced {
     pub fn by(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
         Self::from_routes(directors)
+    }
+}
+
+#[doc(hidden)]
+impl Ledger {
+    pub fn found(&mut self, observed: BTreeSet<Entry>) {
+        self.record_observed(observed)
+    }
+
+    pub fn changed(&mut self, change: crate::service_registration::Change) {
+        self.record_applied(change)
     }
 }
 

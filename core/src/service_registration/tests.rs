@@ -11,7 +11,7 @@ fn ip(last: u8) -> IpAddr {
     [192, 0, 2, last].into()
 }
 
-fn state(document: Document) -> State {
+fn state_with_document(document: Document) -> State {
     let director = Candidate {
         name: "lvs-1".into(),
         roles: [Role::Director].into(),
@@ -20,7 +20,7 @@ fn state(document: Document) -> State {
         lease: SocketAddr::new(ip(101), 7401),
     };
     let mut state = State::init("shop", director);
-    run(
+    apply_command(
         &mut state,
         Command::Apply(Apply {
             document,
@@ -33,15 +33,15 @@ fn state(document: Document) -> State {
     state
 }
 
-fn run(state: &mut State, command: Command) {
+fn apply_command(state: &mut State, command: Command) {
     let outcome = state.apply(state.applied() + 1, command);
     assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
 }
 
-/// `web` on two addresses, with .3 and .4 behind it and .5 for when they fail; and `files`, by a mark.
-fn document() -> Document {
-    let pool = |name: &str, lasts: &[u8]| {
-        let servers = lasts.iter().map(|&last| RealServer::new(ip(last), 80, 1)).collect();
+/// Service `web` has real servers .3 and .4 and sorry server .5. Service `files` uses a firewall mark on two addresses.
+fn sample_document() -> Document {
+    let pool = |name: &str, last_octets: &[u8]| {
+        let servers = last_octets.iter().map(|&last| RealServer::new(ip(last), 80, 1)).collect();
         Pool { checks: vec![Check::new(CheckKind::Tcp)], ..Pool::new(name, servers) }
     };
     let marked = |ports: &[(u16, u16)]| Listen::Mark {
@@ -75,21 +75,21 @@ fn publication(registry: Registry, services: &[&str]) -> Publication {
     Publication { registry, services, ttl: Publication::TTL }
 }
 
-fn consul() -> Registry {
+fn consul_registry() -> Registry {
     Registry::Consul(ConsulAgent::default())
 }
 
-fn dns() -> Registry {
+fn dns_registry() -> Registry {
     let server = SocketAddr::new(ip(53), 53);
     Registry::Dns(DnsZone { zone: "lab.test".into(), server, key_file: None })
 }
 
-fn shown(wanted: &BTreeMap<Entry, Health>) -> Vec<String> {
-    wanted.iter().map(|(entry, health)| format!("{entry} {health:?}")).collect()
+fn format_entries(entries: &BTreeMap<Entry, Health>) -> Vec<String> {
+    entries.iter().map(|(entry, health)| format!("{entry} {health:?}")).collect()
 }
 
 #[test]
-fn a_mark_reads_as_it_is_written_and_others_marks_do_not() {
+fn ownership_marker_round_trips_and_foreign_text_is_rejected() {
     for text in [
         "lvsmesh/shop/web/192.0.2.1/tcp/80",
         "lvsmesh/shop/web/2001:db8::1/udp/53",
@@ -105,59 +105,75 @@ fn a_mark_reads_as_it_is_written_and_others_marks_do_not() {
 }
 
 #[test]
-fn a_service_is_published_as_its_clients_fare() {
+fn published_health_follows_service_verdict() {
     const WEB: &str = "lvsmesh/shop/web/192.0.2.1/tcp/80";
-    let stands_in =
+    let sorry_warning =
         "Warning(\"on sorry pool spare: no real server of pool web accepts new connections\")";
-    /// What is down, by pool; what Consul is told; whether DNS has it.
+    /// Case name, failed real servers by pool, expected Consul entry, and whether the DNS entry is passing.
     type Case<'a> = (&'a str, &'a [(&'a str, u8)], String, bool);
     #[rustfmt::skip]
     let cases: [Case<'_>; 4] = [
         ("all are up",      &[],                                            format!("{WEB} Passing"),       true),
         ("one is down",     &[("web", 3)],                                  format!("{WEB} Passing"),       true),
-        ("a stand-in",      &[("web", 3), ("web", 4)],                      format!("{WEB} {stands_in}"),   true),
+        ("a stand-in",      &[("web", 3), ("web", 4)],                      format!("{WEB} {sorry_warning}"),   true),
         ("nobody answers",  &[("web", 3), ("web", 4), ("spare", 5)],        format!("{WEB} Critical"),      false),
     ];
-    for (why, down, expected, in_dns) in cases {
-        let mut state = state(document());
+    for (case, down, expected, in_dns) in cases {
+        let mut state = state_with_document(sample_document());
         let fault = |&(pool, last): &(&str, u8)| HealthChange {
             pool: pool.to_owned(),
             real_server: SocketAddr::new(ip(last), 80),
             fault: Some("refused".into()),
         };
-        run(&mut state, Command::Health(down.iter().map(fault).collect()));
+        apply_command(&mut state, Command::Health(down.iter().map(fault).collect()));
         assert_eq!(
-            shown(&wanted(&state, &Facts::held(true), &publication(consul(), &["web"]))),
+            format_entries(&desired_entries(
+                &state,
+                &Facts::held(true),
+                &publication(consul_registry(), &["web"])
+            )),
             [expected],
-            "{why}"
+            "{case}"
         );
-        let found = shown(&wanted(&state, &Facts::held(true), &publication(dns(), &["web"])));
+        let found = format_entries(&desired_entries(
+            &state,
+            &Facts::held(true),
+            &publication(dns_registry(), &["web"]),
+        ));
         let expected = if in_dns { "Passing" } else { "Critical" };
-        assert_eq!(found, [format!("{WEB} {expected}")], "{why}");
+        assert_eq!(found, [format!("{WEB} {expected}")], "{case}");
     }
 }
 
 #[test]
-fn all_services_are_published_on_each_address_unless_some_are_chosen() {
-    let found = wanted(&state(document()), &Facts::held(true), &publication(dns(), &[]));
+fn all_services_are_published_on_each_address_by_default() {
+    let found = desired_entries(
+        &state_with_document(sample_document()),
+        &Facts::held(true),
+        &publication(dns_registry(), &[]),
+    );
     assert_eq!(
-        shown(&found),
+        format_entries(&found),
         [
             "lvsmesh/shop/files/192.0.2.1/udp/69 Passing",
             "lvsmesh/shop/files/2001:db8::1/udp/69 Passing",
             "lvsmesh/shop/web/192.0.2.1/tcp/80 Passing",
         ]
     );
-    let mut several = document();
-    if let Listen::Mark { marking: Some(marking), .. } = &mut several.services[1].listen {
+    let mut with_port_range = sample_document();
+    if let Listen::Mark { marking: Some(marking), .. } = &mut with_port_range.services[1].listen {
         marking.ports[0].last = 70;
     }
-    let found = wanted(&state(several), &Facts::held(true), &publication(dns(), &["files"]));
-    assert_eq!(shown(&found)[0], "lvsmesh/shop/files/192.0.2.1 Passing");
+    let found = desired_entries(
+        &state_with_document(with_port_range),
+        &Facts::held(true),
+        &publication(dns_registry(), &["files"]),
+    );
+    assert_eq!(format_entries(&found)[0], "lvsmesh/shop/files/192.0.2.1 Passing");
 }
 
-fn told(ledger: &Ledger, wanted: &BTreeMap<Entry, Health>) -> Vec<String> {
-    let changes = ledger.changes(wanted).into_iter();
+fn format_changes(ledger: &Ledger, desired: &BTreeMap<Entry, Health>) -> Vec<String> {
+    let changes = ledger.changes(desired).into_iter();
     let line = |(service, Change { put, gone }): (String, Change)| {
         let put: Vec<_> = put.iter().map(|(entry, _)| entry.address.to_string()).collect();
         let gone: Vec<_> = gone.iter().map(|entry| entry.address.to_string()).collect();
@@ -167,34 +183,47 @@ fn told(ledger: &Ledger, wanted: &BTreeMap<Entry, Health>) -> Vec<String> {
 }
 
 #[test]
-fn a_new_leader_says_everything_again_and_takes_out_what_is_left_over() {
-    let wanted = wanted(&state(document()), &Facts::held(true), &publication(dns(), &[]));
+fn new_leader_republishes_all_entries_and_deletes_stale_ones() {
+    let desired = desired_entries(
+        &state_with_document(sample_document()),
+        &Facts::held(true),
+        &publication(dns_registry(), &[]),
+    );
     let mut ledger = Ledger::default();
-    let old = |text: &str| text.parse::<Entry>().unwrap();
-    ledger.found(
-        [old("lvsmesh/shop/web/192.0.2.9/tcp/80"), old("lvsmesh/shop/old/192.0.2.1/tcp/81")].into(),
+    let entry = |text: &str| text.parse::<Entry>().unwrap();
+    ledger.record_observed(
+        [entry("lvsmesh/shop/web/192.0.2.9/tcp/80"), entry("lvsmesh/shop/old/192.0.2.1/tcp/81")]
+            .into(),
     );
     assert_eq!(
-        told(&ledger, &wanted),
+        format_changes(&ledger, &desired),
         ["files +192.0.2.1,2001:db8::1 -", "old + -192.0.2.1", "web +192.0.2.1 -192.0.2.9"]
     );
-    for change in ledger.changes(&wanted).into_values() {
-        ledger.changed(change);
+    for change in ledger.changes(&desired).into_values() {
+        ledger.record_applied(change);
     }
-    assert_eq!(told(&ledger, &wanted), [""; 0]);
-    // Somebody has taken one out; the service is put there as a whole.
-    let mut there: BTreeSet<Entry> = ledger.entries().cloned().collect();
-    assert!(there.remove(&old("lvsmesh/shop/files/192.0.2.1/udp/69")));
-    ledger.found(there);
-    assert_eq!(told(&ledger, &wanted), ["files +192.0.2.1,2001:db8::1 -"]);
-    assert_eq!(told(&ledger, &BTreeMap::new()), ["files + -2001:db8::1", "web + -192.0.2.1"]);
+    assert_eq!(format_changes(&ledger, &desired), [""; 0]);
+    // If another client deletes one entry, the whole service is republished.
+    let mut observed: BTreeSet<Entry> = ledger.entries().cloned().collect();
+    assert!(observed.remove(&entry("lvsmesh/shop/files/192.0.2.1/udp/69")));
+    ledger.record_observed(observed);
+    assert_eq!(format_changes(&ledger, &desired), ["files +192.0.2.1,2001:db8::1 -"]);
+    assert_eq!(
+        format_changes(&ledger, &BTreeMap::new()),
+        ["files + -2001:db8::1", "web + -192.0.2.1"]
+    );
 }
 
 #[test]
 fn failing_clients_do_not_change_what_is_published() {
     let fault = crate::data_path::Fault { clients_fail: true, ..Default::default() };
     let failing = Facts { paths: [("web".into(), fault)].into(), ..Facts::held(true) };
-    let published =
-        |facts: &Facts| shown(&wanted(&state(document()), facts, &publication(consul(), &["web"])));
+    let published = |facts: &Facts| {
+        format_entries(&desired_entries(
+            &state_with_document(sample_document()),
+            facts,
+            &publication(consul_registry(), &["web"]),
+        ))
+    };
     assert_eq!(published(&failing), published(&Facts::held(true)));
 }

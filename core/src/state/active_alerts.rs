@@ -42,7 +42,7 @@ impl State {
             reported.differing.iter().filter_map(|id| node_event(*id, Kind::DirectorsDisagree)),
         );
         alerts.extend(
-            reported.failing.iter().map(|partner| partner.clone().event(Some(String::new()))),
+            reported.failing.iter().map(|partner| partner.clone().into_event(Some(String::new()))),
         );
         let unready = self.readiness.iter().filter(|it| it.fault.is_some());
         alerts.extend(unready.filter_map(|it| node_event(it.node, Kind::RealServerDown)));

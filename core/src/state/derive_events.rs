@@ -128,11 +128,11 @@ impl Events {
             }
             Fact::Fails { partner, why } => {
                 self.reported.failing.insert(partner.clone());
-                partner.event(Some(why))
+                partner.into_event(Some(why))
             }
             Fact::Works(partner) => {
                 self.reported.failing.remove(&partner);
-                partner.event(None)
+                partner.into_event(None)
             }
             Fact::Regained { since_ms, span_ms } => {
                 self.reported.without_quorum = since_ms;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::command::{Command, ConfirmationUpdate};
-use crate::events::{Event, Kind, Partner};
+use crate::events::{Event, Kind, MonitoredComponent};
 use crate::model::NodeId;
 use crate::version::Feature;
 
@@ -47,7 +47,7 @@ pub struct ReportedState {
     /// Delivery progress of each notification target.
     pub told: BTreeMap<String, NotificationProgress>,
     /// Discovery sources, registries and notification targets that are failing.
-    pub failing: BTreeSet<Partner>,
+    pub failing: BTreeSet<MonitoredComponent>,
 }
 
 /// Delivery progress of a notification target, as event numbers.
@@ -82,7 +82,12 @@ impl Events {
             ];
             Arc::make_mut(&mut self.log).retain(|event| !newer.contains(&event.kind));
             self.reported.failing.retain(|partner| {
-                !matches!(partner, Partner::Replica(_) | Partner::Tracked(_) | Partner::Path(_))
+                !matches!(
+                    partner,
+                    MonitoredComponent::Replica(_)
+                        | MonitoredComponent::Tracked(_)
+                        | MonitoredComponent::Path(_)
+                )
             });
         }
         self

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::notify::hooks::{Action, GroupScripts, Observation, Part, Trigger};
+use lvsmesh_core::notify::hooks::{Action, GroupScripts, NotifyState, Observation, Trigger};
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -101,10 +101,10 @@ impl Driver {
             let state = match phase {
                 Phase::Quiet => None,
                 _ if !present.contains_key(name) => {
-                    (!self.inputs.has_routes(name)).then_some((Part::Deleted, 0))
+                    (!self.inputs.has_routes(name)).then_some((NotifyState::Deleted, 0))
                 }
                 Phase::Running => claim.state(fit),
-                Phase::Stopped => Some((Part::Stop, 0)),
+                Phase::Stopped => Some((NotifyState::Stop, 0)),
             };
             let seen = Observation {
                 state,
@@ -167,7 +167,10 @@ fn triggers(config: &Config) -> BTreeMap<&str, BTreeMap<String, Trigger>> {
     let trigger = |script: &NotifyScript| match script.ensure {
         Some(ensure) => Trigger::Ensure(ensure.interval),
         None => Trigger::States(
-            Part::ALL.into_iter().filter(|it| script.on.iter().any(|on| on == it.name())).collect(),
+            NotifyState::ALL
+                .into_iter()
+                .filter(|it| script.on.iter().any(|on| on == it.name()))
+                .collect(),
         ),
     };
     let mut all: BTreeMap<&str, BTreeMap<String, Trigger>> = BTreeMap::new();
@@ -179,7 +182,7 @@ fn triggers(config: &Config) -> BTreeMap<&str, BTreeMap<String, Trigger>> {
     all
 }
 
-async fn call(hooks: Hooks, script: String, part: Part, priority: u8) -> Result<(), String> {
+async fn call(hooks: Hooks, script: String, part: NotifyState, priority: u8) -> Result<(), String> {
     let config = Arc::clone(&hooks.config.borrow());
     let ensure = config.notify_scripts.get(&script).and_then(|it| it.ensure);
     let limit = ensure.map_or(Duration::MAX, |it| it.timeout);

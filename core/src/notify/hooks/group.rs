@@ -1,7 +1,7 @@
-//! When the notify scripts of one VIP group run.
+//! Decides when the notify scripts of one VIP group run.
 //!
-//! A script runs once for each state that it is for. One with `ensure` is also retried and repeated while this machine
-//! is master.
+//! A script runs once on entering each state that it is configured for. A script with `ensure` is also retried and
+//! repeated while this node is master.
 
 #[cfg(test)]
 mod tests;
@@ -9,31 +9,32 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Part;
+use super::NotifyState;
 use crate::time::Mono;
 
-/// After a failure. It doubles up to the `ensure` interval.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// So many consecutive failures count as a failing tracked item.
-const FALL: u32 = 3;
-/// For this long. A standby cannot test the script, so this limits the handovers during a provider's outage.
-const PENALTY: Duration = Duration::from_secs(300);
+/// Delay after the first failure. Doubles up to the `ensure` interval.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Number of consecutive failures after which a script counts as a failing tracked item.
+const FAILURE_THRESHOLD: u32 = 3;
+/// How long a script counts as a failing tracked item. A standby cannot test the script, so this limits failovers
+/// during a provider's outage.
+const PENALTY_DURATION: Duration = Duration::from_secs(300);
 
-/// When one script runs.
+/// The condition under which a notify script runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// On entering one of these states.
-    States(Vec<Part>),
-    /// While master, at this interval.
+    /// Runs on entering one of these states.
+    States(Vec<NotifyState>),
+    /// Runs at this interval while the node is master.
     Ensure(Duration),
 }
 
-/// The input of a step.
+/// Input of [`GroupScripts::step`].
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
-    /// As [`Claim::state`](super::Claim::state) gives it.
-    pub state: Option<(Part, u64)>,
-    /// This machine has the lease.
+    /// The group's state and claim number, from [`Claim::state`](super::Claim::state).
+    pub state: Option<(NotifyState, u64)>,
+    /// Whether this node has the lease.
     pub leased: bool,
     /// The group's scripts by name.
     pub scripts: &'a BTreeMap<String, Trigger>,
@@ -41,156 +42,174 @@ pub struct Observation<'a> {
     pub wait: Duration,
 }
 
-/// The output of a step.
+/// Output of [`GroupScripts::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Start a run with that number. [`GroupScripts::finished`] must follow, unless it is killed.
-    Start(u64, String, Part),
-    /// Kill that run.
+    /// Start a script, given the run ID, script name and state. Call [`GroupScripts::finished`] when it ends, unless it
+    /// is killed.
+    Start(u64, String, NotifyState),
+    /// Kill the run with this ID.
     Kill(u64),
 }
 
-/// What is known about one script.
+/// Run state and results of one notify script.
 #[derive(Clone, Debug, Default)]
 pub struct ScriptState {
-    /// Why its last run in the current state failed.
+    /// The error of the script's last run in the current state, if it failed.
     pub failure: Option<String>,
-    /// It has succeeded in the current state.
+    /// Whether the script has succeeded in the current state.
     pub succeeded: bool,
-    /// Why it counts as a failing tracked item, and until when.
+    /// Set while the script counts as a failing tracked item: the reason and the expiry time.
     pub penalty: Option<(String, Mono)>,
-    ensure: Option<Duration>,
-    started: bool,
-    /// The run under way, and when it began.
+    ensure_interval: Option<Duration>,
+    has_started: bool,
+    /// ID and start time of the current run.
     running: Option<(u64, Mono)>,
-    failures: u32,
-    /// When the pause before the next run began; `None`: there is no pause.
-    paused: Option<Mono>,
+    consecutive_failures: u32,
+    /// Start of the delay before the next run, or `None` to run without delay.
+    delayed_since: Option<Mono>,
 }
 
 impl ScriptState {
-    /// Forgets everything but the penalty. Only an `ensure` script is killed.
+    /// Clears the state except for the penalty. Returns a kill action if an `ensure` script is running.
     fn reset(&mut self) -> Option<Action> {
-        let kill = self.ensure.and(self.running).map(|(run, _)| Action::Kill(run));
-        *self = Self { penalty: self.penalty.take(), ensure: self.ensure, ..Self::default() };
+        let kill = self.ensure_interval.and(self.running).map(|(run, _)| Action::Kill(run));
+        *self = Self {
+            penalty: self.penalty.take(),
+            ensure_interval: self.ensure_interval,
+            ..Self::default()
+        };
         kill
     }
 
-    /// Without a lease a success is not repeated: the halves of a split pair would fight for the address.
-    fn repeats_at(&self, leased: bool) -> Option<Mono> {
-        let interval = self.ensure.filter(|_| self.started && self.running.is_none())?;
-        let pause = match self.failures {
+    /// Returns when an `ensure` script runs next. Without a lease a success is not repeated, because both halves of a
+    /// split pair would compete for the address.
+    fn next_run_at(&self, leased: bool) -> Option<Mono> {
+        let interval =
+            self.ensure_interval.filter(|_| self.has_started && self.running.is_none())?;
+        let delay = match self.consecutive_failures {
             0 => leased.then_some(interval)?,
-            failures => interval.min(FIRST_RETRY * (1 << (failures - 1).min(16))),
+            failures => interval.min(INITIAL_RETRY_DELAY * (1 << (failures - 1).min(16))),
         };
-        Some(self.paused.map_or(Mono(0), |since| since.after(pause)))
+        Some(self.delayed_since.map_or(Mono(0), |since| since.after(delay)))
     }
 }
 
-/// The state machine of one VIP group.
+/// State machine that schedules the notify scripts of one VIP group.
 #[derive(Clone, Debug, Default)]
 pub struct GroupScripts {
-    notified: Option<(Part, u64)>,
-    /// The addresses were released after the last MASTER.
-    interrupted: bool,
-    leased: bool,
+    notified_state: Option<(NotifyState, u64)>,
+    /// Whether the addresses were released after the last MASTER notification.
+    released_since_master: bool,
+    has_lease: bool,
     waits_until: Option<Mono>,
-    runs: u64,
+    last_run_id: u64,
     scripts: BTreeMap<String, ScriptState>,
 }
 
 impl GroupScripts {
-    /// To be called when the observation changes, after [`Self::finished`], and at the [`Self::deadline`].
-    pub fn step(&mut self, now: Mono, seen: Observation<'_>) -> Vec<Action> {
-        let mut actions = self.configure(seen.scripts);
-        let is_master = |state: Option<(Part, u64)>| matches!(state, Some((Part::Master, _)));
-        self.interrupted |=
-            is_master(self.notified) && seen.state.is_some() && !is_master(seen.state);
-        let changed = seen.state != self.notified || self.interrupted;
-        let regained = !std::mem::replace(&mut self.leased, seen.leased) && seen.leased;
-        for script in self.scripts.values_mut().filter(|it| it.ensure.is_some()) {
+    /// Returns the scripts to start or kill. Call when the observation changes, after [`Self::finished`], and at
+    /// [`Self::deadline`].
+    pub fn step(&mut self, now: Mono, observation: Observation<'_>) -> Vec<Action> {
+        let mut actions = self.sync_scripts(observation.scripts);
+        let is_master =
+            |state: Option<(NotifyState, u64)>| matches!(state, Some((NotifyState::Master, _)));
+        self.released_since_master |= is_master(self.notified_state)
+            && observation.state.is_some()
+            && !is_master(observation.state);
+        let changed = observation.state != self.notified_state || self.released_since_master;
+        let lease_regained =
+            !std::mem::replace(&mut self.has_lease, observation.leased) && observation.leased;
+        for script in self.scripts.values_mut().filter(|it| it.ensure_interval.is_some()) {
             script.penalty.take_if(|(_, until)| *until <= now);
-            script.paused.take_if(|_| regained);
+            script.delayed_since.take_if(|_| lease_regained);
             if changed {
                 actions.extend(script.reset());
             }
         }
-        let busy =
-            self.scripts.values().filter_map(|it| Some(it.running?.1.after(seen.wait))).max();
-        self.waits_until = busy.filter(|until| changed && now < *until);
-        let Some((part, _)) = seen.state.filter(|_| self.waits_until.is_none()) else {
+        let busy_until = self
+            .scripts
+            .values()
+            .filter_map(|it| Some(it.running?.1.after(observation.wait)))
+            .max();
+        self.waits_until = busy_until.filter(|until| changed && now < *until);
+        let Some((part, _)) = observation.state.filter(|_| self.waits_until.is_none()) else {
             return actions;
         };
         if changed {
-            (self.notified, self.interrupted) = (seen.state, false);
+            (self.notified_state, self.released_since_master) = (observation.state, false);
             actions.extend(self.scripts.values_mut().filter_map(ScriptState::reset));
         }
-        for ((name, script), trigger) in self.scripts.iter_mut().zip(seen.scripts.values()) {
+        for ((name, script), trigger) in self.scripts.iter_mut().zip(observation.scripts.values()) {
             let applies = match trigger {
                 Trigger::States(states) => states.contains(&part),
-                Trigger::Ensure(_) => part == Part::Master,
+                Trigger::Ensure(_) => part == NotifyState::Master,
             };
             if applies
-                && (!script.started || script.repeats_at(seen.leased).is_some_and(|at| at <= now))
+                && (!script.has_started
+                    || script.next_run_at(observation.leased).is_some_and(|at| at <= now))
             {
-                self.runs += 1;
-                (script.started, script.running, script.paused) =
-                    (true, Some((self.runs, now)), Some(now));
-                actions.push(Action::Start(self.runs, name.clone(), part));
+                self.last_run_id += 1;
+                (script.has_started, script.running, script.delayed_since) =
+                    (true, Some((self.last_run_id, now)), Some(now));
+                actions.push(Action::Start(self.last_run_id, name.clone(), part));
             }
         }
         actions
     }
 
-    fn configure(&mut self, scripts: &BTreeMap<String, Trigger>) -> Vec<Action> {
+    fn sync_scripts(&mut self, scripts: &BTreeMap<String, Trigger>) -> Vec<Action> {
         let removed = self.scripts.extract_if(.., |name, _| !scripts.contains_key(name));
         let kills = removed.filter_map(|(_, mut script)| script.reset()).collect();
         for (name, trigger) in scripts {
             let script = self.scripts.entry(name.clone()).or_default();
             match trigger {
-                Trigger::States(_) => (script.ensure, script.penalty) = (None, None),
-                Trigger::Ensure(interval) => script.ensure = Some(*interval),
+                Trigger::States(_) => (script.ensure_interval, script.penalty) = (None, None),
+                Trigger::Ensure(interval) => script.ensure_interval = Some(*interval),
             }
         }
         kills
     }
 
-    /// Takes the result of a run. That of an earlier state changes nothing.
+    /// Records the result of a run. Ignores a run that was started for an earlier state.
     pub fn finished(&mut self, now: Mono, run: u64, result: Result<(), String>) {
-        let mut all = self.scripts.values_mut();
-        let Some(script) = all.find(|it| it.running.is_some_and(|(own, _)| own == run)) else {
+        let mut scripts = self.scripts.values_mut();
+        let Some(script) =
+            scripts.find(|it| it.running.is_some_and(|(running_id, _)| running_id == run))
+        else {
             return;
         };
         (script.running, script.failure) = (None, result.err());
-        let Some(why) = &script.failure else {
-            (script.succeeded, script.failures, script.penalty) = (true, 0, None);
+        let Some(error) = &script.failure else {
+            (script.succeeded, script.consecutive_failures, script.penalty) = (true, 0, None);
             return;
         };
-        (script.failures, script.paused) = (script.failures.saturating_add(1), Some(now));
-        if script.failures >= FALL {
-            script.penalty = Some((why.clone(), now.after(PENALTY)));
+        (script.consecutive_failures, script.delayed_since) =
+            (script.consecutive_failures.saturating_add(1), Some(now));
+        if script.consecutive_failures >= FAILURE_THRESHOLD {
+            script.penalty = Some((error.clone(), now.after(PENALTY_DURATION)));
         }
     }
 
-    /// When to step next.
+    /// Returns when [`Self::step`] must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
-        let of = |it: &ScriptState| {
-            [it.repeats_at(self.leased), it.penalty.as_ref().map(|(_, until)| *until)]
+        let deadlines = |it: &ScriptState| {
+            [it.next_run_at(self.has_lease), it.penalty.as_ref().map(|(_, until)| *until)]
         };
-        self.scripts.values().flat_map(of).chain([self.waits_until]).flatten().min()
+        self.scripts.values().flat_map(deadlines).chain([self.waits_until]).flatten().min()
     }
 
-    /// Each script by name.
+    /// Returns the state of each script by name.
     #[must_use]
     pub const fn scripts(&self) -> &BTreeMap<String, ScriptState> {
         &self.scripts
     }
 
-    /// Whether the group was deleted, and its scripts have ended.
+    /// Returns whether the group was deleted and all its scripts have ended.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        matches!(self.notified, Some((Part::Deleted, _)))
+        matches!(self.notified_state, Some((NotifyState::Deleted, _)))
             && self.scripts.values().all(|it| it.running.is_none())
     }
 }

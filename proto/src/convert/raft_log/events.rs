@@ -1,6 +1,6 @@
 //! Events, and what they are made of.
 
-use lvsmesh_core::events::{Event, Fact, Kind, Partner};
+use lvsmesh_core::events::{Event, Fact, Kind, MonitoredComponent};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::{Events, NotificationProgress, ReportedState};
 
@@ -131,21 +131,21 @@ impl TryFrom<internal::Fact> for Fact {
     }
 }
 
-impl From<&Partner> for internal::Partner {
-    fn from(partner: &Partner) -> Self {
+impl From<&MonitoredComponent> for internal::Partner {
+    fn from(partner: &MonitoredComponent) -> Self {
         let partner = match partner.clone() {
-            Partner::Source(pool) => WirePartner::Source(pool),
-            Partner::Registry(place) => WirePartner::Registry(place),
-            Partner::Target(name) => WirePartner::Target(name),
-            Partner::Replica(node) => WirePartner::Replica(node),
-            Partner::Tracked(node) => WirePartner::Tracked(node),
-            Partner::Path(service) => WirePartner::Path(service),
+            MonitoredComponent::Source(pool) => WirePartner::Source(pool),
+            MonitoredComponent::Registry(place) => WirePartner::Registry(place),
+            MonitoredComponent::Target(name) => WirePartner::Target(name),
+            MonitoredComponent::Replica(node) => WirePartner::Replica(node),
+            MonitoredComponent::Tracked(node) => WirePartner::Tracked(node),
+            MonitoredComponent::Path(service) => WirePartner::Path(service),
         };
         Self { partner: Some(partner), why: String::new() }
     }
 }
 
-impl TryFrom<internal::Partner> for Partner {
+impl TryFrom<internal::Partner> for MonitoredComponent {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Partner) -> Result<Self, DecodeError> {

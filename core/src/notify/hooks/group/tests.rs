@@ -1,137 +1,137 @@
 use super::*;
 
-const MASTER: Option<(Part, u64)> = Some((Part::Master, 0));
-const BACKUP: Option<(Part, u64)> = Some((Part::Backup, 0));
+const MASTER: Option<(NotifyState, u64)> = Some((NotifyState::Master, 0));
+const BACKUP: Option<(NotifyState, u64)> = Some((NotifyState::Backup, 0));
 
 fn at(second: u64) -> Mono {
     Mono(0).after(Duration::from_secs(second))
 }
 
-struct Group {
-    machine: GroupScripts,
+struct TestGroup {
+    state_machine: GroupScripts,
     scripts: BTreeMap<String, Trigger>,
     leased: bool,
 }
 
-impl Group {
+impl TestGroup {
     fn new(trigger: Trigger) -> Self {
         Self {
-            machine: GroupScripts::default(),
+            state_machine: GroupScripts::default(),
             scripts: [("a".into(), trigger)].into(),
             leased: true,
         }
     }
 
-    fn plain() -> Self {
-        Self::new(Trigger::States(Part::ALL.into()))
+    fn with_state_script() -> Self {
+        Self::new(Trigger::States(NotifyState::ALL.into()))
     }
 
-    fn ensured() -> Self {
+    fn with_ensure_script() -> Self {
         Self::new(Trigger::Ensure(Duration::from_secs(6)))
     }
 
-    fn step(&mut self, second: u64, state: Option<(Part, u64)>) -> String {
-        let seen = Observation {
+    fn step(&mut self, second: u64, state: Option<(NotifyState, u64)>) -> String {
+        let observation = Observation {
             state,
             leased: self.leased,
             scripts: &self.scripts,
             wait: Duration::from_secs(10),
         };
-        let actions = self.machine.step(at(second), seen);
+        let actions = self.state_machine.step(at(second), observation);
         assert!(
-            self.machine.deadline().is_none_or(|due| due > at(second)),
+            self.state_machine.deadline().is_none_or(|due| due > at(second)),
             "the driver would spin"
         );
-        let word = |action: &Action| {
+        let action_name = |action: &Action| {
             if let Action::Start(.., part) = action { part.name() } else { "kill" }
         };
-        actions.iter().map(word).collect::<Vec<_>>().join(" ")
+        actions.iter().map(action_name).collect::<Vec<_>>().join(" ")
     }
 
-    fn finish(&mut self, second: u64, ok: bool) {
-        self.machine.finished(
+    fn finish_last_run(&mut self, second: u64, success: bool) {
+        self.state_machine.finished(
             at(second),
-            self.machine.runs,
-            if ok { Ok(()) } else { Err("503".into()) },
+            self.state_machine.last_run_id,
+            if success { Ok(()) } else { Err("503".into()) },
         );
     }
 
-    /// The seconds at which a master runs the script, which ends at once.
-    fn runs(&mut self, seconds: std::ops::Range<u64>, ok: bool) -> Vec<u64> {
-        let runs = |second: &u64| {
+    /// Steps as master through `seconds`, finishing each run at once. Returns the seconds at which the script started.
+    fn run_as_master(&mut self, seconds: std::ops::Range<u64>, success: bool) -> Vec<u64> {
+        let starts_script = |second: &u64| {
             let started = !self.step(*second, MASTER).is_empty();
-            self.finish(*second, ok);
+            self.finish_last_run(*second, success);
             started
         };
-        seconds.filter(runs).collect()
+        seconds.filter(starts_script).collect()
     }
 
     fn script(&self) -> &ScriptState {
-        &self.machine.scripts()["a"]
+        &self.state_machine.scripts()["a"]
     }
 }
 
 #[test]
-fn a_plain_script_runs_once_whatever_its_result_and_the_lease() {
-    let mut group = Group::plain();
+fn script_without_ensure_runs_once_regardless_of_result_and_lease() {
+    let mut group = TestGroup::with_state_script();
     group.leased = false;
-    assert_eq!(group.runs(0..9, false), [0]);
+    assert_eq!(group.run_as_master(0..9, false), [0]);
     group.leased = true;
     assert_eq!([None, MASTER].map(|state| group.step(9, state)), ["", ""]);
     assert!(group.script().failure.is_some());
-    assert_eq!(group.step(9, Some((Part::Master, 1))), "MASTER");
+    assert_eq!(group.step(9, Some((NotifyState::Master, 1))), "MASTER");
     assert_eq!(group.script().failure, None);
 }
 
 #[test]
-fn a_slow_script_delays_the_next_state_for_the_wait_and_is_not_killed() {
-    let mut group = Group::plain();
+fn slow_script_delays_next_state_up_to_wait_and_is_not_killed() {
+    let mut group = TestGroup::with_state_script();
     assert_eq!([group.step(0, BACKUP), group.step(3, MASTER)], ["BACKUP", ""]);
-    assert_eq!(group.machine.deadline(), Some(at(10)));
+    assert_eq!(group.state_machine.deadline(), Some(at(10)));
     assert_eq!(group.step(10, MASTER), "MASTER");
-    group.machine.finished(at(11), 1, Ok(()));
+    group.state_machine.finished(at(11), 1, Ok(()));
     assert_eq!([group.step(11, BACKUP), group.step(12, MASTER)], ["", ""]);
-    group.finish(13, true);
+    group.finish_last_run(13, true);
     assert_eq!(group.step(13, MASTER), "MASTER", "the VIP was elsewhere meanwhile");
 }
 
 #[test]
 fn ensure_backs_off_up_to_its_interval_and_repeats_a_success() {
-    let mut group = Group::ensured();
-    assert_eq!(group.runs(0..3, false), [0, 1]);
+    let mut group = TestGroup::with_ensure_script();
+    assert_eq!(group.run_as_master(0..3, false), [0, 1]);
     assert_eq!(group.script().penalty, None);
-    assert_eq!(group.runs(3..20, false), [3, 7, 13, 19]);
+    assert_eq!(group.run_as_master(3..20, false), [3, 7, 13, 19]);
     assert!(group.script().penalty.is_some() && !group.script().succeeded);
-    assert_eq!(group.runs(20..40, true), [25, 31, 37]);
+    assert_eq!(group.run_as_master(20..40, true), [25, 31, 37]);
     assert!(group.script().penalty.is_none() && group.script().succeeded);
 }
 
 #[test]
-fn without_a_lease_ensure_stops_at_a_success_and_runs_again_with_the_lease() {
-    let mut group = Group::ensured();
+fn successful_ensure_script_repeats_only_with_lease() {
+    let mut group = TestGroup::with_ensure_script();
     group.leased = false;
-    assert_eq!([group.runs(0..1, false), group.runs(1..99, true)], [[0], [1]]);
+    assert_eq!([group.run_as_master(0..1, false), group.run_as_master(1..99, true)], [[0], [1]]);
     for (second, leased) in [(99, true), (100, false), (101, true)] {
         group.leased = leased;
-        assert_eq!(group.runs(second..second + 1, true).len(), usize::from(leased));
+        assert_eq!(group.run_as_master(second..second + 1, true).len(), usize::from(leased));
     }
 }
 
 #[test]
-fn ensure_is_killed_at_the_release_and_its_penalty_expires() {
-    let mut group = Group::ensured();
-    group.runs(0..7, false);
+fn ensure_script_is_killed_on_vip_release_and_its_penalty_expires() {
+    let mut group = TestGroup::with_ensure_script();
+    group.run_as_master(0..7, false);
     assert_eq!([MASTER, None, BACKUP].map(|state| group.step(7, state)), ["MASTER", "kill", ""]);
-    assert_eq!(group.machine.deadline(), Some(at(303)));
+    assert_eq!(group.state_machine.deadline(), Some(at(303)));
     group.step(303, BACKUP);
     assert_eq!(group.script().penalty, None);
 }
 
 #[test]
-fn a_reload_starts_only_new_scripts_and_kills_a_removed_ensure() {
-    let mut group = Group::plain();
-    group.runs(0..1, true);
-    group.scripts.insert("b".into(), Trigger::Ensure(FIRST_RETRY));
+fn reload_starts_new_scripts_and_kills_removed_ensure_script() {
+    let mut group = TestGroup::with_state_script();
+    group.run_as_master(0..1, true);
+    group.scripts.insert("b".into(), Trigger::Ensure(INITIAL_RETRY_DELAY));
     assert_eq!(group.step(1, MASTER), "MASTER");
     group.scripts.remove("b");
     assert_eq!(group.step(2, MASTER), "kill");
