@@ -1,6 +1,6 @@
 //! The command line of `lvs-agent`.
 //!
-//! Here and not in the program, so that its manual and its completion can be made of it.
+//! Defined in the library, so that the man page and shell completions can be generated from it.
 
 use std::path::PathBuf;
 

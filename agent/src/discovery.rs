@@ -1,7 +1,8 @@
-//! Finds the real servers of pools that list none, on the leader. Each kind of source is a file below `discovery/`.
+//! Service discovery: the leader fetches the real servers of pools that have no static list. Each source type has a
+//! module under `discovery/`.
 //!
-//! *In*: the pools that ask for discovery, and their sources' answers. *Out*: [`Command::Discovered`] when an answer changes something.
-//! [`lvsmesh_core::discovery`] decides what an answer means; a source only fetches it.
+//! A source only fetches, and [`lvsmesh_core::discovery`] interprets the result. Changes are proposed as
+//! [`Command::Discovered`].
 
 mod consul;
 mod dns;
@@ -48,74 +49,76 @@ use http::Http;
 use kubernetes::Kubernetes;
 use nacos::Nacos;
 use push_source::Push;
-use real_server_connections::Usage;
+use real_server_connections::ConnectionTracker;
 use source::Source;
 
-/// After a proposal that was not accepted. Then the source is asked again, because its answer may have changed.
-const AGAIN: Duration = Duration::from_millis(500);
+/// Delay after a failed proposal. The source is then queried again, because its result may have changed.
+const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Changes that follow one another sooner are proposed as one: each is an entry with all real servers of the pool.
-const PACE: Duration = Duration::from_secs(1);
+/// Changes within this interval are coalesced, because each proposal is a log entry with all of the pool's real
+/// servers.
+const MIN_PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A file may have the same fault half a million times.
-const MOST_LOGGED: usize = 100;
+/// Limits the warnings logged per result, because a file may repeat one mistake half a million times.
+const MAX_LOGGED_WARNINGS: usize = 100;
 
-/// Handles that every source's task needs, besides the Raft log.
+/// Handles shared by all source tasks.
 #[derive(Clone, Debug)]
 struct SourceContext<U> {
-    remarks: SourceWarnings,
+    warnings: SourceWarnings,
     secrets: Secrets,
-    pushed: PushQueues,
-    usage: U,
+    push_queues: PushQueues,
+    connection_tracker: U,
 }
 
-/// Runs the sources that pools ask for while this node leads, and proposes what changed, until `shutdown` is cancelled.
+/// Runs the pools' discovery sources while this node is the leader and proposes changes, until `shutdown` is cancelled.
 pub async fn run(
     fleet: FleetHandle,
-    remarks: SourceWarnings,
-    pushed: PushQueues,
+    warnings: SourceWarnings,
+    push_queues: PushQueues,
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    let means = SourceContext { remarks, secrets, pushed, usage: fleet.clone() };
+    let context =
+        SourceContext { warnings, secrets, push_queues, connection_tracker: fleet.clone() };
     leader_task::run_while_leader(fleet.raft, shutdown, |proposer, state| {
-        lead(proposer, state, means.clone())
+        supervise_sources(proposer, state, context.clone())
     })
     .await;
 }
 
-/// Keeps one task for each pool that asks for discovery. Returns when the state will never change again.
-async fn lead<P: Proposer, U: Usage>(
+/// Keeps one task running for each pool that uses discovery. Returns when the `state` channel closes.
+async fn supervise_sources<P: Proposer, U: ConnectionTracker>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
-    means: SourceContext<U>,
+    context: SourceContext<U>,
 ) {
-    means.remarks.retain(|_| false);
+    context.warnings.retain(|_| false);
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (SourceConfig, AbortHandle)> = BTreeMap::new();
     state.mark_changed();
     while state.changed().await.is_ok() {
-        let wanted = sources(&state.borrow_and_update().state);
-        running.retain(|pool, (asked, task)| {
-            let stays = wanted.get(pool) == Some(asked);
-            if !stays {
+        let desired = source_configs(&state.borrow_and_update().state);
+        running.retain(|pool, (config, task)| {
+            let is_unchanged = desired.get(pool) == Some(config);
+            if !is_unchanged {
                 task.abort();
             }
-            stays
+            is_unchanged
         });
-        means.remarks.retain(|pool| running.contains_key(pool));
-        for (pool, asked) in wanted {
+        context.warnings.retain(|pool| running.contains_key(pool));
+        for (pool, config) in desired {
             if running.contains_key(&pool) {
                 continue;
             }
-            let intake = Safeguards::new(asked.1);
-            let (proposer, state, means) = (proposer.clone(), state.clone(), means.clone());
-            let follower = Follower { pool: pool.clone(), intake, proposer, state, means };
-            let source = asked.0.clone();
-            let task = tasks.spawn(async move { ask(&source, follower).await });
-            running.insert(pool, (asked, task));
+            let safeguards = Safeguards::new(config.1);
+            let (proposer, state, context) = (proposer.clone(), state.clone(), context.clone());
+            let syncer = PoolSyncer { pool: pool.clone(), safeguards, proposer, state, context };
+            let source = config.0.clone();
+            let task = tasks.spawn(async move { run_source(&source, syncer).await });
+            running.insert(pool, (config, task));
         }
-        // Aborted tasks are only collected.
+        // Reap aborted tasks.
         while tasks.try_join_next().is_some() {}
     }
 }
@@ -123,129 +126,139 @@ async fn lead<P: Proposer, U: Usage>(
 /// A pool's discovery source and its safeguards.
 type SourceConfig = (Discovery, Guard);
 
-fn sources(state: &State) -> BTreeMap<String, SourceConfig> {
+fn source_configs(state: &State) -> BTreeMap<String, SourceConfig> {
     let pools = state.document().pools.iter();
-    let asking = pools.filter_map(|pool| match &pool.source {
+    let configs = pools.filter_map(|pool| match &pool.source {
         PoolSource::Discovery(source) => Some((pool.name.clone(), (source.clone(), pool.guard))),
         PoolSource::Listed(_) => None,
     });
-    asking.collect()
+    configs.collect()
 }
 
-/// Asks a pool's source for ever. Each kind of source is a [`Source`] in a file of its own, and has its line here.
-async fn ask<P: Proposer, U: Usage>(source: &Discovery, follower: Follower<P, U>) {
-    let secrets = follower.means.secrets.clone();
+/// Runs a pool's discovery source forever. Each source type implements [`Source`] and has a match arm here.
+async fn run_source<P: Proposer, U: ConnectionTracker>(
+    source: &Discovery,
+    syncer: PoolSyncer<P, U>,
+) {
+    let secrets = syncer.context.secrets.clone();
     match source {
-        Discovery::File(source) => follower.follow(File::new(source)).await,
-        Discovery::Dns(source) => follower.follow(Dns::new(source)).await,
-        Discovery::Http(source) => follower.follow(Http::new(source, &secrets)).await,
-        Discovery::Consul(source) => follower.follow(Consul::new(source, &secrets)).await,
-        Discovery::Etcd(source) => follower.follow(Etcd::new(source, &secrets)).await,
-        Discovery::Kubernetes(source) => follower.follow(Kubernetes::new(source, &secrets)).await,
-        Discovery::Nacos(source) => follower.follow(Nacos::new(source, &secrets)).await,
+        Discovery::File(source) => syncer.run(File::new(source)).await,
+        Discovery::Dns(source) => syncer.run(Dns::new(source)).await,
+        Discovery::Http(source) => syncer.run(Http::new(source, &secrets)).await,
+        Discovery::Consul(source) => syncer.run(Consul::new(source, &secrets)).await,
+        Discovery::Etcd(source) => syncer.run(Etcd::new(source, &secrets)).await,
+        Discovery::Kubernetes(source) => syncer.run(Kubernetes::new(source, &secrets)).await,
+        Discovery::Nacos(source) => syncer.run(Nacos::new(source, &secrets)).await,
         Discovery::Push => {
-            let source = Push::new(&follower.means.pushed, &follower.pool);
-            follower.follow(source).await;
+            let source = Push::new(&syncer.context.push_queues, &syncer.pool);
+            syncer.run(source).await;
         }
     }
 }
 
-/// Takes what one pool's source says to the log.
-struct Follower<P, U> {
+/// Syncs one pool from its discovery source into the Raft log.
+struct PoolSyncer<P, U> {
     pool: String,
-    intake: Safeguards,
+    safeguards: Safeguards,
     proposer: P,
     state: watch::Receiver<Applied>,
-    means: SourceContext<U>,
+    context: SourceContext<U>,
 }
 
-impl<P: Proposer, U: Usage> Follower<P, U> {
-    async fn follow(mut self, mut source: impl Source) {
-        let origin = Instant::now();
+impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
+    async fn run(mut self, mut source: impl Source) {
+        let started_at = Instant::now();
         loop {
-            let (answer, unhealthy, ignored) = match source.snapshot().await {
+            let (result, unhealthy, ignored) = match source.snapshot().await {
                 Ok(Targets { real_servers, unhealthy, ignored }) => {
                     (Ok(real_servers), unhealthy, ignored)
                 }
                 Err(reason) => (Err(reason), BTreeSet::new(), Vec::new()),
             };
-            let (answer, left_out) =
-                filter_usable_real_servers(answer, self.state.borrow().state.document());
-            let unused = [ignored, left_out].concat();
-            let mut due = pin!(source.due());
-            let mut rest = Instant::now();
-            // The same answer comes to something else when time has passed.
+            let (result, unusable) =
+                filter_usable_real_servers(result, self.state.borrow().state.document());
+            let warnings = [ignored, unusable].concat();
+            let mut due = pin!(source.wait_until_due());
+            let mut next_snapshot_at = Instant::now();
+            // Re-evaluate the same result, because the safeguards depend on elapsed time.
             loop {
-                let now = Mono(nanos(origin.elapsed()));
-                match self.take(answer.clone(), &unhealthy, &unused, now).await {
-                    Ok((changed, again)) => {
+                let now = Mono(nanos(started_at.elapsed()));
+                match self.propose_if_changed(result.clone(), &unhealthy, &warnings, now).await {
+                    Ok((changed, reevaluate_at)) => {
                         if changed {
-                            rest = Instant::now() + PACE;
+                            next_snapshot_at = Instant::now() + MIN_PROPOSAL_INTERVAL;
                         }
-                        let again = again.map(|again| origin + Duration::from_nanos(again.0));
+                        let reevaluate_at = reevaluate_at.map(|reevaluate_at| {
+                            started_at + Duration::from_nanos(reevaluate_at.0)
+                        });
                         tokio::select! {
                             () = &mut due => break,
-                            () = sleep_until(again.unwrap_or(origin)), if again.is_some() => {}
+                            () = sleep_until(reevaluate_at.unwrap_or(started_at)), if reevaluate_at.is_some() => {}
                         }
                     }
                     Err(error) => {
                         let pool = &self.pool;
                         tracing::debug!(%pool, %error, "cannot commit a discovery result, retrying");
-                        rest = Instant::now() + AGAIN;
+                        next_snapshot_at = Instant::now() + PROPOSAL_RETRY_DELAY;
                         break;
                     }
                 }
             }
-            sleep_until(rest).await;
+            sleep_until(next_snapshot_at).await;
         }
     }
 
-    /// Proposes what an answer comes to. Returns whether that was news, and when it may come to something else.
-    async fn take(
+    /// Applies the safeguards to a discovery result and proposes any change. Returns whether the pool changed, and when
+    /// to re-evaluate the result.
+    async fn propose_if_changed(
         &mut self,
-        answer: Result<Vec<RealServer>, String>,
+        result: Result<Vec<RealServer>, String>,
         unhealthy: &BTreeSet<SocketAddr>,
-        unused: &[String],
+        warnings: &[String],
         now: Mono,
     ) -> Result<(bool, Option<Mono>), String> {
-        let in_use = if self.intake.is_draining() { self.means.usage.in_use().await } else { None };
-        let last = self.state.borrow().state.discovered(&self.pool).cloned();
-        let mut taken = self.intake.apply(&self.pool, answer, last.as_ref(), in_use.as_ref(), now);
-        let recordable = self.state.borrow().state.allows(Feature::UnhealthyInstances);
-        note_unhealthy(&mut taken.discovered, unhealthy, last.as_ref(), recordable);
-        let restless = taken
-            .restless
-            .iter()
-            .map(|at| format!("{at} is flapping, and gets new connections once it is stable"));
-        self.remark(&unused.iter().cloned().chain(restless).collect::<Vec<_>>());
-        if last.as_ref() == Some(&taken.discovered) {
-            return Ok((false, taken.again));
+        let in_use = if self.safeguards.is_draining() {
+            self.context.connection_tracker.real_servers_in_use().await
+        } else {
+            None
+        };
+        let previous = self.state.borrow().state.discovered(&self.pool).cloned();
+        let mut outcome =
+            self.safeguards.apply(&self.pool, result, previous.as_ref(), in_use.as_ref(), now);
+        let can_record_health = self.state.borrow().state.allows(Feature::UnhealthyInstances);
+        note_unhealthy(&mut outcome.discovered, unhealthy, previous.as_ref(), can_record_health);
+        let flapping = outcome.restless.iter().map(|address| {
+            format!("{address} is flapping, and gets new connections once it is stable")
+        });
+        self.report_warnings(&warnings.iter().cloned().chain(flapping).collect::<Vec<_>>());
+        if previous.as_ref() == Some(&outcome.discovered) {
+            return Ok((false, outcome.again));
         }
-        let (pool, count) = (&self.pool, taken.discovered.real_servers.len());
-        match &taken.discovered.status {
+        let (pool, count) = (&self.pool, outcome.discovered.real_servers.len());
+        match &outcome.discovered.status {
             SourceStatus::Synced => {
                 tracing::info!(%pool, count, "real servers discovered");
             }
-            SourceStatus::Stale(why) => {
-                tracing::warn!(%pool, count, "discovery failed; keeping the last known real servers: {why}");
+            SourceStatus::Stale(reason) => {
+                tracing::warn!(%pool, count, "discovery failed; keeping the last known real servers: {reason}");
             }
-            SourceStatus::Lost(why) => {
-                tracing::warn!(%pool, "discovery failed, and no real servers are known: {why}");
+            SourceStatus::Lost(reason) => {
+                tracing::warn!(%pool, "discovery failed, and no real servers are known: {reason}");
             }
         }
-        self.proposer.propose(Command::Discovered(taken.discovered)).await?;
-        Ok((true, taken.again))
+        self.proposer.propose(Command::Discovered(outcome.discovered)).await?;
+        Ok((true, outcome.again))
     }
 
-    /// Says what is not used of an answer, once.
-    fn remark(&self, unused: &[String]) {
+    /// Publishes and logs warnings about ignored parts of a result, unless they are unchanged.
+    fn report_warnings(&self, warnings: &[String]) {
         let pool = &self.pool;
-        if self.means.remarks.say(pool, unused) {
-            for why in unused.iter().take(MOST_LOGGED) {
-                tracing::warn!(%pool, "ignored in the discovery result: {why}");
+        if self.context.warnings.set(pool, warnings) {
+            for reason in warnings.iter().take(MAX_LOGGED_WARNINGS) {
+                tracing::warn!(%pool, "ignored in the discovery result: {reason}");
             }
-            if unused.len() > MOST_LOGGED {
-                let more = unused.len() - MOST_LOGGED;
+            if warnings.len() > MAX_LOGGED_WARNINGS {
+                let more = warnings.len() - MAX_LOGGED_WARNINGS;
                 tracing::warn!(%pool, "and {more} more");
             }
         }

@@ -1,4 +1,5 @@
-//! The reference deployment, for tests: directors `lvs-1` (.101) and `lvs-2` (.102), real servers `lvs-2` and `web-1` (.3), VIP .100 on `eth0`.
+//! The reference deployment, for tests: directors `lvs-1` (.101) and `lvs-2` (.102), real servers `lvs-2` and `web-1`
+//! (.3), VIP .100 on `eth0`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,7 +22,7 @@ mod reserved_port;
 
 pub(crate) use reserved_port::ReservedPort;
 
-/// A pure director.
+/// A director only.
 pub(crate) const LVS_1: NodeId = NodeId(1);
 /// Director and real server.
 pub(crate) const LVS_2: NodeId = NodeId(2);
@@ -32,7 +33,7 @@ pub(crate) fn ip(last: u8) -> IpAddr {
     IpAddr::from([192, 168, 3, last])
 }
 
-pub(crate) fn vip() -> Vip {
+pub(crate) fn reference_vip() -> Vip {
     Vip {
         prefixes: BTreeMap::new(),
         unnumbered: false,
@@ -62,37 +63,37 @@ pub(crate) fn vip() -> Vip {
     }
 }
 
-pub(crate) fn document() -> Document {
+pub(crate) fn reference_document() -> Document {
     let real_server = |last| RealServer::new(ip(last), 80, 3);
     Document {
         fleet: Fleet { name: "blue".into(), ..Fleet::default() },
-        vips: vec![vip()],
+        vips: vec![reference_vip()],
         pools: vec![Pool::new("web", vec![real_server(3), real_server(102)])],
         services: vec![Service::new("web", "web", 80, "web")],
     }
 }
 
-/// A state that tests change by commands, as the log does.
+/// Replicated state that tests change by applying commands directly, without Raft.
 #[derive(Debug)]
 pub(crate) struct TestFleet {
     pub(crate) state: State,
 }
 
 impl TestFleet {
-    /// The reference deployment with every node ready.
+    /// Creates the reference deployment with every node ready.
     pub(crate) fn new() -> Self {
-        Self::with(document())
+        Self::with_document(reference_document())
     }
 
-    pub(crate) fn with(document: Document) -> Self {
-        let mut fleet = Self::unready(document);
-        fleet.ready(LVS_2);
-        fleet.ready(WEB_1);
+    pub(crate) fn with_document(document: Document) -> Self {
+        let mut fleet = Self::without_readiness(document);
+        fleet.mark_ready(LVS_2);
+        fleet.mark_ready(WEB_1);
         fleet
     }
 
-    /// The fleet before any real server has reported its readiness.
-    pub(crate) fn unready(document: Document) -> Self {
+    /// Creates the fleet before any real server has reported its readiness.
+    pub(crate) fn without_readiness(document: Document) -> Self {
         let candidate = |name: &str, last, roles: &[Role]| Candidate {
             name: name.into(),
             roles: roles.iter().copied().collect(),
@@ -102,25 +103,29 @@ impl TestFleet {
         };
         let first = candidate("lvs-1", 101, &[Role::Director]);
         let mut fleet = Self { state: State::init("blue", first) };
-        fleet.run(Command::Admit(candidate("lvs-2", 102, &[Role::Director, Role::RealServer])));
-        fleet.run(Command::Admit(candidate("web-1", 3, &[Role::RealServer])));
-        fleet.apply(document);
+        fleet.apply_command(Command::Admit(candidate(
+            "lvs-2",
+            102,
+            &[Role::Director, Role::RealServer],
+        )));
+        fleet.apply_command(Command::Admit(candidate("web-1", 3, &[Role::RealServer])));
+        fleet.apply_document(document);
         fleet
     }
 
-    pub(crate) fn ready(&mut self, node: NodeId) {
+    pub(crate) fn mark_ready(&mut self, node: NodeId) {
         let digest = plan_node(&self.state, node, false).real_server.digest();
-        self.run(Command::Ready(Readiness { node, digest, fault: None, items: None }));
+        self.apply_command(Command::Ready(Readiness { node, digest, fault: None, items: None }));
     }
 
-    pub(crate) fn run(&mut self, command: Command) -> Outcome {
+    pub(crate) fn apply_command(&mut self, command: Command) -> Outcome {
         let outcome = self.state.apply(self.state.applied() + 1, command);
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
         outcome
     }
 
-    pub(crate) fn apply(&mut self, document: Document) {
-        self.run(Command::Apply(Apply {
+    pub(crate) fn apply_document(&mut self, document: Document) {
+        self.apply_command(Command::Apply(Apply {
             document,
             expected_revision: None,
             author: "test".into(),
@@ -134,8 +139,8 @@ impl TestFleet {
     }
 }
 
-/// `eth0`, up.
-pub(crate) fn links() -> Links {
+/// Returns a link table in which `eth0` is up.
+pub(crate) fn reference_links() -> Links {
     let link = Link {
         index: 2,
         name: "eth0".into(),

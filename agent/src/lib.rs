@@ -25,7 +25,7 @@
 //! | [`api`] | the gRPC server: authorization, and one file for each request |
 //! | [`ui`] | the web UI |
 //! | [`status`] | the status of this node and of the fleet |
-//! | `data_path` | probes and samples the way of clients' packets |
+//! | `data_path` | probes and samples the path of client traffic |
 //! | `routed_vips` | announces routed VIP groups |
 //! | [`controllers`] | background tasks: failover, failback, membership, rollback |
 //! | [`doctor`] | diagnoses this machine |

@@ -1,4 +1,4 @@
-//! `lvs-agent`: the daemon of one machine, and the commands that put the machine into a fleet and take it out.
+//! `lvs-agent`: the per-machine daemon, and the commands to create, join and leave a fleet.
 
 use std::error::Error;
 use std::io::{self, IsTerminal, Write};
@@ -26,16 +26,17 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
-/// The default is one for each core, which wastes memory on a large real server. The second works while the first waits for the disk.
+/// Tokio's default of one worker per core wastes memory on a large real server. With two, one can run while the other
+/// waits for the disk.
 const REAL_SERVER_WORKERS: usize = 2;
 
-/// What failed, and what to do about it.
+/// An error message and an optional hint on how to fix it.
 struct Failure {
     error: String,
     hint: Option<String>,
 }
 
-fn failure<E: Error>(hint: impl FnOnce(&E) -> Option<String>) -> impl FnOnce(E) -> Failure {
+fn to_failure<E: Error>(hint: impl FnOnce(&E) -> Option<String>) -> impl FnOnce(E) -> Failure {
     move |error| Failure { error: chain(&error), hint: hint(&error) }
 }
 
@@ -43,25 +44,25 @@ fn main() -> ExitCode {
     lvsmesh_proto::version::set_commit(lvsmesh_commit::commit!());
     let arguments = Arguments::parse();
     if arguments.print_default_config {
-        // Whoever closes the pipe has read enough.
+        // Ignore a closed pipe.
         drop(io::stdout().write_all(config::DEFAULT.as_bytes()));
         return ExitCode::SUCCESS;
     }
     let outcome = match arguments.command {
         None => Ok(()),
         Some(Command::Guard { run_dir }) => {
-            // The guard waits for signals that other threads must not take, so it has neither runtime nor exporter.
-            let _flushes = plain_log();
-            crash_guard::main(&run_dir).map_err(failure(|_| None))
+            // The guard waits for signals that no other thread may receive, so it starts no runtime or exporter.
+            let _log_guard = init_stderr_log();
+            crash_guard::main(&run_dir).map_err(to_failure(|_| None))
         }
         Some(Command::Scripts { config }) => run_scripts(&config),
         Some(Command::CheckScripts { config }) => check_scripts(&config),
         Some(Command::CheckConfig { config }) => check_config(&config),
-        Some(Command::Reload { config }) => ask_agent(&config, UnitRequest::Reload),
-        Some(Command::HandOver { config }) => ask_agent(&config, UnitRequest::HandOver),
-        Some(Command::InFleet { common, or_joining }) => in_fleet(&common.config, or_joining),
-        Some(Command::Doctor { machine, config }) => examine(&config, &machine),
-        Some(command) => in_runtime(command),
+        Some(Command::Reload { config }) => send_to_agent(&config, UnitRequest::Reload),
+        Some(Command::HandOver { config }) => send_to_agent(&config, UnitRequest::HandOver),
+        Some(Command::InFleet { common, or_joining }) => check_in_fleet(&common.config, or_joining),
+        Some(Command::Doctor { machine, config }) => run_doctor(&config, &machine),
+        Some(command) => run_in_runtime(command),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -78,32 +79,32 @@ fn main() -> ExitCode {
 
 fn block_on<T>(task: impl Future<Output = T>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    Ok(runtime.map_err(failure(|_: &io::Error| None))?.block_on(task))
+    Ok(runtime.map_err(to_failure(|_: &io::Error| None))?.block_on(task))
 }
 
 fn run_scripts(config: &Path) -> Result<(), Failure> {
-    let _flushes = plain_log();
-    // SIGTERM must drop the tasks: that kills checks, and keeps the pipes of notify scripts open.
+    let _log_guard = init_stderr_log();
+    // SIGTERM must drop the tasks, which kills health check scripts and keeps the pipes of notify scripts open.
     block_on(async {
         let mut terminate =
-            signal(SignalKind::terminate()).map_err(failure(|_: &io::Error| None))?;
+            signal(SignalKind::terminate()).map_err(to_failure(|_: &io::Error| None))?;
         tokio::select! {
-            served = scripts::serve(config) => served.map_err(failure(|_| None)),
+            served = scripts::serve(config) => served.map_err(to_failure(|_| None)),
             _ = terminate.recv() => Ok(()),
         }
     })?
 }
 
-fn ask_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
-    let config = Config::load(path).map_err(failure(config::ConfigError::hint))?;
+fn send_to_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
+    let config = Config::load(path).map_err(to_failure(config::ConfigError::hint))?;
     block_on(request.send(&config.run_dir))?.map_err(|error| Failure { error, hint: None })
 }
 
 fn check_config(path: &Path) -> Result<(), Failure> {
-    Config::load_with_placeholders(path).map_err(failure(config::ConfigError::hint))?;
+    Config::load_with_placeholders(path).map_err(to_failure(config::ConfigError::hint))?;
     // Until `init` or `join`, the file may lack the keys that they add.
-    if !path.exists() || in_fleet(path, false).is_ok() {
-        Config::load(path).map_err(failure(config::ConfigError::hint))?;
+    if !path.exists() || check_in_fleet(path, false).is_ok() {
+        Config::load(path).map_err(to_failure(config::ConfigError::hint))?;
     }
     check_scripts(path)?;
     drop(writeln!(io::stdout(), "{} is valid", path.display()));
@@ -122,8 +123,8 @@ fn check_scripts(config: &Path) -> Result<(), Failure> {
     })
 }
 
-/// Only a machine without an identity is in no fleet. About anything else that is wrong `run` has more to say, and fails.
-fn in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
+/// Fails only if the machine has no identity. Other problems are left to `run`, which reports them in more detail.
+fn check_in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
     let Ok(config) = Config::load_with_placeholders(config) else { return Ok(()) };
     match Identity::load(&config.data_dir, &config.name) {
         Err(error @ IdentityError::Absent { .. }) if !(or_joining && config.join.is_some()) => {
@@ -134,23 +135,24 @@ fn in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
     }
 }
 
-/// Without a log: what is wrong stands in the answer.
-fn examine(config: &Path, said: &MachineOptions) -> Result<(), Failure> {
-    // Fails only if there is one already.
+/// Runs `doctor` and prints the findings as JSON. Sets up no logging, because all problems appear in the findings.
+fn run_doctor(config: &Path, options: &MachineOptions) -> Result<(), Failure> {
+    // Fails only if a provider is already installed.
     drop(rustls::crypto::ring::default_provider().install_default());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(failure(|_: &io::Error| None))?;
-    let Examined { node, findings } = runtime.block_on(doctor::examine(config, said));
-    let answer = ExamineResponse { node, findings: findings.iter().map(Into::into).collect() };
-    let text = serde_json::to_string(&answer).map_err(failure(|_: &serde_json::Error| None))?;
-    // Whoever closes the pipe has read enough.
+        .map_err(to_failure(|_: &io::Error| None))?;
+    let Examined { node, findings } = runtime.block_on(doctor::examine(config, options));
+    let response = ExamineResponse { node, findings: findings.iter().map(Into::into).collect() };
+    let text =
+        serde_json::to_string(&response).map_err(to_failure(|_: &serde_json::Error| None))?;
+    // Ignore a closed pipe.
     drop(io::stdout().write_all(text.as_bytes()));
     Ok(())
 }
 
-fn in_runtime(command: Command) -> Result<(), Failure> {
+fn run_in_runtime(command: Command) -> Result<(), Failure> {
     let (Command::Init { common, .. }
     | Command::Join { common, .. }
     | Command::Run { common }
@@ -161,10 +163,10 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
         return Ok(());
     };
     let insecure = common.insecure;
-    // Fails only if there is one already.
+    // Fails only if a provider is already installed.
     drop(rustls::crypto::ring::default_provider().install_default());
     if matches!(command, Command::Run { .. }) {
-        // The configured log needs the node's name.
+        // Use a temporary logger, because the configured one needs the node's name.
         let log = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).finish();
         tracing::subscriber::with_default(log, || {
             block_on(app::join_if_configured(&common.config, insecure))
@@ -172,13 +174,13 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
     }
     let _lock = matches!(command, Command::Init { .. } | Command::Join { .. })
         .then(|| lock(&common.config));
-    let mut machine = machine(&command, &common.config)?;
+    let mut machine = load_machine(&command, &common.config)?;
     let config = machine.config.clone();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if !config.roles.contains(&Role::Director) {
         runtime.worker_threads(REAL_SERVER_WORKERS);
     }
-    let runtime = runtime.enable_all().build().map_err(failure(|_: &io::Error| None))?;
+    let runtime = runtime.enable_all().build().map_err(to_failure(|_: &io::Error| None))?;
     let files: Vec<PathBuf> = config
         .tls
         .iter()
@@ -197,26 +199,26 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
             ),
             None => Telemetry::start(&config.telemetry, &config.name),
         };
-        let telemetry = telemetry.map_err(failure(|_| None))?;
+        let telemetry = telemetry.map_err(to_failure(|_| None))?;
         let outcome = execute(command, &mut machine, insecure, &telemetry).await;
         telemetry.shut_down().await;
         outcome
     });
     outcome.map_err(|failure| {
         match files.iter().find_map(|file| sandbox_paths::hidden_path_hint(file)) {
-            Some(why) => Failure { hint: Some(why), ..failure },
+            Some(sandbox_hint) => Failure { hint: Some(sandbox_hint), ..failure },
             None => failure,
         }
     })
 }
 
-/// The configuration; for a machine that is to become a node, what is known of it.
-fn machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
-    let (said, towards) = match command {
+/// Loads the configuration. For `init` and `join`, also detects the machine's settings.
+fn load_machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
+    let (options, join_address) = match command {
         Command::Init { machine, .. } => (machine, None),
         Command::Join { machine, address, .. } => {
             let agent = bootstrap::resolve(address);
-            (machine, Some(agent.map_err(failure(bootstrap::BootstrapError::hint))?))
+            (machine, Some(agent.map_err(to_failure(bootstrap::BootstrapError::hint))?))
         }
         Command::Run { .. }
         | Command::Leave { .. }
@@ -230,11 +232,11 @@ fn machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
         | Command::CheckScripts { .. }
         | Command::Scripts { .. }
         | Command::Guard { .. } => {
-            let config = Config::load(path).map_err(failure(config::ConfigError::hint))?;
+            let config = Config::load(path).map_err(to_failure(config::ConfigError::hint))?;
             return Ok(Machine::from(config));
         }
     };
-    Machine::load(path, said, towards).map_err(failure(MachineError::hint))
+    Machine::load(path, options, join_address).map_err(to_failure(MachineError::hint))
 }
 
 async fn execute(
@@ -248,33 +250,35 @@ async fn execute(
     match command {
         Command::Init { fleet, .. } => {
             let Started { identity, invitations } = bootstrap::init(machine, &fleet, insecure)
-                .map_err(failure(bootstrap::BootstrapError::hint))?;
+                .map_err(to_failure(bootstrap::BootstrapError::hint))?;
             tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created; start the agent with `systemctl enable --now lvs-agent`");
-            // Whoever closes the pipe has read enough.
-            drop(io::stdout().write_all(next_machines(&config, &invitations).as_bytes()));
+            // Ignore a closed pipe.
+            drop(
+                io::stdout().write_all(format_join_instructions(&config, &invitations).as_bytes()),
+            );
         }
         Command::Join { address, token, token_file, replace, .. } => {
             machine.replaces = replace;
             let hint = bootstrap::BootstrapError::hint;
-            let agent = bootstrap::resolve(&address).map_err(failure(hint))?;
+            let agent = bootstrap::resolve(&address).map_err(to_failure(hint))?;
             let token = token.map(|text| Ok(JoinToken::read(&text)?));
             let joined = match token.or_else(|| token_file.as_deref().map(enrol::read_token)) {
                 None => bootstrap::join(machine, agent, insecure).await,
-                Some(Ok(ticket)) => enrol::join(machine, agent, &ticket, insecure).await,
+                Some(Ok(join_token)) => enrol::join(machine, agent, &join_token, insecure).await,
                 Some(Err(error)) => Err(error),
             };
-            let identity = joined.map_err(failure(hint))?;
+            let identity = joined.map_err(to_failure(hint))?;
             tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined; start the agent with `systemctl enable --now lvs-agent`");
         }
         Command::Run { common } => {
             app::run(config, &common.config, insecure, telemetry)
                 .await
-                .map_err(failure(app::AppError::hint))?;
+                .map_err(to_failure(app::AppError::hint))?;
         }
         Command::Leave { .. } => {
             leave::leave(&config, insecure)
                 .await
-                .map_err(failure(bootstrap::BootstrapError::hint))?;
+                .map_err(to_failure(bootstrap::BootstrapError::hint))?;
             tracing::info!(
                 "left the fleet; all lvsmesh state was removed from this machine's kernel"
             );
@@ -282,21 +286,21 @@ async fn execute(
         Command::Withdraw { .. } => {
             leave::withdraw(&config, insecure)
                 .await
-                .map_err(failure(bootstrap::BootstrapError::hint))?;
+                .map_err(to_failure(bootstrap::BootstrapError::hint))?;
             tracing::info!(
                 "withdrawn: all lvsmesh state was removed from this machine's kernel until its agent starts again"
             );
         }
         Command::Recover(Recover::Inspect { .. }) => {
             let findings =
-                recover::inspect(&config).map_err(failure(recover::RecoverError::hint))?;
-            // Whoever closes the pipe has read enough.
+                recover::inspect(&config).map_err(to_failure(recover::RecoverError::hint))?;
+            // Ignore a closed pipe.
             drop(io::stdout().write_all(findings.to_string().as_bytes()));
         }
         Command::Recover(Recover::ForceNewFleet { fleet, survivor, .. }) => {
             let forced = recover::force_new_fleet(&config, &fleet, &survivor)
                 .await
-                .map_err(failure(recover::RecoverError::hint))?;
+                .map_err(to_failure(recover::RecoverError::hint))?;
             let left_behind = forced.left_behind.join(", ");
             tracing::warn!(
                 fleet,
@@ -319,8 +323,8 @@ async fn execute(
     Ok(())
 }
 
-/// What `init` tells of the machines that come next.
-fn next_machines(config: &Config, invitations: &[Invitation]) -> String {
+/// Formats the join commands that `init` prints for further machines.
+fn format_join_instructions(config: &Config, invitations: &[Invitation]) -> String {
     if invitations.is_empty() {
         return String::new();
     }
@@ -329,11 +333,11 @@ fn next_machines(config: &Config, invitations: &[Invitation]) -> String {
         if address.port() == 7400 { address.ip().to_string() } else { address.to_string() };
     let mut text = "Once the agent runs here, other machines join with:\n".to_owned();
     for Invitation { role, ticket } in invitations {
-        let whom = match role {
+        let role_name = match role {
             Role::Director => "a director",
             Role::RealServer => "a real server",
         };
-        text.push_str(&format!("\n# {whom}\nlvs-agent join {address} --token {ticket}\n"));
+        text.push_str(&format!("\n# {role_name}\nlvs-agent join {address} --token {ticket}\n"));
     }
     text.push_str(
         "\nEach token is valid for one day and ten machines; `lvsctl token create` creates more.\n",
@@ -341,15 +345,15 @@ fn next_machines(config: &Config, invitations: &[Invitation]) -> String {
     text
 }
 
-/// What the guard and the script runner have to say goes where the agent's log goes.
-fn plain_log() -> WorkerGuard {
-    let (writer, flushes) = stderr::queued();
-    // The only subscriber of this process.
+/// Sets up logging to stderr, like the agent's, for the guard and the script runner.
+fn init_stderr_log() -> WorkerGuard {
+    let (writer, log_guard) = stderr::queued();
+    // This process has no other subscriber.
     drop(
         tracing_subscriber::fmt()
             .with_writer(writer)
             .with_ansi(io::stderr().is_terminal())
             .try_init(),
     );
-    flushes
+    log_guard
 }

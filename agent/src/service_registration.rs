@@ -1,8 +1,8 @@
-//! Publishes services where `fleet.publish` says: on the leader, and on a director that holds the VIPs without a majority. Each kind of registry is a file below
-//! `publishing/`.
+//! Publishes services to the registries in `fleet.publish`. Runs on the leader, or on a director that holds the VIPs
+//! without a quorum. Each registry type has a module under `service_registration/`.
 //!
-//! *In*: the state, and what a registry has of this fleet. *Out*: what it should have. [`lvsmesh_core::service_registration`] says what that is. Each registry has a task
-//! of its own, and nobody waits for any of them.
+//! [`lvsmesh_core::service_registration`] computes the desired entries, and this module reconciles each registry with
+//! them. Each registry has its own task, so a slow registry blocks nothing else.
 
 mod consul;
 mod dns;
@@ -34,71 +34,74 @@ use dns::Dns;
 use etcd::Etcd;
 use registry_client::Registry;
 
-/// Changes that follow one another sooner are published as one.
-const PACE: Duration = Duration::from_secs(1);
+/// Changes within this interval are published together.
+const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After a failure; then twice as long each time, up to the other.
-const REST: Duration = Duration::from_secs(1);
-const MOST_REST: Duration = Duration::from_secs(60);
+/// Delay after the first failure. Doubles with each further failure, up to `MAX_BACKOFF`.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// How long a registry that the document names no more is asked to forget the fleet.
-const FAREWELL: Duration = Duration::from_secs(600);
+/// Maximum time spent deleting the fleet's entries from a registry that was removed from the document.
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs until `shutdown` is cancelled. What is published then stays: another leader goes on with it.
+/// Runs until `shutdown` is cancelled. Published entries are left in place for the next leader.
 pub async fn run(
     fleet: FleetHandle,
     observer: Observer,
-    troubles: DeliveryFailures,
+    failures: DeliveryFailures,
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    let means = RegistryContext { observer, troubles, secrets };
-    let (status, outlook) = (fleet.raft.status.clone(), fleet.lease.outlook.clone());
+    let context = RegistryContext { observer, failures, secrets };
+    let (raft_status, lease_status) = (fleet.raft.status.clone(), fleet.lease.outlook.clone());
     let state = fleet.serving.subscribe();
     shutdown
-        .run_until_cancelled(while_speaking(status, outlook, || lead(state.clone(), means.clone())))
+        .run_until_cancelled(run_while_active(raft_status, lease_status, || {
+            supervise_publishers(state.clone(), context.clone())
+        }))
         .await;
 }
 
-/// Handles that every registry's task needs, besides the state.
+/// Handles shared by all registry tasks.
 #[derive(Clone, Debug)]
 struct RegistryContext {
     observer: Observer,
-    troubles: DeliveryFailures,
+    failures: DeliveryFailures,
     secrets: Secrets,
 }
 
-/// Starts `duty` whenever this node has begun to speak for the fleet, and drops it when it no longer does. Returns when the duty does, or when Raft or
-/// the lease thread has ended.
-async fn while_speaking<F: Future<Output = ()>>(
-    mut status: watch::Receiver<RaftStatus>,
-    mut outlook: watch::Receiver<LeaseStatus>,
-    duty: impl Fn() -> F,
+/// Runs `controller` whenever this node is the leader or holds the VIPs without a lease, and drops it otherwise.
+/// Returns when `controller` does, or when Raft or the lease thread has stopped.
+async fn run_while_active<F: Future<Output = ()>>(
+    mut raft_status: watch::Receiver<RaftStatus>,
+    mut lease_status: watch::Receiver<LeaseStatus>,
+    controller: impl Fn() -> F,
 ) {
-    while turns(&mut status, &mut outlook, true).await {
+    while wait_for_active_state(&mut raft_status, &mut lease_status, true).await {
         tokio::select! {
             biased;
-            goes_on = turns(&mut status, &mut outlook, false) => if !goes_on { return },
-            () = duty() => return,
+            is_open = wait_for_active_state(&mut raft_status, &mut lease_status, false) => if !is_open { return },
+            () = controller() => return,
         }
     }
 }
 
-/// Waits until this node speaks for the fleet, or no longer does; false if that will never be.
-async fn turns(
-    status: &mut watch::Receiver<RaftStatus>,
-    outlook: &mut watch::Receiver<LeaseStatus>,
-    speaks: bool,
+/// Waits until "this node is the leader or holds the VIPs without a lease" equals `active`. Returns `false` if a
+/// channel closes first.
+async fn wait_for_active_state(
+    raft_status: &mut watch::Receiver<RaftStatus>,
+    lease_status: &mut watch::Receiver<LeaseStatus>,
+    active: bool,
 ) -> bool {
     loop {
-        let leads = status.borrow_and_update().settled;
-        let holds_alone = outlook.borrow_and_update().unleased.is_some();
-        if (leads || holds_alone) == speaks {
+        let is_leader = raft_status.borrow_and_update().settled;
+        let holds_without_lease = lease_status.borrow_and_update().unleased.is_some();
+        if (is_leader || holds_without_lease) == active {
             return true;
         }
         let changed = tokio::select! {
-            changed = status.changed() => changed,
-            changed = outlook.changed() => changed,
+            changed = raft_status.changed() => changed,
+            changed = lease_status.changed() => changed,
         };
         if changed.is_err() {
             return false;
@@ -106,78 +109,82 @@ async fn turns(
     }
 }
 
-/// The task of one registry.
-struct Running {
+struct RegistryTask {
     publication: Publication,
-    /// The document names it no more, and what is published there is taken out.
-    leaving: bool,
+    /// Whether the registry was removed from the document, so that the task deletes the fleet's entries.
+    is_deregistering: bool,
     task: AbortHandle,
 }
 
-/// Keeps one task for each registry. Returns when the state will never change again.
-async fn lead(mut state: watch::Receiver<Applied>, means: RegistryContext) {
-    let troubles = ClearOnDrop(means.troubles.clone());
-    troubles.0.forget(|_| false);
+/// Keeps one task running for each registry. Returns when the `state` channel closes.
+async fn supervise_publishers(mut state: watch::Receiver<Applied>, context: RegistryContext) {
+    let failures = ClearOnDrop(context.failures.clone());
+    failures.0.retain(|_| false);
     let mut tasks = JoinSet::new();
-    let mut running: Vec<Running> = Vec::new();
+    let mut running: Vec<RegistryTask> = Vec::new();
     state.mark_changed();
     while state.changed().await.is_ok() {
-        let now = Arc::clone(&state.borrow_and_update().state);
-        let wanted = &now.document().fleet.publish;
-        let mut start = |publication: &Publication, leaving| {
+        let current = Arc::clone(&state.borrow_and_update().state);
+        let desired = &current.document().fleet.publish;
+        let mut start = |publication: &Publication, is_deregistering| {
             let publisher = Publisher {
                 publication: publication.clone(),
-                fleet: now.document().fleet.name.clone(),
-                leaving,
+                fleet_name: current.document().fleet.name.clone(),
+                is_deregistering,
                 state: state.clone(),
-                means: means.clone(),
+                context: context.clone(),
             };
             let task = tasks.spawn(publisher.run());
-            Running { publication: publication.clone(), leaving, task }
+            RegistryTask { publication: publication.clone(), is_deregistering, task }
         };
         let mut kept = Vec::new();
-        for one in running {
-            // Whoever comes to the same place finds what was published there, and goes on with it.
-            let follows =
-                wanted.iter().any(|new| new.registry.may_be_same_as(&one.publication.registry));
-            let stays = if one.leaving { !follows } else { wanted.contains(&one.publication) };
-            if stays {
-                kept.push(one);
+        for existing in running {
+            // A new task for the same registry adopts the entries that are already there.
+            let has_successor = desired
+                .iter()
+                .any(|new| new.registry.may_be_same_as(&existing.publication.registry));
+            let keep = if existing.is_deregistering {
+                !has_successor
+            } else {
+                desired.contains(&existing.publication)
+            };
+            if keep {
+                kept.push(existing);
                 continue;
             }
-            one.task.abort();
-            if !one.leaving && !follows {
-                kept.push(start(&one.publication, true));
+            existing.task.abort();
+            if !existing.is_deregistering && !has_successor {
+                kept.push(start(&existing.publication, true));
             }
         }
-        for publication in wanted {
-            if !kept.iter().any(|one| one.publication == *publication) {
+        for publication in desired {
+            if !kept.iter().any(|existing| existing.publication == *publication) {
                 kept.push(start(publication, false));
             }
         }
         running = kept;
-        let places: Vec<String> =
-            running.iter().map(|one| one.publication.registry.description()).collect();
-        troubles.0.forget(|place| places.iter().any(|known| known == place));
-        // Aborted tasks are only collected.
+        let registry_names: Vec<String> =
+            running.iter().map(|existing| existing.publication.registry.description()).collect();
+        failures.0.retain(|registry_name| registry_names.iter().any(|name| name == registry_name));
+        // Reap aborted tasks.
         while tasks.try_join_next().is_some() {}
     }
 }
 
-/// Publishes in one registry.
+/// Publishes the fleet's services to one registry.
 struct Publisher {
     publication: Publication,
-    /// Whose entries are its own.
-    fleet: String,
-    leaving: bool,
+    /// Identifies the fleet's own entries in the registry.
+    fleet_name: String,
+    is_deregistering: bool,
     state: watch::Receiver<Applied>,
-    means: RegistryContext,
+    context: RegistryContext,
 }
 
 impl Publisher {
     async fn run(self) {
         let Publication { registry, ttl, .. } = self.publication.clone();
-        let (secrets, fleet) = (self.means.secrets.clone(), self.fleet.clone());
+        let (secrets, fleet) = (self.context.secrets.clone(), self.fleet_name.clone());
         match &registry {
             model::Registry::Consul(agent) => self.publish(Consul::new(agent, ttl, &secrets)).await,
             model::Registry::Dns(zone) => self.publish(Dns::new(zone, ttl, fleet, &secrets)).await,
@@ -185,96 +192,98 @@ impl Publisher {
         }
     }
 
-    /// Returns when nothing is left to do: the registry has forgotten the fleet, or will not, or the state will never change again.
+    /// Publishes until the `state` channel closes. When deregistering, returns once the entries are deleted or the
+    /// timeout expires.
     async fn publish(mut self, registry: impl Registry) {
-        if self.leaving {
-            drop(timeout(FAREWELL, self.keep_on(registry)).await);
-            self.means.troubles.delivered(&self.publication.registry.description());
+        if self.is_deregistering {
+            drop(timeout(DEREGISTER_TIMEOUT, self.sync_with_retry(registry)).await);
+            self.context.failures.record_success(&self.publication.registry.description());
         } else {
-            self.keep_on(registry).await;
+            self.sync_with_retry(registry).await;
         }
     }
 
-    async fn keep_on(&mut self, mut registry: impl Registry) {
-        let place = self.publication.registry.description();
-        let mut rest = REST;
-        while let Err(reason) = self.keep(&mut registry, &mut rest).await {
-            if self.means.troubles.failed(&place, &reason) {
-                tracing::warn!(%place, reason, "cannot publish services, retrying");
+    async fn sync_with_retry(&mut self, mut registry: impl Registry) {
+        let registry_name = self.publication.registry.description();
+        let mut backoff = INITIAL_BACKOFF;
+        while let Err(reason) = self.sync_until_error(&mut registry, &mut backoff).await {
+            if self.context.failures.record_failure(&registry_name, &reason) {
+                tracing::warn!(place = %registry_name, reason, "cannot publish services, retrying");
             }
-            sleep(rest).await;
-            rest = (rest * 2).min(MOST_REST);
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
-    /// Keeps the registry as it should be, until it does not answer.
-    async fn keep(
+    /// Keeps the registry in sync with the desired entries, until a request fails.
+    async fn sync_until_error(
         &mut self,
         registry: &mut impl Registry,
-        rest: &mut Duration,
+        backoff: &mut Duration,
     ) -> Result<(), String> {
         let mut ledger = Ledger::default();
         loop {
-            let mut there = registry.entries().await?;
-            there.retain(|entry| entry.fleet == self.fleet);
-            if !self.leaving && !registry.renew(&there).await? {
+            let mut observed = registry.list_entries().await?;
+            observed.retain(|entry| entry.fleet == self.fleet_name);
+            if !self.is_deregistering && !registry.renew(&observed).await? {
                 ledger = Ledger::default();
             }
-            ledger.record_observed(there);
-            let due = Instant::now() + self.publication.ttl / 3;
-            while Instant::now() < due {
-                let refused = self.change(registry, &mut ledger).await?;
-                *rest = REST;
-                if self.leaving && refused == 0 {
+            ledger.record_observed(observed);
+            let renew_at = Instant::now() + self.publication.ttl / 3;
+            while Instant::now() < renew_at {
+                let rejected_count = self.apply_changes(registry, &mut ledger).await?;
+                *backoff = INITIAL_BACKOFF;
+                if self.is_deregistering && rejected_count == 0 {
                     return Ok(());
                 }
-                let timeouts = sleep(PACE);
+                let min_interval = sleep(MIN_PUBLISH_INTERVAL);
                 tokio::select! {
                     changed = self.state.changed() => if changed.is_err() { return Ok(()) },
-                    () = sleep_until(due) => {}
+                    () = sleep_until(renew_at) => {}
                 }
-                timeouts.await;
+                min_interval.await;
             }
         }
     }
 
-    /// Changes what differs. Returns how many services the registry did not take.
-    async fn change(
+    /// Applies the differences between desired and published entries. Returns the number of services that the registry
+    /// rejected.
+    async fn apply_changes(
         &mut self,
         registry: &mut impl Registry,
         ledger: &mut Ledger,
     ) -> Result<usize, String> {
         let state: Arc<State> = Arc::clone(&self.state.borrow_and_update().state);
-        let wanted = if self.leaving {
+        let desired = if self.is_deregistering {
             BTreeMap::new()
         } else {
-            desired_entries(&state, &self.means.observer.verdict_facts(&state), &self.publication)
+            desired_entries(&state, &self.context.observer.verdict_facts(&state), &self.publication)
         };
-        let place = self.publication.registry.description();
-        let mut refused = Vec::new();
-        for (service, change) in ledger.changes(&wanted) {
+        let registry_name = self.publication.registry.description();
+        let mut rejections = Vec::new();
+        for (service, change) in ledger.changes(&desired) {
             let (put, gone) = (change.put.len(), change.gone.len());
-            match registry.change(&change).await? {
+            match registry.apply_change(&change).await? {
                 Ok(()) => {
                     ledger.record_applied(change);
-                    tracing::debug!(%place, service, put, gone, "published");
+                    tracing::debug!(place = %registry_name, service, put, gone, "published");
                 }
-                Err(reason) => refused.push(format!("service `{service}`: {reason}")),
+                Err(reason) => rejections.push(format!("service `{service}`: {reason}")),
             }
         }
-        let Some(first) = refused.first() else {
-            self.means.troubles.delivered(&place);
+        let Some(first) = rejections.first() else {
+            self.context.failures.record_success(&registry_name);
             return Ok(0);
         };
-        let more = match refused.len() - 1 {
+        let more = match rejections.len() - 1 {
             0 => String::new(),
             more => format!("; and {more} more services"),
         };
-        if self.means.troubles.failed(&place, &format!("{first}{more}")) {
-            for reason in &refused {
-                tracing::warn!(%place, reason, "cannot publish a service, retrying");
+        if self.context.failures.record_failure(&registry_name, &format!("{first}{more}")) {
+            for reason in &rejections {
+                tracing::warn!(place = %registry_name, reason, "cannot publish a service, retrying");
             }
         }
-        Ok(refused.len())
+        Ok(rejections.len())
     }
 }

@@ -370,7 +370,7 @@ mod tests {
         assert_eq!(unknown, "real server 192.0.2.9:80 is not in any pool");
         assert_eq!(count(&fleet.state, "web-1", true), Ok(0), "it is not drained");
         let drain = Some(sample_drain("ann", false));
-        fleet.run(Command::Drain { places: vec![place], drain });
+        fleet.apply_command(Command::Drain { places: vec![place], drain });
         assert_eq!(count(&fleet.state, "web-1", true), Ok(1));
         let port = count(&fleet.state, "192.168.3.3:80", true).unwrap_err();
         assert_eq!(
@@ -419,10 +419,10 @@ mod tests {
             (vec![&web_only, &all],    Err(drained_for_all_error),       Ok(1)),
         ];
         for (drained, for_web, for_all) in cases {
-            fleet.run(Command::Drain { places: all.clone(), drain: None });
+            fleet.apply_command(Command::Drain { places: all.clone(), drain: None });
             for places in &drained {
                 let drain = Some(sample_drain("ann", false));
-                fleet.run(Command::Drain { places: (*places).clone(), drain });
+                fleet.apply_command(Command::Drain { places: (*places).clone(), drain });
             }
             assert_eq!(
                 count_selected(&fleet.state, &service_request("web", true)),
@@ -456,8 +456,11 @@ mod tests {
         let places = resolve_places(&fleet.state, "web-1").unwrap();
         for (author, for_reboot) in [("operator/ann", false), ("local/web-1", true)] {
             let places = places.clone();
-            fleet.run(Command::Drain { places: places.clone(), drain: None });
-            fleet.run(Command::Drain { places, drain: Some(sample_drain(author, for_reboot)) });
+            fleet.apply_command(Command::Drain { places: places.clone(), drain: None });
+            fleet.apply_command(Command::Drain {
+                places,
+                drain: Some(sample_drain(author, for_reboot)),
+            });
             assert_eq!(is_noop(&fleet.state, true), !for_reboot, "{author}");
             let expected = usize::from(for_reboot);
             assert_eq!(
@@ -490,7 +493,8 @@ mod tests {
         );
         for (author, can_undrain) in [("local/web-1", true), ("operator/ann", false)] {
             let places = resolve_places(&fleet.state, "web-1").unwrap();
-            fleet.run(Command::Drain { places, drain: Some(sample_drain(author, false)) });
+            fleet
+                .apply_command(Command::Drain { places, drain: Some(sample_drain(author, false)) });
             assert_eq!(restrict(&fleet.state, "web-1", true).is_ok(), can_undrain, "{author}");
         }
         assert_eq!(restrict(&fleet.state, "web-1", false), Ok(0), "it stays ann's");

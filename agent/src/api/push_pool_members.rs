@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
-use crate::discovery::push_queue::Client;
+use crate::discovery::push_queue::PushClient;
 use crate::discovery::push_queue::PushQueues;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
@@ -66,8 +66,8 @@ pub(super) async fn sync(
     let pool = require_push_pool(&pools.fleet, &first.pool)?;
     let real_servers = parse_real_servers(&pool, &first)?;
     tracing::info!(%pool, author = context.author, "a SyncPool client connected");
-    let client = Client::of(pools.push_queues.of(&pool));
-    client.say(Some(real_servers));
+    let client = PushClient::register(pools.push_queues.channel_for(&pool));
+    client.push(Some(real_servers));
     let (responses, receiver) = mpsc::channel(MAX_QUEUED_RESPONSES);
     let pools = pools.clone();
     drop(tokio::spawn(async move {
@@ -88,12 +88,12 @@ pub(super) async fn sync(
 async fn serve_stream(
     fleet: &FleetHandle,
     pool: &str,
-    client: &Client,
+    client: &PushClient,
     mut messages: Streaming<SyncPoolRequest>,
     responses: &mpsc::Sender<Result<SyncPoolResponse, Status>>,
 ) -> Result<(), Status> {
     let mut status = fleet.raft.status.clone();
-    let mut processed = client.before;
+    let mut processed = client.initial_count;
     loop {
         tokio::select! {
             message = messages.message() => {
@@ -102,9 +102,9 @@ async fn serve_stream(
                     return Err(invalid_field("pool", format!("this SyncPool stream is for pool `{pool}`, not for `{}`", message.pool)).into());
                 }
                 require_push_pool(fleet, pool)?;
-                client.say(Some(parse_real_servers(pool, &message)?));
+                client.push(Some(parse_real_servers(pool, &message)?));
             }
-            next = client.taken(processed) => {
+            next = client.wait_until_processed(processed) => {
                 let Some(next) = next else {
                     return Err(Status::aborted(format!("another SyncPool client took over pool `{pool}`")));
                 };

@@ -74,7 +74,7 @@ mod tests {
     use lvsmesh_proto::internal::v1::SelfResponse;
 
     use super::*;
-    use crate::fixtures::{LVS_1, LVS_2, TestFleet, document};
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet, reference_document};
 
     #[test]
     fn warning_names_directors_without_the_interface() {
@@ -83,12 +83,12 @@ mod tests {
             let interfaces = names.iter().map(|&name| name.to_owned()).collect();
             Ok(SelfResponse { interfaces, ..SelfResponse::default() })
         };
-        let interface = document().vips[0].interface.clone();
+        let interface = reference_document().vips[0].interface.clone();
         let warnings_for = |first, second| {
             format_missing_interfaces(
                 &fleet.state,
                 &NodeResponses::from([(LVS_1, first), (LVS_2, second)]),
-                &document(),
+                &reference_document(),
             )
         };
         assert_eq!(

@@ -48,7 +48,7 @@ impl Reloader {
     /// Reloads `agent.toml`. Fails unless the whole file is in effect afterwards.
     pub(super) async fn reload(&mut self) -> Result<(), String> {
         tracing::info!(path = %self.path.display(), "reloading the configuration");
-        tls::forget_system_roots();
+        tls::clear_system_roots_cache();
         let result = self.apply_config().await;
         self.last_certificate_warning = None;
         self.check_files().await;

@@ -398,7 +398,7 @@ impl Wiring {
         );
 
         let hooks = hooks::Hooks {
-            routed: self.groups_with_routes.clone(),
+            groups_with_routes: self.groups_with_routes.clone(),
             fleet: self.fleet(),
             config: self.local.current_config.clone(),
             results: observer.notify_results.clone(),

@@ -102,7 +102,7 @@ mod tests {
     use lvsmesh_core::service_health::Facts;
 
     use super::*;
-    use crate::fixtures::{LVS_2, TestFleet, WEB_1, document};
+    use crate::fixtures::{LVS_2, TestFleet, WEB_1, reference_document};
 
     const CONFIRM_WITHIN_MS: u64 = 3_600_000;
     const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -117,7 +117,7 @@ mod tests {
     impl Proposer for FakeLog {
         async fn propose(&self, command: Command) -> Result<(), String> {
             let mut fleet = self.fleet.lock().unwrap();
-            fleet.run(command);
+            fleet.apply_command(command);
             self.state.send_replace(fleet.applied());
             Ok(())
         }
@@ -144,7 +144,7 @@ mod tests {
             leads: bool,
             after_change: impl Fn(&mut TestFleet),
         ) -> Self {
-            let mut next = document();
+            let mut next = reference_document();
             next.services[0].scheduler = Scheduler::Rr;
             let amend = Amend {
                 base: fleet.state.revision(),
@@ -156,7 +156,7 @@ mod tests {
             let working_services =
                 lvsmesh_core::auto_rollback::healthy_targets(&fleet.state, &Facts::held(true));
             assert_eq!(working_services, ["web", "vips/web"]);
-            fleet.run(Command::Try(TentativeChange {
+            fleet.apply_command(Command::Try(TentativeChange {
                 amend,
                 within_ms: CONFIRM_WITHIN_MS,
                 well: working_services,
@@ -205,7 +205,7 @@ mod tests {
                 self.applied.wait_for(|applied| applied.state.pending_change().is_none());
             let rolled_back =
                 timeout(TEST_TIMEOUT, rolled_back).await.expect("it is taken back").unwrap();
-            assert_eq!(**rolled_back.state.document(), document());
+            assert_eq!(**rolled_back.state.document(), reference_document());
             self.task.abort();
             rolled_back.state.history().summaries().next_back().unwrap().clone()
         }
@@ -232,7 +232,12 @@ mod tests {
         let make_unready = |fleet: &mut TestFleet| {
             for node in [LVS_2, WEB_1] {
                 let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
-                fleet.run(Command::Ready(Readiness { node, digest: 0, fault, items: None }));
+                fleet.apply_command(Command::Ready(Readiness {
+                    node,
+                    digest: 0,
+                    fault,
+                    items: None,
+                }));
             }
         };
         let mut node = TestNode::with_setup(TestFleet::new(), true, make_unready);

@@ -196,12 +196,12 @@ fn failing_components(
     });
     let registries = monitor
         .registry_failures
-        .all()
+        .errors_by_target()
         .into_iter()
         .map(|(registry, reason)| (MonitoredComponent::Registry(registry), reason));
     let targets = monitor
         .notification_failures
-        .all()
+        .errors_by_target()
         .into_iter()
         .map(|(name, reason)| (MonitoredComponent::Target(redacted(&name)), reason));
     let diverged = monitor.observer.faults.borrow().diverged.clone().into_iter();

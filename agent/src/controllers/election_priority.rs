@@ -203,7 +203,7 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip, vip};
+    use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, ip, reference_document, reference_vip};
     use crate::lease::{Unleased, queue};
 
     fn all_voters() -> BTreeSet<NodeId> {
@@ -216,9 +216,9 @@ mod tests {
 
     #[test]
     fn rank_and_priority_depend_on_role_preference_and_eligibility() {
-        let mut preferred = document();
+        let mut preferred = reference_document();
         preferred.vips[0].preference = vec!["lvs-2".into()];
-        let (by_id, by_preference) = (TestFleet::new(), TestFleet::with(preferred));
+        let (by_id, by_preference) = (TestFleet::new(), TestFleet::with_document(preferred));
         let make_standing = |eligible, rank, witness| Standing { eligible, rank, witness };
         #[rustfmt::skip]
         let cases = [
@@ -246,7 +246,7 @@ mod tests {
     fn only_directors_get_vips_and_peers_exclude_own_node() {
         let fleet = TestFleet::new();
         let director = election_settings(&fleet.state, LVS_1, &sample_report(None), &all_voters());
-        assert_eq!(director.vips, [vip()]);
+        assert_eq!(director.vips, [reference_vip()]);
         let [LeaseCommand::Peers(peers), LeaseCommand::Members(members)] =
             address_commands(&fleet.state, LVS_1)
         else {
@@ -310,10 +310,10 @@ mod tests {
             tokio::task::yield_now().await;
             assert!(drain_commands().is_empty(), "nothing that matters here");
 
-            let mut changed = document();
+            let mut changed = reference_document();
             changed.vips.clear();
             changed.services.clear();
-            fleet.apply(changed);
+            fleet.apply_document(changed);
             state.send_replace(fleet.applied());
             tokio::task::yield_now().await;
             let second = drain_commands();

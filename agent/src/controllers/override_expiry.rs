@@ -106,7 +106,7 @@ mod tests {
                 return Err("no".into());
             }
             let mut fleet = self.fleet.lock().unwrap();
-            fleet.run(command);
+            fleet.apply_command(command);
             self.state.send_replace(fleet.applied());
             Ok(())
         }
@@ -122,7 +122,7 @@ mod tests {
             let (author, message) = ("operator/ann".into(), String::new());
             let force_up =
                 Override { verdict: Verdict::Up, author, unix_ms: START_MS, message, end_ms };
-            fleet.run(Command::Override { places, said: Some(force_up) });
+            fleet.apply_command(Command::Override { places, said: Some(force_up) });
         }
         let (state, mut state_rx) = watch::channel(fleet.applied());
         let fleet = Arc::new(Mutex::new(fleet));

@@ -1,6 +1,6 @@
-//! Real servers from the catalogue of a Consul: the instances of a service, and whether they pass their checks there.
+//! Consul discovery: the instances of a service in the catalog, and their health check status.
 //!
-//! Consul answers a question that names the last answer's index when something has changed, so that nothing is asked in vain.
+//! Uses blocking queries instead of polling: a request with the last response's index returns when something changes.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
@@ -13,28 +13,26 @@ use tokio::time::sleep;
 
 use super::source::Source;
 use crate::external_clients::consul as wire;
-use crate::external_clients::http_exchange::encoded;
+use crate::external_clients::http_exchange::percent_encode;
 use crate::external_clients::secret_files::Secrets;
 
-/// An answer that is not there by then is taken for a failure.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Consul answers after so long although nothing has changed, or up to a sixteenth later.
-const WAIT: Duration = Duration::from_secs(60);
+/// Duration of a blocking query if nothing changes. Consul adds up to 1/16 as jitter.
+const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(60);
 
-/// After a failure, and at the least between two questions.
-const REST: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+const MIN_QUERY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A service that is asked for again and again.
+/// Discovery source that watches a Consul service.
 #[derive(Debug)]
 pub(super) struct Consul {
     source: ConsulSource,
     api: wire::Consul,
-    /// That of the last answer; `None` if there is none.
+    /// `X-Consul-Index` of the last response, if any.
     index: Option<u64>,
-    /// What came unasked for, and was not passed on yet.
-    news: Option<Targets>,
+    /// Result of a blocking query that `snapshot` has not returned yet.
+    pending_targets: Option<Targets>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -57,7 +55,7 @@ struct Node {
 struct Service {
     #[serde(rename = "ID")]
     id: String,
-    /// Empty: that of the node.
+    /// If empty, the node's address applies.
     #[serde(default)]
     address: String,
     port: i64,
@@ -81,89 +79,95 @@ impl Consul {
     pub(super) fn new(source: &ConsulSource, secrets: &Secrets) -> Self {
         let ConsulSource { url, token_file, verify, tls, .. } = source;
         let api = wire::Consul::new(url, token_file.as_deref(), (tls, *verify), secrets);
-        Self { source: source.clone(), api, index: None, news: None }
+        Self { source: source.clone(), api, index: None, pending_targets: None }
     }
 
-    /// Asks for all instances. `after`: for an answer that is newer than that one, for which Consul takes its time.
-    async fn ask(&self, after: Option<u64>) -> Result<(Option<u64>, Targets), String> {
+    /// Fetches all instances and the response's index. With `after_index`, blocks until there is a newer result.
+    async fn fetch_instances(
+        &self,
+        after_index: Option<u64>,
+    ) -> Result<(Option<u64>, Targets), String> {
         let ConsulSource { service, datacenter, tags, .. } = &self.source;
-        let mut asked = format!("/v1/health/service/{}?", encoded(service));
+        let mut path = format!("/v1/health/service/{}?", percent_encode(service));
         // Writing to a String cannot fail.
         for tag in tags {
-            let _ = write!(asked, "tag={}&", encoded(tag));
+            let _ = write!(path, "tag={}&", percent_encode(tag));
         }
         if let Some(datacenter) = datacenter {
-            let _ = write!(asked, "dc={}&", encoded(datacenter));
+            let _ = write!(path, "dc={}&", percent_encode(datacenter));
         }
-        let mut patience = PATIENCE;
-        if let Some(index) = after {
-            let _ = write!(asked, "index={index}&wait={}s", WAIT.as_secs());
-            patience += WAIT + WAIT / 16;
+        let mut timeout = REQUEST_TIMEOUT;
+        if let Some(index) = after_index {
+            let _ = write!(path, "index={index}&wait={}s", BLOCKING_QUERY_WAIT.as_secs());
+            timeout += BLOCKING_QUERY_WAIT + BLOCKING_QUERY_WAIT / 16;
         }
-        let failed = |reason: String| self.api.failed(&reason);
-        let answer = self.api.ask(asked.trim_end_matches(['?', '&']), None, patience).await?;
-        let index = answer.headers.get("x-consul-index");
+        let with_context = |reason: String| self.api.format_error(&reason);
+        let response = self.api.request(path.trim_end_matches(['?', '&']), None, timeout).await?;
+        let index = response.headers.get("x-consul-index");
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-        let page = answer.page().map_err(|error| failed(error.into()))?;
-        let instances: Vec<Instance> = serde_json::from_slice(&page)
-            .map_err(|error| failed(format!("invalid response from Consul: {error}")))?;
-        let found = targets(&instances);
+        let body = response.into_success_body().map_err(|error| with_context(error.into()))?;
+        let instances: Vec<Instance> = serde_json::from_slice(&body)
+            .map_err(|error| with_context(format!("invalid response from Consul: {error}")))?;
+        let found = instances_to_targets(&instances);
         match found.ignored.first() {
-            Some(why) if found.real_servers.is_empty() => Err(failed(why.clone())),
+            Some(warning) if found.real_servers.is_empty() => Err(with_context(warning.clone())),
             Some(_) | None => Ok((index, found)),
         }
     }
 }
 
 impl Source for Consul {
-    async fn due(&mut self) {
-        sleep(if self.index.is_some() { PAUSE } else { REST }).await;
-        while let Some(known) = self.index {
-            match self.ask(Some(known)).await {
-                Ok((index, _)) if index == Some(known) => {}
+    async fn wait_until_due(&mut self) {
+        sleep(if self.index.is_some() { MIN_QUERY_INTERVAL } else { RETRY_DELAY }).await;
+        while let Some(last_index) = self.index {
+            match self.fetch_instances(Some(last_index)).await {
+                Ok((index, _)) if index == Some(last_index) => {}
                 Ok((index, found)) => {
-                    // One that goes backwards is that of a Consul that began anew (its documentation, "Blocking Queries").
-                    self.index = index.filter(|&index| index >= known);
-                    self.news = Some(found);
+                    // An index that goes backwards indicates that Consul was reset (Consul documentation, "Blocking
+                    // Queries").
+                    self.index = index.filter(|&index| index >= last_index);
+                    self.pending_targets = Some(found);
                     return;
                 }
-                // The next snapshot says why.
+                // The next snapshot reports the error.
                 Err(_) => self.index = None,
             }
         }
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
-        if let Some(news) = self.news.take() {
-            return Ok(news);
+        if let Some(pending) = self.pending_targets.take() {
+            return Ok(pending);
         }
-        let answer = self.ask(None).await;
-        self.index = answer.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
-        answer.map(|(_, found)| found)
+        let result = self.fetch_instances(None).await;
+        self.index = result.as_ref().ok().and_then(|(index, _)| *index).filter(|&index| index > 0);
+        result.map(|(_, found)| found)
     }
 }
 
-/// Instances that can be real servers, weighted as Consul's own DNS weights them: one that warns has another weight, one that fails is down.
-fn targets(instances: &[Instance]) -> Targets {
+/// Converts instances to real servers, weighted as in Consul DNS: an instance with a warning gets its warning weight,
+/// and a failing instance is unhealthy.
+fn instances_to_targets(instances: &[Instance]) -> Targets {
     let mut targets = Targets::default();
     for Instance { node, service, checks } in instances {
         let Service { id, address, port, weights } = service;
-        let is = |status: &str| checks.iter().any(|check| check.status == status);
-        let warns = is("warning");
-        let fails =
+        let has_status = |status: &str| checks.iter().any(|check| check.status == status);
+        let has_warning = has_status("warning");
+        let is_failing =
             checks.iter().any(|check| check.status != "passing" && check.status != "warning");
         let address = if address.is_empty() { &node.address } else { address };
-        let at =
+        let endpoint =
             address.parse::<IpAddr>().ok().zip(u16::try_from(*port).ok().filter(|&port| port > 0));
-        let Some((address, port)) = at else {
+        let Some((address, port)) = endpoint else {
             targets.ignored.push(format!("instance {id}: invalid address {address}:{port}"));
             continue;
         };
-        let weight = weights.as_ref().map_or(1, |it| if warns { it.warning } else { it.passing });
+        let weight =
+            weights.as_ref().map_or(1, |it| if has_warning { it.warning } else { it.passing });
         let weight = u32::try_from(weight.clamp(0, 65_535)).unwrap_or_default();
-        let at = SocketAddr::new(address, port);
-        targets.unhealthy.extend(fails.then_some(at));
-        targets.real_servers.push(RealServer::new(at.ip(), at.port(), weight));
+        let endpoint = SocketAddr::new(address, port);
+        targets.unhealthy.extend(is_failing.then_some(endpoint));
+        targets.real_servers.push(RealServer::new(endpoint.ip(), endpoint.port(), weight));
     }
     targets
 }
@@ -173,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_weigh_what_consuls_own_dns_says() {
+    fn instances_are_weighted_as_in_consul_dns() {
         let instance = |id: &str, address: &str, port: i64, status: &str| {
             serde_json::json!({
                 "Node": { "Address": "10.0.0.9" },
@@ -181,7 +185,7 @@ mod tests {
                 "Checks": [{ "Status": "passing" }, { "Status": status }],
             })
         };
-        let said = serde_json::json!([
+        let response = serde_json::json!([
             instance("a", "10.0.0.1", 80, "passing"),
             instance("b", "10.0.0.2", 80, "warning"),
             instance("c", "10.0.0.3", 80, "critical"),
@@ -190,12 +194,13 @@ mod tests {
             instance("f", "10.0.0.4", 0, "passing"),
             { "Node": { "Address": "10.0.0.8" }, "Service": { "ID": "g", "Port": 80 } },
         ]);
-        let found = targets(&serde_json::from_value::<Vec<Instance>>(said).unwrap());
+        let found =
+            instances_to_targets(&serde_json::from_value::<Vec<Instance>>(response).unwrap());
         assert_eq!(found.unhealthy, ["10.0.0.3:80".parse().unwrap()].into());
-        let shown =
+        let formatted =
             found.real_servers.iter().map(|it| format!("{} {}", it.socket_addr(), it.weight));
         assert_eq!(
-            shown.collect::<Vec<_>>(),
+            formatted.collect::<Vec<_>>(),
             ["10.0.0.1:80 5", "10.0.0.2:80 2", "10.0.0.3:80 5", "10.0.0.9:81 5", "10.0.0.8:80 1"]
         );
         assert_eq!(

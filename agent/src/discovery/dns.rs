@@ -1,6 +1,7 @@
-//! Real servers from DNS: SRV (RFC 2782) with the addresses of its targets, or A or AAAA with a port from the document.
+//! DNS discovery: SRV records (RFC 2782) and their targets' addresses, or A or AAAA records with a configured port.
 //!
-//! If the address of one target cannot be resolved, the whole snapshot fails. Leaving the target out would remove it from the pool.
+//! If the address of one target cannot be resolved, the whole snapshot fails. Leaving the target out would remove it
+//! from the pool.
 
 mod name_servers;
 
@@ -16,45 +17,45 @@ use lvsmesh_core::model::{DnsRecord, DnsSource, RealServer};
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
-use name_servers::Servers;
-pub(super) use name_servers::System;
+use name_servers::NameServers;
+pub(super) use name_servers::ResolvConf;
 
-/// For a whole snapshot; after that it has failed.
-const SNAPSHOT: Duration = Duration::from_secs(10);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Questions under way at a time: half of what the resolver lets one connection carry.
-const AT_ONCE: usize = 16;
+/// Half of the resolver's limit for one connection.
+const MAX_CONCURRENT_QUERIES: usize = 16;
 
-/// A name and whom to ask about it.
+/// Discovery source that polls a DNS name.
 pub(super) struct Dns {
     source: DnsSource,
-    pub(super) system: System,
-    /// `None`: the next snapshot connects.
-    servers: Option<Servers>,
+    pub(super) resolv_conf: ResolvConf,
+    /// If `None`, the next snapshot connects to the name servers.
+    name_servers: Option<NameServers>,
 }
 
 impl Dns {
     pub(super) fn new(source: &DnsSource) -> Self {
-        Self { source: source.clone(), system: System::default(), servers: None }
+        Self { source: source.clone(), resolv_conf: ResolvConf::default(), name_servers: None }
     }
 
-    async fn ask(&mut self) -> Result<Vec<RealServer>, String> {
-        let name = absolute(&self.source.name)?;
-        // The file may have changed, also where the servers that it named go on answering.
+    async fn resolve_real_servers(&mut self) -> Result<Vec<RealServer>, String> {
+        let name = parse_fqdn(&self.source.name)?;
+        // Read resolv.conf every time, because it may change while the previous servers still respond.
         let addresses = match self.source.servers.as_slice() {
-            [] => self.system.servers().await?,
-            given => given.to_vec(),
+            [] => self.resolv_conf.read_name_servers().await?,
+            configured => configured.to_vec(),
         };
-        let servers = match self.servers.take().filter(|servers| servers.are(&addresses)) {
-            Some(servers) => servers,
-            None => Servers::new(addresses)?,
-        };
-        let servers = self.servers.insert(servers);
+        let servers =
+            match self.name_servers.take().filter(|servers| servers.has_addresses(&addresses)) {
+                Some(servers) => servers,
+                None => NameServers::new(addresses)?,
+            };
+        let servers = self.name_servers.insert(servers);
         let found = match self.source.record {
-            DnsRecord::Srv => services(servers, &name).await?,
+            DnsRecord::Srv => resolve_srv(servers, &name).await?,
             DnsRecord::A | DnsRecord::Aaaa => {
                 let port = self.source.port.ok_or("port: required for A and AAAA records")?;
-                addresses_of(servers, &name, self.source.record == DnsRecord::Aaaa)
+                resolve_addresses(servers, &name, self.source.record == DnsRecord::Aaaa)
                     .await?
                     .into_iter()
                     .map(|address| (SocketAddr::new(address, port), self.source.weight))
@@ -63,38 +64,38 @@ impl Dns {
         };
         Ok(found
             .into_iter()
-            .map(|(at, weight)| RealServer::new(at.ip(), at.port(), weight))
+            .map(|(endpoint, weight)| RealServer::new(endpoint.ip(), endpoint.port(), weight))
             .collect())
     }
 }
 
 impl Source for Dns {
-    async fn due(&mut self) {
+    async fn wait_until_due(&mut self) {
         sleep(self.source.interval).await;
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
-        let answer = timeout(SNAPSHOT, self.ask())
+        let result = timeout(SNAPSHOT_TIMEOUT, self.resolve_real_servers())
             .await
-            .unwrap_or_else(|_| Err(format!("no response within {SNAPSHOT:?}")));
-        if answer.is_err() {
-            // Other connections may do better.
-            self.servers = None;
+            .unwrap_or_else(|_| Err(format!("no response within {SNAPSHOT_TIMEOUT:?}")));
+        if result.is_err() {
+            // Reconnect for the next snapshot.
+            self.name_servers = None;
         }
-        let real_servers = answer.map_err(|fault| format!("{}: {fault}", self.source.name))?;
+        let real_servers = result.map_err(|error| format!("{}: {error}", self.source.name))?;
         Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }
 }
 
-fn absolute(name: &str) -> Result<Name, String> {
-    // `from_ascii` takes `_web._tcp` as it is, which IDNA would not.
+fn parse_fqdn(name: &str) -> Result<Name, String> {
+    // `from_ascii` accepts `_web._tcp`, which IDNA would reject.
     let mut name = Name::from_ascii(name).map_err(|error| error.to_string())?;
     name.set_fqdn(true);
     Ok(name)
 }
 
-/// A chain of CNAMEs may lead to the records and is part of the answer.
-fn address(record: &Record) -> Option<IpAddr> {
+/// Returns the address of an A or AAAA record. Skips other types, because an answer may include a CNAME chain.
+fn record_address(record: &Record) -> Option<IpAddr> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "an open set: DNS record types")]
     match &record.data {
         RData::A(address) => Some(IpAddr::V4(address.0)),
@@ -103,17 +104,24 @@ fn address(record: &Record) -> Option<IpAddr> {
     }
 }
 
-async fn addresses_of(servers: &Servers, name: &Name, v6: bool) -> Result<Vec<IpAddr>, String> {
-    let kind = if v6 { RecordType::AAAA } else { RecordType::A };
-    let answer = servers.ask(name, kind).await?;
-    Ok(answer.iter().flat_map(|answer| answer.answers()).filter_map(address).collect())
+async fn resolve_addresses(
+    servers: &NameServers,
+    name: &Name,
+    is_ipv6: bool,
+) -> Result<Vec<IpAddr>, String> {
+    let record_type = if is_ipv6 { RecordType::AAAA } else { RecordType::A };
+    let answer = servers.lookup(name, record_type).await?;
+    Ok(answer.iter().flat_map(|answer| answer.answers()).filter_map(record_address).collect())
 }
 
-/// A target's addresses: the IPv4 ones if it has any.
-async fn target(servers: &Servers, name: Name) -> Result<(Name, Vec<IpAddr>), String> {
-    let mut addresses = addresses_of(servers, &name, false).await?;
+/// Resolves an SRV target to its IPv4 addresses, or to its IPv6 addresses if it has no IPv4 address.
+async fn resolve_srv_target(
+    servers: &NameServers,
+    name: Name,
+) -> Result<(Name, Vec<IpAddr>), String> {
+    let mut addresses = resolve_addresses(servers, &name, false).await?;
     if addresses.is_empty() {
-        addresses = addresses_of(servers, &name, true).await?;
+        addresses = resolve_addresses(servers, &name, true).await?;
     }
     if addresses.is_empty() {
         Err(format!("target {name} has no address"))
@@ -122,8 +130,11 @@ async fn target(servers: &Servers, name: Name) -> Result<(Name, Vec<IpAddr>), St
     }
 }
 
-async fn services(servers: &Servers, name: &Name) -> Result<BTreeMap<SocketAddr, u32>, String> {
-    let Some(answer) = servers.ask(name, RecordType::SRV).await? else {
+async fn resolve_srv(
+    servers: &NameServers,
+    name: &Name,
+) -> Result<BTreeMap<SocketAddr, u32>, String> {
+    let Some(answer) = servers.lookup(name, RecordType::SRV).await? else {
         return Ok(BTreeMap::new());
     };
     #[expect(clippy::wildcard_enum_match_arm, reason = "an open set: DNS record types")]
@@ -131,11 +142,11 @@ async fn services(servers: &Servers, name: &Name) -> Result<BTreeMap<SocketAddr,
         RData::SRV(service) => Some(service.clone()),
         _ => None,
     });
-    let services = most_preferred(services.collect());
-    // Most servers send the addresses along; the others are asked for them.
+    let services = keep_preferred_records(services.collect());
+    // Most servers include the addresses in the additional section. Missing addresses are queried.
     let mut targets: BTreeMap<Name, Vec<IpAddr>> = BTreeMap::new();
     for record in answer.additionals() {
-        if let Some(address @ IpAddr::V4(_)) = address(record) {
+        if let Some(address @ IpAddr::V4(_)) = record_address(record) {
             targets.entry(record.name.clone()).or_default().push(address);
         }
     }
@@ -144,22 +155,25 @@ async fn services(servers: &Servers, name: &Name) -> Result<BTreeMap<SocketAddr,
         .map(|service| service.target.clone())
         .filter(|name| !targets.contains_key(name))
         .collect();
-    let questions = stream::iter(missing).map(|name| target(servers, name));
-    let asked: Vec<_> = questions.buffered(AT_ONCE).try_collect().await?;
-    targets.extend(asked);
+    let queries = stream::iter(missing).map(|name| resolve_srv_target(servers, name));
+    let resolved: Vec<_> = queries.buffered(MAX_CONCURRENT_QUERIES).try_collect().await?;
+    targets.extend(resolved);
 
     let mut found = BTreeMap::new();
     for service in services {
         for address in targets.get(&service.target).into_iter().flatten() {
-            found.insert(SocketAddr::new(*address, service.port), weight(service.weight));
+            found.insert(
+                SocketAddr::new(*address, service.port),
+                srv_to_ipvs_weight(service.weight),
+            );
         }
     }
     Ok(found)
 }
 
-/// RFC 2782: clients use the lowest priority number that answers, so the others are reserves, which a pool has no use for. A lone target `.`
-/// says that there is no such service.
-fn most_preferred(services: Vec<SRV>) -> Vec<SRV> {
+/// Keeps the SRV records with the lowest priority number. The others are backups (RFC 2782), which a pool does not use.
+/// Drops the target `.`, which marks the service as unavailable.
+fn keep_preferred_records(services: Vec<SRV>) -> Vec<SRV> {
     let lowest = services.iter().map(|service| service.priority).min();
     services
         .into_iter()
@@ -167,7 +181,7 @@ fn most_preferred(services: Vec<SRV>) -> Vec<SRV> {
         .collect()
 }
 
-/// RFC 2782 gives weight 0 a small chance; IPVS gives it none.
-fn weight(srv: u16) -> u32 {
-    u32::from(srv.max(1))
+/// Converts an SRV weight. Weight 0 becomes 1, because RFC 2782 gives it a small share and IPVS gives it none.
+fn srv_to_ipvs_weight(srv_weight: u16) -> u32 {
+    u32::from(srv_weight.max(1))
 }

@@ -1,4 +1,4 @@
-//! Real servers from an etcd: each key below a prefix has a value in the form of a file's groups, so that each real server can register itself.
+//! etcd discovery: each key under a prefix holds `file_sd` target groups, so that each real server can register itself.
 
 use std::time::Duration;
 
@@ -10,80 +10,82 @@ use lvsmesh_core::model::EtcdSource;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
-use crate::external_clients::etcd::{Members, Pair};
+use crate::external_clients::etcd::{EtcdClient, Pair};
 use crate::external_clients::secret_files::Secrets;
 
-/// The keys are read again after so long although no change was heard of: a machine that vanishes closes no connection.
-const WATCH: Duration = Duration::from_secs(60);
+/// The keys are re-read after this time without a change, because a dead server does not close its connection.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// After a failure, and at the least between two watches.
-const REST: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+const MIN_WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Keys that are read, and watched for changes.
+/// Discovery source that watches an etcd key prefix.
 #[derive(Debug)]
 pub(super) struct Etcd {
-    members: Members,
-    /// Revision of the last answer; `None` if there is none.
+    client: EtcdClient,
+    /// etcd revision of the last response, if any.
     revision: Option<u64>,
 }
 
 impl Etcd {
     pub(super) fn new(source: &EtcdSource, secrets: &Secrets) -> Self {
-        Self { members: Members::new(source, secrets), revision: None }
+        Self { client: EtcdClient::new(source, secrets), revision: None }
     }
 }
 
 impl Source for Etcd {
-    async fn due(&mut self) {
-        let Some(revision) = self.revision else { return sleep(REST).await };
-        sleep(PAUSE).await;
-        if let Ok(Err(_)) = timeout(WATCH, self.members.watch(revision)).await {
-            // The next snapshot says why.
-            sleep(PAUSE).await;
+    async fn wait_until_due(&mut self) {
+        let Some(revision) = self.revision else { return sleep(RETRY_DELAY).await };
+        sleep(MIN_WATCH_INTERVAL).await;
+        if let Ok(Err(_)) = timeout(WATCH_TIMEOUT, self.client.watch(revision)).await {
+            // The next snapshot reports the error.
+            sleep(MIN_WATCH_INTERVAL).await;
         }
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
         self.revision = None;
-        let range = self.members.list().await?;
+        let range = self.client.list().await?;
         self.revision = range.header.revision.parse().ok();
-        groups(&range.kvs).map_err(|reason| format!("etcd: {reason}"))
+        parse_key_values(&range.kvs).map_err(|reason| format!("etcd: {reason}"))
     }
 }
 
-/// The real servers of all keys. A value that cannot be read is passed over by name, as it may be one of many writers'; if none can, that is a failure.
-fn groups(pairs: &[Pair]) -> Result<Targets, String> {
-    let mut all = Targets::default();
-    let mut wrong = Vec::new();
+/// Parses the real servers of all keys. An invalid value is skipped with a warning, because keys may have different
+/// writers. Fails if all values are invalid.
+fn parse_key_values(pairs: &[Pair]) -> Result<Targets, String> {
+    let mut merged = Targets::default();
+    let mut errors = Vec::new();
     for pair in pairs {
         let key = BASE64.decode(pair.key.as_bytes()).unwrap_or_default();
         let key = String::from_utf8_lossy(&key).into_owned();
-        match group(&key, &pair.value) {
+        match parse_value(&key, &pair.value) {
             Ok(found) => {
-                all.real_servers.extend(found.real_servers);
-                all.ignored.extend(found.ignored.iter().map(|why| format!("{key}: {why}")));
+                merged.real_servers.extend(found.real_servers);
+                merged
+                    .ignored
+                    .extend(found.ignored.iter().map(|reason| format!("{key}: {reason}")));
             }
-            Err(why) => wrong.push(why),
+            Err(reason) => errors.push(reason),
         }
     }
-    match wrong.first() {
-        Some(why) if wrong.len() == pairs.len() => Err(why.clone()),
+    match errors.first() {
+        Some(reason) if errors.len() == pairs.len() => Err(reason.clone()),
         Some(_) | None => {
-            all.ignored.extend(wrong);
-            Ok(all)
+            merged.ignored.extend(errors);
+            Ok(merged)
         }
     }
 }
 
-fn group(key: &str, value: &str) -> Result<Targets, String> {
-    let failed = |error: String| format!("{key}: {error}");
-    let value = BASE64.decode(value.as_bytes()).map_err(|error| failed(error.to_string()))?;
-    let value = Text::decode(value).map_err(|error| failed(error.to_string()))?;
+fn parse_value(key: &str, value: &str) -> Result<Targets, String> {
+    let with_key = |error: String| format!("{key}: {error}");
+    let value = BASE64.decode(value.as_bytes()).map_err(|error| with_key(error.to_string()))?;
+    let value = Text::decode(value).map_err(|error| with_key(error.to_string()))?;
     let tree = text::json(&value).map_err(|fault| fault.of(key).to_string())?;
     let is_list = matches!(tree, Value::List(_));
     let tree = if is_list { tree } else { Value::List(vec![tree]) };
-    targets(&tree).map_err(|fault| failed(fault.to_string()))
+    targets(&tree).map_err(|fault| with_key(fault.to_string()))
 }
 
 #[cfg(test)]
@@ -91,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_has_a_group_or_several() {
+    fn key_holds_one_or_more_groups_and_invalid_values_are_skipped() {
         let pair = |key: &str, value: &str| Pair {
             key: BASE64.encode(key.as_bytes()),
             value: BASE64.encode(value.as_bytes()),
@@ -101,17 +103,17 @@ mod tests {
             pair("web/b", r#"[{"targets": ["10.0.0.2:80"]}, {"targets": ["10.0.0.3:80"]}]"#),
         ];
         let bad = pair("web/c", "10.0.0.4:80");
-        let found = groups(&good).unwrap();
-        let shown =
+        let found = parse_key_values(&good).unwrap();
+        let formatted =
             found.real_servers.iter().map(|it| format!("{} {}", it.socket_addr(), it.weight));
         let expected = ["10.0.0.1:80 3", "10.0.0.2:80 1", "10.0.0.3:80 1"];
-        assert_eq!(shown.collect::<Vec<_>>(), expected);
-        let [one, other] = good;
-        let found = groups(&[one, bad, other]).unwrap();
+        assert_eq!(formatted.collect::<Vec<_>>(), expected);
+        let [first, second] = good;
+        let found = parse_key_values(&[first, bad, second]).unwrap();
         assert_eq!(found.real_servers.len(), 3, "one writer's fault is not the others'");
         assert!(found.ignored[0].starts_with("web/c:1"), "{:?}", found.ignored);
-        let why = groups(&[pair("web/c", "{}")]).unwrap_err();
-        assert_eq!(why, "web/c: [0].targets: is missing");
-        assert_eq!(groups(&[]).unwrap(), Targets::default());
+        let error = parse_key_values(&[pair("web/c", "{}")]).unwrap_err();
+        assert_eq!(error, "web/c: [0].targets: is missing");
+        assert_eq!(parse_key_values(&[]).unwrap(), Targets::default());
     }
 }

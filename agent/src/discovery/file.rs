@@ -1,4 +1,4 @@
-//! Real servers from a watched file in the form of Prometheus' `file_sd`, which [`lvsmesh_core::discovery::targets`] reads.
+//! File discovery: watches a file in Prometheus `file_sd` format, parsed by [`lvsmesh_core::discovery::targets`].
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,10 @@ use tokio::time::{sleep, timeout};
 use super::source::Source;
 use crate::node::sandbox_paths;
 
-/// After the first sign of a change, so that a writer who does not rename gets to its end.
-const SETTLE: Duration = Duration::from_millis(50);
+/// Delay after the first change event, so that a writer that modifies the file in place can finish.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(50);
 
-/// A file and what watches it.
+/// Discovery source that watches a file.
 #[derive(Debug)]
 pub(super) struct File {
     path: PathBuf,
@@ -38,36 +38,37 @@ impl File {
         }
     }
 
-    /// Watches the file's directory, because a file that is replaced by renaming is another file. It may also change without being named: of a Kubernetes
-    /// ConfigMap only a link to the directory that it is in is replaced. Without the watch there is the interval.
-    fn watch(&mut self) {
+    /// Watches the file's directory, because a rename replaces the inode. The file may also change without an event for
+    /// its name: a Kubernetes ConfigMap update replaces only a directory symlink. If the watch fails, the file is still
+    /// polled.
+    fn ensure_watcher(&mut self) {
         if self.watcher.is_some() {
             return;
         }
         let changed = Arc::clone(&self.changed);
         let path = self.path.clone();
-        let mut known = identity(&path);
-        let started = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-            // An event that cannot be read may be about this file.
-            let named = event.map_or(Some(true), |event| {
-                // Reading it is an access too; waking on those would never end.
+        let mut last_fingerprint = file_fingerprint(&path);
+        let result = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
+            // A watch error may concern this file.
+            let concerns_file = event.map_or(Some(true), |event| {
+                // Ignore access events, or reading the file would trigger another read.
                 let is_change = !event.kind.is_access();
                 let file = path.file_name();
                 is_change.then(|| event.paths.iter().any(|path| path.file_name() == file))
             });
-            let Some(named) = named else { return };
-            let now = identity(&path);
-            if named || now != known {
+            let Some(concerns_file) = concerns_file else { return };
+            let fingerprint = file_fingerprint(&path);
+            if concerns_file || fingerprint != last_fingerprint {
                 changed.notify_one();
             }
-            known = now;
+            last_fingerprint = fingerprint;
         })
         .and_then(|mut watcher| {
             let directory = self.path.parent().unwrap_or_else(|| Path::new("/"));
             watcher.watch(directory, RecursiveMode::NonRecursive)?;
             Ok(watcher)
         });
-        match started {
+        match result {
             Ok(watcher) => self.watcher = Some(watcher),
             Err(error) => {
                 tracing::debug!(path = %self.path.display(), %error, "cannot watch the discovery file; polling it instead");
@@ -77,35 +78,35 @@ impl File {
 }
 
 impl Source for File {
-    async fn due(&mut self) {
-        self.watch();
-        // Due after the interval as well as after a change.
+    async fn wait_until_due(&mut self) {
+        self.ensure_watcher();
+        // Wake on a change or after the poll interval.
         if timeout(self.interval, self.changed.notified()).await.is_ok() {
-            sleep(SETTLE).await;
+            sleep(DEBOUNCE_DELAY).await;
         }
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
         let path = self.path.clone();
-        // A long file takes a while, a remote one may take for ever.
-        spawn_blocking(move || read(&path)).await.map_err(|error| error.to_string())?
+        // A large file is slow to read, and a network file system may block forever.
+        spawn_blocking(move || read_targets(&path)).await.map_err(|error| error.to_string())?
     }
 }
 
-/// What changes when another file takes this one's place, or it is written: device, number, length and time. `None` if there is none.
-fn identity(path: &Path) -> Option<[i64; 5]> {
-    let file = std::fs::metadata(path).ok()?;
+/// Returns the device, inode, length and mtime, to detect a replaced or modified file. `None` if the file is missing.
+fn file_fingerprint(path: &Path) -> Option<[i64; 5]> {
+    let metadata = std::fs::metadata(path).ok()?;
     let number = |number: u64| number.cast_signed();
     Some([
-        number(file.dev()),
-        number(file.ino()),
-        number(file.len()),
-        file.mtime(),
-        file.mtime_nsec(),
+        number(metadata.dev()),
+        number(metadata.ino()),
+        number(metadata.len()),
+        metadata.mtime(),
+        metadata.mtime_nsec(),
     ])
 }
 
-fn read(path: &Path) -> Result<Targets, String> {
+fn read_targets(path: &Path) -> Result<Targets, String> {
     let name = path.display().to_string();
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let parse = match extension.to_ascii_lowercase().as_str() {
@@ -118,7 +119,7 @@ fn read(path: &Path) -> Result<Targets, String> {
         }
     };
     let text = text::file(path).map_err(|error| match sandbox_paths::hidden_path_hint(path) {
-        Some(why) => format!("{name}: {error}; {why}"),
+        Some(hint) => format!("{name}: {error}; {hint}"),
         None => format!("{name}: {error}"),
     })?;
     let tree = parse(&text).map_err(|fault| fault.of(&name))?;
@@ -138,16 +139,18 @@ mod tests {
         RealServer::new(at.ip(), at.port(), weight)
     }
 
-    fn read_as(name: &str, bytes: &[u8]) -> Result<Vec<RealServer>, String> {
+    fn write_and_read(name: &str, bytes: &[u8]) -> Result<Vec<RealServer>, String> {
         let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
         let path = directory.path().join(name);
         std::fs::write(&path, bytes).map_err(|error| error.to_string())?;
-        let place = format!("{}/", directory.path().display());
-        read(&path).map(|read| read.real_servers).map_err(|fault| fault.replace(&place, ""))
+        let directory_prefix = format!("{}/", directory.path().display());
+        read_targets(&path)
+            .map(|read| read.real_servers)
+            .map_err(|fault| fault.replace(&directory_prefix, ""))
     }
 
     #[test]
-    fn json_and_yaml_say_the_same() {
+    fn json_and_yaml_yield_the_same_real_servers() {
         let expected = [
             real_server("10.0.0.1:80", 3),
             real_server("10.0.0.2:80", 3),
@@ -166,13 +169,13 @@ mod tests {
             ("x.yml", yaml),
             ("x.yaml", json),
         ] {
-            assert_eq!(read_as(name, text.as_bytes()).unwrap(), expected, "{name}");
+            assert_eq!(write_and_read(name, text.as_bytes()).unwrap(), expected, "{name}");
         }
-        assert_eq!(read_as("x.json", b"[]").unwrap(), []);
+        assert_eq!(write_and_read("x.json", b"[]").unwrap(), []);
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_file_error_names_location_and_cause() {
         #[rustfmt::skip]
         let cases = [
             ("x.toml", "[]",                                            "x.toml: unsupported file extension: expected .json, .yaml or .yml"),
@@ -189,12 +192,12 @@ mod tests {
             ),
         ];
         for (name, text, expected) in cases {
-            assert_eq!(read_as(name, text.as_bytes()).unwrap_err(), expected);
+            assert_eq!(write_and_read(name, text.as_bytes()).unwrap_err(), expected);
         }
     }
 
     #[tokio::test]
-    async fn a_file_that_is_replaced_is_noticed_long_before_its_interval() {
+    async fn replaced_file_is_detected_before_poll_interval() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("web.json");
         std::fs::write(&path, "[]").unwrap();
@@ -203,57 +206,61 @@ mod tests {
             interval: Duration::from_secs(3600),
         });
         assert_eq!(file.snapshot().await.unwrap().real_servers, []);
-        file.watch();
+        file.ensure_watcher();
         assert!(file.watcher.is_some());
 
-        let beside = directory.path().join("web.new");
-        std::fs::write(&beside, r#"[{"targets": ["10.0.0.1:80"]}]"#).unwrap();
-        std::fs::rename(&beside, &path).unwrap();
-        timeout(Duration::from_secs(20), file.due()).await.expect("the change is noticed");
+        let new_path = directory.path().join("web.new");
+        std::fs::write(&new_path, r#"[{"targets": ["10.0.0.1:80"]}]"#).unwrap();
+        std::fs::rename(&new_path, &path).unwrap();
+        timeout(Duration::from_secs(20), file.wait_until_due())
+            .await
+            .expect("the change is noticed");
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:80", 1)]);
     }
 
     /// `web.json -> ..data/web.json`, `..data -> ..1`: kubelet makes `..2` and renames a new link over `..data`.
     #[tokio::test]
-    async fn a_config_map_that_is_replaced_is_noticed_as_soon() {
+    async fn config_map_update_is_detected_before_poll_interval() {
         use std::os::unix::fs::symlink;
 
         let directory = tempfile::tempdir().unwrap();
-        let at = |name: &str| directory.path().join(name);
+        let path_of = |name: &str| directory.path().join(name);
         for (version, port) in [("..1", 80), ("..2", 81)] {
-            std::fs::create_dir(at(version)).unwrap();
+            std::fs::create_dir(path_of(version)).unwrap();
             let text = format!(r#"[{{"targets": ["10.0.0.1:{port}"]}}]"#);
-            std::fs::write(at(version).join("web.json"), text).unwrap();
+            std::fs::write(path_of(version).join("web.json"), text).unwrap();
         }
-        symlink("..1", at("..data")).unwrap();
-        symlink("..data/web.json", at("web.json")).unwrap();
-        let path = at("web.json").to_str().unwrap().to_owned();
+        symlink("..1", path_of("..data")).unwrap();
+        symlink("..data/web.json", path_of("web.json")).unwrap();
+        let path = path_of("web.json").to_str().unwrap().to_owned();
         let mut file = File::new(&FileSource { path, interval: Duration::from_secs(3600) });
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:80", 1)]);
-        file.watch();
+        file.ensure_watcher();
 
-        // Another file of the directory is not this one.
-        std::fs::write(at("other.json"), "[]").unwrap();
+        // A change to another file in the directory is ignored.
+        std::fs::write(path_of("other.json"), "[]").unwrap();
         let woken = timeout(Duration::from_millis(300), file.changed.notified()).await;
         assert!(woken.is_err(), "another file");
-        symlink("..2", at("..data_tmp")).unwrap();
-        std::fs::rename(at("..data_tmp"), at("..data")).unwrap();
-        timeout(Duration::from_secs(20), file.due()).await.expect("the change is noticed");
+        symlink("..2", path_of("..data_tmp")).unwrap();
+        std::fs::rename(path_of("..data_tmp"), path_of("..data")).unwrap();
+        timeout(Duration::from_secs(20), file.wait_until_due())
+            .await
+            .expect("the change is noticed");
         assert_eq!(file.snapshot().await.unwrap().real_servers, [real_server("10.0.0.1:81", 1)]);
     }
 
     #[tokio::test]
-    async fn a_missing_file_is_a_fault_with_its_path_until_it_is_there() {
+    async fn missing_file_fails_with_its_path_until_created() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("web.json");
         let mut file = File::new(&FileSource {
             path: path.to_str().unwrap().to_owned(),
             interval: Duration::from_millis(100),
         });
-        let fault = file.snapshot().await.unwrap_err();
-        assert!(fault.starts_with(path.to_str().unwrap()), "{fault}");
+        let error = file.snapshot().await.unwrap_err();
+        assert!(error.starts_with(path.to_str().unwrap()), "{error}");
         std::fs::write(&path, "[]").unwrap();
-        timeout(Duration::from_secs(20), file.due()).await.expect("its interval passes");
+        timeout(Duration::from_secs(20), file.wait_until_due()).await.expect("its interval passes");
         assert_eq!(file.snapshot().await.unwrap().real_servers, []);
     }
 }

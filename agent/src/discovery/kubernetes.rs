@@ -1,4 +1,4 @@
-//! Real servers from a Kubernetes: the endpoints of a service, listed once and then watched, so that its API server has next to nothing to do.
+//! Kubernetes discovery: lists a service's EndpointSlices once and then watches them, to minimize API server load.
 
 mod api;
 mod endpoint_slices;
@@ -14,78 +14,92 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::source::Source;
 use crate::external_clients::http::Lines;
 use crate::external_clients::secret_files::Secrets;
-use api::{Api, InCluster, Lost};
+use api::{Api, InClusterConfig, WatchError};
 use endpoint_slices::{Slices, WatchEvent};
 
-/// The server ends a watch after so long, and the next one goes on from there.
-const WATCH: Duration = Duration::from_secs(60);
+/// The API server ends a watch after this time. The next watch resumes from the last resource version.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// After a failure, or where nobody may watch.
-const REST: Duration = Duration::from_secs(5);
+/// Delay after a failed list or a refused watch.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What follows a change within that time belongs to the same snapshot.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Changes within this time after the first change go into the same snapshot.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 
-/// A service whose endpoints are known as long as the watch goes on.
+/// Discovery source that watches a Kubernetes service.
 #[derive(Debug)]
 pub(super) struct Kubernetes {
     api: Api,
     port: Option<String>,
-    /// `None`: they have to be listed.
+    /// If `None`, the next snapshot lists the slices.
     slices: Option<Slices>,
     watch: Option<Lines>,
 }
 
 impl Kubernetes {
     pub(super) fn new(source: &KubernetesSource, secrets: &Secrets) -> Self {
-        Self::within(InCluster::of_this_process(), source, secrets)
+        Self::with_in_cluster_config(InClusterConfig::from_env(), source, secrets)
     }
 
-    fn within(inside: InCluster, source: &KubernetesSource, secrets: &Secrets) -> Self {
-        let api = Api::new(inside, source, secrets);
+    fn with_in_cluster_config(
+        in_cluster: InClusterConfig,
+        source: &KubernetesSource,
+        secrets: &Secrets,
+    ) -> Self {
+        let api = Api::new(in_cluster, source, secrets);
         Self { api, port: source.port.clone(), slices: None, watch: None }
     }
 }
 
-/// Returns when there are changes, all of which are taken. Cancel safe: what was heard is in `slices`.
-async fn change(api: &Api, slices: &mut Slices, watch: &mut Option<Lines>) -> Result<(), Lost> {
-    let mut end: Option<Instant> = None;
+/// Waits for a batch of changes and applies them to `slices`. Cancel safe: each event is applied on receipt.
+async fn wait_for_changes(
+    api: &Api,
+    slices: &mut Slices,
+    watch: &mut Option<Lines>,
+) -> Result<(), WatchError> {
+    let mut batch_deadline: Option<Instant> = None;
     loop {
-        let open = match watch {
-            Some(open) => open,
-            None => watch.insert(api.watch(slices.version(), WATCH).await?),
+        let stream = match watch {
+            Some(stream) => stream,
+            None => watch.insert(api.watch(slices.resource_version(), WATCH_TIMEOUT).await?),
         };
-        let line = match end {
-            Some(end) => match timeout_at(end, open.next()).await {
+        let line = match batch_deadline {
+            Some(batch_deadline) => match timeout_at(batch_deadline, stream.next()).await {
                 Ok(line) => line,
                 Err(_) => return Ok(()),
             },
-            // A machine that vanishes closes no connection.
-            None => timeout(WATCH + REST, open.next()).await.unwrap_or(Ok(None)),
+            // Time out, because a dead server does not close its connection.
+            None => timeout(WATCH_TIMEOUT + RETRY_DELAY, stream.next()).await.unwrap_or(Ok(None)),
         };
         let Ok(Some(line)) = line else {
             *watch = None;
-            if end.is_some() {
+            if batch_deadline.is_some() {
                 return Ok(());
             }
-            sleep(PAUSE).await;
+            sleep(DEBOUNCE_DELAY).await;
             continue;
         };
-        match slices.hear(&line) {
-            WatchEvent::Change => _ = end.get_or_insert(Instant::now() + PAUSE),
-            WatchEvent::Nothing => {}
-            WatchEvent::Lost(reason) => return Err(Lost { reason, for_good: false }),
+        match slices.apply_watch_event(&line) {
+            WatchEvent::Changed => {
+                _ = batch_deadline.get_or_insert(Instant::now() + DEBOUNCE_DELAY)
+            }
+            WatchEvent::Unchanged => {}
+            WatchEvent::RelistNeeded(reason) => {
+                return Err(WatchError { reason, is_permanent: false });
+            }
         }
     }
 }
 
 impl Source for Kubernetes {
-    async fn due(&mut self) {
-        let Some(slices) = &mut self.slices else { return sleep(REST).await };
-        if let Err(Lost { reason, for_good }) = change(&self.api, slices, &mut self.watch).await {
+    async fn wait_until_due(&mut self) {
+        let Some(slices) = &mut self.slices else { return sleep(RETRY_DELAY).await };
+        if let Err(WatchError { reason, is_permanent }) =
+            wait_for_changes(&self.api, slices, &mut self.watch).await
+        {
             tracing::debug!(reason, "relisting EndpointSlices");
             (self.slices, self.watch) = (None, None);
-            sleep(if for_good { REST } else { PAUSE }).await;
+            sleep(if is_permanent { RETRY_DELAY } else { DEBOUNCE_DELAY }).await;
         }
     }
 
@@ -94,6 +108,6 @@ impl Source for Kubernetes {
             Some(slices) => slices,
             None => self.slices.insert(self.api.list().await?),
         };
-        slices.targets(self.port.as_deref()).map_err(|reason| self.api.failed(&reason))
+        slices.targets(self.port.as_deref()).map_err(|reason| self.api.format_error(&reason))
     }
 }

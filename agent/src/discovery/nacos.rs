@@ -1,4 +1,4 @@
-//! Real servers from a Nacos: the instances of a service that are enabled there, asked for over its HTTP API.
+//! Nacos discovery: polls the HTTP API for the enabled instances of a service.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,24 +12,23 @@ use tokio::time::{sleep, timeout};
 
 use super::source::Source;
 use crate::external_clients::http::Request;
-use crate::external_clients::http_exchange::{HttpResponse, encoded};
+use crate::external_clients::http_exchange::{HttpResponse, percent_encode};
 use crate::external_clients::secret_files::Secrets;
 
-/// An answer that is not there by then is taken for a failure.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Of an answer, in bytes: a hundred thousand instances take less.
-const MOST: usize = 64 << 20;
+/// Enough for 100,000 instances.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Paths in the first API, and in that of Nacos 3, which may have the first one turned off.
-const LIST: [&str; 2] = ["/v1/ns/instance/list", "/v3/client/ns/instance/list"];
-const LOGIN: [&str; 2] = ["/v1/auth/login", "/v3/auth/user/login"];
+/// Paths in the v1 and v3 APIs. Nacos 3 may have the v1 API disabled.
+const LIST_PATHS: [&str; 2] = ["/v1/ns/instance/list", "/v3/client/ns/instance/list"];
+const LOGIN_PATHS: [&str; 2] = ["/v1/auth/login", "/v3/auth/user/login"];
 
-/// A service that is asked for again and again.
+/// Discovery source that polls a Nacos service.
 pub(super) struct Nacos {
     source: NacosSource,
     secrets: Secrets,
-    /// Of the last login; kept until it is refused.
+    /// Access token from the last login. Kept until the server rejects it.
     token: Option<Secret>,
 }
 
@@ -37,7 +36,7 @@ pub(super) struct Nacos {
 struct List {
     #[serde(alias = "data")]
     hosts: Vec<Instance>,
-    /// Too few are healthy, so that Nacos reports all as healthy.
+    /// Whether the protection threshold is reached: so few instances are healthy that Nacos reports all as healthy.
     #[serde(default, rename = "reachProtectionThreshold")]
     protects: bool,
 }
@@ -67,22 +66,23 @@ impl Nacos {
 
     async fn fetch(&mut self) -> Result<Targets, String> {
         let NacosSource { service, group, namespace, .. } = &self.source;
-        let mut query = format!("?serviceName={}&groupName={}", encoded(service), encoded(group));
+        let mut query =
+            format!("?serviceName={}&groupName={}", percent_encode(service), percent_encode(group));
         if let Some(namespace) = namespace {
-            query = format!("{query}&namespaceId={}", encoded(namespace));
+            query = format!("{query}&namespaceId={}", percent_encode(namespace));
         }
-        let mut answer = self.ask(LIST, &query, None).await?;
-        if is_refusal(&answer) {
+        let mut response = self.send_request(LIST_PATHS, &query, None).await?;
+        if is_auth_failure(&response) {
             self.log_in().await?;
-            answer = self.ask(LIST, &query, None).await?;
+            response = self.send_request(LIST_PATHS, &query, None).await?;
         }
-        let List { hosts, protects } = read(answer)?;
-        let mut found = targets(hosts, &self.source.clusters);
-        if protects && !found.real_servers.is_empty() {
+        let List { hosts, protects: is_threshold_reached } = parse_response(response)?;
+        let mut found = instances_to_targets(hosts, &self.source.clusters);
+        if is_threshold_reached && !found.real_servers.is_empty() {
             found.ignored.push("instance health: Nacos has reached its protection threshold and reports all instances as healthy".to_owned());
         }
         match found.ignored.first() {
-            Some(why) if found.real_servers.is_empty() => Err(why.clone()),
+            Some(reason) if found.real_servers.is_empty() => Err(reason.clone()),
             Some(_) | None => Ok(found),
         }
     }
@@ -93,17 +93,21 @@ impl Nacos {
             return Err("authentication required: set `user` and `password_file`".to_owned());
         };
         let password = self.secrets.read(file)?;
-        let form = format!("username={}&password={}", encoded(user), encoded(password.expose()));
-        let answer = self.ask(LOGIN, "", Some(form)).await?;
-        if is_refusal(&answer) {
+        let form = format!(
+            "username={}&password={}",
+            percent_encode(user),
+            percent_encode(password.expose())
+        );
+        let response = self.send_request(LOGIN_PATHS, "", Some(form)).await?;
+        if is_auth_failure(&response) {
             return Err(format!("login failed for `user` with the password in {file}"));
         }
-        self.token = Some(read::<Login>(answer)?.access_token.into());
+        self.token = Some(parse_response::<Login>(response)?.access_token.into());
         Ok(())
     }
 
-    /// Asks at the first of these paths that it has.
-    async fn ask(
+    /// Sends the request to each of `paths` in turn, until the server supports one.
+    async fn send_request(
         &self,
         paths: [&str; 2],
         query: &str,
@@ -120,11 +124,11 @@ impl Nacos {
                     ..request.post(form)
                 };
             }
-            let answer = request.answer(MOST).await?;
+            let response = request.fetch(MAX_RESPONSE_BYTES).await?;
             if ![StatusCode::NOT_FOUND, StatusCode::GONE, StatusCode::NOT_IMPLEMENTED]
-                .contains(&answer.status)
+                .contains(&response.status)
             {
-                return Ok(answer);
+                return Ok(response);
             }
         }
         Err("API not found; `url` usually ends in /nacos".to_owned())
@@ -132,36 +136,38 @@ impl Nacos {
 }
 
 impl Source for Nacos {
-    async fn due(&mut self) {
+    async fn wait_until_due(&mut self) {
         sleep(self.source.interval).await;
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
-        let found = timeout(PATIENCE, self.fetch()).await;
-        let found = found.unwrap_or_else(|_| Err(format!("no response within {PATIENCE:?}")));
+        let found = timeout(REQUEST_TIMEOUT, self.fetch()).await;
+        let found =
+            found.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
         found.map_err(|reason| format!("nacos at {}: {reason}", self.source.url))
     }
 }
 
-fn is_refusal(answer: &HttpResponse) -> bool {
-    [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status)
+fn is_auth_failure(response: &HttpResponse) -> bool {
+    [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status)
 }
 
-fn read<T: DeserializeOwned>(answer: HttpResponse) -> Result<T, String> {
-    // Its own words for a failure have the time in them, and each new reason is an entry of the log.
-    if answer.status != StatusCode::OK {
-        return Err(format!("HTTP {}", answer.status));
+fn parse_response<T: DeserializeOwned>(response: HttpResponse) -> Result<T, String> {
+    // Omit Nacos's error text: it contains a timestamp, and each distinct reason creates a Raft log entry.
+    if response.status != StatusCode::OK {
+        return Err(format!("HTTP {}", response.status));
     }
-    serde_json::from_slice(&answer.page()?)
+    serde_json::from_slice(&response.into_success_body()?)
         .map_err(|error| format!("invalid response from Nacos: {error}"))
 }
 
-/// Instances that can be real servers. If any weight has a fraction, all are counted in hundredths.
-fn targets(mut instances: Vec<Instance>, clusters: &[String]) -> Targets {
+/// Converts instances to real servers. If any weight is fractional, all weights are multiplied by 100.
+fn instances_to_targets(mut instances: Vec<Instance>, clusters: &[String]) -> Targets {
     instances.retain(|it| it.enabled != Some(false));
     instances.retain(|it| clusters.is_empty() || clusters.contains(&it.cluster_name));
-    let whole = instances.iter().all(|it| hundredths(it.weight).is_multiple_of(100));
-    let unit = if whole { 100 } else { 1 };
+    let all_integers =
+        instances.iter().all(|it| weight_in_hundredths(it.weight).is_multiple_of(100));
+    let divisor = if all_integers { 100 } else { 1 };
     let mut targets = Targets::default();
     for Instance { ip, port, weight, healthy, .. } in instances {
         match (ip.trim_matches(['[', ']']).parse::<IpAddr>(), u16::try_from(port)) {
@@ -172,20 +178,20 @@ fn targets(mut instances: Vec<Instance>, clusters: &[String]) -> Targets {
                 targets.real_servers.push(RealServer::new(
                     address,
                     port,
-                    hundredths(weight) / unit,
+                    weight_in_hundredths(weight) / divisor,
                 ));
             }
             _ => targets.ignored.push(format!("invalid instance address {ip:?}, port {port}")),
         }
     }
-    // It lists them in any order.
+    // Nacos lists instances in arbitrary order.
     targets.ignored.sort_unstable();
     targets
 }
 
-/// Nacos allows 0, and 0.01 to 10000.
+/// Converts a Nacos weight (0, or 0.01 to 10000) to hundredths.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped before")]
-fn hundredths(weight: f64) -> u32 {
+fn weight_in_hundredths(weight: f64) -> u32 {
     (weight.clamp(0.0, 10_000.0) * 100.0).round() as u32
 }
 
@@ -205,30 +211,30 @@ mod tests {
     }
 
     #[test]
-    fn only_instances_that_serve_count_and_fractions_keep_their_proportions() {
-        let with = |key: &str, value: Value| {
+    fn unusable_instances_are_skipped_and_fractional_weights_scaled() {
+        let weights_with = |key: &str, value: Value| {
             let mut other = instance("10.0.0.2", 3.0);
             other[key] = value;
             let both = serde_json::from_value(json!([instance("10.0.0.1", 2.0), other])).unwrap();
-            let found = targets(both, &["A".to_owned()]);
+            let found = instances_to_targets(both, &["A".to_owned()]);
             (
                 found.real_servers.iter().map(|it| it.weight).collect::<Vec<u32>>(),
                 found.ignored.len(),
             )
         };
-        assert_eq!(with("enabled", json!(true)), (vec![2, 3], 0));
-        assert_eq!(with("weight", json!(0.07)), (vec![200, 7], 0));
-        assert_eq!(with("weight", json!(-1)), (vec![2, 0], 0));
-        assert_eq!(with("enabled", json!(false)), (vec![2], 0));
-        assert_eq!(with("healthy", json!(false)), (vec![2, 3], 0));
-        assert_eq!(with("clusterName", json!("B")), (vec![2], 0));
-        assert_eq!(with("ip", json!("web.example")), (vec![2], 1));
-        assert_eq!(with("port", json!(70_000)), (vec![2], 1));
+        assert_eq!(weights_with("enabled", json!(true)), (vec![2, 3], 0));
+        assert_eq!(weights_with("weight", json!(0.07)), (vec![200, 7], 0));
+        assert_eq!(weights_with("weight", json!(-1)), (vec![2, 0], 0));
+        assert_eq!(weights_with("enabled", json!(false)), (vec![2], 0));
+        assert_eq!(weights_with("healthy", json!(false)), (vec![2, 3], 0));
+        assert_eq!(weights_with("clusterName", json!("B")), (vec![2], 0));
+        assert_eq!(weights_with("ip", json!("web.example")), (vec![2], 1));
+        assert_eq!(weights_with("port", json!(70_000)), (vec![2], 1));
     }
 
-    /// `tests/netns/integrations/discovery.rs` has a real server, with the first API.
+    /// `tests/netns/integrations/discovery.rs` tests the v1 API against an actual Nacos server.
     #[tokio::test]
-    async fn a_server_with_only_the_third_api_answers_after_a_login() {
+    async fn v3_only_server_is_queried_after_login() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let list = async |headers: HeaderMap| match headers.get("authorization") {
@@ -241,7 +247,8 @@ mod tests {
             "username=ann&password=a%26b" => Ok(Json(json!({ "accessToken": "open" }))),
             _ => Err(StatusCode::FORBIDDEN),
         };
-        let router = Router::new().route(LIST[1], get(list)).route(LOGIN[1], post(login));
+        let router =
+            Router::new().route(LIST_PATHS[1], get(list)).route(LOGIN_PATHS[1], post(login));
         tokio::spawn(async move { axum::serve(listener, router).await });
 
         let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What clients of `SyncPool` say of pools, until the pools' sources have taken it. Only the leader has any.
+//! Holds the real servers pushed by `SyncPool` clients until each pool's source consumes them. Used only on the leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,76 +6,76 @@ use std::sync::{Arc, Mutex, PoisonError};
 use lvsmesh_core::model::RealServer;
 use tokio::sync::watch;
 
-/// By pool. Cheap to clone.
+/// Pushed state by pool name. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct PushQueues(Arc<Mutex<BTreeMap<String, watch::Sender<PushedPool>>>>);
 
-/// What is said of one pool.
+/// The latest state that a `SyncPool` client pushed for one pool.
 #[derive(Clone, Debug, Default)]
 pub struct PushedPool {
-    /// Grows with each client.
+    /// Sequence number of the current client. Incremented for each new client.
     pub client: u64,
-    /// Grows with each message, and when a client ends.
+    /// Update counter. Incremented for each message and when a client disconnects.
     pub count: u64,
-    /// The last of these that is in the log, or changed nothing.
+    /// The last `count` whose update was committed or changed nothing.
     pub taken: u64,
-    /// `None`: there is no client.
+    /// `None` if no client is connected.
     pub real_servers: Option<Vec<RealServer>>,
 }
 
 impl PushQueues {
-    /// The place for what is said of that pool.
-    pub(crate) fn of(&self, pool: &str) -> watch::Sender<PushedPool> {
+    /// Returns the channel for `pool`, creating it if needed.
+    pub(crate) fn channel_for(&self, pool: &str) -> watch::Sender<PushedPool> {
         // Nothing panics while it is locked.
         let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pools.entry(pool.to_owned()).or_default().clone()
     }
 }
 
-/// Somebody who fills a pool. When it is dropped there is nobody any more, unless another one has come meanwhile.
+/// A `SyncPool` client of one pool. Dropping it clears the pushed state, unless a newer client has replaced it.
 #[derive(Debug)]
-pub(crate) struct Client {
-    said: watch::Sender<PushedPool>,
-    number: u64,
-    /// How much had been said before it came.
-    pub(crate) before: u64,
+pub(crate) struct PushClient {
+    channel: watch::Sender<PushedPool>,
+    client_id: u64,
+    /// The pool's update count when this client connected.
+    pub(crate) initial_count: u64,
 }
 
-impl Client {
-    /// Takes the place of whoever filled the pool before.
-    pub(crate) fn of(said: watch::Sender<PushedPool>) -> Self {
-        let (mut number, mut before) = (0, 0);
-        said.send_modify(|said| {
-            said.client += 1;
-            (number, before) = (said.client, said.count);
+impl PushClient {
+    /// Registers a client, replacing the pool's previous client.
+    pub(crate) fn register(channel: watch::Sender<PushedPool>) -> Self {
+        let (mut client_id, mut initial_count) = (0, 0);
+        channel.send_modify(|channel| {
+            channel.client += 1;
+            (client_id, initial_count) = (channel.client, channel.count);
         });
-        Self { said, number, before }
+        Self { channel, client_id, initial_count }
     }
 
-    /// Says which real servers the pool has. Returns whether it is still this client's.
-    pub(crate) fn say(&self, real_servers: Option<Vec<RealServer>>) -> bool {
-        self.said.send_if_modified(|said| {
-            let own = said.client == self.number;
-            if own {
-                said.count += 1;
-                said.real_servers = real_servers;
+    /// Sets the pool's real servers. Returns `false`, and changes nothing, if a newer client has replaced this one.
+    pub(crate) fn push(&self, real_servers: Option<Vec<RealServer>>) -> bool {
+        self.channel.send_if_modified(|state| {
+            let is_current = state.client == self.client_id;
+            if is_current {
+                state.count += 1;
+                state.real_servers = real_servers;
             }
-            own
+            is_current
         })
     }
 
-    /// Returns when more was taken than before, with how much that is; `None` if another client has come.
-    pub(crate) async fn taken(&self, before: u64) -> Option<u64> {
-        let mut said = self.said.subscribe();
-        let news = |said: &PushedPool| said.client != self.number || said.taken > before;
-        let said = said.wait_for(news).await.ok()?;
-        (said.client == self.number).then_some(said.taken)
+    /// Waits until the processed update count exceeds `after`, and returns it. `None` if this client was replaced.
+    pub(crate) async fn wait_until_processed(&self, after: u64) -> Option<u64> {
+        let mut state = self.channel.subscribe();
+        let is_done = |state: &PushedPool| state.client != self.client_id || state.taken > after;
+        let state = state.wait_for(is_done).await.ok()?;
+        (state.client == self.client_id).then_some(state.taken)
     }
 }
 
-impl Drop for Client {
+impl Drop for PushClient {
     fn drop(&mut self) {
-        self.say(None);
+        self.push(None);
     }
 }
 
@@ -88,20 +88,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_client_counts() {
-        let pushed = PushQueues::default();
-        let found = || Some(vec![RealServer::new([10, 0, 0, 1].into(), 80, 1)]);
-        let (said, first) = (pushed.of("web"), Client::of(pushed.of("web")));
-        assert!(first.say(found()));
-        said.send_modify(|said| said.taken = said.count);
-        assert_eq!(first.taken(0).await, Some(1));
-        let second = Client::of(pushed.of("web"));
-        assert_eq!(first.taken(1).await, None, "it learns that another one has come");
-        assert!(second.say(found()) && !first.say(None));
+    async fn newest_client_replaces_previous_client() {
+        let queues = PushQueues::default();
+        let real_servers = || Some(vec![RealServer::new([10, 0, 0, 1].into(), 80, 1)]);
+        let (state, first) =
+            (queues.channel_for("web"), PushClient::register(queues.channel_for("web")));
+        assert!(first.push(real_servers()));
+        state.send_modify(|state| state.taken = state.count);
+        assert_eq!(first.wait_until_processed(0).await, Some(1));
+        let second = PushClient::register(queues.channel_for("web"));
+        assert_eq!(
+            first.wait_until_processed(1).await,
+            None,
+            "it learns that another one has come"
+        );
+        assert!(second.push(real_servers()) && !first.push(None));
         drop(first);
-        assert!(said.borrow().real_servers.is_some(), "it takes nothing along");
+        assert!(state.borrow().real_servers.is_some(), "it takes nothing along");
         drop(second);
-        assert!(said.borrow().real_servers.is_none());
-        assert!(pushed.of("mail").borrow().real_servers.is_none());
+        assert!(state.borrow().real_servers.is_none());
+        assert!(queues.channel_for("mail").borrow().real_servers.is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! Real servers from a client that calls `SyncPool`: what has no source of its own here gets one there.
+//! Push discovery: a `SyncPool` client supplies the real servers, for registries without a built-in source.
 
 use lvsmesh_core::discovery::Targets;
 use tokio::sync::watch;
@@ -6,34 +6,35 @@ use tokio::sync::watch;
 use super::push_queue::{PushQueues, PushedPool};
 use super::source::Source;
 
-/// What is said of one pool.
+/// Discovery source that reads the state pushed for one pool.
 #[derive(Debug)]
 pub(super) struct Push {
-    said: watch::Sender<PushedPool>,
-    /// How much of it the last snapshot had.
-    count: u64,
+    channel: watch::Sender<PushedPool>,
+    /// The pool's update count at the last snapshot.
+    snapshot_count: u64,
 }
 
 impl Push {
-    pub(super) fn new(pushed: &PushQueues, pool: &str) -> Self {
-        Self { said: pushed.of(pool), count: 0 }
+    pub(super) fn new(queues: &PushQueues, pool: &str) -> Self {
+        Self { channel: queues.channel_for(pool), snapshot_count: 0 }
     }
 }
 
 impl Source for Push {
-    async fn due(&mut self) {
-        // Whoever waits for another snapshot has taken the last one.
-        self.said
-            .send_if_modified(|said| std::mem::replace(&mut said.taken, self.count) != self.count);
-        let mut said = self.said.subscribe();
-        // This end of it is held here.
-        let _news = said.wait_for(|said| said.count != self.count).await;
+    async fn wait_until_due(&mut self) {
+        // The caller waits for another snapshot, so it has processed the last one.
+        self.channel.send_if_modified(|state| {
+            std::mem::replace(&mut state.taken, self.snapshot_count) != self.snapshot_count
+        });
+        let mut state = self.channel.subscribe();
+        // Cannot fail, because `self` holds the sender.
+        let _update = state.wait_for(|state| state.count != self.snapshot_count).await;
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
-        let said = self.said.borrow().clone();
-        self.count = said.count;
-        let real_servers = said.real_servers.ok_or("no SyncPool client is connected")?;
+        let state = self.channel.borrow().clone();
+        self.snapshot_count = state.count;
+        let real_servers = state.real_servers.ok_or("no SyncPool client is connected")?;
         Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }
 }

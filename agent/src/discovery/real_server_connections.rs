@@ -1,4 +1,4 @@
-//! Which real servers still have connections, so that one that leaves its pool can go.
+//! Finds the real servers that still have connections, to decide when a draining one can leave its pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -19,19 +19,19 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::lease::Tenure;
 
-/// Knows who has connections.
-pub(super) trait Usage: Clone + Send + Sync + 'static {
-    /// All real servers that have some; `None` if that cannot be told now.
-    fn in_use(&self) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
+pub(super) trait ConnectionTracker: Clone + Send + Sync + 'static {
+    /// Returns all real servers that have connections, or `None` if that cannot be determined now.
+    fn real_servers_in_use(&self) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
 }
 
-/// The leader holds the VIPs, so that its own table has all connections but those of routed groups. While it does not, nobody knows.
-impl Usage for FleetHandle {
-    async fn in_use(&self) -> Option<BTreeSet<SocketAddr>> {
-        let holds = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
+/// The leader holds the VIPs, so its IPVS table has all connections except those of routed groups. While it does not
+/// hold them, the result is unknown.
+impl ConnectionTracker for FleetHandle {
+    async fn real_servers_in_use(&self) -> Option<BTreeSet<SocketAddr>> {
+        let is_holder = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
         let listing = match Ipvs::open().await {
-            Ok(mut ipvs) if holds => ipvs.list().await.ok()?,
-            // A fleet whose machines cannot forward has no holder, and no connections.
+            Ok(mut ipvs) if is_holder => ipvs.list().await.ok()?,
+            // Without IPVS support, a fleet has no holder and no connections.
             Err(KernelError::IpvsMissing) if self.find_holder().await.is_none() => {
                 return Some(BTreeSet::new());
             }
@@ -39,21 +39,21 @@ impl Usage for FleetHandle {
         };
         let counters = listing.counters.into_iter();
         let used = counters.filter(|((service, _), counters)| {
-            // The kernel counts those of UDP as inactive, and for TCP those that are closing.
-            let datagrams = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
-            counters.active > 0 || (datagrams && counters.inactive > 0)
+            // The kernel counts all UDP connections as inactive. Inactive TCP connections are closing.
+            let is_udp = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
+            counters.active > 0 || (is_udp && counters.inactive > 0)
         });
         Some(
             used.map(|((_, real_server), _)| real_server)
-                .chain(on_other_directors(self).await?)
+                .chain(in_use_on_other_directors(self).await?)
                 .collect(),
         )
     }
 }
 
-/// Real servers that other directors have connections to for routed groups. One that is drained or unreachable has no traffic
-/// while another is ready.
-async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
+/// Returns the real servers that other directors have connections to for routed groups. Skips a drained or unreachable
+/// director if another is ready, because it then has no traffic.
+async fn in_use_on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
     const UDP: u32 = 17;
     let state = fleet.applied_state();
     let document = state.document();

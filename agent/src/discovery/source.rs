@@ -1,17 +1,15 @@
-//! What every kind of source does.
+//! The interface of a discovery source.
 
 use std::future::Future;
 
 use lvsmesh_core::discovery::Targets;
 
-/// Something that knows which real servers there are.
-///
-/// Always the full set, never a difference: a missed answer is made up for by the next one.
+/// A provider of real servers. It always returns the full set, never a delta, so a missed result does no harm.
 pub(super) trait Source: Send {
-    /// Waits until it is time for another snapshot: an interval has passed, or the source has said that it changed. Cancel safe.
-    fn due(&mut self) -> impl Future<Output = ()> + Send;
+    /// Waits until the poll interval has passed or the source has signalled a change. Cancel safe.
+    fn wait_until_due(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// The full set as of now, or why it cannot be had, in one line that is the same for the same trouble. Ends by itself within seconds.
-    /// Cancel safe.
+    /// Returns the current set of real servers, or a one-line error that is identical for the same cause. Times out
+    /// within seconds. Cancel safe.
     fn snapshot(&mut self) -> impl Future<Output = Result<Targets, String>> + Send;
 }

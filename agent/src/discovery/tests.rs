@@ -11,37 +11,37 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::{sleep, timeout};
 
-use super::dns::System;
+use super::dns::ResolvConf;
 use super::*;
-use crate::fixtures::{ReservedPort, TestFleet, document};
+use crate::fixtures::{ReservedPort, TestFleet, reference_document};
 use crate::fleet::leader_task::drive_while_leading;
 use crate::raft::RaftStatus;
 
-/// Applies what is proposed, as the log would.
+/// Fake Raft log that applies each proposal immediately.
 #[derive(Clone)]
-struct Log {
+struct FakeLog {
     fleet: Arc<Mutex<TestFleet>>,
     state: watch::Sender<Applied>,
-    proposed: Arc<Mutex<usize>>,
+    proposal_count: Arc<Mutex<usize>>,
 }
 
-impl Log {
+impl FakeLog {
     fn new(document: Document) -> Self {
-        let fleet = TestFleet::with(document);
+        let fleet = TestFleet::with_document(document);
         let (state, _) = watch::channel(fleet.applied());
-        Self { fleet: Arc::new(Mutex::new(fleet)), state, proposed: Arc::default() }
+        Self { fleet: Arc::new(Mutex::new(fleet)), state, proposal_count: Arc::default() }
     }
 
-    fn change(&self, change: impl FnOnce(&mut TestFleet)) {
+    fn update_fleet(&self, change: impl FnOnce(&mut TestFleet)) {
         let mut fleet = self.fleet.lock().unwrap();
         change(&mut fleet);
         self.state.send_replace(fleet.applied());
     }
 
-    /// Waits for this set under a status of this kind.
-    async fn until(&self, kind: &str, ports: &[u16]) {
+    /// Waits until pool `web` has status `kind` and real servers on exactly `ports`.
+    async fn wait_for_pool(&self, kind: &str, ports: &[u16]) {
         let mut state = self.state.subscribe();
-        let seen = state.wait_for(|applied| {
+        let condition = state.wait_for(|applied| {
             applied.state.discovered("web").is_some_and(|found| {
                 let status = match found.status {
                     SourceStatus::Synced => "synced",
@@ -52,7 +52,7 @@ impl Log {
                     && found.real_servers.iter().map(|rs| rs.port).eq(ports.iter().copied())
             })
         });
-        let outcome = timeout(Duration::from_secs(20), seen).await.map(|_| ());
+        let outcome = timeout(Duration::from_secs(20), condition).await.map(|_| ());
         assert!(
             outcome.is_ok(),
             "{kind} {ports:?}: {:?}",
@@ -61,157 +61,171 @@ impl Log {
     }
 }
 
-impl Proposer for Log {
+impl Proposer for FakeLog {
     async fn propose(&self, command: Command) -> Result<(), String> {
-        *self.proposed.lock().unwrap() += 1;
-        self.change(|fleet| {
-            fleet.run(command);
+        *self.proposal_count.lock().unwrap() += 1;
+        self.update_fleet(|fleet| {
+            fleet.apply_command(command);
         });
         Ok(())
     }
 }
 
-fn found_by(source: Discovery) -> Document {
-    let mut document = document();
+fn document_with_source(source: Discovery) -> Document {
+    let mut document = reference_document();
     document.pools[0].source = PoolSource::Discovery(source);
     document
 }
 
-fn file(path: &std::path::Path) -> Discovery {
+fn file_source(path: &std::path::Path) -> Discovery {
     let path = path.to_str().unwrap().to_owned();
     Discovery::File(FileSource { path, interval: Duration::from_millis(100) })
 }
 
-/// Nobody has connections.
 #[derive(Clone)]
-struct Idle;
+struct NoConnections;
 
-impl Usage for Idle {
-    async fn in_use(&self) -> Option<BTreeSet<SocketAddr>> {
+impl ConnectionTracker for NoConnections {
+    async fn real_servers_in_use(&self) -> Option<BTreeSet<SocketAddr>> {
         Some(BTreeSet::new())
     }
 }
 
-async fn follows(log: Log, seen: watch::Receiver<RaftStatus>, remarks: SourceWarnings) {
+async fn run_discovery(
+    log: FakeLog,
+    raft_status: watch::Receiver<RaftStatus>,
+    warnings: SourceWarnings,
+) {
     let state = log.state.subscribe();
     let secrets = Secrets::below("/".as_ref());
-    let means = SourceContext { remarks, secrets, pushed: PushQueues::default(), usage: Idle };
-    drive_while_leading(log, state, seen, |proposer, state| lead(proposer, state, means.clone()))
-        .await;
+    let context = SourceContext {
+        warnings,
+        secrets,
+        push_queues: PushQueues::default(),
+        connection_tracker: NoConnections,
+    };
+    drive_while_leading(log, state, raft_status, |proposer, state| {
+        supervise_sources(proposer, state, context.clone())
+    })
+    .await;
 }
 
-fn leads() -> RaftStatus {
+fn leader_status() -> RaftStatus {
     RaftStatus { settled: true, ..RaftStatus::default() }
 }
 
 #[tokio::test]
-async fn a_pool_follows_its_file_and_outlives_what_is_wrong_with_it() {
+async fn pool_tracks_file_and_keeps_real_servers_on_errors() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("web.json");
-    let put = |text: &str| std::fs::write(&path, text).unwrap();
-    let log = Log::new(found_by(file(&path)));
-    let (_status, seen) = watch::channel(leads());
-    let remarks = SourceWarnings::default();
-    let task = tokio::spawn(follows(log.clone(), seen, remarks.clone()));
+    let write_file = |text: &str| std::fs::write(&path, text).unwrap();
+    let log = FakeLog::new(document_with_source(file_source(&path)));
+    let (_status, raft_status) = watch::channel(leader_status());
+    let warnings = SourceWarnings::default();
+    let task = tokio::spawn(run_discovery(log.clone(), raft_status, warnings.clone()));
 
-    log.until("lost", &[]).await;
-    put(r#"[{"targets": ["10.0.0.1:80", "255.255.255.255:80"], "colour": 1}]"#);
-    log.until("synced", &[80]).await;
-    let said = remarks.shown();
-    assert!(said[0].contains("colour") && said[0].contains("and 1 more"), "{said:?}");
-    put(r#"[{"targets": ["10.0.0.1:80", "10.0.0.1:81"]}]"#);
-    log.until("synced", &[80, 81]).await;
-    put("[{");
-    log.until("stale", &[80, 81]).await;
-    put("[]");
-    put("[]");
-    log.until("stale", &[80, 81]).await;
+    log.wait_for_pool("lost", &[]).await;
+    write_file(r#"[{"targets": ["10.0.0.1:80", "255.255.255.255:80"], "colour": 1}]"#);
+    log.wait_for_pool("synced", &[80]).await;
+    let messages = warnings.summary_lines();
+    assert!(messages[0].contains("colour") && messages[0].contains("and 1 more"), "{messages:?}");
+    write_file(r#"[{"targets": ["10.0.0.1:80", "10.0.0.1:81"]}]"#);
+    log.wait_for_pool("synced", &[80, 81]).await;
+    write_file("[{");
+    log.wait_for_pool("stale", &[80, 81]).await;
+    write_file("[]");
+    write_file("[]");
+    log.wait_for_pool("stale", &[80, 81]).await;
     std::fs::remove_file(&path).unwrap();
-    log.until("stale", &[80, 81]).await;
-    put(r#"[{"targets": ["10.0.0.1:81"]}]"#);
-    log.until("synced", &[81]).await;
+    log.wait_for_pool("stale", &[80, 81]).await;
+    write_file(r#"[{"targets": ["10.0.0.1:81"]}]"#);
+    log.wait_for_pool("synced", &[81]).await;
 
-    let proposed = *log.proposed.lock().unwrap();
+    let proposed = *log.proposal_count.lock().unwrap();
     sleep(Duration::from_millis(350)).await;
-    assert_eq!(*log.proposed.lock().unwrap(), proposed, "an answer that is known is not proposed");
+    assert_eq!(
+        *log.proposal_count.lock().unwrap(),
+        proposed,
+        "an answer that is known is not proposed"
+    );
     task.abort();
 }
 
 #[tokio::test]
-async fn another_source_takes_over_when_the_document_names_it() {
+async fn pool_switches_source_on_document_change_and_syncs_only_on_leader() {
     let directory = tempfile::tempdir().unwrap();
-    let (one, two) = (directory.path().join("one.json"), directory.path().join("two.json"));
-    std::fs::write(&one, r#"[{"targets": ["10.0.0.1:80"]}]"#).unwrap();
-    std::fs::write(&two, r#"[{"targets": ["10.0.0.1:81"]}]"#).unwrap();
-    let log = Log::new(found_by(file(&one)));
-    let (status, seen) = watch::channel(leads());
-    let task = tokio::spawn(follows(log.clone(), seen, SourceWarnings::default()));
-    log.until("synced", &[80]).await;
-    log.change(|fleet| fleet.apply(found_by(file(&two))));
-    log.until("synced", &[81]).await;
+    let (first, second) = (directory.path().join("one.json"), directory.path().join("two.json"));
+    std::fs::write(&first, r#"[{"targets": ["10.0.0.1:80"]}]"#).unwrap();
+    std::fs::write(&second, r#"[{"targets": ["10.0.0.1:81"]}]"#).unwrap();
+    let log = FakeLog::new(document_with_source(file_source(&first)));
+    let (status, raft_status) = watch::channel(leader_status());
+    let task = tokio::spawn(run_discovery(log.clone(), raft_status, SourceWarnings::default()));
+    log.wait_for_pool("synced", &[80]).await;
+    log.update_fleet(|fleet| fleet.apply_document(document_with_source(file_source(&second))));
+    log.wait_for_pool("synced", &[81]).await;
 
     status.send_replace(RaftStatus::default());
-    std::fs::write(&two, r#"[{"targets": ["10.0.0.1:82"]}]"#).unwrap();
+    std::fs::write(&second, r#"[{"targets": ["10.0.0.1:82"]}]"#).unwrap();
     sleep(Duration::from_millis(350)).await;
     assert_eq!(
         log.state.borrow().state.discovered("web").unwrap().real_servers[0].port,
         81,
         "no longer the leader"
     );
-    status.send_replace(leads());
-    log.until("synced", &[82]).await;
+    status.send_replace(leader_status());
+    log.wait_for_pool("synced", &[82]).await;
     task.abort();
 }
 
-/// A name server on loopback: answers questions from a list, says that other names do not exist, and is silent while the list is absent.
-struct NameServer {
+/// Mock DNS server on loopback. Answers from `records`, or with NXDOMAIN. Does not respond while `records` is `None`.
+struct MockNameServer {
     port: Arc<ReservedPort>,
-    at: SocketAddr,
+    address: SocketAddr,
     records: Arc<Mutex<Option<Vec<Record>>>>,
-    /// So many questions it has answered.
-    answered: Arc<Mutex<usize>>,
+    response_count: Arc<Mutex<usize>>,
 }
 
-/// How it differs from the plainest one.
 #[derive(Clone, Copy, Default)]
-struct Manners {
-    /// It is asked over TCP as well.
-    streams: bool,
-    /// Datagrams have so many answers at most, and do not say that there are more. With EDNS they have all.
-    cuts: Option<usize>,
-    /// It sends the addresses of targets along.
-    helpful: bool,
-    /// It thinks for so long.
-    slow: Duration,
+struct ServerOptions {
+    supports_tcp: bool,
+    /// Silently truncates UDP responses to this many answers, unless the query uses EDNS.
+    max_udp_answers: Option<usize>,
+    /// Whether SRV responses include the targets' addresses.
+    sends_additionals: bool,
+    udp_delay: Duration,
 }
 
-impl NameServer {
+impl MockNameServer {
     async fn start() -> Self {
-        Self::with(Manners::default()).await
+        Self::start_with(ServerOptions::default()).await
     }
 
-    async fn with(manners: Manners) -> Self {
+    async fn start_with(options: ServerOptions) -> Self {
         let port = Arc::new(ReservedPort::new());
-        Self::listen(port.address(), port, manners).await
+        Self::listen(port.address(), port, options).await
     }
 
-    async fn listen(at: SocketAddr, port: Arc<ReservedPort>, manners: Manners) -> Self {
-        let socket = Arc::new(UdpSocket::bind(at).await.unwrap());
-        let server = Self { at, port, records: Arc::default(), answered: Arc::default() };
-        if manners.streams {
-            let listener = TcpListener::bind(at).await.unwrap();
-            let (records, answered) = (Arc::clone(&server.records), Arc::clone(&server.answered));
+    async fn listen(address: SocketAddr, port: Arc<ReservedPort>, options: ServerOptions) -> Self {
+        let socket = Arc::new(UdpSocket::bind(address).await.unwrap());
+        let server =
+            Self { address, port, records: Arc::default(), response_count: Arc::default() };
+        if options.supports_tcp {
+            let listener = TcpListener::bind(address).await.unwrap();
+            let (records, response_count) =
+                (Arc::clone(&server.records), Arc::clone(&server.response_count));
             tokio::spawn(async move {
                 while let Ok((mut stream, _)) = listener.accept().await {
-                    let (records, answered) = (Arc::clone(&records), Arc::clone(&answered));
+                    let (records, response_count) =
+                        (Arc::clone(&records), Arc::clone(&response_count));
                     tokio::spawn(async move {
                         while let Ok(length) = stream.read_u16().await {
-                            let mut question = vec![0; length.into()];
-                            stream.read_exact(&mut question).await.unwrap();
-                            let Some(answer) = answer(&question, &records, manners, true) else {
+                            let mut query = vec![0; length.into()];
+                            stream.read_exact(&mut query).await.unwrap();
+                            let Some(answer) = build_response(&query, &records, options, true)
+                            else {
                                 continue;
                             };
-                            *answered.lock().unwrap() += 1;
+                            *response_count.lock().unwrap() += 1;
                             stream.write_u16(answer.len().try_into().unwrap()).await.unwrap();
                             stream.write_all(&answer).await.unwrap();
                         }
@@ -219,17 +233,19 @@ impl NameServer {
                 }
             });
         }
-        let (records, answered) = (Arc::clone(&server.records), Arc::clone(&server.answered));
+        let (records, response_count) =
+            (Arc::clone(&server.records), Arc::clone(&server.response_count));
         tokio::spawn(async move {
             let mut buffer = [0; 1500];
             while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
-                let Some(answer) = answer(&buffer[..length], &records, manners, false) else {
+                let Some(answer) = build_response(&buffer[..length], &records, options, false)
+                else {
                     continue;
                 };
-                *answered.lock().unwrap() += 1;
+                *response_count.lock().unwrap() += 1;
                 let socket = Arc::clone(&socket);
                 tokio::spawn(async move {
-                    sleep(manners.slow).await;
+                    sleep(options.udp_delay).await;
                     socket.send_to(&answer, from).await.unwrap();
                 });
             }
@@ -237,29 +253,30 @@ impl NameServer {
         server
     }
 
-    fn set(&self, records: Vec<Record>) {
+    fn set_records(&self, records: Vec<Record>) {
         *self.records.lock().unwrap() = Some(records);
     }
 }
 
-fn answer(
-    question: &[u8],
+fn build_response(
+    query_bytes: &[u8],
     records: &Mutex<Option<Vec<Record>>>,
-    manners: Manners,
-    whole: bool,
+    options: ServerOptions,
+    is_tcp: bool,
 ) -> Option<Vec<u8>> {
-    let asked = Message::from_vec(question).unwrap();
+    let request = Message::from_vec(query_bytes).unwrap();
     let records = records.lock().unwrap().clone()?;
-    let query = asked.queries[0].clone();
-    let mut answer = Message::new(asked.metadata.id, MessageType::Response, OpCode::Query);
-    let most = manners.cuts.filter(|_| !whole && asked.edns.is_none()).unwrap_or(usize::MAX);
-    let said = records.iter().filter(|record| {
+    let query = request.queries[0].clone();
+    let mut answer = Message::new(request.metadata.id, MessageType::Response, OpCode::Query);
+    let max_answers =
+        options.max_udp_answers.filter(|_| !is_tcp && request.edns.is_none()).unwrap_or(usize::MAX);
+    let matching = records.iter().filter(|record| {
         record.name == *query.name() && record.record_type() == query.query_type()
     });
-    for record in said.take(most) {
+    for record in matching.take(max_answers) {
         answer.add_answer(record.clone());
     }
-    if manners.helpful && query.query_type() == RecordType::SRV {
+    if options.sends_additionals && query.query_type() == RecordType::SRV {
         let addresses = records.iter().filter(|record| record.record_type() == RecordType::A);
         answer.add_additionals(addresses.cloned());
     }
@@ -270,32 +287,32 @@ fn answer(
     Some(answer.to_vec().unwrap())
 }
 
-fn name(text: &str) -> Name {
+fn dns_name(text: &str) -> Name {
     Name::from_ascii(text).unwrap()
 }
 
-fn srv(priority: u16, weight: u16, port: u16, target: &str) -> Record {
-    let data = RData::SRV(SRV::new(priority, weight, port, name(target)));
-    Record::from_rdata(name("_web._tcp.example."), 60, data)
+fn srv_record(priority: u16, weight: u16, port: u16, target: &str) -> Record {
+    let data = RData::SRV(SRV::new(priority, weight, port, dns_name(target)));
+    Record::from_rdata(dns_name("_web._tcp.example."), 60, data)
 }
 
-fn a(owner: &str, last: u8) -> Record {
-    Record::from_rdata(name(owner), 60, RData::A(A::new(10, 0, 0, last)))
+fn a_record(owner: &str, last_octet: u8) -> Record {
+    Record::from_rdata(dns_name(owner), 60, RData::A(A::new(10, 0, 0, last_octet)))
 }
 
-fn dns(at: SocketAddr, record: DnsRecord, asked: &str) -> DnsSource {
+fn dns_source(server: SocketAddr, record: DnsRecord, query_name: &str) -> DnsSource {
     DnsSource {
-        name: asked.into(),
+        name: query_name.into(),
         record,
         port: (record != DnsRecord::Srv).then_some(80),
         weight: 2,
-        servers: vec![at],
+        servers: vec![server],
         interval: Duration::from_millis(100),
     }
 }
 
-fn shown(found: Result<Targets, String>) -> Vec<String> {
-    found
+fn format_real_servers(result: Result<Targets, String>) -> Vec<String> {
+    result
         .unwrap()
         .real_servers
         .iter()
@@ -304,128 +321,148 @@ fn shown(found: Result<Targets, String>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn srv_gives_ports_and_weights_and_the_addresses_of_its_targets() {
-    let server = NameServer::start().await;
-    let mut source = Dns::new(&dns(server.at, DnsRecord::Srv, "_web._tcp.example"));
-    server.set(vec![
-        srv(10, 3, 80, "one.example."),
-        srv(10, 0, 81, "two.example."),
-        srv(20, 5, 82, "reserve.example."),
-        a("one.example.", 1),
-        a("one.example.", 2),
-        a("two.example.", 3),
-        a("reserve.example.", 4),
+async fn srv_records_yield_target_addresses_ports_and_weights() {
+    let server = MockNameServer::start().await;
+    let mut source = Dns::new(&dns_source(server.address, DnsRecord::Srv, "_web._tcp.example"));
+    server.set_records(vec![
+        srv_record(10, 3, 80, "one.example."),
+        srv_record(10, 0, 81, "two.example."),
+        srv_record(20, 5, 82, "reserve.example."),
+        a_record("one.example.", 1),
+        a_record("one.example.", 2),
+        a_record("two.example.", 3),
+        a_record("reserve.example.", 4),
     ]);
-    assert_eq!(shown(source.snapshot().await), ["10.0.0.1:80 3", "10.0.0.2:80 3", "10.0.0.3:81 1"]);
+    assert_eq!(
+        format_real_servers(source.snapshot().await),
+        ["10.0.0.1:80 3", "10.0.0.2:80 3", "10.0.0.3:81 1"]
+    );
 
-    server.set(vec![
-        srv(10, 3, 80, "one.example."),
-        srv(10, 3, 80, "gone.example."),
-        a("one.example.", 1),
+    server.set_records(vec![
+        srv_record(10, 3, 80, "one.example."),
+        srv_record(10, 3, 80, "gone.example."),
+        a_record("one.example.", 1),
     ]);
-    let fault = source.snapshot().await.unwrap_err();
-    assert_eq!(fault, "_web._tcp.example: target gone.example. has no address");
+    let error = source.snapshot().await.unwrap_err();
+    assert_eq!(error, "_web._tcp.example: target gone.example. has no address");
 
-    server.set(vec![srv(0, 0, 0, ".")]);
-    assert_eq!(shown(source.snapshot().await), [""; 0], "RFC 2782: no such service");
+    server.set_records(vec![srv_record(0, 0, 0, ".")]);
+    assert_eq!(format_real_servers(source.snapshot().await), [""; 0], "RFC 2782: no such service");
 }
 
 #[tokio::test]
-async fn a_records_get_the_documents_port_and_weight_and_nothing_is_cached() {
-    let server = NameServer::start().await;
-    let mut source = Dns::new(&dns(server.at, DnsRecord::A, "web.example"));
-    server.set(vec![a("web.example.", 2), a("web.example.", 1)]);
-    assert_eq!(shown(source.snapshot().await), ["10.0.0.1:80 2", "10.0.0.2:80 2"]);
-    server.set(vec![a("web.example.", 3)]);
-    assert_eq!(shown(source.snapshot().await), ["10.0.0.3:80 2"]);
-    server.set(vec![]);
+async fn a_records_use_configured_port_and_weight_and_are_not_cached() {
+    let server = MockNameServer::start().await;
+    let mut source = Dns::new(&dns_source(server.address, DnsRecord::A, "web.example"));
+    server.set_records(vec![a_record("web.example.", 2), a_record("web.example.", 1)]);
+    assert_eq!(format_real_servers(source.snapshot().await), ["10.0.0.1:80 2", "10.0.0.2:80 2"]);
+    server.set_records(vec![a_record("web.example.", 3)]);
+    assert_eq!(format_real_servers(source.snapshot().await), ["10.0.0.3:80 2"]);
+    server.set_records(vec![]);
     assert_eq!(
-        shown(source.snapshot().await),
+        format_real_servers(source.snapshot().await),
         [""; 0],
         "a name that does not exist is an empty answer"
     );
 }
 
 #[tokio::test]
-async fn an_answer_is_whole_where_datagrams_are_cut() {
-    for streams in [true, false] {
-        let manners = Manners { streams, cuts: Some(3), ..Manners::default() };
-        let server = NameServer::with(manners).await;
-        server.set((1..=9).map(|last| a("web.example.", last)).collect());
-        let mut source = Dns::new(&dns(server.at, DnsRecord::A, "web.example"));
-        assert_eq!(shown(source.snapshot().await).len(), 9, "over TCP: {streams}");
+async fn answer_is_complete_when_server_truncates_udp() {
+    for supports_tcp in [true, false] {
+        let options =
+            ServerOptions { supports_tcp, max_udp_answers: Some(3), ..ServerOptions::default() };
+        let server = MockNameServer::start_with(options).await;
+        server.set_records((1..=9).map(|last| a_record("web.example.", last)).collect());
+        let mut source = Dns::new(&dns_source(server.address, DnsRecord::A, "web.example"));
+        assert_eq!(
+            format_real_servers(source.snapshot().await).len(),
+            9,
+            "over TCP: {supports_tcp}"
+        );
     }
 }
 
 #[tokio::test]
-async fn targets_whose_addresses_come_along_are_not_asked_for() {
-    let server = NameServer::with(Manners { helpful: true, ..Manners::default() }).await;
-    server.set(vec![
-        srv(10, 3, 80, "one.example."),
-        srv(10, 3, 81, "One.example."),
-        srv(10, 3, 80, "two.example."),
-        a("one.example.", 1),
-        a("two.example.", 2),
+async fn srv_targets_in_additional_section_are_not_queried() {
+    let server = MockNameServer::start_with(ServerOptions {
+        sends_additionals: true,
+        ..ServerOptions::default()
+    })
+    .await;
+    server.set_records(vec![
+        srv_record(10, 3, 80, "one.example."),
+        srv_record(10, 3, 81, "One.example."),
+        srv_record(10, 3, 80, "two.example."),
+        a_record("one.example.", 1),
+        a_record("two.example.", 2),
     ]);
-    let mut source = Dns::new(&dns(server.at, DnsRecord::Srv, "_web._tcp.example"));
-    assert_eq!(shown(source.snapshot().await), ["10.0.0.1:80 3", "10.0.0.1:81 3", "10.0.0.2:80 3"]);
-    assert_eq!(*server.answered.lock().unwrap(), 1);
+    let mut source = Dns::new(&dns_source(server.address, DnsRecord::Srv, "_web._tcp.example"));
+    assert_eq!(
+        format_real_servers(source.snapshot().await),
+        ["10.0.0.1:80 3", "10.0.0.1:81 3", "10.0.0.2:80 3"]
+    );
+    assert_eq!(*server.response_count.lock().unwrap(), 1);
 }
 
-/// One after the other they would take 20 s, which is twice as long as a snapshot may take.
+/// Sequential queries would take 20 s, twice the snapshot timeout.
 #[tokio::test]
-async fn many_targets_are_asked_for_side_by_side() {
-    let slow = Duration::from_millis(200);
-    let server = NameServer::with(Manners { slow, ..Manners::default() }).await;
+async fn srv_targets_are_resolved_concurrently() {
+    let udp_delay = Duration::from_millis(200);
+    let server =
+        MockNameServer::start_with(ServerOptions { udp_delay, ..ServerOptions::default() }).await;
     let name = |last: u8| format!("rs-{last}.example.");
-    let records = (1..=100).flat_map(|last| [srv(0, 1, 80, &name(last)), a(&name(last), last)]);
-    server.set(records.collect());
-    let mut source = Dns::new(&dns(server.at, DnsRecord::Srv, "_web._tcp.example"));
-    assert_eq!(shown(source.snapshot().await).len(), 100);
+    let records =
+        (1..=100).flat_map(|last| [srv_record(0, 1, 80, &name(last)), a_record(&name(last), last)]);
+    server.set_records(records.collect());
+    let mut source = Dns::new(&dns_source(server.address, DnsRecord::Srv, "_web._tcp.example"));
+    assert_eq!(format_real_servers(source.snapshot().await).len(), 100);
 }
 
-/// The old server goes on saying that there is no such name, which is an answer.
+/// The old server keeps returning NXDOMAIN, which is a valid answer, so no error forces a reconnect.
 #[tokio::test]
-async fn a_changed_resolv_conf_counts_at_the_next_question() {
+async fn changed_resolv_conf_applies_to_next_query() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("resolv.conf");
-    let old = NameServer::start().await;
-    let port = old.at.port();
-    let beside = SocketAddr::from(([127, 0, 0, 4], port));
-    let new = NameServer::listen(beside, Arc::clone(&old.port), Manners::default()).await;
-    old.set(vec![]);
-    new.set(vec![a("web.example.", 1)]);
-    let mut source =
-        Dns::new(&DnsSource { servers: vec![], ..dns(old.at, DnsRecord::A, "web.example") });
-    source.system = System { file: file.clone(), port };
+    let old = MockNameServer::start().await;
+    let port = old.address.port();
+    let new_address = SocketAddr::from(([127, 0, 0, 4], port));
+    let new =
+        MockNameServer::listen(new_address, Arc::clone(&old.port), ServerOptions::default()).await;
+    old.set_records(vec![]);
+    new.set_records(vec![a_record("web.example.", 1)]);
+    let mut source = Dns::new(&DnsSource {
+        servers: vec![],
+        ..dns_source(old.address, DnsRecord::A, "web.example")
+    });
+    source.resolv_conf = ResolvConf { path: file.clone(), port };
     std::fs::write(&file, "nameserver 127.0.0.3\n").unwrap();
-    assert_eq!(shown(source.snapshot().await), [""; 0]);
+    assert_eq!(format_real_servers(source.snapshot().await), [""; 0]);
     std::fs::write(&file, "search example\nnameserver 127.0.0.4\n").unwrap();
-    assert_eq!(shown(source.snapshot().await), ["10.0.0.1:80 2"]);
+    assert_eq!(format_real_servers(source.snapshot().await), ["10.0.0.1:80 2"]);
 }
 
 #[tokio::test]
-async fn a_silent_name_server_is_a_failed_answer_within_seconds() {
-    let server = NameServer::start().await;
-    let mut source = Dns::new(&dns(server.at, DnsRecord::A, "web.example"));
-    let fault = timeout(Duration::from_secs(15), source.snapshot()).await.unwrap().unwrap_err();
-    assert!(fault.starts_with("web.example: "), "{fault}");
-    server.set(vec![a("web.example.", 3)]);
-    assert_eq!(shown(source.snapshot().await), ["10.0.0.3:80 2"], "and it recovers");
+async fn unresponsive_name_server_fails_snapshot_within_seconds() {
+    let server = MockNameServer::start().await;
+    let mut source = Dns::new(&dns_source(server.address, DnsRecord::A, "web.example"));
+    let error = timeout(Duration::from_secs(15), source.snapshot()).await.unwrap().unwrap_err();
+    assert!(error.starts_with("web.example: "), "{error}");
+    server.set_records(vec![a_record("web.example.", 3)]);
+    assert_eq!(format_real_servers(source.snapshot().await), ["10.0.0.3:80 2"], "and it recovers");
 }
 
 #[tokio::test]
-async fn a_pool_follows_its_name() {
-    let server = NameServer::start().await;
-    server.set(vec![srv(0, 1, 80, "one.example."), a("one.example.", 1)]);
-    let source = Discovery::Dns(dns(server.at, DnsRecord::Srv, "_web._tcp.example."));
-    let log = Log::new(found_by(source));
-    let (_status, seen) = watch::channel(leads());
-    let task = tokio::spawn(follows(log.clone(), seen, SourceWarnings::default()));
-    log.until("synced", &[80]).await;
-    server.set(vec![srv(0, 1, 81, "one.example."), a("one.example.", 1)]);
-    log.until("synced", &[81]).await;
-    server.set(vec![]);
-    log.until("stale", &[81]).await;
+async fn pool_tracks_dns_records() {
+    let server = MockNameServer::start().await;
+    server.set_records(vec![srv_record(0, 1, 80, "one.example."), a_record("one.example.", 1)]);
+    let source = Discovery::Dns(dns_source(server.address, DnsRecord::Srv, "_web._tcp.example."));
+    let log = FakeLog::new(document_with_source(source));
+    let (_status, raft_status) = watch::channel(leader_status());
+    let task = tokio::spawn(run_discovery(log.clone(), raft_status, SourceWarnings::default()));
+    log.wait_for_pool("synced", &[80]).await;
+    server.set_records(vec![srv_record(0, 1, 81, "one.example."), a_record("one.example.", 1)]);
+    log.wait_for_pool("synced", &[81]).await;
+    server.set_records(vec![]);
+    log.wait_for_pool("stale", &[81]).await;
     task.abort();
 }

@@ -1,11 +1,11 @@
-//! What the sources of pools say that cannot be used, for the status of the node that asks them.
+//! Warnings about ignored parts of discovery results, shown in the status of the node that runs the sources.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// By pool, a line for each thing. Cheap to clone.
+/// Warning lines by pool name. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, Vec<String>>>>);
 
@@ -16,29 +16,29 @@ impl Default for SourceWarnings {
 }
 
 impl SourceWarnings {
-    /// Takes the place of what was said of that pool. Returns whether it is news.
-    pub(crate) fn say(&self, pool: &str, lines: &[String]) -> bool {
-        self.0.send_if_modified(|all| {
-            if all.get(pool).map_or(&[][..], Vec::as_slice) == lines {
+    /// Replaces the warnings of `pool`. Returns whether they changed.
+    pub(crate) fn set(&self, pool: &str, lines: &[String]) -> bool {
+        self.0.send_if_modified(|by_pool| {
+            if by_pool.get(pool).map_or(&[][..], Vec::as_slice) == lines {
                 return false;
             }
             match lines {
-                [] => all.remove(pool),
-                _ => all.insert(pool.to_owned(), lines.to_vec()),
+                [] => by_pool.remove(pool),
+                _ => by_pool.insert(pool.to_owned(), lines.to_vec()),
             };
             true
         })
     }
 
-    /// Keeps what was said of these pools.
-    pub(crate) fn retain(&self, pools: impl Fn(&str) -> bool) {
-        self.0.send_modify(|all| all.retain(|pool, _| pools(pool)));
+    /// Keeps only the warnings of pools for which `keep` returns true.
+    pub(crate) fn retain(&self, keep: impl Fn(&str) -> bool) {
+        self.0.send_modify(|by_pool| by_pool.retain(|pool, _| keep(pool)));
     }
 
-    /// A line for each pool.
+    /// Returns one summary line for each pool that has warnings.
     #[must_use]
-    pub fn shown(&self) -> Vec<String> {
-        let line = |(pool, lines): (&String, &Vec<String>)| {
+    pub fn summary_lines(&self) -> Vec<String> {
+        let summarize = |(pool, lines): (&String, &Vec<String>)| {
             let first = lines.first()?;
             Some(match lines.len() - 1 {
                 0 => format!("pool `{pool}`: ignored in the discovery result: {first}"),
@@ -47,7 +47,7 @@ impl SourceWarnings {
                 ),
             })
         };
-        self.0.borrow().iter().filter_map(line).collect()
+        self.0.borrow().iter().filter_map(summarize).collect()
     }
 }
 
@@ -60,15 +60,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pool_has_one_line_whatever_its_source_says() {
-        let (remarks, one) = (SourceWarnings::default(), ["[0].colour".to_owned()]);
-        assert!(remarks.say("web", &one) && !remarks.say("web", &one));
-        assert!(remarks.say("mail", &vec!["[0].port".to_owned(); 9]));
-        let shown = remarks.shown();
-        assert_eq!(shown[1], "pool `web`: ignored in the discovery result: [0].colour");
-        assert!(shown[0].ends_with("[0].port; and 8 more: see the log"), "{shown:?}");
-        assert!(remarks.say("mail", &[]));
-        remarks.retain(|pool| pool != "web");
-        assert_eq!(remarks.shown(), [""; 0]);
+    fn warnings_are_summarized_in_one_line_per_pool() {
+        let (warnings, lines) = (SourceWarnings::default(), ["[0].colour".to_owned()]);
+        assert!(warnings.set("web", &lines) && !warnings.set("web", &lines));
+        assert!(warnings.set("mail", &vec!["[0].port".to_owned(); 9]));
+        let summary = warnings.summary_lines();
+        assert_eq!(summary[1], "pool `web`: ignored in the discovery result: [0].colour");
+        assert!(summary[0].ends_with("[0].port; and 8 more: see the log"), "{summary:?}");
+        assert!(warnings.set("mail", &[]));
+        warnings.retain(|pool| pool != "web");
+        assert_eq!(warnings.summary_lines(), [""; 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! The HTTP API of a Consul, for whoever asks it for real servers and whoever tells it of services.
+//! Consul HTTP API client, shared by discovery and service registration.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::http::Request;
 use super::http_exchange::HttpResponse;
 use super::secret_files::Secrets;
 
-/// Of an answer, in bytes: half a million instances take less.
-const MOST: usize = 64 << 20;
+/// Enough for half a million instances.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// One Consul.
+/// Client for one Consul agent.
 #[derive(Clone, Debug)]
 pub struct Consul {
     url: String,
@@ -25,7 +25,6 @@ pub struct Consul {
 }
 
 impl Consul {
-    /// The one with its API there.
     #[must_use]
     pub fn new(
         url: &str,
@@ -42,30 +41,31 @@ impl Consul {
         }
     }
 
-    /// What is wrong with it, with its name.
+    /// Prefixes an error message with the agent's URL.
     #[must_use]
-    pub fn failed(&self, reason: &str) -> String {
+    pub fn format_error(&self, reason: &str) -> String {
         format!("consul at {}: {reason}", self.url)
     }
 
-    /// Asks for a path, or sends JSON there.
+    /// Sends a GET request for `path`, or the given method with a JSON body.
     ///
     /// # Errors
     ///
-    /// If there is no answer in time, in one line with its name.
-    pub async fn ask(
+    /// If the request fails or times out. The error names the agent.
+    pub async fn request(
         &self,
         path: &str,
-        sent: Option<(Method, String)>,
-        patience: Duration,
+        json_body: Option<(Method, String)>,
+        time_limit: Duration,
     ) -> Result<HttpResponse, ClientError> {
-        let failed = |error| ClientError::Servers(vec![(format!("consul at {}", self.url), error)]);
+        let with_server =
+            |error| ClientError::Servers(vec![(format!("consul at {}", self.url), error)]);
         let (url, token) = (format!("{}{path}", self.url), self.token_file.as_deref());
         let request = Request::with_files(url, token, (&self.tls, self.verify), &self.secrets);
-        let mut request = request.map_err(failed)?;
-        request.body = sent.map(|(method, body)| (method, body.into()));
-        let answer = timeout(patience, request.answer(MOST)).await;
-        let answer = answer.unwrap_or_else(|_| Err(ClientError::Timeout(patience)));
-        answer.map_err(failed)
+        let mut request = request.map_err(with_server)?;
+        request.body = json_body.map(|(method, body)| (method, body.into()));
+        let response = timeout(time_limit, request.fetch(MAX_RESPONSE_BYTES)).await;
+        let response = response.unwrap_or_else(|_| Err(ClientError::Timeout(time_limit)));
+        response.map_err(with_server)
     }
 }

@@ -1,43 +1,42 @@
-//! Who cannot be told something at the moment, and why: targets of `fleet.notifications`, and registries of `fleet.publish`.
+//! Current delivery errors of `fleet.notifications` targets and `fleet.publish` registries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use lvsmesh_core::model::redacted;
 
-/// By target. One node alone tells, so that what others remember says nothing.
+/// The last error of each failing target. Meaningful only on the one node that sends.
 #[derive(Clone, Debug, Default)]
 pub struct DeliveryFailures(Arc<Mutex<BTreeMap<String, String>>>);
 
 impl DeliveryFailures {
-    /// Takes note of a failure; true if it is another than the last.
-    pub(crate) fn failed(&self, target: &str, reason: &str) -> bool {
-        let before = self.lock().insert(target.to_owned(), reason.to_owned());
-        before.as_deref() != Some(reason)
+    /// Records a failure. Returns whether the reason differs from the target's previous one.
+    pub(crate) fn record_failure(&self, target: &str, reason: &str) -> bool {
+        let previous = self.lock().insert(target.to_owned(), reason.to_owned());
+        previous.as_deref() != Some(reason)
     }
 
-    /// Takes note that the target was told.
-    pub(crate) fn delivered(&self, target: &str) {
+    /// Clears the target's failure.
+    pub(crate) fn record_success(&self, target: &str) {
         self.lock().remove(target);
     }
 
-    /// Forgets targets that do not stay.
-    pub(crate) fn forget(&self, stays: impl Fn(&str) -> bool) {
-        self.lock().retain(|target, _| stays(target));
+    /// Keeps only the failures of targets for which `keep` returns true.
+    pub(crate) fn retain(&self, keep: impl Fn(&str) -> bool) {
+        self.lock().retain(|target, _| keep(target));
     }
 
-    /// The failing targets, each with the reason.
-    pub(crate) fn all(&self) -> BTreeMap<String, String> {
+    /// Returns the error of each failing target.
+    pub(crate) fn errors_by_target(&self) -> BTreeMap<String, String> {
         self.lock().clone()
     }
 
-    /// How many targets fail.
     pub(crate) fn len(&self) -> usize {
         self.lock().len()
     }
 
-    /// One line for each target of `fleet.notifications`.
-    pub(crate) fn untold(&self) -> Vec<String> {
+    /// Returns one warning for each failing target of `fleet.notifications`.
+    pub(crate) fn notification_warnings(&self) -> Vec<String> {
         let line = |(target, reason): (&String, &String)| {
             let target = redacted(target);
             format!("`fleet.notifications`: cannot deliver to {target}, retrying: {reason}")
@@ -45,12 +44,12 @@ impl DeliveryFailures {
         self.lock().iter().map(line).collect()
     }
 
-    /// One line for each registry of `fleet.publish`.
-    pub(crate) fn unpublished(&self) -> Vec<String> {
-        let line = |(place, reason): (&String, &String)| {
-            // Most reasons begin with the place.
-            let place = if reason.starts_with(place) { "" } else { &format!("{place}: ") };
-            format!("`fleet.publish`: cannot publish all services, retrying: {place}{reason}")
+    /// Returns one warning for each failing registry of `fleet.publish`.
+    pub(crate) fn publish_warnings(&self) -> Vec<String> {
+        let line = |(registry, reason): (&String, &String)| {
+            // Most reasons already begin with the registry's name.
+            let registry = if reason.starts_with(registry) { "" } else { &format!("{registry}: ") };
+            format!("`fleet.publish`: cannot publish all services, retrying: {registry}{reason}")
         };
         self.lock().iter().map(line).collect()
     }
@@ -60,12 +59,12 @@ impl DeliveryFailures {
     }
 }
 
-/// Forgets all failures when it is dropped: a node that no longer sends has no failing targets.
+/// Clears all failures on drop, because a node that no longer sends has no failing targets.
 pub(crate) struct ClearOnDrop(pub(crate) DeliveryFailures);
 
 impl Drop for ClearOnDrop {
     fn drop(&mut self) {
-        self.0.forget(|_| false);
+        self.0.retain(|_| false);
     }
 }
 

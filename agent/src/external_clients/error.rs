@@ -1,26 +1,24 @@
-//! Why a request to a server outside the fleet failed.
+//! Errors of requests to servers outside the fleet.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
 
-/// No variant contains a URL's path, a token or a password.
+/// A failed request to an external server. No variant contains a URL's path, a token or a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// A token, password or certificate file is unusable.
     #[error("{file}: {reason}")]
     SecretFile { file: String, reason: String },
-    /// The document names a file that agents may not read.
+    /// The document refers to a file outside the secrets directory.
     #[error("{file}: not in the secrets directory {}; move it there, or set `secrets` in agent.toml", directory.display())]
     OutsideSecrets { file: String, directory: PathBuf },
-    /// A setting cannot be used.
     #[error("invalid {what}: {reason}")]
     Invalid { what: &'static str, reason: String },
     /// The TCP connection or the TLS handshake failed.
     #[error("{0}")]
     Connection(String),
-    /// The server did not respond in time.
     #[error("no response within {0:?}")]
     Timeout(Duration),
     /// The response was not 200. `detail` is empty, or `: ` and the start of the body.
@@ -29,7 +27,7 @@ pub enum ClientError {
     /// The response, or one line of it, exceeds this many bytes.
     #[error("the response is larger than {} MiB", .0 >> 20)]
     TooLarge(usize),
-    /// A redirect that would leak credentials, or one too many.
+    /// A redirect would leak credentials or exceeds the redirect limit.
     #[error("refusing a redirect {0}")]
     Redirect(String),
     /// Every server that was tried, with its error.

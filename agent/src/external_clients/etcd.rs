@@ -1,4 +1,4 @@
-//! Version 3 of etcd over its JSON gateway, which every member has on its client port, for whoever reads keys and whoever writes them.
+//! etcd v3 client, shared by discovery and service registration. Uses the JSON gateway on each member's client port.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,187 +12,192 @@ use tokio::time::timeout;
 
 use super::error::ClientError;
 use super::http::Request;
-use super::http_exchange::Extent;
+use super::http_exchange::BodyLimit;
 use super::secret_files::Secrets;
 
-/// A member whose answer is not there by then is taken for dead.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Time after which a request fails over to the next member.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Of an answer, in bytes: half a million real servers take less.
-const MOST: usize = 64 << 20;
+/// Enough for half a million real servers.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// The members of one etcd.
+/// Client for an etcd cluster that fails over between its members.
 #[derive(Debug)]
-pub struct Members {
+pub struct EtcdClient {
     source: EtcdSource,
     secrets: Secrets,
-    /// The one that answered last.
-    turn: usize,
-    /// What stands for user and password; etcd forgets it after some minutes without use.
+    /// Index of the endpoint that responded last.
+    endpoint_index: usize,
+    /// Auth token from the last login. etcd expires it after a few idle minutes.
     token: Option<Secret>,
 }
 
 #[derive(Deserialize)]
-struct Login {
+struct LoginResponse {
     token: String,
 }
 
-/// The keys of a range, and when that was so.
+/// Response to a range request.
 #[derive(Debug, Deserialize)]
 pub struct Range {
-    /// Of the whole store.
     pub header: Header,
     /// Absent if there are no keys.
     #[serde(default)]
     pub kvs: Vec<Pair>,
 }
 
-/// What comes with each answer.
+/// etcd response header.
 #[derive(Debug, Deserialize)]
 pub struct Header {
-    /// A number.
+    /// Revision of the whole store, as a decimal string.
     pub revision: String,
 }
 
-/// A key with its value, both as BASE64.
+/// A key and its value, both Base64-encoded.
 #[derive(Debug, Deserialize)]
 pub struct Pair {
     /// Never empty.
     pub key: String,
-    /// Absent if it is empty.
+    /// etcd omits an empty value.
     #[serde(default)]
     pub value: String,
 }
 
-impl Members {
-    /// Those that the document names.
+impl EtcdClient {
     #[must_use]
     pub fn new(source: &EtcdSource, secrets: &Secrets) -> Self {
-        Self { source: source.clone(), secrets: secrets.clone(), turn: 0, token: None }
+        Self { source: source.clone(), secrets: secrets.clone(), endpoint_index: 0, token: None }
     }
 
-    /// Everything below the document's prefix.
+    /// Lists all keys under the configured prefix.
     ///
     /// # Errors
     ///
-    /// As [`Self::ask`].
+    /// See [`Self::request`].
     pub async fn list(&mut self) -> Result<Range, ClientError> {
-        let [key, end] = span(&self.source.prefix);
-        self.ask("kv/range", &json!({ "key": key, "range_end": end })).await
+        let [key, end] = prefix_range(&self.source.prefix);
+        self.request("kv/range", &json!({ "key": key, "range_end": end })).await
     }
 
-    /// Sends JSON to whichever member answers, beginning with the one that did so last.
+    /// Posts JSON to each member in turn until one succeeds, starting with the member that responded last.
     ///
     /// # Errors
     ///
-    /// If none does, what is wrong with each, in one line.
-    pub async fn ask<T: DeserializeOwned>(
+    /// If all members fail. The error lists each member's failure.
+    pub async fn request<T: DeserializeOwned>(
         &mut self,
         path: &str,
-        sent: &Value,
+        body: &Value,
     ) -> Result<T, ClientError> {
         let mut failures = BTreeMap::new();
         for _ in 0..self.source.endpoints.len() {
-            let extent = Extent { bytes: MOST, lines: Some(1) };
-            let answer = timeout(PATIENCE, self.call(path, sent, extent)).await;
-            let answer = answer.unwrap_or(Err(ClientError::Timeout(PATIENCE)));
-            match answer.and_then(|answer| read(&answer)) {
-                Ok(answer) => return Ok(answer),
+            let limit = BodyLimit { bytes: MAX_RESPONSE_BYTES, lines: Some(1) };
+            let response =
+                timeout(REQUEST_TIMEOUT, self.send_authenticated(path, body, limit)).await;
+            let response = response.unwrap_or(Err(ClientError::Timeout(REQUEST_TIMEOUT)));
+            match response.and_then(|response| parse_response(&response)) {
+                Ok(response) => return Ok(response),
                 Err(reason) => {
-                    failures.insert(self.turn, (format!("etcd at {}", self.endpoint()), reason));
-                    self.turn = (self.turn + 1) % self.source.endpoints.len();
+                    failures.insert(
+                        self.endpoint_index,
+                        (format!("etcd at {}", self.endpoint()), reason),
+                    );
+                    self.endpoint_index = (self.endpoint_index + 1) % self.source.endpoints.len();
                 }
             }
         }
-        // In the document's order, whoever was asked first: the same words for the same trouble.
+        // List the errors in configuration order, so that the same failure always produces the same message.
         Err(ClientError::Servers(failures.into_values().collect()))
     }
 
-    /// Returns when something below the prefix has changed since that revision, or when that cannot be told: it is compacted, or the server has gone.
+    /// Waits until a key under the prefix changes after `revision`, or the watch ends because the revision was
+    /// compacted or the server went away.
     ///
     /// # Errors
     ///
-    /// If the member that answered last does not take the question.
+    /// If the watch request to the current member fails.
     pub async fn watch(&mut self, revision: u64) -> Result<(), ClientError> {
-        let [key, end] = span(&self.source.prefix);
-        let next = (revision + 1).to_string();
-        let sent =
-            json!({ "create_request": { "key": key, "range_end": end, "start_revision": next } });
-        // The first line says that the watch is there. Whatever the second one says, the keys are read again.
-        let extent = Extent { bytes: MOST, lines: Some(2) };
-        self.call("watch", &sent, extent).await.map(drop)
+        let [key, end] = prefix_range(&self.source.prefix);
+        let start_revision = (revision + 1).to_string();
+        let body = json!({ "create_request": { "key": key, "range_end": end, "start_revision": start_revision } });
+        // The first line confirms the watch. After any second line, the caller re-reads the keys.
+        let limit = BodyLimit { bytes: MAX_RESPONSE_BYTES, lines: Some(2) };
+        self.send_authenticated("watch", &body, limit).await.map(drop)
     }
 
     fn endpoint(&self) -> &str {
-        self.source.endpoints.get(self.turn).map_or("", String::as_str)
+        self.source.endpoints.get(self.endpoint_index).map_or("", String::as_str)
     }
 
-    async fn call(
+    async fn send_authenticated(
         &mut self,
         path: &str,
-        sent: &Value,
-        extent: Extent,
+        body: &Value,
+        limit: BodyLimit,
     ) -> Result<Vec<u8>, ClientError> {
-        let known = self.token.take();
-        if let Some(known) = known
-            && let Ok(answer) = self.send(path, Some(known.clone()), sent, extent).await
+        let cached_token = self.token.take();
+        if let Some(cached_token) = cached_token
+            && let Ok(response) = self.send(path, Some(cached_token.clone()), body, limit).await
         {
-            self.token = Some(known);
-            return Ok(answer);
+            self.token = Some(cached_token);
+            return Ok(response);
         }
-        // It may be the token that was not taken.
+        // The cached token may have been rejected, so log in again.
         let token = self.login().await?;
-        let answer = self.send(path, token.clone(), sent, extent).await?;
+        let response = self.send(path, token.clone(), body, limit).await?;
         self.token = token;
-        Ok(answer)
+        Ok(response)
     }
 
     async fn send(
         &self,
         path: &str,
         token: Option<Secret>,
-        sent: &Value,
-        extent: Extent,
+        body: &Value,
+        limit: BodyLimit,
     ) -> Result<Vec<u8>, ClientError> {
         let url = format!("{}/v3/{path}", self.endpoint().trim_end_matches('/'));
         let tls = (&self.source.tls, self.source.verify);
-        let request = Request::with_files(url, None, tls, &self.secrets)?.post(sent.to_string());
-        Request { authorization: token, ..request }.answer(extent).await?.page()
+        let request = Request::with_files(url, None, tls, &self.secrets)?.post(body.to_string());
+        Request { authorization: token, ..request }.fetch(limit).await?.into_success_body()
     }
 
-    /// A token for whoever asks with a password.
+    /// Authenticates and returns a token, or `None` if no user and password are configured.
     async fn login(&self) -> Result<Option<Secret>, ClientError> {
         let EtcdSource { user, password_file, .. } = &self.source;
         let (Some(user), Some(file)) = (user, password_file) else { return Ok(None) };
-        let sent = json!({ "name": user, "password": self.secrets.read(file)?.expose() });
-        let login = self.send("auth/authenticate", None, &sent, MOST.into()).await?;
-        Ok(Some(read::<Login>(&login)?.token.into()))
+        let body = json!({ "name": user, "password": self.secrets.read(file)?.expose() });
+        let login = self.send("auth/authenticate", None, &body, MAX_RESPONSE_BYTES.into()).await?;
+        Ok(Some(parse_response::<LoginResponse>(&login)?.token.into()))
     }
 }
 
-/// The first key with that beginning, and the first one after all of them.
-fn span(prefix: &str) -> [String; 2] {
+/// Returns the Base64-encoded start key and exclusive end key of all keys with `prefix`.
+fn prefix_range(prefix: &str) -> [String; 2] {
     let mut end = prefix.as_bytes().to_vec();
-    // No byte of UTF-8 is 255.
+    // UTF-8 never contains the byte 255, so this cannot saturate.
     if let Some(last) = end.last_mut() {
         *last = last.saturating_add(1);
     }
     [BASE64.encode(prefix.as_bytes()), BASE64.encode(&end)]
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
+fn parse_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
     serde_json::from_slice(bytes).map_err(|error| ClientError::invalid("response from etcd", error))
 }
+
+#[doc(hidden)]
+pub use EtcdClient as Members;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_is_a_span_of_keys() {
+    fn prefix_range_ends_after_last_key_with_prefix() {
         let decoded = |text: &String| String::from_utf8(BASE64.decode(text.as_bytes()).unwrap());
         assert_eq!(
-            span("web/").iter().map(decoded).collect::<Result<Vec<_>, _>>().unwrap(),
+            prefix_range("web/").iter().map(decoded).collect::<Result<Vec<_>, _>>().unwrap(),
             ["web/", "web0"]
         );
     }

@@ -13,35 +13,35 @@ use reqwest::redirect::Policy;
 use reqwest::{Client, Response, Url};
 
 use super::error::ClientError;
-use super::http_exchange::{Extent, HttpResponse, read};
+use super::http_exchange::{BodyLimit, HttpResponse, read_body};
 use super::secret_files::Secrets;
-use super::tls::{Tls, reason};
+use super::tls::{Tls, describe_tls_error};
 
 const JSON: &str = "application/json";
 
-const MOST_REDIRECTS: usize = 10;
+const MAX_REDIRECTS: usize = 10;
 
-/// One request. Each has its own connection, because the files that it depends on may be renewed at any time.
+/// An HTTP request. Each request uses a new connection, because token and certificate files may be renewed at any time.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// It may contain a secret.
+    /// The URL, which may contain a secret.
     pub url: Secret,
-    /// The header of that name.
+    /// Value of the `Authorization` header.
     pub authorization: Option<Secret>,
     pub tls: Tls,
-    /// The method and the body; `None` is a GET.
+    /// The method and body, or `None` for a GET.
     pub body: Option<(Method, Secret)>,
-    /// Of the body.
+    /// `Content-Type` of the body.
     pub media_type: &'static str,
 }
 
 impl Request {
-    /// A GET without credentials.
+    /// Creates a GET request without credentials.
     pub fn new(url: impl Into<Secret>, tls: Tls) -> Self {
         Self { url: url.into(), authorization: None, tls, body: None, media_type: JSON }
     }
 
-    /// A GET with the files that a document names.
+    /// Creates a GET request with the bearer token and TLS settings read from the given files.
     ///
     /// # Errors
     ///
@@ -67,36 +67,37 @@ impl Request {
         Self { body: Some((Method::POST, body.into())), ..self }
     }
 
-    /// Sends it, and reads so much of the answer.
+    /// Sends the request and reads the response body up to `limit`.
     ///
     /// # Errors
     ///
-    /// If there is no answer, in one line and without the URL.
-    pub async fn answer(self, extent: impl Into<Extent>) -> Result<HttpResponse, ClientError> {
+    /// If the request fails. The error is one line and omits the URL.
+    pub async fn fetch(self, limit: impl Into<BodyLimit>) -> Result<HttpResponse, ClientError> {
         let (head, body) = http::Response::from(self.send().await?).into_parts();
-        let (body, whole) = match extent.into() {
-            Extent { bytes: 0, .. } => (Vec::new(), false),
-            extent => read(body, extent).await.map_err(cause)?,
+        let (body, is_complete) = match limit.into() {
+            BodyLimit { bytes: 0, .. } => (Vec::new(), false),
+            limit => read_body(body, limit).await.map_err(root_cause_error)?,
         };
-        Ok(HttpResponse { status: head.status, headers: head.headers, body, whole })
+        Ok(HttpResponse { status: head.status, headers: head.headers, body, whole: is_complete })
     }
 
-    /// Sends it, for an answer that goes on, and whose lines are no longer than that.
+    /// Sends the request and streams the response as lines of at most `max_line_len` bytes.
     ///
     /// # Errors
     ///
-    /// If none begins, in one line.
-    pub async fn lines(self, longest: usize) -> Result<Lines, ClientError> {
+    /// If the request fails before the response begins.
+    pub async fn lines(self, max_line_len: usize) -> Result<Lines, ClientError> {
         let response = self.send().await?;
-        Ok(Lines { status: response.status(), response, bytes: Vec::new(), longest })
+        Ok(Lines { status: response.status(), response, buffer: Vec::new(), max_line_len })
     }
 
-    /// Redirects are followed here, because the library would send a body to another host, and turn a POST into a GET.
+    /// Sends the request and follows redirects. reqwest's own policy would send a body to another host and turn a POST
+    /// into a GET.
     async fn send(mut self) -> Result<Response, ClientError> {
         let mut url =
             Url::parse(self.url.expose()).map_err(|error| ClientError::invalid("URL", error))?;
-        for _ in 0..=MOST_REDIRECTS {
-            let response = self.once(&url).await?;
+        for _ in 0..=MAX_REDIRECTS {
+            let response = self.send_once(&url).await?;
             let location =
                 response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
             let Some(next) = location.and_then(|to| url.join(to.to_str().ok()?).ok()) else {
@@ -121,22 +122,25 @@ impl Request {
             }
             url = next;
         }
-        Err(ClientError::Redirect(format!("after {MOST_REDIRECTS} others")))
+        Err(ClientError::Redirect(format!("after {MAX_REDIRECTS} others")))
     }
 
-    async fn once(&self, url: &Url) -> Result<Response, ClientError> {
+    async fn send_once(&self, url: &Url) -> Result<Response, ClientError> {
         // Without TLS, missing CAs do not matter.
         let tls = if url.scheme() == "https" { &self.tls } else { &Tls::default() };
         let mut client = Client::builder()
-            .tls_backend_preconfigured(tls.config()?)
+            .tls_backend_preconfigured(tls.client_config()?)
             .redirect(Policy::none())
             .user_agent("lvsmesh");
         if is_loopback(url) {
             client = client.no_proxy();
         }
         let method = self.body.as_ref().map_or(Method::GET, |(method, _)| method.clone());
-        let mut request =
-            client.build().map_err(cause)?.request(method, url.clone()).header(ACCEPT, JSON);
+        let mut request = client
+            .build()
+            .map_err(root_cause_error)?
+            .request(method, url.clone())
+            .header(ACCEPT, JSON);
         if let Some((_, body)) = &self.body {
             request = request.header(CONTENT_TYPE, self.media_type).body(body.expose().to_owned());
         }
@@ -146,7 +150,7 @@ impl Request {
             value.set_sensitive(true);
             request = request.header(AUTHORIZATION, value);
         }
-        request.send().await.map_err(cause)
+        request.send().await.map_err(root_cause_error)
     }
 }
 
@@ -155,15 +159,15 @@ fn is_loopback(url: &Url) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// The innermost cause, in the same words for the same trouble.
-fn cause(error: reqwest::Error) -> ClientError {
+/// Converts the error's root cause to a message that is identical for the same failure.
+fn root_cause_error(error: reqwest::Error) -> ClientError {
     let error = error.without_url();
     let mut cause: &(dyn Error + 'static) = &error;
     loop {
         if let Some(tls) = cause.downcast_ref::<rustls::Error>() {
-            return ClientError::Connection(format!("TLS: {}", reason(tls)));
+            return ClientError::Connection(format!("TLS: {}", describe_tls_error(tls)));
         }
-        // An I/O error skips the error that it wraps.
+        // `io::Error::source` skips the wrapped error, so use `get_ref`.
         let wrapped = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
         match wrapped.map(|inner| -> &(dyn Error + 'static) { inner }).or_else(|| cause.source()) {
             Some(inner) => cause = inner,
@@ -172,37 +176,39 @@ fn cause(error: reqwest::Error) -> ClientError {
     }
 }
 
-/// An answer that goes on, a line at a time.
+/// A streaming HTTP response that is read line by line.
 #[derive(Debug)]
 pub struct Lines {
     pub status: StatusCode,
     response: Response,
-    /// What came after the last line.
-    bytes: Vec<u8>,
-    longest: usize,
+    /// Received bytes that follow the last returned line.
+    buffer: Vec<u8>,
+    max_line_len: usize,
 }
 
 impl Lines {
-    /// The next line; `None` after the last. Cancel safe.
+    /// Returns the next line, or `None` at the end of the stream. Cancel safe.
     ///
     /// # Errors
     ///
-    /// If the connection breaks or the line is too long, in one line.
+    /// If the connection breaks or the line is too long.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ClientError> {
-        let mut seen = 0;
+        let mut scanned = 0;
         loop {
-            if let Some(end) = self.bytes[seen..].iter().position(|&byte| byte == b'\n') {
-                let rest = self.bytes.split_off(seen + end + 1);
-                let mut line = std::mem::replace(&mut self.bytes, rest);
+            if let Some(end) = self.buffer[scanned..].iter().position(|&byte| byte == b'\n') {
+                let rest = self.buffer.split_off(scanned + end + 1);
+                let mut line = std::mem::replace(&mut self.buffer, rest);
                 line.pop();
                 return Ok(Some(line));
             }
-            seen = self.bytes.len();
-            if seen > self.longest {
-                return Err(ClientError::TooLarge(self.longest));
+            scanned = self.buffer.len();
+            if scanned > self.max_line_len {
+                return Err(ClientError::TooLarge(self.max_line_len));
             }
-            let Some(data) = self.response.chunk().await.map_err(cause)? else { return Ok(None) };
-            self.bytes.extend_from_slice(&data);
+            let Some(data) = self.response.chunk().await.map_err(root_cause_error)? else {
+                return Ok(None);
+            };
+            self.buffer.extend_from_slice(&data);
         }
     }
 }

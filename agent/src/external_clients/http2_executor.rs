@@ -1,20 +1,20 @@
-//! Owns the tasks of an HTTP/2 connection, so that the other end cannot keep them alive.
+//! Owns the tasks of an HTTP/2 connection, so that the peer cannot keep them alive.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use hyper::rt::Executor;
 use tokio::task::JoinSet;
 
-/// Tasks that end when this is dropped.
+/// A set of tasks that are aborted on drop.
 #[derive(Debug, Default)]
 pub struct Tasks(Arc<Mutex<JoinSet<()>>>);
 
-/// Starts them. The tasks hold it themselves, so it must not keep the set.
+/// Executor that spawns into [`Tasks`]. The reference is weak because the tasks themselves hold the executor.
 #[derive(Clone, Debug)]
 pub struct Starter(Weak<Mutex<JoinSet<()>>>);
 
 impl Tasks {
-    /// For hyper and tonic.
+    /// Returns an executor for hyper and tonic.
     #[must_use]
     pub fn executor(&self) -> Starter {
         Starter(Arc::downgrade(&self.0))

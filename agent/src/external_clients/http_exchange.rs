@@ -1,4 +1,4 @@
-//! One HTTP exchange on a given connection, as health checks need it. Whatever comes is read up to a limit and no further.
+//! One HTTP request and response on an existing connection, for health checks. The body is read only up to a limit.
 
 mod early_response;
 
@@ -17,35 +17,38 @@ use super::error::ClientError;
 use super::http2_executor::Tasks;
 use early_response::RequestFirst;
 
-/// Of what a server says about a failure, in characters.
-const MOST_WORDS: usize = 200;
+/// Maximum number of characters quoted from an error response.
+const MAX_ERROR_DETAIL_CHARS: usize = 200;
 
-/// An answer, as far as it was read.
+/// An HTTP response whose body may be truncated at the read limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Vec<u8>,
-    /// The body ends there.
+    /// Whether `body` is complete, rather than truncated at the read limit.
     pub whole: bool,
 }
 
 impl HttpResponse {
-    /// The page, if that is what came.
+    /// Returns the complete body of a 200 response.
     ///
     /// # Errors
     ///
-    /// The status and the server's own words for it, in one line.
-    pub fn page(self) -> Result<Vec<u8>, ClientError> {
+    /// If the body is truncated, or the status is not 200. A status error quotes the body's first line.
+    pub fn into_success_body(self) -> Result<Vec<u8>, ClientError> {
         if self.status != StatusCode::OK {
-            let said = String::from_utf8_lossy(&self.body);
-            let said = said.lines().next().unwrap_or_default();
-            let said: String =
-                said.chars().filter(|it| !it.is_control()).take(MOST_WORDS).collect();
-            let colon = if said.is_empty() { "" } else { ": " };
+            let excerpt = String::from_utf8_lossy(&self.body);
+            let excerpt = excerpt.lines().next().unwrap_or_default();
+            let excerpt: String = excerpt
+                .chars()
+                .filter(|it| !it.is_control())
+                .take(MAX_ERROR_DETAIL_CHARS)
+                .collect();
+            let colon = if excerpt.is_empty() { "" } else { ": " };
             return Err(ClientError::Status {
                 status: self.status,
-                detail: format!("{colon}{said}"),
+                detail: format!("{colon}{excerpt}"),
             });
         }
         match self.whole {
@@ -55,36 +58,36 @@ impl HttpResponse {
     }
 }
 
-/// How much is read of an answer.
+/// Limits how much of a response body is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Extent {
-    /// At most so many bytes; with 0 nothing of it.
+pub struct BodyLimit {
+    /// Maximum number of bytes to read. With 0, the body is not read.
     pub bytes: usize,
-    /// The answer is complete with so many lines, though more may follow one day.
+    /// Number of lines after which the body counts as complete, even if the server keeps the stream open.
     pub lines: Option<usize>,
 }
 
-impl From<usize> for Extent {
+impl From<usize> for BodyLimit {
     fn from(bytes: usize) -> Self {
         Self { bytes, lines: None }
     }
 }
 
-/// Sends the request over a connection of its own, and reads so much of the answer's body. Malformed headers are tolerated, and a body ends
-/// where the connection does.
+/// Sends an HTTP/1 request on `connection` and reads the response body up to `limit`. Tolerates malformed headers, and
+/// treats the end of the connection as the end of the body.
 ///
 /// # Errors
 ///
-/// If the other end does not speak HTTP/1, or closes too early.
+/// If the peer does not support HTTP/1 or closes the connection too early.
 pub async fn exchange<B>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
-    extent: impl Into<Extent>,
+    limit: impl Into<BodyLimit>,
 ) -> Result<HttpResponse, hyper::Error>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {
-    let extent = extent.into();
+    let limit = limit.into();
     let (mut sender, connection) = http1::Builder::new()
         .title_case_headers(true)
         .max_headers(256)
@@ -93,18 +96,18 @@ where
         .ignore_invalid_headers_in_responses(true)
         .handshake(TokioIo::new(RequestFirst::new(connection)))
         .await?;
-    answered(sender.send_request(request), connection, extent).await
+    read_response(sender.send_request(request), connection, limit).await
 }
 
-/// The same over HTTP/2. The request has a whole URL.
+/// Like [`exchange`], but over HTTP/2. The request must have an absolute URL.
 ///
 /// # Errors
 ///
-/// If the other end does not speak HTTP/2, or closes too early.
+/// If the peer does not support HTTP/2 or closes the connection too early.
 pub async fn exchange_http2<B>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
-    extent: Extent,
+    limit: BodyLimit,
 ) -> Result<HttpResponse, hyper::Error>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
@@ -112,68 +115,68 @@ where
     let tasks = Tasks::default();
     let (mut sender, connection) =
         http2::handshake(tasks.executor(), TokioIo::new(connection)).await?;
-    answered(sender.send_request(request), connection, extent).await
+    read_response(sender.send_request(request), connection, limit).await
 }
 
-/// Drives the connection until so much of the answer is read.
-async fn answered(
-    answer: impl Future<Output = Result<Response<Incoming>, hyper::Error>>,
+/// Drives the connection until the response is read up to `limit`.
+async fn read_response(
+    response: impl Future<Output = Result<Response<Incoming>, hyper::Error>>,
     connection: impl Future<Output = Result<(), hyper::Error>>,
-    extent: Extent,
+    limit: BodyLimit,
 ) -> Result<HttpResponse, hyper::Error> {
-    // The connection's end reaches the exchange as the end of its answer.
-    let driven = async {
+    // A closed connection surfaces through the response, so this future never completes.
+    let drive_connection = async {
         let _ended = connection.await;
         pending::<Infallible>().await
     };
-    let exchanged = async {
-        let answer = answer.await?;
-        let (status, headers) = (answer.status(), answer.headers().clone());
+    let receive = async {
+        let response = response.await?;
+        let (status, headers) = (response.status(), response.headers().clone());
         let mut body = Vec::new();
-        let whole =
-            extent.bytes > 0 && fill(&mut body, answer.into_body(), extent).await.unwrap_or(true);
-        Ok(HttpResponse { status, headers, body, whole })
+        let is_complete = limit.bytes > 0
+            && read_body_into(&mut body, response.into_body(), limit).await.unwrap_or(true);
+        Ok(HttpResponse { status, headers, body, whole: is_complete })
     };
     tokio::select! {
-        answer = exchanged => answer,
-        never = driven => match never {},
+        response = receive => response,
+        never = drive_connection => match never {},
     }
 }
 
-/// Reads so much of a body, and says whether that was all of it.
-pub(crate) async fn read<B: Body<Data = Bytes> + Unpin>(
+/// Reads a body up to `limit`. Returns the bytes and whether the body is complete.
+pub(crate) async fn read_body<B: Body<Data = Bytes> + Unpin>(
     body: B,
-    extent: Extent,
+    limit: BodyLimit,
 ) -> Result<(Vec<u8>, bool), B::Error> {
     let mut bytes = Vec::new();
-    let whole = fill(&mut bytes, body, extent).await?;
-    Ok((bytes, whole))
+    let is_complete = read_body_into(&mut bytes, body, limit).await?;
+    Ok((bytes, is_complete))
 }
 
-async fn fill<B: Body<Data = Bytes> + Unpin>(
+async fn read_body_into<B: Body<Data = Bytes> + Unpin>(
     bytes: &mut Vec<u8>,
     mut body: B,
-    extent: Extent,
+    limit: BodyLimit,
 ) -> Result<bool, B::Error> {
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
-        let room = extent.bytes - bytes.len();
-        if data.len() > room {
-            bytes.extend_from_slice(&data[..room]);
+        let remaining = limit.bytes - bytes.len();
+        if data.len() > remaining {
+            bytes.extend_from_slice(&data[..remaining]);
             return Ok(false);
         }
         bytes.extend_from_slice(&data);
-        let ends = || bytes.iter().filter(|&&byte| byte == b'\n').count();
-        if extent.lines.is_some_and(|lines| ends() >= lines) {
+        let line_count = || bytes.iter().filter(|&&byte| byte == b'\n').count();
+        if limit.lines.is_some_and(|lines| line_count() >= lines) {
             return Ok(true);
         }
     }
     Ok(true)
 }
 
-/// Text as part of a URL (RFC 3986 §2).
+/// Percent-encodes `text` for use in a URL (RFC 3986 §2).
 #[must_use]
-pub fn encoded(text: &str) -> String {
+pub fn percent_encode(text: &str) -> String {
     text.bytes().fold(String::new(), |mut encoded, byte| {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
             encoded.push(byte.into());
@@ -189,12 +192,15 @@ pub fn encoded(text: &str) -> String {
 #[doc(hidden)]
 pub use HttpResponse as Answer;
 
+#[doc(hidden)]
+pub use {BodyLimit as Extent, percent_encode as encoded};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn text_in_a_url_means_nothing_there() {
-        assert_eq!(encoded("a/b&c=ü ~"), "a%2Fb%26c%3D%C3%BC%20~");
+    fn reserved_and_non_ascii_characters_are_percent_encoded() {
+        assert_eq!(percent_encode("a/b&c=ü ~"), "a%2Fb%26c%3D%C3%BC%20~");
     }
 }

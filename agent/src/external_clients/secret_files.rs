@@ -1,6 +1,7 @@
-//! Passwords and tokens, which documents name by file.
+//! Reads the password and token files that the document refers to.
 //!
-//! Only files below one directory count. Otherwise whoever may change the document could have the agent, which is root, send any file of its machine somewhere.
+//! Only files in the secrets directory are allowed. Otherwise anyone who can edit the document could make the agent,
+//! which runs as root, send any local file to a remote server.
 
 use super::error::ClientError;
 use std::path::Path;
@@ -9,53 +10,54 @@ use std::sync::Arc;
 use lvsmesh_common::text;
 use lvsmesh_core::model::Secret;
 
-/// Where they are: `secrets` in `agent.toml`.
+/// The directory of secret files, set by `secrets` in `agent.toml`.
 #[derive(Clone, Debug)]
 pub struct Secrets(Arc<Path>);
 
-fn unusable(file: &str, reason: impl ToString) -> ClientError {
+fn secret_file_error(file: &str, reason: impl ToString) -> ClientError {
     ClientError::SecretFile { file: file.to_owned(), reason: reason.to_string() }
 }
 
 impl Secrets {
-    /// Those below that directory.
+    /// Allows reading the files under `directory`.
     #[must_use]
     pub fn below(directory: &Path) -> Self {
         Self(directory.into())
     }
 
-    /// The first line of a file, read each time: tokens and passwords are renewed.
+    /// Reads the first line of a secret file. Not cached, because tokens and passwords are rotated.
     ///
     /// # Errors
     ///
-    /// If there is none, in one line.
+    /// If [`Self::read_all`] fails, or the first line is empty or not UTF-8.
     pub fn read(&self, file: &str) -> Result<Secret, ClientError> {
-        let text = self.whole(file)?;
+        let text = self.read_all(file)?;
         match text.expose().lines().next().unwrap_or_default().trim() {
-            "" => Err(unusable(file, "the first line is empty")),
+            "" => Err(secret_file_error(file, "the first line is empty")),
             line if line.contains(char::REPLACEMENT_CHARACTER) => {
-                Err(unusable(file, "invalid encoding: expected UTF-8"))
+                Err(secret_file_error(file, "invalid encoding: expected UTF-8"))
             }
             line => Ok(line.into()),
         }
     }
 
-    /// All of a file.
+    /// Reads a whole secret file.
     ///
     /// # Errors
     ///
-    /// If it cannot be read, or is elsewhere, in one line.
-    pub fn whole(&self, file: &str) -> Result<Secret, ClientError> {
-        // A link in the directory may lead out of it: whoever has put it there is root.
-        let named = Path::new(file);
-        let steps_back = named.components().any(|part| part == std::path::Component::ParentDir);
-        if steps_back || !named.starts_with(&self.0) {
+    /// If the file is unreadable or outside the secrets directory.
+    pub fn read_all(&self, file: &str) -> Result<Secret, ClientError> {
+        // Symlinks may point outside the directory, because only root can create them there.
+        let path = Path::new(file);
+        let has_parent_component =
+            path.components().any(|part| part == std::path::Component::ParentDir);
+        if has_parent_component || !path.starts_with(&self.0) {
             return Err(ClientError::OutsideSecrets {
                 file: file.to_owned(),
                 directory: self.0.to_path_buf(),
             });
         }
-        let text = text::file(named).map_err(|error| unusable(file, error))?;
+        let text = text::file(path).map_err(|error| secret_file_error(file, error))?;
         Ok(text.as_str().into())
     }
 }
@@ -65,18 +67,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_document_names_files_of_one_directory_and_no_others() {
+    fn only_files_in_secrets_directory_are_readable() {
         let directory = tempfile::tempdir().unwrap();
-        let below = directory.path().join("secrets");
-        std::fs::create_dir(&below).unwrap();
+        let secrets_dir = directory.path().join("secrets");
+        std::fs::create_dir(&secrets_dir).unwrap();
         let write = |name: &str, text: &str| {
             std::fs::write(directory.path().join(name), text).unwrap();
             directory.path().join(name).display().to_string()
         };
-        let (own, other) = (write("secrets/mail", "sesame\nmore\n"), write("shadow", "root:x\n"));
-        let secrets = Secrets::below(&below);
-        assert_eq!(secrets.read(&own), Ok("sesame".into()));
-        let latin = below.join("latin");
+        let (inside, outside) =
+            (write("secrets/mail", "sesame\nmore\n"), write("shadow", "root:x\n"));
+        let secrets = Secrets::below(&secrets_dir);
+        assert_eq!(secrets.read(&inside), Ok("sesame".into()));
+        let latin = secrets_dir.join("latin");
         std::fs::write(&latin, b"s\xe4same").unwrap();
         assert!(
             secrets
@@ -85,8 +88,8 @@ mod tests {
                 .to_string()
                 .contains("invalid encoding")
         );
-        let around = format!("{}/../shadow", below.display());
-        for file in [other, around] {
+        let traversal = format!("{}/../shadow", secrets_dir.display());
+        for file in [outside, traversal] {
             let refused = secrets.read(&file).unwrap_err().to_string();
             assert!(
                 refused.contains("not in the secrets directory") && !refused.contains("root:x"),
@@ -94,6 +97,6 @@ mod tests {
             );
         }
         let empty = write("secrets/empty", "\n");
-        assert_eq!(secrets.read(&empty), Err(unusable(&empty, "the first line is empty")));
+        assert_eq!(secrets.read(&empty), Err(secret_file_error(&empty, "the first line is empty")));
     }
 }

@@ -1,4 +1,5 @@
-//! TLS to servers that are no members of the fleet: real servers, and those that name them. They are believed as browsers believe them.
+//! TLS client for servers outside the fleet, such as real servers and discovery sources. Uses standard Web PKI
+//! verification.
 
 mod unverified;
 
@@ -17,83 +18,86 @@ use tokio_rustls::client::TlsStream;
 
 use super::error::ClientError;
 use super::secret_files::Secrets;
-use unverified::unverified;
+use unverified::unverified_config;
 
-/// What a refused handshake usually means.
-const UNSUPPORTED: &str = "; probably no common cipher suite or key type: CBC, RSA or DHE key exchange, RSA-PSS keys \
+/// Hint appended to the error when the server rejects the handshake.
+const UNSUPPORTED_CIPHER_HINT: &str = "; probably no common cipher suite or key type: CBC, RSA or DHE key exchange, RSA-PSS keys \
     and TLS below 1.2 are not supported. Enable ECDHE with AES-GCM on the server, or use a check of kind `tcp` or \
     `command`";
 
-/// `openssl req -x509` makes such certificates by default.
-const CA_AS_SERVER: &str = "its certificate is a CA certificate, which cannot identify a server; reissue it with \
+/// Error text for a server that presents a CA certificate, which `openssl req -x509` creates by default.
+const CA_AS_SERVER_ERROR: &str = "its certificate is a CA certificate, which cannot identify a server; reissue it with \
     `-addext basicConstraints=CA:FALSE` and a subjectAltName";
 
-/// The configuration that trusts the system's CAs, once it was needed.
-static SYSTEM: Mutex<Option<Option<Arc<ClientConfig>>>> = Mutex::new(None);
+/// Cached configuration that trusts the system's CAs. `None` until first use, and `Some(None)` if there are no CAs.
+static SYSTEM_ROOTS_CONFIG: Mutex<Option<Option<Arc<ClientConfig>>>> = Mutex::new(None);
 
-/// Whom an HTTPS client trusts, and how it authenticates. The default trusts any server.
+/// Server verification and client authentication settings for HTTPS. The default trusts any server.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
     /// Whether the server's certificate is verified.
     pub verify: bool,
-    /// The CAs to trust, as PEM; `None`: the machine's.
+    /// The CAs to trust, as PEM. If `None`, the system's CAs are used.
     pub authorities: Option<Secret>,
     /// A client certificate and its key, as PEM.
     pub identity: Option<(Secret, Secret)>,
 }
 
 impl Tls {
-    /// With the files that a document names.
+    /// Loads the CA, certificate and key from the given files.
     ///
     /// # Errors
     ///
-    /// If one cannot be read.
+    /// If a file cannot be read.
     pub fn read(files: &TlsFiles, verify: bool, secrets: &Secrets) -> Result<Self, ClientError> {
-        let read = |file: &Option<String>| file.as_ref().map(|it| secrets.whole(it)).transpose();
-        let identity = read(&files.cert_file)?.zip(read(&files.key_file)?);
-        Ok(Self { verify, authorities: read(&files.ca_file)?, identity })
+        let read_file =
+            |file: &Option<String>| file.as_ref().map(|it| secrets.read_all(it)).transpose();
+        let identity = read_file(&files.cert_file)?.zip(read_file(&files.key_file)?);
+        Ok(Self { verify, authorities: read_file(&files.ca_file)?, identity })
     }
 
-    pub(crate) fn config(&self) -> Result<ClientConfig, ClientError> {
-        let certificates = |pem: &Secret, key: &'static str| {
-            let all = CertificateDer::pem_slice_iter(pem.expose().as_bytes());
-            let all: Vec<CertificateDer<'static>> = all.filter_map(Result::ok).collect();
-            if all.is_empty() {
+    pub(crate) fn client_config(&self) -> Result<ClientConfig, ClientError> {
+        let parse_certificates = |pem: &Secret, key: &'static str| {
+            let parsed = CertificateDer::pem_slice_iter(pem.expose().as_bytes());
+            let parsed: Vec<CertificateDer<'static>> = parsed.filter_map(Result::ok).collect();
+            if parsed.is_empty() {
                 Err(ClientError::invalid(key, "expected a certificate in PEM"))
             } else {
-                Ok(all)
+                Ok(parsed)
             }
         };
         let mut config = match &self.authorities {
-            _ if !self.verify => Arc::unwrap_or_clone(unverified()),
+            _ if !self.verify => Arc::unwrap_or_clone(unverified_config()),
             None => Arc::unwrap_or_clone(
-                verified().map_err(|error| ClientError::Connection(error.to_string()))?,
+                system_roots_config()
+                    .map_err(|error| ClientError::Connection(error.to_string()))?,
             ),
             Some(pem) => {
                 let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(certificates(pem, "ca_file")?);
-                trusting(roots)
+                roots.add_parsable_certificates(parse_certificates(pem, "ca_file")?);
+                config_with_roots(roots)
             }
         };
         if let Some((certificate, key)) = &self.identity {
             let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes()).map_err(|_| {
                 ClientError::invalid("key_file", "expected an unencrypted private key in PEM")
             })?;
-            let certified = certified_key(certificates(certificate, "cert_file")?, key)?;
+            let certified = certified_key(parse_certificates(certificate, "cert_file")?, key)?;
             config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
-            // A session from the shared cache would stand for another identity.
+            // A session resumed from the shared cache could carry another client identity.
             config.resumption = rustls::client::Resumption::disabled();
         }
         Ok(config)
     }
 }
 
-/// Unlike `CertifiedKey::from_der`, this accepts X.509 version 1, which `openssl x509 -req` makes.
+/// Pairs a certificate chain with its key. Unlike `CertifiedKey::from_der`, accepts X.509 version 1, which
+/// `openssl x509 -req` creates.
 fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, ClientError> {
-    let key = provider()
+    let key = crypto_provider()
         .key_provider
         .load_private_key(key)
         .map_err(|error| ClientError::invalid("key_file", error.to_string()))?;
@@ -106,56 +110,56 @@ fn certified_key(
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// How a server is spoken to.
+/// TLS handshake settings for a connection to one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encryption {
-    /// The name that it is asked by, and that its certificate must have; `None`: its address.
+    /// Server name for SNI and certificate verification. If `None`, the server's IP address is used.
     pub host: Option<String>,
-    /// Whether the certificate is looked at.
+    /// Whether the server's certificate is verified.
     pub verify: bool,
-    /// Whether HTTP/2 will be spoken, which servers want to hear in the handshake (RFC 9113 §3.2).
+    /// Whether to offer `h2` in ALPN, which HTTP/2 servers require (RFC 9113 §3.2).
     pub http2: bool,
 }
 
-/// Why there is no encrypted connection.
+/// Error from a TLS handshake.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unencrypted {
-    /// Nobody could be believed.
+pub enum HandshakeError {
+    /// The system has no CA certificates to verify the server with.
     #[error("no system CA certificates found: install ca-certificates")]
     NoAuthorities,
-    /// The other end is not believed, or does not speak TLS.
+    /// The server's certificate is not trusted, or the server does not support TLS.
     #[error("TLS with {target}: {reason}")]
     Refused { target: SocketAddr, reason: String },
 }
 
 impl Encryption {
-    /// Makes the handshake.
+    /// Performs the TLS handshake on `connection`.
     ///
     /// # Errors
     ///
-    /// See [`Unencrypted`].
-    pub async fn on<C: AsyncRead + AsyncWrite + Unpin>(
+    /// See [`HandshakeError`].
+    pub async fn handshake<C: AsyncRead + AsyncWrite + Unpin>(
         &self,
         connection: C,
         target: SocketAddr,
-    ) -> Result<TlsStream<C>, Unencrypted> {
-        let mut config = if self.verify { verified()? } else { unverified() };
+    ) -> Result<TlsStream<C>, HandshakeError> {
+        let mut config = if self.verify { system_roots_config()? } else { unverified_config() };
         if self.http2 {
             Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".to_vec()];
         }
-        self.shake(config, connection, target).await
+        self.handshake_with_config(config, connection, target).await
     }
 
-    async fn shake<C: AsyncRead + AsyncWrite + Unpin>(
+    async fn handshake_with_config<C: AsyncRead + AsyncWrite + Unpin>(
         &self,
         config: Arc<ClientConfig>,
         connection: C,
         target: SocketAddr,
-    ) -> Result<TlsStream<C>, Unencrypted> {
-        let failed = |reason: String| Unencrypted::Refused { target, reason };
+    ) -> Result<TlsStream<C>, HandshakeError> {
+        let handshake_error = |reason: String| HandshakeError::Refused { target, reason };
         let name = match &self.host {
             Some(host) => ServerName::try_from(host.clone())
-                .map_err(|_| failed(format!("invalid TLS server name `{host}`")))?,
+                .map_err(|_| handshake_error(format!("invalid TLS server name `{host}`")))?,
             None => ServerName::IpAddress(target.ip().into()),
         };
         TlsConnector::from(config).connect(name, connection).await.map_err(|error| {
@@ -169,20 +173,20 @@ impl Encryption {
                     AlertDescription::HandshakeFailure
                     | AlertDescription::InsufficientSecurity
                     | AlertDescription::ProtocolVersion,
-                )) => UNSUPPORTED,
+                )) => UNSUPPORTED_CIPHER_HINT,
                 Some(_) | None => "",
             };
-            failed(cause.map_or_else(|| error.to_string(), reason) + hint)
+            handshake_error(cause.map_or_else(|| error.to_string(), describe_tls_error) + hint)
         })
     }
 }
 
-/// The same words for the same trouble, whatever the time is.
+/// Describes a TLS error without timestamps, so that the same failure always produces the same text.
 #[allow(
     clippy::wildcard_enum_match_arm,
     reason = "rustls' list may grow; it has words for the rest"
 )]
-pub(crate) fn reason(error: &Error) -> String {
+pub(crate) fn describe_tls_error(error: &Error) -> String {
     if let Error::AlertReceived(
         AlertDescription::CertificateRequired
         | AlertDescription::BadCertificate
@@ -191,12 +195,12 @@ pub(crate) fn reason(error: &Error) -> String {
     {
         return format!("the server requires a client certificate that it trusts ({error})");
     }
-    let Error::InvalidCertificate(fault) = error else { return error.to_string() };
+    let Error::InvalidCertificate(certificate_error) = error else { return error.to_string() };
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "an open set, whose texts do for the rare ones"
     )]
-    match fault {
+    match certificate_error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "its certificate has expired".to_owned()
         }
@@ -210,40 +214,43 @@ pub(crate) fn reason(error: &Error) -> String {
             "its certificate is for another name".to_owned()
         }
         CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            CA_AS_SERVER.to_owned()
+            CA_AS_SERVER_ERROR.to_owned()
         }
         other => format!("its certificate: {other}"),
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     Arc::clone(PROVIDER.get_or_init(|| Arc::new(ring::default_provider())))
 }
 
-/// New connections read the system's CAs again.
-pub(crate) fn forget_system_roots() {
-    *SYSTEM.lock().unwrap_or_else(PoisonError::into_inner) = None;
+/// Makes new connections reload the system's CAs.
+pub(crate) fn clear_system_roots_cache() {
+    *SYSTEM_ROOTS_CONFIG.lock().unwrap_or_else(PoisonError::into_inner) = None;
 }
 
-/// Trusts the system's CAs.
-fn verified() -> Result<Arc<ClientConfig>, Unencrypted> {
-    let mut cached = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);
+/// Returns the cached client configuration that trusts the system's CAs.
+fn system_roots_config() -> Result<Arc<ClientConfig>, HandshakeError> {
+    let mut cached = SYSTEM_ROOTS_CONFIG.lock().unwrap_or_else(PoisonError::into_inner);
     let config = cached.get_or_insert_with(|| {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        (!roots.is_empty()).then(|| Arc::new(trusting(roots)))
+        (!roots.is_empty()).then(|| Arc::new(config_with_roots(roots)))
     });
-    config.clone().ok_or(Unencrypted::NoAuthorities)
+    config.clone().ok_or(HandshakeError::NoAuthorities)
 }
 
-fn trusting(roots: RootCertStore) -> ClientConfig {
-    ClientConfig::builder_with_provider(provider())
+fn config_with_roots(roots: RootCertStore) -> ClientConfig {
+    ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .expect("ring has the suites of both versions")
         .with_root_certificates(roots)
         .with_no_client_auth()
 }
+
+#[doc(hidden)]
+pub use HandshakeError as Unencrypted;
 
 #[cfg(test)]
 mod tests {
@@ -255,8 +262,8 @@ mod tests {
 
     use super::*;
 
-    /// A server whose certificate was valid until the first day of that year, and who knows its authority.
-    async fn server(until: i32) -> (SocketAddr, RootCertStore) {
+    /// Starts a TLS server whose certificate expires on 1 January of `expiry_year`. Returns its address and CA.
+    async fn start_tls_server(expiry_year: i32) -> (SocketAddr, RootCertStore) {
         let mut params = CertificateParams::new(vec![]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
@@ -265,53 +272,58 @@ mod tests {
         let issuer = Issuer::new(params, key);
 
         let mut params = CertificateParams::new(vec!["www.example.org".to_owned()]).unwrap();
-        params.not_after = date_time_ymd(until, 1, 1);
+        params.not_after = date_time_ymd(expiry_year, 1, 1);
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &issuer).unwrap().der().clone();
         let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        let config = ServerConfig::builder_with_provider(provider())
+        let config = ServerConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
             .with_single_cert(vec![certificate], key)
             .unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
+        let address = listener.local_addr().unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
         tokio::spawn(async move {
             while let Ok((connection, _)) = listener.accept().await {
                 let _refused = acceptor.accept(connection).await;
             }
         });
-        (at, roots)
+        (address, roots)
     }
 
-    async fn shake(at: SocketAddr, roots: Option<RootCertStore>, host: &str) -> Result<(), String> {
-        let config = roots.map_or_else(unverified, |roots| Arc::new(trusting(roots)));
+    async fn try_handshake(
+        address: SocketAddr,
+        roots: Option<RootCertStore>,
+        host: &str,
+    ) -> Result<(), String> {
+        let config =
+            roots.map_or_else(unverified_config, |roots| Arc::new(config_with_roots(roots)));
         let encryption = Encryption { host: Some(host.to_owned()), verify: true, http2: false };
-        let connection = tokio::net::TcpStream::connect(at).await.unwrap();
-        match encryption.shake(config, connection, at).await {
+        let connection = tokio::net::TcpStream::connect(address).await.unwrap();
+        match encryption.handshake_with_config(config, connection, address).await {
             Ok(_) => Ok(()),
-            Err(Unencrypted::Refused { reason, .. }) => Err(reason),
+            Err(HandshakeError::Refused { reason, .. }) => Err(reason),
             Err(other) => panic!("{other:?}"),
         }
     }
 
     #[tokio::test]
-    async fn a_certificate_is_believed_if_time_name_and_authority_are_right() {
-        let (at, roots) = server(2090).await;
-        let (old, olds) = server(2001).await;
+    async fn verification_checks_expiry_name_and_ca() {
+        let (address, roots) = start_tls_server(2090).await;
+        let (expired_address, expired_roots) = start_tls_server(2001).await;
         let name = "www.example.org";
-        assert_eq!(shake(at, Some(roots.clone()), name).await, Ok(()));
+        assert_eq!(try_handshake(address, Some(roots.clone()), name).await, Ok(()));
         #[rustfmt::skip]
         let cases = [
-            (at,  Some(roots),        "mail.example.org", "its certificate is for another name; set the expected name with `check.host`"),
-            (at,  Some(olds.clone()), name, "its certificate is not signed by a trusted CA"),
-            (old, Some(olds),         name, "its certificate has expired"),
+            (address,  Some(roots),        "mail.example.org", "its certificate is for another name; set the expected name with `check.host`"),
+            (address,  Some(expired_roots.clone()), name, "its certificate is not signed by a trusted CA"),
+            (expired_address, Some(expired_roots),         name, "its certificate has expired"),
         ];
-        for (at, roots, host, fault) in cases {
-            assert_eq!(shake(at, roots, host).await, Err(fault.to_owned()));
-            assert_eq!(shake(at, None, host).await, Ok(()), "where nobody asks");
+        for (address, roots, host, expected) in cases {
+            assert_eq!(try_handshake(address, roots, host).await, Err(expected.to_owned()));
+            assert_eq!(try_handshake(address, None, host).await, Ok(()), "where nobody asks");
         }
     }
 }

@@ -351,7 +351,7 @@ mod tests {
         let mut status =
             RaftStatus { voters: BTreeSet::from([LVS_1, LVS_2, WEB_1]), ..RaftStatus::default() };
         assert!(!is_gone(&fleet.state, &status, WEB_1), "it is a member");
-        fleet.run(Command::Remove { name: "web-1".into(), vacates: true });
+        fleet.apply_command(Command::Remove { name: "web-1".into(), vacates: true });
         assert!(!is_gone(&fleet.state, &status, WEB_1), "its vote still counts");
         status.voters.remove(&WEB_1);
         status.learners.insert(WEB_1);

@@ -15,7 +15,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::source_address::ProbeSource;
 use super::tcp_self_connect;
-use crate::external_clients::tls::{Encryption, Unencrypted};
+use crate::external_clients::tls::{Encryption, HandshakeError};
 
 /// The outcome of one probe. A reason is short, and identical for repeated failures with the same cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,10 +107,10 @@ pub(super) async fn connect_with_optional_tls(
 ) -> Result<Box<dyn Connection>, ProbeResult> {
     let plain = connect(target).await?;
     let Some(encryption) = encryption else { return Ok(plain) };
-    match encryption.on(plain, target.address).await {
+    match encryption.handshake(plain, target.address).await {
         Ok(encrypted) => Ok(Box::new(encrypted)),
-        Err(error @ Unencrypted::NoAuthorities) => Err(ProbeResult::NotRun(error.to_string())),
-        Err(error @ Unencrypted::Refused { .. }) => Err(ProbeResult::Failed(error.to_string())),
+        Err(error @ HandshakeError::NoAuthorities) => Err(ProbeResult::NotRun(error.to_string())),
+        Err(error @ HandshakeError::Refused { .. }) => Err(ProbeResult::Failed(error.to_string())),
     }
 }
 

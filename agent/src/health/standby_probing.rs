@@ -109,7 +109,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::fixtures::{LVS_2, TestFleet, document};
+    use crate::fixtures::{LVS_2, TestFleet, reference_document};
     use crate::health::tests::check_resources;
 
     #[tokio::test]
@@ -124,10 +124,10 @@ mod tests {
             retries: 0,
             ..Check::new(CheckKind::Tcp)
         };
-        let mut document = document();
+        let mut document = reference_document();
         let real_servers = vec![RealServer::new(address.ip(), address.port(), 1)];
         document.pools = vec![Pool { checks: vec![check], ..Pool::new("web", real_servers) }];
-        let mut fleet = TestFleet::with(document);
+        let mut fleet = TestFleet::with_document(document);
         let (sender, state) = watch::channel(fleet.applied());
         let checks = Checks::new(check_resources(LVS_2), ProbeScheduler::for_standby(99));
         let health_view = watch::Sender::new(HealthView::default());
@@ -142,7 +142,11 @@ mod tests {
         let _probed = wait_for_view(|view| view.probed == 1).await;
         for (fault, reaches) in [(Some("no route"), true), (None, false)] {
             let (pool, fault) = ("web".to_owned(), fault.map(Into::into));
-            fleet.run(Command::Health(vec![HealthChange { pool, real_server: address, fault }]));
+            fleet.apply_command(Command::Health(vec![HealthChange {
+                pool,
+                real_server: address,
+                fault,
+            }]));
             sender.send_replace(fleet.applied());
             let view = match reaches {
                 true => wait_for_view(|view| view.reached.count == 1).await,

@@ -11,7 +11,7 @@ use super::connect::ProbeResult;
 use super::probe::{Probe, ProbeKind, run_probe};
 use super::*;
 use crate::fixtures::ReservedPort;
-use crate::fixtures::{LVS_1, TestFleet, document};
+use crate::fixtures::{LVS_1, TestFleet, reference_document};
 use crate::fleet::leader_task::drive_while_leading;
 use crate::raft::RaftStatus;
 use crate::transport::channels::Channels;
@@ -27,7 +27,7 @@ struct FakeLog {
 
 impl FakeLog {
     fn new(document: Document) -> Self {
-        let fleet = TestFleet::with(document);
+        let fleet = TestFleet::with_document(document);
         let (state, _) = watch::channel(fleet.applied());
         Self { fleet: Arc::new(Mutex::new(fleet)), state, rejects_proposals: Arc::default() }
     }
@@ -55,14 +55,14 @@ impl Proposer for FakeLog {
             return Err("no".into());
         }
         self.modify_fleet(|fleet| {
-            fleet.run(command);
+            fleet.apply_command(command);
         });
         Ok(())
     }
 }
 
 fn document_with_tcp_check(address: SocketAddr) -> Document {
-    let mut document = document();
+    let mut document = reference_document();
     document.pools[0].checks = vec![model::Check {
         interval: Duration::from_millis(20),
         timeout: Duration::from_secs(5),
@@ -143,7 +143,7 @@ async fn new_leader_keeps_replicated_fault_until_probe_passes() {
     let log = FakeLog::new(document_with_tcp_check(address));
     log.modify_fleet(|fleet| {
         let fault = Some(known_fault.clone());
-        fleet.run(Command::Health(vec![HealthChange {
+        fleet.apply_command(Command::Health(vec![HealthChange {
             pool: "web".into(),
             real_server: address,
             fault: fault.map(Into::into),
@@ -215,7 +215,7 @@ async fn unresponsive_real_server_fails_at_timeout() {
 #[tokio::test]
 async fn check_restarts_only_when_its_settings_change() {
     let address = SocketAddr::from(([192, 0, 2, 1], 80));
-    let mut fleet = TestFleet::with(document_with_tcp_check(address));
+    let mut fleet = TestFleet::with_document(document_with_tcp_check(address));
     let mut checks = leader_checks();
     checks.update(&fleet.applied().state);
     let mut started = checks.start(9);
@@ -226,13 +226,13 @@ async fn check_restarts_only_when_its_settings_change() {
 
     let mut same_check = document_with_tcp_check(address);
     same_check.pools[0].min_healthy = 1;
-    fleet.apply(same_check);
+    fleet.apply_document(same_check);
     checks.update(&fleet.applied().state);
     assert_eq!(checks.deadline(), Some(due), "nothing about the check changed");
 
     let mut changed_check = document_with_tcp_check(address);
     changed_check.pools[0].checks[0].port = Some(81);
-    fleet.apply(changed_check);
+    fleet.apply_document(changed_check);
     checks.update(&fleet.applied().state);
     let started = checks.start(9);
     assert_eq!(started[0].1.target.address.port(), 81);
@@ -240,7 +240,7 @@ async fn check_restarts_only_when_its_settings_change() {
 
     let mut no_checks = document_with_tcp_check(address);
     no_checks.pools[0].checks.clear();
-    fleet.apply(no_checks);
+    fleet.apply_document(no_checks);
     checks.update(&fleet.applied().state);
     checks.record(&first, ProbeResult::Failed("late".into()));
     assert!(
@@ -317,7 +317,7 @@ async fn unanswered_probes_do_not_starve_other_probes() {
 async fn local_error_does_not_mark_real_server_down() {
     let address = SocketAddr::from(([192, 0, 2, 3], 80));
     let mut checks = leader_checks();
-    checks.update(&TestFleet::with(document_with_tcp_check(address)).applied().state);
+    checks.update(&TestFleet::with_document(document_with_tcp_check(address)).applied().state);
     let mut query = checks.start(9).remove(0).0;
     for _ in 0..9 {
         checks.record(&query, ProbeResult::NotRun("Too many open files".into()));

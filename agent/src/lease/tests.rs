@@ -24,7 +24,7 @@ use nix::unistd::gettid;
 use tempfile::TempDir;
 
 use super::*;
-use crate::fixtures::{ip, vip};
+use crate::fixtures::{ip, reference_vip};
 use crate::raft::Directive;
 use crate::transport::lease_hmac::LeaseKey;
 
@@ -156,8 +156,8 @@ fn run_neighbour(
     let own = std::net::Ipv4Addr::new(192, 168, 3, 3);
     let mut buffer = [0; 2048];
     let advertise = |priority| {
-        let advert = Advert { priority, ..Advert::from_vip(&vip()) };
-        vrrp.send(&advert.encode(own, GROUP, vip().vrrp.checksum)).unwrap();
+        let advert = Advert { priority, ..Advert::from_vip(&reference_vip()) };
+        vrrp.send(&advert.encode(own, GROUP, reference_vip().vrrp.checksum)).unwrap();
     };
     let (mut repeated_priority, mut last_advert_at) = (None, Instant::now());
     loop {
@@ -275,7 +275,7 @@ impl Holder {
 
     /// Elects the node as the sole voter, and waits until it holds the default VIP group.
     fn elect(&self) {
-        self.elect_with_group(vip());
+        self.elect_with_group(reference_vip());
     }
 
     /// Elects the node as the sole voter, and waits until it holds `vip`.
@@ -409,7 +409,7 @@ fn foreign_gratuitous_arp_triggers_a_new_announcement() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let once = Garp { repeat: 1, refresh: Duration::ZERO, ..Garp::default() };
-    holder.elect_with_group(Vip { garp: once, ..vip() });
+    holder.elect_with_group(Vip { garp: once, ..reference_vip() });
     neighbour.wait_for_announcement(|_, _| true);
     neighbour.commands.send(NeighbourCommand::AnnounceVip).unwrap();
     neighbour.wait_for_announcement(|vip, mac| vip == 100 && mac != CONFLICTING_MAC);
@@ -423,7 +423,7 @@ fn announcements_respect_the_garp_interval_and_cover_every_vip() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let interval = Duration::from_millis(400);
-    let mut group = vip();
+    let mut group = reference_vip();
     group.addresses.extend([ip(110), ip(120)]);
     group.garp = Garp { repeat: 1, refresh: Duration::ZERO, interval };
     holder.elect_with_group(group);
@@ -442,7 +442,7 @@ fn announcements_respect_the_garp_interval_and_cover_every_vip() {
 fn contest_claims_the_vip_only_after_the_foreign_master_stops() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
-    let mut group = vip();
+    let mut group = reference_vip();
     group.vrrp.coexist = Coexist::Contest;
     holder.handle.inputs.send_command(LeaseCommand::Vips(vec![group.clone()]));
     neighbour.commands.send(NeighbourCommand::RepeatAdverts(Some(100))).unwrap();
@@ -465,7 +465,7 @@ fn contest_claims_the_vip_only_after_the_foreign_master_stops() {
 fn unicast_adverts_warn_without_recipients_and_reach_added_directors() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
-    let mut group = vip();
+    let mut group = reference_vip();
     group.vrrp.peers = Peers::Unicast(vec![]);
     holder.elect_with_group(group);
     wait_until("the VIP comes", vip_is_on_interface);
@@ -490,7 +490,7 @@ fn unicast_adverts_warn_without_recipients_and_reach_added_directors() {
 fn holder_yields_to_an_existing_master_of_any_priority() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
-    holder.handle.inputs.send_command(LeaseCommand::Vips(vec![vip()]));
+    holder.handle.inputs.send_command(LeaseCommand::Vips(vec![reference_vip()]));
     neighbour.commands.send(NeighbourCommand::RepeatAdverts(Some(1))).unwrap();
     wait_until("it is heard", || !holder.handle.outlook.borrow().foreign.is_empty());
     holder.elect();
@@ -507,7 +507,7 @@ fn vips_can_be_added_and_removed_while_the_lease_is_kept() {
     let _neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
-    let mut extended_group = vip();
+    let mut extended_group = reference_vip();
     extended_group.addresses.push(ip(110));
     holder.handle.inputs.send_command(LeaseCommand::Vips(vec![extended_group]));
     let has_both_vips = || {
@@ -531,7 +531,7 @@ fn missing_interface_is_reported_and_used_once_it_appears() {
     ip_command("link set lo up");
     let holder = Holder::start();
     let inputs = &holder.handle.inputs;
-    inputs.send_command(LeaseCommand::Vips(vec![vip()]));
+    inputs.send_command(LeaseCommand::Vips(vec![reference_vip()]));
     wait_until("it is named", || {
         holder.handle.outlook.borrow().faults == ["vips/web: this machine has no interface eth0"]
     });

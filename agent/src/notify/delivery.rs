@@ -1,7 +1,7 @@
-//! Tells people and programs what happens, as `fleet.notifications` says, on the leader, or on a holder without one.
+//! Delivers events to the targets in `fleet.notifications`. Runs on the leader, or on the holder if there is no leader.
 //!
-//! *In*: the events of the replicated state, and how far each target was told. *Out*: mail, posts, and [`Command::Seen`] with what has arrived.
-//! [`lvsmesh_core::events::Batcher`] says when. Each target has a task of its own, and nobody waits for any of them.
+//! Events and each target's delivery progress are in the replicated state. Progress is recorded with [`Command::Seen`],
+//! and [`Batcher`] decides when to send. Each target has its own task, so a slow target blocks nothing else.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::message::{Delivery, Message};
-use super::webhook::alertmanager::{Firing, RESEND};
+use super::webhook::alertmanager::{FiringAlerts, RESEND_INTERVAL};
 use super::{mail, webhook};
 use crate::external_clients::delivery_failures::{ClearOnDrop, DeliveryFailures};
 use crate::external_clients::secret_files::Secrets;
@@ -27,82 +27,82 @@ use crate::fleet::local_service_health::Observer;
 use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 
-/// After a proposal that was not accepted.
-const AGAIN: Duration = Duration::from_millis(500);
+const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(
     serving: ServedState,
     observer: Observer,
-    undelivered: DeliveryFailures,
+    failures: DeliveryFailures,
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
     leader_task::run_while_leader_or_holder(serving, shutdown, |serving, state| {
-        lead(serving, state, undelivered.clone(), secrets.clone(), observer.clone())
+        supervise_senders(serving, state, failures.clone(), secrets.clone(), observer.clone())
     })
     .await;
 }
 
-/// Keeps one task for each target. Returns when the state will never change again.
-async fn lead<P: Proposer>(
+/// Keeps one task running for each target. Returns when the `state` channel closes.
+async fn supervise_senders<P: Proposer>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
-    undelivered: DeliveryFailures,
+    failures: DeliveryFailures,
     secrets: Secrets,
     observer: Observer,
 ) {
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (Target, AbortHandle)> = BTreeMap::new();
-    let _forgets = ClearOnDrop(undelivered.clone());
+    let _clear_on_drop = ClearOnDrop(failures.clone());
     state.mark_changed();
     while state.changed().await.is_ok() {
-        let wanted = targets(&state.borrow_and_update().state.document().fleet.notifications);
+        let desired =
+            targets_by_name(&state.borrow_and_update().state.document().fleet.notifications);
         running.retain(|name, (target, task)| {
-            let stays = wanted.get(name) == Some(target);
-            if !stays {
+            let is_unchanged = desired.get(name) == Some(target);
+            if !is_unchanged {
                 task.abort();
             }
-            stays
+            is_unchanged
         });
-        undelivered.forget(|name| running.contains_key(name));
-        for (name, target) in wanted {
+        failures.retain(|name| running.contains_key(name));
+        for (name, target) in desired {
             if running.contains_key(&name) {
                 continue;
             }
-            let teller = TargetSender {
+            let sender = TargetSender {
                 name: name.clone(),
                 target: target.clone(),
                 proposer: proposer.clone(),
-                undelivered: undelivered.clone(),
+                failures: failures.clone(),
                 secrets: secrets.clone(),
                 observer: observer.clone(),
             };
             let state = state.clone();
-            let task = tasks.spawn(async move { teller.run(state).await });
+            let task = tasks.spawn(async move { sender.run(state).await });
             running.insert(name, (target, task));
         }
-        // Aborted tasks are only collected.
+        // Reap aborted tasks.
         while tasks.try_join_next().is_some() {}
     }
 }
 
-/// Somebody who is told.
+/// A notification recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Target {
     Mail(Mail),
     Webhook(Webhook),
 }
 
-/// By the names of [`Notifications::targets`].
-fn targets(notifications: &Notifications) -> BTreeMap<String, Target> {
+/// Returns the configured targets, keyed by their names in [`Notifications::targets`].
+fn targets_by_name(notifications: &Notifications) -> BTreeMap<String, Target> {
     let mail = notifications.mail.clone().map(Target::Mail);
     let hooks = notifications.webhooks.iter().cloned().map(Target::Webhook);
     notifications.targets().map(str::to_owned).zip(mail.into_iter().chain(hooks)).collect()
 }
 
 impl Target {
-    const fn patience(&self) -> BatchTiming {
+    const fn batch_timing(&self) -> BatchTiming {
         match self {
             Self::Mail(_) => BatchTiming::MAIL,
             Self::Webhook(Webhook { format: WebhookFormat::Dingtalk, .. }) => BatchTiming::DINGTALK,
@@ -112,7 +112,9 @@ impl Target {
 
     async fn send(&self, secrets: &Secrets, message: &Message) -> Result<Delivery, String> {
         match self {
-            Self::Mail(mail) => mail::send(secrets, mail, message).await.map(|()| Delivery::Taken),
+            Self::Mail(mail) => {
+                mail::send(secrets, mail, message).await.map(|()| Delivery::Accepted)
+            }
             Self::Webhook(hook) => webhook::send(secrets, hook, message).await,
         }
     }
@@ -123,38 +125,38 @@ struct TargetSender<P> {
     name: String,
     target: Target,
     proposer: P,
-    undelivered: DeliveryFailures,
+    failures: DeliveryFailures,
     secrets: Secrets,
     observer: Observer,
 }
 
 impl<P: Proposer> TargetSender<P> {
-    /// Returns when the state will never change again.
+    /// Sends events as they become due, until the `state` channel closes.
     async fn run(&self, mut state: watch::Receiver<Applied>) {
-        let mut rhythm = Batcher::new(self.target.patience());
-        let (mut firing, mut resends) = (Firing::default(), interval(RESEND));
+        let mut batcher = Batcher::new(self.target.batch_timing());
+        let (mut firing, mut resends) = (FiringAlerts::default(), interval(RESEND_INTERVAL));
         resends.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let now = state.borrow_and_update().state.clone();
-            let turn = self.turn(&mut rhythm, &now);
-            let until = match turn {
+            let current = state.borrow_and_update().state.clone();
+            let action = self.next_action(&mut batcher, &current);
+            let delay = match action {
                 BatchAction::Wait => Duration::MAX,
-                BatchAction::Until(moment) => moment.remaining(raw_now()),
+                BatchAction::Until(deadline) => deadline.remaining(raw_now()),
                 BatchAction::Send(upto) => {
-                    self.send(&mut rhythm, &now, upto).await;
+                    self.send_batch(&mut batcher, &current, upto).await;
                     resends.reset_immediately();
                     continue;
                 }
             };
             tokio::select! {
                 changed = state.changed() => if changed.is_err() { return },
-                () = sleep(until) => {}
-                _ = resends.tick() => self.resend_alerts(&mut firing, &now).await,
+                () = sleep(delay) => {}
+                _ = resends.tick() => self.resend_alerts(&mut firing, &current).await,
             }
         }
     }
 
-    async fn resend_alerts(&self, firing: &mut Firing, state: &State) {
+    async fn resend_alerts(&self, firing: &mut FiringAlerts, state: &State) {
         let Target::Webhook(hook @ Webhook { format: WebhookFormat::Alertmanager, .. }) =
             &self.target
         else {
@@ -162,9 +164,9 @@ impl<P: Proposer> TargetSender<P> {
         };
         let alerts = firing.refresh(state.fleet(), &state.active_alerts(), unix_ms());
         match webhook::post(&self.secrets, hook, &alerts.into()).await {
-            Ok(Delivery::Taken) => self.undelivered.delivered(&self.name),
+            Ok(Delivery::Accepted) => self.failures.record_success(&self.name),
             Ok(Delivery::Rejected(reason)) | Err(reason) => {
-                if self.undelivered.failed(&self.name, &reason) {
+                if self.failures.record_failure(&self.name, &reason) {
                     tracing::warn!(
                         target = redacted(&self.name),
                         reason,
@@ -175,50 +177,54 @@ impl<P: Proposer> TargetSender<P> {
         }
     }
 
-    fn turn(&self, rhythm: &mut Batcher, state: &State) -> BatchAction {
+    fn next_action(&self, batcher: &mut Batcher, state: &State) -> BatchAction {
         let events = state.events();
-        let Some(told) = events.reported_state().told.get(&self.name) else {
+        let Some(progress) = events.reported_state().told.get(&self.name) else {
             return BatchAction::Wait;
         };
-        // What is not kept any more cannot be repeated.
-        let kept = events.all().next().map_or(0, |first| first.number);
-        let begun = if told.begun < kept { 0 } else { told.begun };
-        rhythm.next_action(raw_now(), events.reported_state().last, told.done, begun)
+        // A batch whose events are no longer retained cannot be resent.
+        let oldest_retained = events.all().next().map_or(0, |first| first.number);
+        let begun = if progress.begun < oldest_retained { 0 } else { progress.begun };
+        batcher.next_action(raw_now(), events.reported_state().last, progress.done, begun)
     }
 
-    async fn send(&self, rhythm: &mut Batcher, state: &State, upto: u64) {
-        let Some(told) = state.events().reported_state().told.get(&self.name) else { return };
-        let Some(message) =
-            Message::of(state, &self.observer.verdict_facts(state), told.done, upto)
-        else {
+    async fn send_batch(&self, batcher: &mut Batcher, state: &State, upto: u64) {
+        let Some(progress) = state.events().reported_state().told.get(&self.name) else { return };
+        let Some(message) = Message::from_event_range(
+            state,
+            &self.observer.verdict_facts(state),
+            progress.done,
+            upto,
+        ) else {
             return;
         };
         let target = self.name.clone();
-        // Before it is sent, so that another leader repeats this message and makes no other of the same events.
-        if told.begun < upto && !self.note(Fact::Sending { target, upto }).await {
+        // Record the batch before sending, so that a new leader resends the same message instead of regrouping its
+        // events.
+        if progress.begun < upto && !self.propose_fact(Fact::Sending { target, upto }).await {
             return;
         }
         match self.target.send(&self.secrets, &message).await {
             Ok(delivery) => {
-                rhythm.sent(raw_now());
+                batcher.sent(raw_now());
                 let target = self.name.clone();
-                while !self.note(Fact::Sent { target: target.clone(), upto }).await {}
-                // Only now would another leader not repeat it.
+                while !self.propose_fact(Fact::Sent { target: target.clone(), upto }).await {}
+                // Report the result only now, when a new leader would no longer resend the message.
                 let target = redacted(&self.name);
                 match delivery {
-                    Delivery::Taken => {
-                        self.undelivered.delivered(&self.name);
+                    Delivery::Accepted => {
+                        self.failures.record_success(&self.name);
                         tracing::info!(target, message = message.id, "delivered");
                     }
                     Delivery::Rejected(reason) => {
-                        self.undelivered.failed(&self.name, &reason);
+                        self.failures.record_failure(&self.name, &reason);
                         tracing::warn!(target, message = message.id, reason, "rejected");
                     }
                 }
             }
             Err(reason) => {
-                rhythm.failed(raw_now());
-                if self.undelivered.failed(&self.name, &reason) {
+                batcher.failed(raw_now());
+                if self.failures.record_failure(&self.name, &reason) {
                     tracing::warn!(
                         target = redacted(&self.name),
                         reason,
@@ -229,14 +235,14 @@ impl<P: Proposer> TargetSender<P> {
         }
     }
 
-    /// Whether it is in the log.
-    async fn note(&self, fact: Fact) -> bool {
-        let noted = self.proposer.propose(Command::Seen(vec![fact])).await;
-        if let Err(error) = &noted {
+    /// Proposes `fact` and returns whether it was committed. Sleeps briefly after a failure.
+    async fn propose_fact(&self, fact: Fact) -> bool {
+        let result = self.proposer.propose(Command::Seen(vec![fact])).await;
+        if let Err(error) = &result {
             tracing::debug!(%error, "cannot record in the Raft log which notifications were delivered, retrying");
-            sleep(AGAIN).await;
+            sleep(PROPOSAL_RETRY_DELAY).await;
         }
-        noted.is_ok()
+        result.is_ok()
     }
 }
 

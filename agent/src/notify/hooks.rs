@@ -1,5 +1,5 @@
-//! Calls `notify.command` and `notify.script`, and writes `notify.fifo`, when a VIP group, a service or a real server
-//! changes its state. [`lvsmesh_core::notify::hooks`] decides what comes next.
+//! Notify hooks: runs `notify.command` and `notify.script`, and writes `notify.fifo`, when a VIP group, service or real
+//! server changes state. [`lvsmesh_core::notify::hooks`] decides the next call.
 //!
 //! The calls of one subscriber are sequential, except that `groups.rs` runs each VIP group's scripts independently.
 
@@ -31,12 +31,11 @@ use crate::scripts::program::{KillOnDrop, build_command};
 use fifo::Fifo;
 use inputs::Inputs;
 
-/// `notify.command` is killed after this time.
-const LIMIT: Duration = Duration::from_secs(60);
-/// For all calls together when the agent stops.
-const FAREWELL: Duration = Duration::from_secs(2);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Total time allowed for all `STOP_TIMEOUT` calls when the agent stops.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What notify hooks are called about.
+/// Handles to the agent state that notify hooks read and update.
 #[derive(Clone, Debug)]
 pub struct Hooks {
     pub(crate) fleet: FleetHandle,
@@ -45,48 +44,50 @@ pub struct Hooks {
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) tracked: watch::Sender<Tracked>,
     /// The claimed VIP groups whose routes are installed.
-    pub(crate) routed: watch::Sender<BTreeSet<String>>,
+    pub(crate) groups_with_routes: watch::Sender<BTreeSet<String>>,
 }
 
-/// Who hears what, and how.
+/// A destination for notify calls, and the state changes that it receives in addition to those of VIP groups.
 #[derive(Clone, Debug)]
 pub struct Subscriber {
-    /// How.
+    /// Where the notifications are delivered.
     pub way: Sink,
-    /// Whether also of services whose pools lose or regain their quorum.
+    /// Whether to notify when a service's pool loses or regains its quorum.
     pub pools: bool,
-    /// Whether also of real servers.
+    /// Whether to notify when a real server changes state.
     pub real_servers: bool,
 }
 
-/// The way to a program.
+/// How notify calls are delivered.
 #[derive(Clone, Debug)]
 pub enum Sink {
-    /// It is run, with these first arguments; an empty list: nothing is.
+    /// Runs this command, with the notification's arguments appended. Disabled if empty.
     Command(Vec<String>),
-    /// It reads lines from the named pipe there; an empty path: there is none.
+    /// Writes lines to the named pipe at this path. Disabled if the path is empty.
     Fifo(PathBuf),
-    /// The script runner starts those of these scripts that are for the news. Once the flag is set the agent is stopping, and as under
-    /// keepalived they hear nothing but `STOP_TIMEOUT`.
+    /// Runs the matching scripts through the script runner. The flag is set when the agent is stopping. Scripts then
+    /// receive only `STOP_TIMEOUT`, as with keepalived.
     Scripts(BTreeMap<String, NotifyScript>, watch::Receiver<bool>),
 }
 
 impl Subscriber {
-    /// For the scripts of VIP groups, and for the others: a slow script of a real server must not hold up a failover's.
+    /// Returns one subscriber for VIP group scripts and one for all other scripts, so that a slow real server script
+    /// cannot delay a failover script.
     #[must_use]
     pub fn of_scripts(
         scripts: &BTreeMap<String, NotifyScript>,
         stopping: &watch::Receiver<bool>,
     ) -> [Self; 2] {
-        let (vips, others) = scripts.clone().into_iter().partition(|(_, it)| it.vip().is_some());
-        [(vips, false), (others, true)].map(|(scripts, servers)| Self {
+        let (group_scripts, other_scripts) =
+            scripts.clone().into_iter().partition(|(_, it)| it.vip().is_some());
+        [(group_scripts, false), (other_scripts, true)].map(|(scripts, is_for_servers)| Self {
             way: Sink::Scripts(scripts, stopping.clone()),
-            pools: servers,
-            real_servers: servers,
+            pools: is_for_servers,
+            real_servers: is_for_servers,
         })
     }
 
-    /// Takes its settings from that configuration. Returns whether there is anything to call.
+    /// Updates the subscriber from `config`. Returns whether it has anything to call.
     fn configure(&mut self, config: &Config) -> bool {
         match &mut self.way {
             Sink::Command(command) => {
@@ -107,36 +108,37 @@ impl Subscriber {
     }
 }
 
-/// Runs until `shutdown` is cancelled, and sends `STOP_TIMEOUT` then.
+/// Runs until `shutdown` is cancelled, then sends `STOP_TIMEOUT`.
 pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
     if let Subscriber { way: Sink::Scripts(_, stopping), pools: false, .. } = subscriber {
         return groups::run(hooks, stopping, shutdown).await;
     }
     let (mut groups, mut inputs) = (NotifiedGroups::default(), Inputs::new(&hooks));
-    let mut caller = Caller { subscriber, hooks, fifo: None };
-    shutdown.run_until_cancelled(caller.follow(&mut inputs, &mut groups)).await;
-    inputs.released().await;
-    let (vips, end) = (caller.hooks.vips(), Instant::now() + FAREWELL);
+    let mut notifier = Notifier { subscriber, hooks, fifo: None };
+    shutdown.run_until_cancelled(notifier.dispatch_changes(&mut inputs, &mut groups)).await;
+    inputs.wait_for_routes_removed().await;
+    let (vips, deadline) =
+        (notifier.hooks.holdable_vip_groups(), Instant::now() + SHUTDOWN_TIMEOUT);
     while let Some(notice) = groups.next(&vips, |_| NotifyState::Stop) {
-        caller.call(&notice.arguments(), end).await;
+        notifier.notify(&notice.arguments(), deadline).await;
     }
 }
 
-struct Caller {
+struct Notifier {
     subscriber: Subscriber,
     hooks: Hooks,
     /// The configured path, and the pipe if it could be opened.
     fifo: Option<(PathBuf, Option<Fifo>)>,
 }
 
-impl Caller {
-    async fn follow(&mut self, inputs: &mut Inputs, groups: &mut NotifiedGroups) {
+impl Notifier {
+    async fn dispatch_changes(&mut self, inputs: &mut Inputs, groups: &mut NotifiedGroups) {
         let (mut quorums, mut real_servers) =
             (NotifiedQuorums::default(), NotifiedRealServers::default());
-        // The calls that are left for real servers, until the state changes.
+        // Pending real server notifications. Discarded when the state changes.
         let mut backlog = None;
         self.configure();
-        inputs.started().await;
+        inputs.wait_for_startup().await;
         loop {
             while !self.configure() {
                 if inputs.config.changed().await.is_err() {
@@ -144,28 +146,30 @@ impl Caller {
                 }
             }
             backlog.take_if(|_| inputs.state.borrow_and_update().has_changed());
-            let end = Instant::now() + LIMIT;
-            if let Some(notice) =
-                groups.next_for_claims(&self.hooks.vips(), |vip| inputs.claim(&vip.name))
-            {
-                self.call(&notice.arguments(), end).await;
+            let deadline = Instant::now() + COMMAND_TIMEOUT;
+            if let Some(notice) = groups.next_for_claims(&self.hooks.holdable_vip_groups(), |vip| {
+                inputs.claim_and_eligibility(&vip.name)
+            }) {
+                self.notify(&notice.arguments(), deadline).await;
             } else if self.subscriber.pools
-                && let Some(quorum) = quorums.next(&self.hooks.read(kernel_planner::quorums))
+                && let Some(quorum) =
+                    quorums.next(&self.hooks.read_director_state(kernel_planner::quorums))
             {
-                self.call(&quorum.arguments(), end).await;
+                self.notify(&quorum.arguments(), deadline).await;
             } else if self.subscriber.real_servers
-                && let Some(standing) = backlog
+                && let Some(change) = backlog
                     .get_or_insert_with(|| {
                         real_servers
                             .pending_changes(
-                                self.hooks.read(kernel_planner::real_server_availability),
+                                self.hooks
+                                    .read_director_state(kernel_planner::real_server_availability),
                             )
                             .into_iter()
                     })
                     .next()
             {
-                self.call(&standing.arguments(), end).await;
-                real_servers.mark_notified(&standing);
+                self.notify(&change.arguments(), deadline).await;
+                real_servers.mark_notified(&change);
             } else {
                 inputs.changed().await;
                 backlog = None;
@@ -173,49 +177,61 @@ impl Caller {
         }
     }
 
-    /// Follows a reload. Returns whether there is anything to call.
+    /// Applies the current configuration, which may have been reloaded. Returns whether there is anything to call.
     fn configure(&mut self) -> bool {
-        let active = self.subscriber.configure(&self.hooks.config.borrow());
+        let is_enabled = self.subscriber.configure(&self.hooks.config.borrow());
         if let Sink::Fifo(path) = &self.subscriber.way
-            && self.fifo.as_ref().is_none_or(|(known, _)| known != path)
+            && self.fifo.as_ref().is_none_or(|(current_path, _)| current_path != path)
         {
-            let failed = |error: &std::io::Error| {
+            let log_error = |error: &std::io::Error| {
                 tracing::error!(path = %path.display(), %error, "cannot use notify.fifo; nothing is written to it");
             };
-            self.fifo = active.then(|| (path.clone(), Fifo::open(path).inspect_err(failed).ok()));
+            self.fifo =
+                is_enabled.then(|| (path.clone(), Fifo::open(path).inspect_err(log_error).ok()));
         }
-        active
+        is_enabled
     }
 
-    /// Makes one call with keepalived's arguments. `notify.command` is killed at `end`.
-    async fn call(&mut self, words: &[String], end: Instant) {
+    /// Makes one notify call with keepalived's arguments. `notify.command` is killed at `deadline`.
+    async fn notify(&mut self, arguments: &[String], deadline: Instant) {
         let config = Arc::clone(&self.hooks.config.borrow());
-        let mut words = words.to_vec();
-        if let [kind, group, _, priority] = words.as_mut_slice()
+        let mut arguments = arguments.to_vec();
+        if let [kind, group, _, priority] = arguments.as_mut_slice()
             && kind == "INSTANCE"
         {
             *group = config.instance(group).to_owned();
-            if let Some(own) = self.hooks.priority() {
-                *priority = own.to_string();
+            if let Some(effective_priority) = self.hooks.effective_priority() {
+                *priority = effective_priority.to_string();
             }
         }
         match (&self.subscriber.way, &mut self.fifo) {
             (Sink::Command(command), _) if !command.is_empty() => {
-                record(&self.hooks, "notify.command", &words, execute(command, &words, end).await);
+                record_result(
+                    &self.hooks,
+                    "notify.command",
+                    &arguments,
+                    run_command(command, &arguments, deadline).await,
+                );
             }
-            (Sink::Fifo(_), Some((_, Some(fifo)))) => fifo.write(&words),
+            (Sink::Fifo(_), Some((_, Some(fifo)))) => fifo.write(&arguments),
             (Sink::Scripts(scripts, _), _) => {
                 let runs = scripts.iter().filter_map(|(name, script)| {
-                    let state = words.strip_prefix(script.subject.as_slice())?.first()?.clone();
-                    let (hooks, name, words) = (self.hooks.clone(), name.clone(), words.clone());
+                    let state = arguments.strip_prefix(script.subject.as_slice())?.first()?.clone();
+                    let (hooks, name, arguments) =
+                        (self.hooks.clone(), name.clone(), arguments.clone());
                     let runner = Runner::in_run_dir(&config.run_dir);
                     script.on.contains(&state).then_some(async move {
                         if let Some(result) = runner.run_notify_script(&name, &state, 0).await {
-                            record(&hooks, &format!("notify.script.{name}"), &words, result);
+                            record_result(
+                                &hooks,
+                                &format!("notify.script.{name}"),
+                                &arguments,
+                                result,
+                            );
                         }
                     })
                 });
-                // A slower script keeps running, and its result still counts.
+                // A script that outlasts the wait keeps running, and its result is still recorded.
                 drop(timeout(config.notify_wait, join_all(runs.map(tokio::spawn))).await);
             }
             (Sink::Command(_) | Sink::Fifo(_), _) => {}
@@ -223,23 +239,29 @@ impl Caller {
     }
 }
 
-/// A failure stays until the script next succeeds for the same VIP group, or for any service or real server.
-fn record(hooks: &Hooks, script: &str, words: &[String], result: Result<(), String>) {
-    let result = hooks.account(script, &words.join(" "), result);
-    let subject = if words[0] == "INSTANCE" { &words[1] } else { &words[0] };
+/// Records a script's result. A failure remains until the script succeeds for the same VIP group, or for any service or
+/// real server.
+fn record_result(hooks: &Hooks, script: &str, arguments: &[String], result: Result<(), String>) {
+    let result = hooks.log_script_result(script, &arguments.join(" "), result);
+    let subject = if arguments[0] == "INSTANCE" { &arguments[1] } else { &arguments[0] };
     let key = (script.to_owned(), subject.clone());
     hooks.results.send_modify(|results| match result {
-        Err(why) if !words.iter().any(|word| word == NotifyState::Deleted.name()) => {
-            drop(results.failing.insert(key, why));
+        Err(error) if !arguments.iter().any(|argument| argument == NotifyState::Deleted.name()) => {
+            drop(results.failing.insert(key, error));
         }
         Ok(()) | Err(_) => drop(results.failing.remove(&key)),
     });
 }
 
-async fn execute(command: &[String], arguments: &[String], end: Instant) -> Result<(), String> {
+async fn run_command(
+    command: &[String],
+    arguments: &[String],
+    deadline: Instant,
+) -> Result<(), String> {
     let mut running = KillOnDrop::start(&mut build_command(command, arguments))
         .map_err(|error| error.to_string())?;
-    let status = timeout_at(end, running.0.wait()).await.map_err(|_| "timed out and was killed")?;
+    let status =
+        timeout_at(deadline, running.0.wait()).await.map_err(|_| "timed out and was killed")?;
     let status = status.map_err(|error| error.to_string())?;
     if status.success() { Ok(()) } else { Err(status.to_string()) }
 }

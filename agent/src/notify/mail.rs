@@ -1,4 +1,4 @@
-//! By mail.
+//! Sends notifications over SMTP.
 
 use lettre::Address;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
@@ -15,48 +15,48 @@ use tokio::time::timeout;
 use super::message::Message;
 use crate::external_clients::secret_files::Secrets;
 
-/// Delivers it to all whom the server takes.
+/// Sends `message` to all recipients that the server accepts.
 pub(crate) async fn send(secrets: &Secrets, mail: &Mail, message: &Message) -> Result<(), String> {
-    let written = written(mail, message)?;
+    let email = build_email(mail, message)?;
     let server = mail.shown_server();
-    match timeout(mail.timeout, deliver(secrets, mail, &written)).await {
+    match timeout(mail.timeout, deliver(secrets, mail, &email)).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(reason)) => Err(format!("{server}: {reason}")),
         Err(_) => Err(format!("{server}: timed out after {:?}", mail.timeout)),
     }
 }
 
-async fn deliver(secrets: &Secrets, mail: &Mail, written: &lettre::Message) -> Result<(), String> {
-    let failed = |error: Error| error.to_string();
+async fn deliver(secrets: &Secrets, mail: &Mail, email: &lettre::Message) -> Result<(), String> {
+    let to_message = |error: Error| error.to_string();
     let mut connection = connect(secrets, mail).await?;
-    let envelope = written.envelope();
+    let envelope = email.envelope();
     let sender = Sender::new(envelope.from().cloned(), Vec::new());
-    connection.command(sender).await.map_err(failed)?;
-    let mut refused = None;
-    let mut taken = 0_usize;
+    connection.command(sender).await.map_err(to_message)?;
+    let mut rejection = None;
+    let mut accepted_count = 0_usize;
     for to in envelope.to() {
         match connection.command(Rcpt::new(to.clone(), Vec::new())).await {
-            Ok(_) => taken += 1,
-            // One address that is gone does not keep the others from their mail.
+            Ok(_) => accepted_count += 1,
+            // One invalid address must not block delivery to the other recipients.
             Err(error) if error.is_permanent() => {
                 let reason = format!("{to}: {error}");
                 tracing::warn!(reason, "the mail server rejected a recipient");
-                refused = Some(reason);
+                rejection = Some(reason);
             }
             Err(error) => return Err(format!("{to}: {error}")),
         }
     }
-    if let Some(reason) = refused.filter(|_| taken == 0) {
+    if let Some(reason) = rejection.filter(|_| accepted_count == 0) {
         return Err(reason);
     }
-    connection.command(Data).await.map_err(failed)?;
-    connection.message(&written.formatted()).await.map_err(failed)?;
-    // It has the mail, whatever it says now.
+    connection.command(Data).await.map_err(to_message)?;
+    connection.message(&email.formatted()).await.map_err(to_message)?;
+    // The server has accepted the mail, so ignore errors from QUIT.
     drop(connection.quit().await);
     Ok(())
 }
 
-fn written(mail: &Mail, message: &Message) -> Result<lettre::Message, String> {
+fn build_email(mail: &Mail, message: &Message) -> Result<lettre::Message, String> {
     let mailbox = |address: &String| {
         let address: Address = address.parse().map_err(|error| format!("{address}: {error}"))?;
         Ok::<_, String>(Mailbox::new(None, address))
@@ -65,10 +65,10 @@ fn written(mail: &Mail, message: &Message) -> Result<lettre::Message, String> {
     let id = format!("<{}@{}>", message.id, from.email.domain());
     let mut builder: MessageBuilder = lettre::Message::builder()
         .message_id(Some(id))
-        .date(message.at)
+        .date(message.last_event_at)
         .from(from)
-        .subject(&message.letter.subject)
-        // So that nobody's holiday answers (RFC 3834).
+        .subject(&message.mail_text.subject)
+        // Suppresses automatic replies (RFC 3834).
         .raw_header(HeaderValue::new(
             HeaderName::new_from_ascii_str("Auto-Submitted"),
             "auto-generated".to_owned(),
@@ -77,58 +77,63 @@ fn written(mail: &Mail, message: &Message) -> Result<lettre::Message, String> {
     for to in &mail.to {
         builder = builder.to(mailbox(to)?);
     }
-    builder.body(message.letter.text.clone()).map_err(|error| chain(&error))
+    builder.body(message.mail_text.text.clone()).map_err(|error| chain(&error))
 }
 
-/// A connection over which mail can be sent.
+/// Connects to the SMTP server, with TLS and authentication if configured.
 async fn connect(secrets: &Secrets, mail: &Mail) -> Result<AsyncSmtpConnection, String> {
-    let failed = |error: Error| error.to_string();
-    let tls = || {
+    let to_message = |error: Error| error.to_string();
+    let tls_parameters = || {
         TlsParameters::builder(mail.server.clone())
             .dangerous_accept_invalid_certs(!mail.verify)
             .dangerous_accept_invalid_hostnames(!mail.verify)
             .build()
-            .map_err(failed)
+            .map_err(to_message)
     };
-    let name = ClientId::Domain(mail.helo.clone().unwrap_or_else(own_name));
-    let wrapper = if mail.tls == MailTls::Tls { Some(tls()?) } else { None };
+    let client_id = ClientId::Domain(mail.helo.clone().unwrap_or_else(helo_name));
+    let implicit_tls = if mail.tls == MailTls::Tls { Some(tls_parameters()?) } else { None };
     let server = (mail.server.as_str(), mail.port());
-    let connection =
-        AsyncSmtpConnection::connect_tokio1(server, Some(mail.timeout), &name, wrapper, None);
-    let mut connection = connection.await.map_err(failed)?;
+    let connection = AsyncSmtpConnection::connect_tokio1(
+        server,
+        Some(mail.timeout),
+        &client_id,
+        implicit_tls,
+        None,
+    );
+    let mut connection = connection.await.map_err(to_message)?;
     if mail.tls == MailTls::Starttls {
-        connection.starttls(tls()?, &name).await.map_err(failed)?;
+        connection.starttls(tls_parameters()?, &client_id).await.map_err(to_message)?;
     }
     if let (Some(user), Some(file)) = (&mail.user, &mail.password_file) {
         let credentials = Credentials::new(user.clone(), secrets.read(file)?.expose().to_owned());
         connection
             .auth(&[Mechanism::Plain, Mechanism::Login], &credentials)
             .await
-            .map_err(failed)?;
+            .map_err(to_message)?;
     }
     Ok(connection)
 }
 
-/// This machine's name, as servers are greeted with it: fully qualified (RFC 5321 §2.3.5) if `/etc/hosts` says how.
-fn own_name() -> String {
+/// Returns the host name for the SMTP greeting, fully qualified (RFC 5321 §2.3.5) if `/etc/hosts` has the FQDN.
+fn helo_name() -> String {
     let name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
     let name = name.filter(|name| !name.is_empty()).unwrap_or_else(|| "localhost".to_owned());
     let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-    qualified(&name, &hosts).unwrap_or(&name).to_owned()
+    find_fqdn(&name, &hosts).unwrap_or(&name).to_owned()
 }
 
-fn qualified<'a>(name: &str, hosts: &'a str) -> Option<&'a str> {
+fn find_fqdn<'a>(name: &str, hosts: &'a str) -> Option<&'a str> {
     let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default());
     let mut names = lines.flat_map(|line| line.split_whitespace().skip(1));
-    names.find(|known| known.split_once('.').is_some_and(|(host, _)| host == name))
+    names.find(|candidate| candidate.split_once('.').is_some_and(|(host, _)| host == name))
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_greeting_has_the_fully_qualified_name() {
+    fn fqdn_is_found_in_hosts_file() {
         let hosts = "127.0.0.1 localhost # lb1.old.test\n127.0.1.1\tlb1.example.org lb1\n";
-        assert_eq!(super::qualified("lb1", hosts), Some("lb1.example.org"));
-        assert_eq!(super::qualified("lb", hosts), None);
+        assert_eq!(super::find_fqdn("lb1", hosts), Some("lb1.example.org"));
+        assert_eq!(super::find_fqdn("lb", hosts), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Events that are told together.
+//! A batch of events that is delivered as one notification.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,40 +7,45 @@ use lvsmesh_core::notify::mail_text::{MailText, compose_mail};
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
 
-/// What every target makes its own form of.
+/// A notification, before it is formatted for a specific target.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
-    /// The same whoever sends it, and no other message's.
+    /// Unique message ID, independent of which node sends the message.
     pub(crate) id: String,
     pub(crate) fleet: String,
-    pub(crate) letter: MailText,
+    pub(crate) mail_text: MailText,
     pub(crate) events: Vec<Event>,
-    /// When the last of them was.
-    pub(crate) at: SystemTime,
+    pub(crate) last_event_at: SystemTime,
 }
 
-/// What became of a message that is not sent again.
+/// Final outcome of a delivery. The message is not retried in either case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    Taken,
-    /// The target will never take it, for this reason.
+    Accepted,
+    /// The target permanently rejected the message, for the given reason.
     Rejected(String),
 }
 
 impl Message {
-    /// The events after `done`, up to that one; `None` if there are none.
-    pub(crate) fn of(state: &State, facts: &Facts, done: u64, upto: u64) -> Option<Self> {
+    /// Builds a message from the events numbered above `done` and up to `upto`. Returns `None` if there are none.
+    pub(crate) fn from_event_range(
+        state: &State,
+        facts: &Facts,
+        done: u64,
+        upto: u64,
+    ) -> Option<Self> {
         let events: Vec<&Event> =
             state.events().after(done).take_while(|event| event.number <= upto).collect();
         let (first, last) = (events.first()?, events.last()?);
-        let lost = first.number.saturating_sub(done + 1);
+        let dropped_count = first.number.saturating_sub(done + 1);
         let fleet = state.fleet().to_owned();
         Some(Self {
-            // A fleet that is started anew under the same name counts from 1 again, at another time.
+            // The timestamp keeps IDs unique if a fleet is recreated with the same name and numbers events from 1
+            // again.
             id: format!("{fleet}.{}-{upto}.{}", done + 1, last.unix_ms),
             fleet,
-            letter: compose_mail(state, facts, &events, lost),
-            at: UNIX_EPOCH + Duration::from_millis(last.unix_ms),
+            mail_text: compose_mail(state, facts, &events, dropped_count),
+            last_event_at: UNIX_EPOCH + Duration::from_millis(last.unix_ms),
             events: events.into_iter().cloned().collect(),
         })
     }

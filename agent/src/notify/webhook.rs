@@ -1,4 +1,4 @@
-//! By HTTP: a POST of JSON.
+//! Sends notifications as JSON in HTTP POST requests.
 
 pub(super) mod alertmanager;
 mod format;
@@ -15,27 +15,28 @@ use super::message::{Delivery, Message};
 use crate::external_clients::http::Request;
 use crate::external_clients::http_exchange::HttpResponse;
 use crate::external_clients::secret_files::Secrets;
-use format::{Size, body};
+use format::{MessageSize, format_body};
 
-/// A server that has not answered by then has failed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `DingTalk`'s codes for "busy" and "too many messages".
-const DINGTALK_LATER: [i64; 4] = [-1, 130_101, 410_100, 660_026];
+const DINGTALK_RETRYABLE_CODES: [i64; 4] = [-1, 130_101, 410_100, 660_026];
 
 pub(crate) async fn send(
     secrets: &Secrets,
     hook: &Webhook,
     message: &Message,
 ) -> Result<Delivery, String> {
-    let send = async |size: Size| post(secrets, hook, &body(hook.format, message, size)).await;
-    if send(Size::Whole).await? == Delivery::Taken {
-        return Ok(Delivery::Taken);
+    let send = async |size: MessageSize| {
+        post(secrets, hook, &format_body(hook.format, message, size)).await
+    };
+    if send(MessageSize::Whole).await? == Delivery::Accepted {
+        return Ok(Delivery::Accepted);
     }
-    Ok(match send(Size::Short).await? {
-        Delivery::Taken => Delivery::Taken,
-        Delivery::Rejected(why) => Delivery::Rejected(format!(
-            "{why}; a shortened message was also rejected, and was dropped"
+    Ok(match send(MessageSize::Short).await? {
+        Delivery::Accepted => Delivery::Accepted,
+        Delivery::Rejected(reason) => Delivery::Rejected(format!(
+            "{reason}; a shortened message was also rejected, and was dropped"
         )),
     })
 }
@@ -55,14 +56,15 @@ pub(super) async fn post(
         }
     };
     let request = Request::with_files(url, token_file.as_deref(), (tls, *verify), secrets)?;
-    let read: usize = if *format == WebhookFormat::Dingtalk { 4096 } else { 0 };
-    let answer = timeout(PATIENCE, request.post(body.to_string()).answer(read)).await;
-    outcome(&answer.map_err(|_| format!("no response within {PATIENCE:?}"))??)
+    let body_limit: usize = if *format == WebhookFormat::Dingtalk { 4096 } else { 0 };
+    let response = timeout(REQUEST_TIMEOUT, request.post(body.to_string()).fetch(body_limit)).await;
+    classify_response(&response.map_err(|_| format!("no response within {REQUEST_TIMEOUT:?}"))??)
 }
 
-/// Rejected: the same message would always get this answer. Other 4xx answers are about the URL or the token, which can be put right.
-fn outcome(answer: &HttpResponse) -> Result<Delivery, String> {
-    let status = answer.status;
+/// Classifies a response. `Rejected` is for errors caused by the message itself. Other 4xx errors are retried, because
+/// they concern the URL or token, which can be fixed.
+fn classify_response(response: &HttpResponse) -> Result<Delivery, String> {
+    let status = response.status;
     if [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
         .contains(&status)
     {
@@ -70,11 +72,11 @@ fn outcome(answer: &HttpResponse) -> Result<Delivery, String> {
     } else if !status.is_success() {
         return Err(format!("HTTP {status}"));
     }
-    // DingTalk refuses with status 200. Its text is left out, because it may quote the token.
-    let said = serde_json::from_slice::<Value>(&answer.body).ok();
-    match said.and_then(|said| said.get("errcode")?.as_i64()) {
-        None | Some(0) => Ok(Delivery::Taken),
-        Some(code) if DINGTALK_LATER.contains(&code) => {
+    // DingTalk reports errors with status 200. Its error text is omitted because it may quote the token.
+    let json = serde_json::from_slice::<Value>(&response.body).ok();
+    match json.and_then(|json| json.get("errcode")?.as_i64()) {
+        None | Some(0) => Ok(Delivery::Accepted),
+        Some(code) if DINGTALK_RETRYABLE_CODES.contains(&code) => {
             Err(format!("rejected with errcode {code}"))
         }
         Some(code) => Ok(Delivery::Rejected(format!("rejected with errcode {code}"))),
@@ -86,19 +88,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dingtalk_refuses_with_status_200() {
-        let of = |body: &str| {
-            outcome(&HttpResponse {
+    fn dingtalk_errcode_in_200_response_is_an_error() {
+        let classify = |body: &str| {
+            classify_response(&HttpResponse {
                 status: StatusCode::OK,
                 headers: http::HeaderMap::new(),
                 body: body.into(),
                 whole: true,
             })
         };
-        assert_eq!(of(r#"{"errcode":0,"errmsg":"ok"}"#), Ok(Delivery::Taken));
-        assert_eq!(of(r#"{"errcode":130101}"#), Err("rejected with errcode 130101".into()));
+        assert_eq!(classify(r#"{"errcode":0,"errmsg":"ok"}"#), Ok(Delivery::Accepted));
+        assert_eq!(classify(r#"{"errcode":130101}"#), Err("rejected with errcode 130101".into()));
         assert_eq!(
-            of(r#"{"errcode":310000}"#),
+            classify(r#"{"errcode":310000}"#),
             Ok(Delivery::Rejected("rejected with errcode 310000".into()))
         );
     }

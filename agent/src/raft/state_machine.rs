@@ -139,7 +139,7 @@ mod tests {
             // A reader that sees a revision together with a later entry joins the revision's trace.
             machine.state = crate::fixtures::TestFleet::new().state;
             let (before, next) = (machine.to_applied(), machine.state.applied() + 1);
-            let mut document = crate::fixtures::document();
+            let mut document = crate::fixtures::reference_document();
             document.services.clear();
             let change = Command::Apply(lvsmesh_core::command::Apply {
                 document,

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip, links};
+use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, ip, reference_document, reference_links};
 use crate::lease::{LeaseStatus, RealTimeHandle, queue};
 
 const HOLDING: Tenure = Tenure::Holding { epoch: 7 };
@@ -49,7 +49,7 @@ impl Machine {
     }
 
     async fn run_round_with_depth(&mut self, tenure: Tenure, depth: ReadDepth) -> NodeReport {
-        self.runner.run(&self.fleet.applied(), tenure, &links(), depth).await;
+        self.runner.run(&self.fleet.applied(), tenure, &reference_links(), depth).await;
         self.runner.report().clone()
     }
 
@@ -164,14 +164,14 @@ async fn first_round_converges_and_reports_status() {
 #[tokio::test]
 async fn director_is_not_converged_until_newly_ready_real_server_is_added() {
     let mut director = Machine::new(LVS_1);
-    director.fleet = TestFleet::unready(document());
+    director.fleet = TestFleet::without_readiness(reference_document());
     let destinations = |machine: &Machine| {
         machine.kernel.state().table.as_ref().unwrap()[&web_service_key()].destinations.len()
     };
     let report = director.run_round(HOLDING).await;
     assert!(report.converged_on(&director.fleet.state));
 
-    director.fleet.ready(WEB_1);
+    director.fleet.mark_ready(WEB_1);
     assert_eq!((report.revision, destinations(&director)), (director.fleet.state.revision(), 0));
     assert!(!report.converged_on(&director.fleet.state));
 
@@ -221,9 +221,9 @@ async fn external_changes_are_reverted_and_reported_as_drift() {
 async fn plan_change_is_not_counted_as_drift() {
     let mut machine = Machine::new(LVS_1);
     machine.run_round(Tenure::None).await;
-    let mut changed = document();
+    let mut changed = reference_document();
     changed.services[0].scheduler = Scheduler::Rr;
-    machine.fleet.apply(changed);
+    machine.fleet.apply_document(changed);
     let report = machine.run_round(Tenure::None).await;
     assert_eq!((report.revision, report.operations, report.drift_repaired), (2, 4, 0));
 }
@@ -242,13 +242,13 @@ async fn foreign_service_is_left_alone_and_reported() {
 
 #[tokio::test]
 async fn rejected_service_does_not_block_other_services() {
-    let mut two_services = document();
+    let mut two_services = reference_document();
     two_services.services.push(lvsmesh_core::model::Service {
         listen: lvsmesh_core::model::Listen::Port { protocol: Protocol::Sctp, port: 80 },
         ..lvsmesh_core::model::Service::new("other", "web", 80, "web")
     });
     let mut machine = Machine::new(LVS_1);
-    machine.fleet = TestFleet::with(two_services);
+    machine.fleet = TestFleet::with_document(two_services);
     machine.kernel.fail(1, Errno::ENOENT);
     let report = machine.run_round(Tenure::None).await;
     assert!(!report.converged);
@@ -335,9 +335,9 @@ async fn missing_ipvs_makes_director_ineligible_with_hint() {
     let reason = report.ineligible.unwrap();
     assert!(reason.contains("IPVS") && reason.contains("modprobe"), "{reason}");
 
-    let mut vips_only = document();
+    let mut vips_only = reference_document();
     vips_only.services.clear();
-    director.fleet = TestFleet::with(vips_only);
+    director.fleet = TestFleet::with_document(vips_only);
     let report = director.run_round(Tenure::None).await;
     assert!(report.converged, "VIPs without services need no IPVS");
     assert_eq!(report.ineligible, None);
@@ -351,7 +351,7 @@ async fn missing_ipvs_makes_director_ineligible_with_hint() {
 async fn unusable_interface_makes_director_ineligible_and_is_named() {
     let mut machine = Machine::new(LVS_1);
     let applied = machine.fleet.applied();
-    let mut current_links = links();
+    let mut current_links = reference_links();
     let eth0 = current_links.get_mut("eth0").unwrap();
     eth0.carrier = false;
     machine.runner.run(&applied, Tenure::None, &current_links, ReadDepth::PartialTable).await;
@@ -382,7 +382,10 @@ async fn non_member_does_not_change_kernel() {
     let mut machine = Machine::new(LVS_1);
     machine.run_round(Tenure::None).await;
     machine.take_performed();
-    machine.runner.run(&Applied::default(), Tenure::None, &links(), ReadDepth::PartialTable).await;
+    machine
+        .runner
+        .run(&Applied::default(), Tenure::None, &reference_links(), ReadDepth::PartialTable)
+        .await;
     let report = machine.runner.report();
     assert!(report.ineligible.is_some() && report.real_server_fault.is_some() && !report.converged);
     assert_eq!(machine.take_performed(), [""; 0]);
@@ -457,17 +460,17 @@ struct LoopFixture {
 
 impl LoopFixture {
     fn start(node_id: NodeId) -> Self {
-        Self::start_with_document(node_id, document())
+        Self::start_with_document(node_id, reference_document())
     }
 
     fn start_with_document(node_id: NodeId, document: Document) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let kernel = FakeKernel::new(&["eth0"]);
         let (inputs, receiver) = queue().unwrap();
-        let (applied, applied_rx) = watch::channel(TestFleet::with(document).applied());
+        let (applied, applied_rx) = watch::channel(TestFleet::with_document(document).applied());
         let (tenure, tenure_rx) = watch::channel(Tenure::None);
         let (lease_status, lease_status_rx) = watch::channel(LeaseStatus::default());
-        let (links, links_rx) = watch::channel(links());
+        let (links, links_rx) = watch::channel(reference_links());
         let (kernel_events, kernel_events_rx) = mpsc::channel(KERNEL_EVENT_CAPACITY);
         let (report, report_rx) = watch::channel(NodeReport::default());
         let shutdown = CancellationToken::new();
@@ -549,9 +552,9 @@ async fn loop_follows_state_and_tenure_and_cleans_up_on_shutdown() {
     fixture.tenure.send_replace(Tenure::Holding { epoch: 9 });
 
     let mut fleet = TestFleet::new();
-    let mut changed = document();
+    let mut changed = reference_document();
     changed.services[0].scheduler = Scheduler::Rr;
-    fleet.apply(changed);
+    fleet.apply_document(changed);
     fixture.applied.send_replace(fleet.applied());
     fixture
         .wait_for_report("the second revision", |report| report.converged && report.revision == 2)
@@ -569,9 +572,9 @@ async fn node_is_not_converged_while_kernel_is_stalled() {
     let mut fixture = LoopFixture::start(LVS_1);
     fixture.wait_for_report("the first round", |report| report.converged).await;
     fixture.kernel.state().stalled = true;
-    let (mut fleet, mut changed) = (TestFleet::new(), document());
+    let (mut fleet, mut changed) = (TestFleet::new(), reference_document());
     changed.services[0].scheduler = Scheduler::Rr;
-    fleet.apply(changed);
+    fleet.apply_document(changed);
     fixture.applied.send_replace(fleet.applied());
     fixture.wait_for_report("the round is overdue", |report| !report.converged).await;
 
@@ -600,7 +603,7 @@ async fn director_only_node_keeps_ipvs_table_on_shutdown() {
 /// A director in responder mode is eligible only with its VIPs on `lo` and ARP suppressed.
 #[tokio::test]
 async fn responder_mode_director_is_eligible_once_vips_are_on_lo() {
-    let mut responder = document();
+    let mut responder = reference_document();
     responder.vips[0].attach = Attach::Responder;
     let mut fixture = LoopFixture::start_with_document(LVS_1, responder);
     fixture.wait_for_report("the first round", |report| report.converged).await;

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::model::{Member, NodeId, Role};
+use http::Method;
+use lvsmesh_core::model::{Member, NodeId, Role, Secret};
 use lvsmesh_core::pki::ca_rotation::Authorities;
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use lvsmesh_core::pki::lease_keys::LeaseKeys;
@@ -17,12 +18,24 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::FailbackStatus;
 use rustls::ClientConfig;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
+use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
 use crate::config::{Config, ConfigError, TlsFiles};
 use crate::crash_guard::{Credentials, Goodbye, Guard, SharedMemory, Vip};
+use crate::discovery::warnings::SourceWarnings;
+use crate::external_clients::consul::Consul;
+use crate::external_clients::error::ClientError;
+use crate::external_clients::etcd::EtcdClient;
+use crate::external_clients::http::Request;
+use crate::external_clients::http_exchange::{BodyLimit, HttpResponse};
+use crate::external_clients::secret_files::Secrets;
+use crate::external_clients::tls::{Encryption, HandshakeError};
 use crate::fleet::clone_detection::{Claimant, CloneDetector};
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
@@ -35,7 +48,7 @@ use crate::metrics::Sources;
 use crate::node::identity::{Identity, IdentityError};
 use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::pki::issuer::{IssueError, Issuer};
-use crate::pki::join_token::{JoinToken, Secret};
+use crate::pki::join_token::JoinToken;
 use crate::pki::key_store::{KeyStore, KeysError};
 use crate::pki::lease_keyring::LeaseKeyring;
 use crate::raft::node::Node;
@@ -127,6 +140,72 @@ impl Guard {
 impl SharedMemory {
     pub fn turn(&self) {
         self.count_iteration()
+    }
+}
+
+#[doc(hidden)]
+impl SourceWarnings {
+    pub fn shown(&self) -> Vec<String> {
+        self.summary_lines()
+    }
+}
+
+#[doc(hidden)]
+impl Consul {
+    pub fn failed(&self, reason: &str) -> String {
+        self.format_error(reason)
+    }
+
+    pub async fn ask(
+        &self,
+        path: &str,
+        json_body: Option<(Method, String)>,
+        time_limit: Duration,
+    ) -> Result<HttpResponse, ClientError> {
+        self.request(path, json_body, time_limit).await
+    }
+}
+
+#[doc(hidden)]
+impl EtcdClient {
+    pub async fn ask<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        body: &Value,
+    ) -> Result<T, ClientError> {
+        self.request(path, body).await
+    }
+}
+
+#[doc(hidden)]
+impl Request {
+    pub async fn answer(self, limit: impl Into<BodyLimit>) -> Result<HttpResponse, ClientError> {
+        self.fetch(limit).await
+    }
+}
+
+#[doc(hidden)]
+impl HttpResponse {
+    pub fn page(self) -> Result<Vec<u8>, ClientError> {
+        self.into_success_body()
+    }
+}
+
+#[doc(hidden)]
+impl Secrets {
+    pub fn whole(&self, file: &str) -> Result<Secret, ClientError> {
+        self.read_all(file)
+    }
+}
+
+#[doc(hidden)]
+impl Encryption {
+    pub async fn on<C: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        connection: C,
+        target: SocketAddr,
+    ) -> Result<TlsStream<C>, HandshakeError> {
+        self.handshake(connection, target).await
     }
 }
 
@@ -243,7 +322,7 @@ impl Issuer {
 }
 
 #[doc(hidden)]
-impl Secret {
+impl crate::pki::join_token::Secret {
     pub fn is_behind(&self, hash: &[u8; 32]) -> bool {
         self.matches_hash(hash)
     }

@@ -1,6 +1,7 @@
-//! Services of a Consul's agent. Each has two checks: that the fleet lives, which it has to say again and again, and how the service is.
+//! Registers services with a Consul agent. Each service has two checks: a TTL heartbeat from the fleet, and the
+//! service's health.
 //!
-//! An agent whose fleet says nothing any more takes its services out of DNS after the `ttl`, and out of the catalogue a minute later.
+//! If the heartbeats stop, Consul removes the services from DNS after `ttl`, and from the catalog a minute later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,19 +14,18 @@ use serde_json::json;
 
 use super::registry_client::Registry;
 use crate::external_clients::consul as wire;
-use crate::external_clients::http_exchange::encoded;
+use crate::external_clients::http_exchange::percent_encode;
 use crate::external_clients::secret_files::Secrets;
 
-/// An answer that is not there by then is taken for a failure.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The least that Consul knows.
-const FORGOTTEN_AFTER: &str = "1m";
+/// The minimum that Consul allows for `DeregisterCriticalServiceAfter`.
+const DEREGISTER_AFTER: &str = "1m";
 
-/// How a service is stays true until something else is said. Consul wants to know a span.
-const FOR_GOOD: &str = "876000h";
+/// Consul requires a TTL, but the health status must remain valid until it is updated.
+const HEALTH_CHECK_TTL: &str = "876000h";
 
-/// An agent that is told of services.
+/// Registry client for a Consul agent.
 #[derive(Debug)]
 pub(super) struct Consul {
     api: wire::Consul,
@@ -40,23 +40,24 @@ impl Consul {
         Self { api, tags: tags.clone(), ttl }
     }
 
-    /// The inner error is Consul's own.
+    /// Sends a PUT request. The outer error is a failed request, and the inner error is a rejection by Consul.
     async fn put(
         &self,
         path: &str,
-        sent: &serde_json::Value,
+        body: &serde_json::Value,
     ) -> Result<Result<(), String>, String> {
-        let answer = self.api.ask(path, Some((Method::PUT, sent.to_string())), PATIENCE).await?;
-        Ok(answer.page().map(drop).map_err(String::from))
+        let response =
+            self.api.request(path, Some((Method::PUT, body.to_string())), REQUEST_TIMEOUT).await?;
+        Ok(response.into_success_body().map(drop).map_err(String::from))
     }
 
     async fn register(&self, entry: &Entry, health: &Health) -> Result<Result<(), String>, String> {
         let (status, output) = match health {
             Health::Passing => ("passing", "clients are served"),
-            Health::Warning(trouble) => ("warning", trouble.as_str()),
+            Health::Warning(warning) => ("warning", warning.as_str()),
             Health::Critical => ("critical", "no real server accepts new connections"),
         };
-        let sent = json!({
+        let body = json!({
             "ID": entry.to_string(),
             "Name": entry.service,
             "Tags": self.tags,
@@ -65,71 +66,87 @@ impl Consul {
             "Meta": { "lvsmesh-fleet": entry.fleet },
             "Checks": [
                 {
-                    "CheckID": lives(entry),
+                    "CheckID": heartbeat_check_id(entry),
                     "Name": "fleet",
                     "Notes": format!("heartbeat from the leader of fleet {}", entry.fleet),
                     "TTL": format!("{}ms", self.ttl.as_millis()),
                     "Status": "passing",
-                    "DeregisterCriticalServiceAfter": FORGOTTEN_AFTER,
+                    "DeregisterCriticalServiceAfter": DEREGISTER_AFTER,
                 },
                 {
-                    "CheckID": serves(entry),
+                    "CheckID": health_check_id(entry),
                     "Name": "real servers",
-                    "TTL": FOR_GOOD,
+                    "TTL": HEALTH_CHECK_TTL,
                     "Status": status,
                 },
             ],
         });
-        if let Err(reason) = self.put("/v1/agent/service/register", &sent).await? {
+        if let Err(reason) = self.put("/v1/agent/service/register", &body).await? {
             return Ok(Err(reason));
         }
-        // Checks that were there before keep their status.
-        let sent = json!({ "Status": status, "Output": output });
-        self.put(&format!("/v1/agent/check/update/{}", encoded(&serves(entry))), &sent).await
+        // Registration keeps the status of existing checks, so update it explicitly.
+        let body = json!({ "Status": status, "Output": output });
+        self.put(
+            &format!("/v1/agent/check/update/{}", percent_encode(&health_check_id(entry))),
+            &body,
+        )
+        .await
     }
 }
 
-/// The check that fails when the fleet falls silent.
-fn lives(entry: &Entry) -> String {
+/// Returns the ID of the check that fails when the fleet stops sending heartbeats.
+fn heartbeat_check_id(entry: &Entry) -> String {
     format!("{entry}:fleet")
 }
 
-/// The check that says how the service is.
-fn serves(entry: &Entry) -> String {
+/// Returns the ID of the check that reports the service's health.
+fn health_check_id(entry: &Entry) -> String {
     format!("{entry}:service")
 }
 
 impl Registry for Consul {
-    async fn entries(&mut self) -> Result<BTreeSet<Entry>, String> {
-        let answer = self.api.ask("/v1/agent/services", None, PATIENCE).await?;
-        let page = answer.page().map_err(|error| self.api.failed(&error.to_string()))?;
-        let services: BTreeMap<String, IgnoredAny> = serde_json::from_slice(&page)
-            .map_err(|error| self.api.failed(&format!("invalid response from Consul: {error}")))?;
+    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, String> {
+        let response = self.api.request("/v1/agent/services", None, REQUEST_TIMEOUT).await?;
+        let body = response
+            .into_success_body()
+            .map_err(|error| self.api.format_error(&error.to_string()))?;
+        let services: BTreeMap<String, IgnoredAny> =
+            serde_json::from_slice(&body).map_err(|error| {
+                self.api.format_error(&format!("invalid response from Consul: {error}"))
+            })?;
         Ok(services.keys().filter_map(|id| id.parse().ok()).collect())
     }
 
-    async fn renew(&mut self, own: &BTreeSet<Entry>) -> Result<bool, String> {
-        let mut all = true;
-        for entry in own {
-            let path = format!("/v1/agent/check/pass/{}", encoded(&lives(entry)));
-            let answer = self.api.ask(&path, Some((Method::PUT, String::new())), PATIENCE).await?;
-            all &= answer.status == StatusCode::OK;
+    async fn renew(&mut self, own_entries: &BTreeSet<Entry>) -> Result<bool, String> {
+        let mut all_renewed = true;
+        for entry in own_entries {
+            let path =
+                format!("/v1/agent/check/pass/{}", percent_encode(&heartbeat_check_id(entry)));
+            let response = self
+                .api
+                .request(&path, Some((Method::PUT, String::new())), REQUEST_TIMEOUT)
+                .await?;
+            all_renewed &= response.status == StatusCode::OK;
         }
-        Ok(all)
+        Ok(all_renewed)
     }
 
-    async fn change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
+    async fn apply_change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
         for (entry, health) in &change.put {
             if let Err(reason) = self.register(entry, health).await? {
                 return Ok(Err(reason));
             }
         }
         for entry in &change.gone {
-            let path = format!("/v1/agent/service/deregister/{}", encoded(&entry.to_string()));
-            let answer = self.api.ask(&path, Some((Method::PUT, String::new())), PATIENCE).await?;
-            // It may have forgotten it by itself.
-            if answer.status != StatusCode::NOT_FOUND
-                && let Err(reason) = answer.page()
+            let path =
+                format!("/v1/agent/service/deregister/{}", percent_encode(&entry.to_string()));
+            let response = self
+                .api
+                .request(&path, Some((Method::PUT, String::new())), REQUEST_TIMEOUT)
+                .await?;
+            // Consul may already have deregistered the service.
+            if response.status != StatusCode::NOT_FOUND
+                && let Err(reason) = response.into_success_body()
             {
                 return Ok(Err(reason.into()));
             }

@@ -1,8 +1,11 @@
-//! Names in a DNS zone that takes updates (RFC 2136).
+//! Publishes services in a DNS zone with dynamic updates (RFC 2136).
 //!
-//! Each service has the addresses of its VIPs under its name, and `_SERVICE._tcp` names its port. What belongs to a fleet is listed at
-//! `FLEET._lvsmesh`, and is changed together with it: one message has all that concerns a service. A record that was there before is noted in the list, and
-//! never deleted. A service that is down keeps its address unless the name has another: resolvers remember a missing name for the zone's negative TTL.
+//! Each service has A or AAAA records for its VIPs, and an SRV record at `_SERVICE._tcp`. TXT records at
+//! `FLEET._lvsmesh` list the entries that the fleet owns. One update message changes a service's records and these
+//! ownership records together. A pre-existing record is marked as foreign in the list and never deleted.
+//!
+//! A service that is down keeps its address unless the name has another address, because resolvers cache a missing name
+//! for the zone's negative TTL.
 
 mod signed_request;
 
@@ -19,28 +22,27 @@ use tokio::time::Instant;
 
 use super::registry_client::Registry;
 use crate::external_clients::secret_files::Secrets;
-use signed_request::Server;
+use signed_request::PrimaryServer;
 
-/// Others may change records of a fleet and leave its list as it is. So now and then everything is put there again, which changes nothing where nothing
-/// has changed.
-const REPAIR: Duration = Duration::from_secs(300);
+/// Interval for republishing all records, because other clients may change them without changing the ownership records.
+/// Republishing is idempotent.
+const REPUBLISH_INTERVAL: Duration = Duration::from_secs(300);
 
-/// A zone that is told of services.
+/// Registry client for a DNS zone.
 #[derive(Debug)]
 pub(super) struct Dns {
-    server: Server,
+    server: PrimaryServer,
     zone: String,
     ttl: u32,
     fleet: String,
-    /// When everything was last put there again.
-    repaired: Option<Instant>,
-    /// The fleet's list, as it was last read or changed.
-    notes: BTreeSet<String>,
-    /// Services that are down. Whether they keep their addresses depends on records of others.
-    down: BTreeSet<String>,
+    republished_at: Option<Instant>,
+    /// Text of the fleet's ownership TXT records, as last read or written.
+    ownership_texts: BTreeSet<String>,
+    /// Services that are down. Whether they keep their addresses depends on records that the fleet does not own.
+    down_services: BTreeSet<String>,
 }
 
-/// What an update deletes, and then adds.
+/// Records of one DNS update. Deletions are applied before additions.
 #[derive(Debug, Default)]
 struct Update {
     delete: Vec<Record>,
@@ -50,103 +52,107 @@ struct Update {
 impl Dns {
     pub(super) fn new(zone: &DnsZone, ttl: Duration, fleet: String, secrets: &Secrets) -> Self {
         Self {
-            server: Server::new(zone, secrets),
+            server: PrimaryServer::new(zone, secrets),
             zone: zone.zone.trim_end_matches('.').to_owned(),
             ttl: u32::try_from(ttl.as_secs()).unwrap_or(u32::MAX),
             fleet,
-            repaired: None,
-            notes: BTreeSet::new(),
-            down: BTreeSet::new(),
+            republished_at: None,
+            ownership_texts: BTreeSet::new(),
+            down_services: BTreeSet::new(),
         }
     }
 
-    /// A name below the zone's; the zone's own without any.
-    fn name(&self, below: &str) -> Result<Name, String> {
-        let dot = if below.is_empty() { "" } else { "." };
+    /// Returns the FQDN of `relative` in the zone, or the zone apex if `relative` is empty.
+    fn fqdn(&self, relative: &str) -> Result<Name, String> {
+        let dot = if relative.is_empty() { "" } else { "." };
         // `from_ascii` takes `_web._tcp` as it is, which IDNA would not.
-        let name = Name::from_ascii(format!("{below}{dot}{}.", self.zone));
-        name.map_err(|error| format!("{below}: {error}"))
+        let name = Name::from_ascii(format!("{relative}{dot}{}.", self.zone));
+        name.map_err(|error| format!("{relative}: {error}"))
     }
 
-    /// What others find of an entry, and the fleet's note of it.
-    fn records(&self, entry: &Entry) -> Result<Vec<Record>, String> {
-        let name = self.name(&entry.service)?;
+    /// Returns an entry's A or AAAA record, and its SRV record if it has a port.
+    fn entry_records(&self, entry: &Entry) -> Result<Vec<Record>, String> {
+        let name = self.fqdn(&entry.service)?;
         let address = match entry.address {
             IpAddr::V4(address) => RData::A(address.into()),
             IpAddr::V6(address) => RData::AAAA(address.into()),
         };
         let mut records = vec![Record::from_rdata(name.clone(), self.ttl, address)];
         if let Some((protocol, port)) = entry.port {
-            let service = self.name(&format!("_{}._{}", entry.service, protocol.name()))?;
+            let service = self.fqdn(&format!("_{}._{}", entry.service, protocol.name()))?;
             let port = RData::SRV(SRV::new(0, 1, port, name));
             records.push(Record::from_rdata(service, self.ttl, port));
         }
         Ok(records)
     }
 
-    /// Where the fleet's notes are.
-    fn list(&self) -> Result<Name, String> {
-        self.name(&format!("{}._lvsmesh", self.fleet))
+    /// Returns the name of the fleet's ownership TXT records.
+    fn ownership_name(&self) -> Result<Name, String> {
+        self.fqdn(&format!("{}._lvsmesh", self.fleet))
     }
 
-    fn note(&self, text: String) -> Result<Record, String> {
+    fn ownership_record(&self, text: String) -> Result<Record, String> {
         let parts = text.as_bytes().chunks(255).collect();
-        Ok(Record::from_rdata(self.list()?, self.ttl, RData::TXT(TXT::from_bytes(parts))))
+        Ok(Record::from_rdata(self.ownership_name()?, self.ttl, RData::TXT(TXT::from_bytes(parts))))
     }
 
-    /// The records of that name and type.
-    async fn lookup(&self, name: Name, kind: RecordType) -> Result<Vec<RData>, String> {
+    /// Queries the primary server for the records with this name and type.
+    async fn lookup(&self, name: Name, record_type: RecordType) -> Result<Vec<RData>, String> {
         let mut message = Message::query();
         message.metadata.recursion_desired = false;
-        message.add_query(Query::query(name, kind));
-        let answer = self.server.ask(message).await?;
-        let code = answer.response_code;
+        message.add_query(Query::query(name, record_type));
+        let response = self.server.request(message).await?;
+        let code = response.response_code;
         if ![ResponseCode::NoError, ResponseCode::NXDomain].contains(&code) {
             return Err(self
                 .server
-                .failed(&format!("cannot look up the existing records: {code}")));
+                .format_error(&format!("cannot look up the existing records: {code}")));
         }
-        Ok(answer
+        Ok(response
             .answers
             .iter()
-            .filter(|it| it.record_type() == kind)
+            .filter(|it| it.record_type() == record_type)
             .map(|it| it.data.clone())
             .collect())
     }
 
-    /// What goes is deleted first: entries of a service may share records.
-    async fn update(&self, change: &Change) -> Result<Update, String> {
+    /// Computes the records to delete and add. Deletions come first, because entries of one service may share records.
+    async fn plan_update(&self, change: &Change) -> Result<Update, String> {
         let records = |entries: &mut dyn Iterator<Item = &Entry>| {
             entries
-                .map(|entry| self.records(entry))
+                .map(|entry| self.entry_records(entry))
                 .collect::<Result<Vec<_>, _>>()
                 .map(|all| all.concat())
         };
-        let put = || change.put.iter().map(|(entry, _)| entry);
-        let wanted = records(&mut put())?;
-        let own = records(
-            &mut put().chain(&change.gone).filter(|it| self.notes.contains(&it.to_string())),
+        let put_entries = || change.put.iter().map(|(entry, _)| entry);
+        let desired = records(&mut put_entries())?;
+        let owned = records(
+            &mut put_entries()
+                .chain(&change.gone)
+                .filter(|it| self.ownership_texts.contains(&it.to_string())),
         )?;
         let mut update = Update::default();
         for record in records(&mut change.gone.iter())? {
-            if !self.notes.contains(&foreign(&record)) {
+            if !self.ownership_texts.contains(&foreign_marker(&record)) {
                 update.delete.push(record);
-            } else if !wanted.contains(&record) {
-                update.delete.push(self.note(foreign(&record))?);
+            } else if !desired.contains(&record) {
+                update.delete.push(self.ownership_record(foreign_marker(&record))?);
             }
         }
-        let down = change.put.iter().any(|(_, health)| *health == Health::Critical);
-        for record in &wanted {
-            let may_go = down && record.record_type() != RecordType::SRV;
-            let there = match may_go || !own.contains(record) {
+        let is_down = change.put.iter().any(|(_, health)| *health == Health::Critical);
+        for record in &desired {
+            let may_withdraw = is_down && record.record_type() != RecordType::SRV;
+            let existing = match may_withdraw || !owned.contains(record) {
                 true => self.lookup(record.name.clone(), record.record_type()).await?,
                 false => Vec::new(),
             };
-            if self.notes.contains(&foreign(record))
-                || (!own.contains(record) && there.contains(&record.data))
+            if self.ownership_texts.contains(&foreign_marker(record))
+                || (!owned.contains(record) && existing.contains(&record.data))
             {
-                update.add.extend([record.clone(), self.note(foreign(record))?]);
-            } else if may_go && there.iter().any(|data| wanted.iter().all(|it| it.data != *data)) {
+                update.add.extend([record.clone(), self.ownership_record(foreign_marker(record))?]);
+            } else if may_withdraw
+                && existing.iter().any(|data| desired.iter().all(|it| it.data != *data))
+            {
                 update.delete.push(record.clone());
             } else {
                 update.add.push(record.clone());
@@ -154,20 +160,20 @@ impl Dns {
         }
         for (entries, records) in [
             (change.gone.iter().collect::<Vec<_>>(), &mut update.delete),
-            (put().collect(), &mut update.add),
+            (put_entries().collect(), &mut update.add),
         ] {
             for entry in entries {
-                records.push(self.note(entry.to_string())?);
+                records.push(self.ownership_record(entry.to_string())?);
             }
         }
         Ok(update)
     }
 
-    fn message(&self, change: &Change, update: &Update) -> Result<Message, String> {
+    fn build_update_message(&self, change: &Change, update: &Update) -> Result<Message, String> {
         let mut message = Message::query();
         message.metadata.op_code = OpCode::Update;
         message.metadata.recursion_desired = false;
-        message.add_zone(Query::query(self.name("")?, RecordType::SOA));
+        message.add_zone(Query::query(self.fqdn("")?, RecordType::SOA));
         for mut record in update.delete.iter().cloned() {
             // RFC 2136 §2.5.4.
             (record.dns_class, record.ttl) = (DNSClass::NONE, 0);
@@ -175,8 +181,9 @@ impl Dns {
         }
         message.add_updates(update.add.iter().cloned());
         if let Some((entry, _)) = change.put.first() {
-            // RFC 2136 §2.4.3. Beside an alias other records would be dropped without a word.
-            let name = self.name(&entry.service)?;
+            // Require that no CNAME exists (RFC 2136 §2.4.3), because the server would silently ignore records added
+            // next to one.
+            let name = self.fqdn(&entry.service)?;
             let mut no_alias = Record::update0(name, 0, RecordType::CNAME);
             no_alias.dns_class = DNSClass::NONE;
             message.add_pre_requisite(no_alias);
@@ -185,54 +192,62 @@ impl Dns {
     }
 }
 
-/// The note for a record that was in the zone before the fleet published it.
-fn foreign(record: &Record) -> String {
+/// Returns the ownership text that marks a record as existing before the fleet published it.
+fn foreign_marker(record: &Record) -> String {
     format!("foreign {} {}", record.name, record.data)
 }
 
-fn text(data: &RData) -> Option<String> {
-    let RData::TXT(note) = data else { return None };
-    Some(String::from_utf8_lossy(&note.txt_data.concat()).into_owned())
+fn txt_text(data: &RData) -> Option<String> {
+    let RData::TXT(txt) = data else { return None };
+    Some(String::from_utf8_lossy(&txt.txt_data.concat()).into_owned())
 }
 
 impl Registry for Dns {
-    async fn entries(&mut self) -> Result<BTreeSet<Entry>, String> {
-        self.notes =
-            self.lookup(self.list()?, RecordType::TXT).await?.iter().filter_map(text).collect();
-        Ok(self.notes.iter().filter_map(|note| note.parse().ok()).collect())
+    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, String> {
+        self.ownership_texts = self
+            .lookup(self.ownership_name()?, RecordType::TXT)
+            .await?
+            .iter()
+            .filter_map(txt_text)
+            .collect();
+        Ok(self
+            .ownership_texts
+            .iter()
+            .filter_map(|ownership_text| ownership_text.parse().ok())
+            .collect())
     }
 
     async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, String> {
-        let fresh = self.repaired.is_some_and(|at| at.elapsed() < REPAIR);
-        if !fresh {
-            self.repaired = Some(Instant::now());
+        let is_fresh = self.republished_at.is_some_and(|at| at.elapsed() < REPUBLISH_INTERVAL);
+        if !is_fresh {
+            self.republished_at = Some(Instant::now());
         }
-        Ok(fresh && self.down.is_empty())
+        Ok(is_fresh && self.down_services.is_empty())
     }
 
-    async fn change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
+    async fn apply_change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
         let entries = || change.put.iter().map(|(entry, _)| entry).chain(&change.gone);
-        if let Some(invalid) = entries().find_map(|entry| self.records(entry).err()) {
+        if let Some(invalid) = entries().find_map(|entry| self.entry_records(entry).err()) {
             return Ok(Err(invalid));
         }
-        let update = self.update(change).await?;
-        let answer = self.server.ask(self.message(change, &update)?).await?;
-        if answer.response_code == ResponseCode::NoError {
+        let update = self.plan_update(change).await?;
+        let response = self.server.request(self.build_update_message(change, &update)?).await?;
+        if response.response_code == ResponseCode::NoError {
             update
                 .delete
                 .iter()
-                .filter_map(|it| text(&it.data))
-                .for_each(|note| _ = self.notes.remove(&note));
-            self.notes.extend(update.add.iter().filter_map(|it| text(&it.data)));
-            entries().for_each(|entry| _ = self.down.remove(&entry.service));
+                .filter_map(|it| txt_text(&it.data))
+                .for_each(|ownership_text| _ = self.ownership_texts.remove(&ownership_text));
+            self.ownership_texts.extend(update.add.iter().filter_map(|it| txt_text(&it.data)));
+            entries().for_each(|entry| _ = self.down_services.remove(&entry.service));
             let down = change.put.iter().filter(|(_, health)| *health == Health::Critical);
-            self.down.extend(down.map(|(entry, _)| entry.service.clone()));
+            self.down_services.extend(down.map(|(entry, _)| entry.service.clone()));
         }
         #[expect(clippy::wildcard_enum_match_arm, reason = "an open set, whose texts do")]
-        Ok(match answer.response_code {
+        Ok(match response.response_code {
             ResponseCode::NoError => Ok(()),
             ResponseCode::YXRRSet => Err("its name is an alias (CNAME)".to_owned()),
-            ResponseCode::ServFail if self.notes.len() >= 100 => Err("the DNS update failed, possibly because the TXT records that list the fleet's published services exceed the server's limit for one name: in BIND, raise `max-records-per-type`".to_owned()),
+            ResponseCode::ServFail if self.ownership_texts.len() >= 100 => Err("the DNS update failed, possibly because the TXT records that list the fleet's published services exceed the server's limit for one name: in BIND, raise `max-records-per-type`".to_owned()),
             refusal => Err(format!("the DNS update was refused: {refusal}")),
         })
     }
@@ -243,7 +258,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_service_is_changed_in_one_message() {
+    async fn service_change_is_one_update_message() {
         let zone = DnsZone {
             zone: "lab.test.".into(),
             server: "127.0.0.1:1".parse().unwrap(),
@@ -256,12 +271,13 @@ mod tests {
             put: vec![(entry("lvsmesh/shop/web/2001:db8::1/tcp/81"), Health::Passing)],
             gone: vec![entry("lvsmesh/shop/web/192.0.2.1")],
         };
-        // What is noted as the fleet's is not looked up.
-        dns.notes.insert(change.put[0].0.to_string());
-        let message = dns.message(&change, &dns.update(&change).await.unwrap()).unwrap();
-        let shown = message.updates().iter().chain(message.prerequisites());
-        let shown: Vec<String> = shown.map(ToString::to_string).collect();
-        insta::assert_snapshot!(shown.join("\n"), @r"
+        // Records that the fleet already owns are not looked up.
+        dns.ownership_texts.insert(change.put[0].0.to_string());
+        let message =
+            dns.build_update_message(&change, &dns.plan_update(&change).await.unwrap()).unwrap();
+        let records = message.updates().iter().chain(message.prerequisites());
+        let records: Vec<String> = records.map(ToString::to_string).collect();
+        insta::assert_snapshot!(records.join("\n"), @r"
         web.lab.test. 0 NONE A 192.0.2.1
         shop._lvsmesh.lab.test. 0 NONE TXT lvsmesh/shop/web/192.0.2.1
         web.lab.test. 30 IN AAAA 2001:db8::1

@@ -6,63 +6,61 @@ use lvsmesh_core::model::{ConsulAgent, Registry as Kind, Service};
 use lvsmesh_core::service_registration::{Change, Entry, Health};
 
 use super::*;
-use crate::fixtures::{TestFleet, document};
+use crate::fixtures::{TestFleet, reference_document};
 use crate::lease::Unleased;
 
-/// What is registered, and how the registry behaves.
 #[derive(Default)]
-struct Inner {
+struct RegistryState {
     entries: BTreeMap<Entry, Health>,
-    down: bool,
-    /// A service that is not taken.
-    refuses: Option<&'static str>,
+    is_down: bool,
+    rejected_service: Option<&'static str>,
 }
 
-/// A registry in memory.
 #[derive(Clone, Default)]
-struct Memory(Arc<Mutex<Inner>>);
+struct InMemoryRegistry(Arc<Mutex<RegistryState>>);
 
-impl Memory {
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
+impl InMemoryRegistry {
+    fn with_state<T>(&self, f: impl FnOnce(&mut RegistryState) -> T) -> T {
         f(&mut self.0.lock().unwrap())
     }
 
-    fn up<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> Result<T, String> {
-        self.with(
-            |inner| if inner.down { Err("memory: it is down".to_owned()) } else { Ok(f(inner)) },
-        )
+    fn with_state_if_up<T>(&self, f: impl FnOnce(&mut RegistryState) -> T) -> Result<T, String> {
+        self.with_state(|inner| {
+            if inner.is_down { Err("memory: it is down".to_owned()) } else { Ok(f(inner)) }
+        })
     }
 
-    async fn until(&self, what: &str, expected: &[&str]) {
+    async fn wait_for_entries(&self, step: &str, expected: &[&str]) {
         let mut found = String::new();
         for _ in 0..600 {
-            let names = |inner: &mut Inner| -> Vec<String> {
+            let names = |inner: &mut RegistryState| -> Vec<String> {
                 inner.entries.keys().map(ToString::to_string).collect()
             };
-            let names = self.with(names);
+            let names = self.with_state(names);
             if names == expected {
                 return;
             }
             found = names.join(" ");
             sleep(Duration::from_millis(100)).await;
         }
-        panic!("{what}: there is {found}, and not {expected:?}");
+        panic!("{step}: there is {found}, and not {expected:?}");
     }
 }
 
-impl Registry for Memory {
-    async fn entries(&mut self) -> Result<BTreeSet<Entry>, String> {
-        self.up(|inner| inner.entries.keys().cloned().collect())
+impl Registry for InMemoryRegistry {
+    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, String> {
+        self.with_state_if_up(|inner| inner.entries.keys().cloned().collect())
     }
 
     async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, String> {
         Ok(true)
     }
 
-    async fn change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
-        self.up(|inner| {
+    async fn apply_change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
+        self.with_state_if_up(|inner| {
             let services = change.put.iter().map(|(entry, _)| entry).chain(&change.gone);
-            if services.clone().any(|entry| Some(entry.service.as_str()) == inner.refuses) {
+            if services.clone().any(|entry| Some(entry.service.as_str()) == inner.rejected_service)
+            {
                 return Err("not that one".to_owned());
             }
             inner.entries.extend(change.put.iter().cloned());
@@ -72,113 +70,119 @@ impl Registry for Memory {
     }
 }
 
-fn publisher(
-    leaving: bool,
+fn sample_publisher(
+    is_deregistering: bool,
     state: &watch::Receiver<Applied>,
-    troubles: &DeliveryFailures,
+    failures: &DeliveryFailures,
 ) -> Publisher {
     let registry = Kind::Consul(ConsulAgent::default());
-    // Looked at again every second.
+    // The registry is re-read every `ttl / 3`, that is, every second.
     let ttl = Duration::from_secs(3);
     Publisher {
         publication: Publication { registry, services: vec![], ttl },
-        fleet: "blue".into(),
-        leaving,
+        fleet_name: "blue".into(),
+        is_deregistering,
         state: state.clone(),
-        means: RegistryContext {
-            troubles: troubles.clone(),
+        context: RegistryContext {
+            failures: failures.clone(),
             secrets: Secrets::below("/".as_ref()),
             observer: Observer::default(),
         },
     }
 }
 
-const WEB: &str = "lvsmesh/blue/web/192.168.3.100/tcp/80";
-const MAIL: &str = "lvsmesh/blue/mail/192.168.3.100/tcp/25";
-const OTHERS: &str = "lvsmesh/green/web/192.168.3.200/tcp/80";
+const WEB_ENTRY: &str = "lvsmesh/blue/web/192.168.3.100/tcp/80";
+const MAIL_ENTRY: &str = "lvsmesh/blue/mail/192.168.3.100/tcp/25";
+const OTHER_FLEET_ENTRY: &str = "lvsmesh/green/web/192.168.3.200/tcp/80";
 
 #[tokio::test]
-async fn a_registry_has_what_the_fleet_has_and_keeps_what_is_others() {
+async fn publisher_syncs_own_entries_and_keeps_other_fleets_entries() {
     let mut fleet = TestFleet::new();
-    let (state, seen) = watch::channel(fleet.applied());
-    let (registry, troubles) = (Memory::default(), DeliveryFailures::default());
-    let left = "lvsmesh/blue/old/192.168.3.100/tcp/81";
-    for text in [OTHERS, left] {
-        registry.with(|inner| inner.entries.insert(text.parse().unwrap(), Health::Passing));
+    let (state, state_rx) = watch::channel(fleet.applied());
+    let (registry, failures) = (InMemoryRegistry::default(), DeliveryFailures::default());
+    let stale_entry = "lvsmesh/blue/old/192.168.3.100/tcp/81";
+    for text in [OTHER_FLEET_ENTRY, stale_entry] {
+        registry.with_state(|inner| inner.entries.insert(text.parse().unwrap(), Health::Passing));
     }
-    registry.with(|inner| inner.down = true);
-    let task = tokio::spawn(publisher(false, &seen, &troubles).publish(registry.clone()));
-    let said = async |expected: &str| {
+    registry.with_state(|inner| inner.is_down = true);
+    let task =
+        tokio::spawn(sample_publisher(false, &state_rx, &failures).publish(registry.clone()));
+    let wait_for_warning = async |expected: &str| {
         for _ in 0..600 {
-            if troubles.unpublished().concat().contains(expected) != expected.is_empty() {
+            if failures.publish_warnings().concat().contains(expected) != expected.is_empty() {
                 return;
             }
             sleep(Duration::from_millis(100)).await;
         }
-        panic!("{expected:?} is not said: {:?}", troubles.unpublished());
+        panic!("{expected:?} is not said: {:?}", failures.publish_warnings());
     };
-    said("it is down").await;
-    registry.with(|inner| inner.down = false);
-    registry.until("a new leader", &[WEB, OTHERS]).await;
+    wait_for_warning("it is down").await;
+    registry.with_state(|inner| inner.is_down = false);
+    registry.wait_for_entries("a new leader", &[WEB_ENTRY, OTHER_FLEET_ENTRY]).await;
 
-    // One service that is not taken holds up no other.
-    registry.with(|inner| inner.refuses = Some("mail"));
-    let mut more = document();
-    more.services.push(Service::new("mail", "web", 25, "web"));
-    more.services.push(Service::new("news", "web", 119, "web"));
-    fleet.apply(more);
+    // A rejected service does not block the others.
+    registry.with_state(|inner| inner.rejected_service = Some("mail"));
+    let mut extended = reference_document();
+    extended.services.push(Service::new("mail", "web", 25, "web"));
+    extended.services.push(Service::new("news", "web", 119, "web"));
+    fleet.apply_document(extended);
     state.send_replace(fleet.applied());
-    registry.until("all but one", &["lvsmesh/blue/news/192.168.3.100/tcp/119", WEB, OTHERS]).await;
-    said("service `mail`: not that one").await;
-    registry.with(|inner| inner.refuses = None);
-    let all = [MAIL, "lvsmesh/blue/news/192.168.3.100/tcp/119", WEB, OTHERS];
-    registry.until("that one, too", &all).await;
+    registry
+        .wait_for_entries(
+            "all but one",
+            &["lvsmesh/blue/news/192.168.3.100/tcp/119", WEB_ENTRY, OTHER_FLEET_ENTRY],
+        )
+        .await;
+    wait_for_warning("service `mail`: not that one").await;
+    registry.with_state(|inner| inner.rejected_service = None);
+    let all = [MAIL_ENTRY, "lvsmesh/blue/news/192.168.3.100/tcp/119", WEB_ENTRY, OTHER_FLEET_ENTRY];
+    registry.wait_for_entries("that one, too", &all).await;
 
-    // Somebody else takes one out.
-    registry.with(|inner| inner.entries.remove(&WEB.parse().unwrap()));
-    registry.until("it is put there again", &all).await;
-    fleet.apply(document());
+    // An entry deleted by another client is restored.
+    registry.with_state(|inner| inner.entries.remove(&WEB_ENTRY.parse().unwrap()));
+    registry.wait_for_entries("it is put there again", &all).await;
+    fleet.apply_document(reference_document());
     state.send_replace(fleet.applied());
-    registry.until("services that are deleted", &[WEB, OTHERS]).await;
-    assert_eq!(troubles.unpublished(), [""; 0]);
+    registry.wait_for_entries("services that are deleted", &[WEB_ENTRY, OTHER_FLEET_ENTRY]).await;
+    assert_eq!(failures.publish_warnings(), [""; 0]);
     task.abort();
 
-    let farewell = publisher(true, &seen, &troubles).publish(registry.clone());
-    timeout(Duration::from_secs(60), farewell).await.expect("it ends by itself");
-    registry.until("the end", &[OTHERS]).await;
+    let deregister = sample_publisher(true, &state_rx, &failures).publish(registry.clone());
+    timeout(Duration::from_secs(60), deregister).await.expect("it ends by itself");
+    registry.wait_for_entries("the end", &[OTHER_FLEET_ENTRY]).await;
 }
 
 #[tokio::test]
-async fn who_leads_or_holds_alone_publishes() {
-    let (status, status_seen) = watch::channel(RaftStatus::default());
-    let (outlook, outlook_seen) = watch::channel(LeaseStatus::default());
-    let (speaking, mut seen) = watch::channel(0_u32);
-    /// Counts while it lives.
-    struct Turn(watch::Sender<u32>);
-    impl Drop for Turn {
+async fn only_leader_or_holder_without_lease_publishes() {
+    let (raft_status, raft_status_rx) = watch::channel(RaftStatus::default());
+    let (lease_status, lease_status_rx) = watch::channel(LeaseStatus::default());
+    let (active_count, mut active_count_rx) = watch::channel(0_u32);
+    /// Decrements the counter on drop.
+    struct ActiveGuard(watch::Sender<u32>);
+    impl Drop for ActiveGuard {
         fn drop(&mut self) {
             self.0.send_modify(|count| *count -= 1);
         }
     }
-    let duty = move || {
-        let speaking = speaking.clone();
+    let controller = move || {
+        let active_count = active_count.clone();
         async move {
-            speaking.send_modify(|count| *count += 1);
-            let _turn = Turn(speaking);
+            active_count.send_modify(|count| *count += 1);
+            let _guard = ActiveGuard(active_count);
             std::future::pending::<()>().await;
         }
     };
-    tokio::spawn(while_speaking(status_seen, outlook_seen, duty));
-    let mut until = async |expected: u32| {
-        let seen = seen.wait_for(|count| *count == expected);
-        drop(timeout(Duration::from_secs(60), seen).await.expect("in time").unwrap());
+    tokio::spawn(run_while_active(raft_status_rx, lease_status_rx, controller));
+    let mut wait_for_count = async |expected: u32| {
+        let active_count_rx = active_count_rx.wait_for(|count| *count == expected);
+        drop(timeout(Duration::from_secs(60), active_count_rx).await.expect("in time").unwrap());
     };
-    status.send_modify(|status| status.settled = true);
-    until(1).await;
-    status.send_modify(|status| status.settled = false);
-    until(0).await;
-    outlook.send_modify(|outlook| outlook.unleased = Some(Unleased::Sticky));
-    until(1).await;
-    outlook.send_modify(|outlook| outlook.unleased = None);
-    until(0).await;
+    raft_status.send_modify(|raft_status| raft_status.settled = true);
+    wait_for_count(1).await;
+    raft_status.send_modify(|raft_status| raft_status.settled = false);
+    wait_for_count(0).await;
+    lease_status.send_modify(|lease_status| lease_status.unleased = Some(Unleased::Sticky));
+    wait_for_count(1).await;
+    lease_status.send_modify(|lease_status| lease_status.unleased = None);
+    wait_for_count(0).await;
 }

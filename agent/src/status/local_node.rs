@@ -144,9 +144,9 @@ impl LocalStatus for LocalNode {
                 self.config_differences.to_vec(),
                 self.certificate_expiry_warnings(),
                 missing_listener_warnings(&missing_listeners),
-                if status.leading { self.discovery_warnings.shown() } else { vec![] },
-                self.notification_failures.untold(),
-                self.registry_failures.unpublished(),
+                if status.leading { self.discovery_warnings.summary_lines() } else { vec![] },
+                self.notification_failures.notification_warnings(),
+                self.registry_failures.publish_warnings(),
             ]
             .concat(),
             foreign: report.foreign.iter().map(format_service_key).collect(),

@@ -13,7 +13,7 @@ use lvsmesh_proto::v1::StatusResponse;
 use lvsmesh_core::health_probes::HealthView;
 
 use super::*;
-use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip};
+use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, ip, reference_document};
 
 const TERM: u64 = 7;
 
@@ -75,9 +75,9 @@ fn edit_response(
 
 #[test]
 fn readiness_change_during_queries_clears_converged() {
-    let mut fleet = TestFleet::unready(document());
+    let mut fleet = TestFleet::without_readiness(reference_document());
     let (before_queries, responses) = (fleet.state.clone(), healthy_responses(&fleet));
-    fleet.ready(WEB_1);
+    fleet.mark_ready(WEB_1);
     for (before_queries, converged) in [(&before_queries, 0), (&fleet.state, 3)] {
         let mut status = build_status(&fleet, &responses);
         clear_converged_if_outdated(&mut status, before_queries, &fleet.state);
@@ -88,9 +88,9 @@ fn readiness_change_during_queries_clears_converged() {
 #[test]
 fn unsuitable_no_quorum_policy_produces_warning() {
     let mut fleet = TestFleet::new();
-    let mut policy = document();
+    let mut policy = reference_document();
     policy.fleet.no_quorum = NoQuorum::Auto;
-    fleet.apply(policy);
+    fleet.apply_document(policy);
     // Two directors and a real server vote.
     let status = build_status(&fleet, &healthy_responses(&fleet));
     let [warning] = &status.warnings[..] else { panic!("{:?}", status.warnings) };
@@ -120,9 +120,9 @@ fn healthy_fleet_has_no_warnings() {
 #[test]
 fn real_servers_with_same_fault_are_grouped_into_one_concern() {
     let mut fleet = TestFleet::new();
-    let mut document = document();
+    let mut document = reference_document();
     document.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
-    fleet.apply(document);
+    fleet.apply_document(document);
     let concerns = |fleet: &TestFleet| {
         let status = build_status(fleet, &healthy_responses(fleet));
         let concern = |it: v1::Concern| [it.weight, it.what, it.command];
@@ -133,10 +133,10 @@ fn real_servers_with_same_fault_are_grouped_into_one_concern() {
         let fault = Some(fault.into());
         Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault }])
     };
-    fleet.run(mark_down(3, "refused"));
+    fleet.apply_command(mark_down(3, "refused"));
     let only = "real server 192.168.3.3:80 (web-1) gets no traffic: health check failed: refused";
     assert_eq!(concerns(&fleet), [["trouble", only, "lvsctl explain web 192.168.3.3:80"]]);
-    fleet.run(mark_down(102, "refused"));
+    fleet.apply_command(mark_down(102, "refused"));
     let both = "2 real servers of service web get no traffic: health check failed: refused";
     let none = "service web has no real server that gets traffic";
     assert_eq!(
@@ -154,7 +154,7 @@ fn drained_real_server_produces_no_warning() {
     let place = Place::all_ports(ip(3));
     let (author, message) = ("operator/ann".into(), "new kernel".into());
     let drain = Drain { author, unix_ms: 1, message, for_reboot: false };
-    fleet.run(Command::Drain { places: vec![place], drain: Some(drain) });
+    fleet.apply_command(Command::Drain { places: vec![place], drain: Some(drain) });
     let status = build_status(&fleet, &healthy_responses(&fleet));
     let drained = &status.services[0].real_servers[0];
     assert_eq!(
@@ -201,22 +201,22 @@ fn quorum_requires_majority_including_leader_to_agree() {
 #[test]
 fn warnings_are_one_line_each_and_ordered_by_urgency() {
     let mut fleet = TestFleet::new();
-    let mut document = document();
+    let mut document = reference_document();
     document.vips[0].preference = vec!["web-1".into(), "lvs-9".into()];
     document.pools[0].source = PoolSource::Discovery(Discovery::File(FileSource {
         path: "/etc/pool.json".into(),
         interval: std::time::Duration::from_secs(5),
     }));
-    fleet.apply(document);
+    fleet.apply_document(document);
     let real_server = |last_octet| RealServer::new(ip(last_octet), 80, 1);
-    fleet.run(Command::Discovered(Discovered {
+    fleet.apply_command(Command::Discovered(Discovered {
         pool: "web".into(),
         status: SourceStatus::Stale("the file is gone".into()),
         real_servers: vec![real_server(3), real_server(102)],
         unhealthy: [].into(),
     }));
     let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
-    fleet.run(Command::Ready(Readiness { node: LVS_2, digest: 1, fault, items: None }));
+    fleet.apply_command(Command::Ready(Readiness { node: LVS_2, digest: 1, fault, items: None }));
 
     let mut responses = healthy_responses(&fleet);
     responses.insert(WEB_1, Err(NodeError::Failed("connection refused".into())));
@@ -335,7 +335,7 @@ fn unrotated_lease_key_warning_names_the_removed_node() {
         key_warnings.filter(|line| line.contains("lease key")).collect::<Vec<_>>()
     };
     assert_eq!(key_warnings(&fleet, &responses), [""; 0], "nobody has left");
-    fleet.run(Command::Remove { name: "web-1".into(), vacates: false });
+    fleet.apply_command(Command::Remove { name: "web-1".into(), vacates: false });
     responses.remove(&WEB_1);
     assert_eq!(
         key_warnings(&fleet, &responses),
@@ -343,15 +343,15 @@ fn unrotated_lease_key_warning_names_the_removed_node() {
             "removed node web-1 still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it"
         ]
     );
-    fleet.run(Command::Finalize { level: 4 });
+    fleet.apply_command(Command::Finalize { level: 4 });
     assert_eq!(key_warnings(&fleet, &responses), [""; 0], "it is replaced in a moment");
 }
 
 #[test]
 fn health_check_results_count_when_the_newest_log_entry_is_a_membership_change() {
-    let mut checked = document();
+    let mut checked = reference_document();
     checked.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
-    let fleet = TestFleet::unready(checked);
+    let fleet = TestFleet::without_readiness(checked);
     let (mut responses, newest) = (healthy_responses(&fleet), fleet.state.applied() + 1);
     edit_response(&mut responses, LVS_1, |holder| {
         (holder.level, holder.applied) = (lvsmesh_core::version::LEVEL, newest);

@@ -236,7 +236,7 @@ mod tests {
                 let mut document = (**fleet.state.document()).clone();
                 let min_healthy = &mut document.pools[0].min_healthy;
                 *min_healthy = 1 - *min_healthy;
-                fleet.apply(document);
+                fleet.apply_document(document);
             }
             fleet.state.clone()
         };
@@ -275,7 +275,7 @@ mod tests {
             .map(|caller| wait_for_revocation(caller, None, state.clone()).now_or_never().is_some())
         };
         assert_eq!(ended_watches(), [false; 4]);
-        fleet.run(Command::Remove { name: "web-1".into(), vacates: false });
+        fleet.apply_command(Command::Remove { name: "web-1".into(), vacates: false });
         sender.send_replace(fleet.applied());
         assert_eq!(ended_watches(), [true, false, false, false]);
 
@@ -292,14 +292,14 @@ mod tests {
             ahead_by: None,
         };
         fleet.state = fleet.state.clone().with_join_tokens(join_tokens);
-        fleet.run(Command::AddOperator { operator, unix_ms: 0 });
+        fleet.apply_command(Command::AddOperator { operator, unix_ms: 0 });
         sender.send_replace(fleet.applied());
         let ada = || {
             let ada = caller(PeerKind::Operator(OperatorRole::Viewer), "ada");
             wait_for_revocation(ada, Some([5; 32]), state.clone()).now_or_never().is_some()
         };
         assert!(!ada());
-        fleet.run(Command::RevokeOperator { which: "ada".into() });
+        fleet.apply_command(Command::RevokeOperator { which: "ada".into() });
         sender.send_replace(fleet.applied());
         assert!(ada());
     }

@@ -256,9 +256,9 @@ mod tests {
             outgoing: false,
             ahead_by: None,
         };
-        fleet.run(Command::AddOperator { operator, unix_ms: 0 });
+        fleet.apply_command(Command::AddOperator { operator, unix_ms: 0 });
         assert!(ada_session().is_valid(&fleet.state, 1));
-        fleet.run(Command::RevokeOperator { which: "ada".into() });
+        fleet.apply_command(Command::RevokeOperator { which: "ada".into() });
         assert!(!ada_session().is_valid(&fleet.state, 1));
         assert!(
             Session { key: None, ..ada_session() }.is_valid(&fleet.state, 1),

@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn each_timeline_entry_is_sent_once() {
         let mut fleet = TestFleet::new();
-        fleet.run(Command::Seen(vec![]));
+        fleet.apply_command(Command::Seen(vec![]));
         let mut cursor = TimelineCursor::default();
         let first = timeline_json(&fleet.state, &mut cursor).expect("there is a revision");
         assert_eq!((&first["all"], &first["events"][0][1]), (&json!(true), &json!("change")));
@@ -202,7 +202,7 @@ mod tests {
             for_reboot: false,
         };
         let places = vec![Place::all_ports(ip(3))];
-        fleet.run(Command::Drain { places, drain: Some(drain) });
+        fleet.apply_command(Command::Drain { places, drain: Some(drain) });
         let next = timeline_json(&fleet.state, &mut cursor).expect("a real server was drained");
         let text = "real server 192.168.3.3 is drained by operator/<b>ann</b>";
         assert_eq!(next["events"], json!([[0, "drained", text]]), "as it was written");

@@ -1,4 +1,4 @@
-//! Agents as child processes, each with an address and directories of its own.
+//! Runs agents as child processes, each with its own address and directories.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -23,115 +23,127 @@ use tonic::Request;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 
-/// A directory for agents, and the authority that vouches for them.
+/// A test fleet: a directory for its agents, and optionally an external CA.
 pub(crate) struct Fleet {
     name: String,
     dir: TempDir,
-    authority: Option<Authority>,
-    /// It makes its own certificates, which last so long.
-    lifetime: Option<&'static str>,
-    /// Held while its agents run.
-    turn: Option<SemaphorePermit<'static>>,
+    external_ca: Option<TestCa>,
+    /// Certificate lifetime, if the fleet uses its built-in CA.
+    builtin_cert_lifetime: Option<&'static str>,
+    /// Held while the fleet's agents run.
+    permit: Option<SemaphorePermit<'static>>,
 }
 
-/// Three fleets at a time: many agents on few cores wait for each other longer than a lease lasts.
-static TURN: Semaphore = Semaphore::const_new(3);
+/// Limits concurrent fleets, because many agents on few cores delay each other for longer than a lease lasts.
+static FLEET_SLOTS: Semaphore = Semaphore::const_new(3);
 
-/// Whom a client is, and whom it trusts; PEM.
+/// A client's certificate, key and trusted CAs, as PEM.
 #[derive(Clone)]
-pub(crate) struct Client {
-    authority: String,
+pub(crate) struct Credentials {
+    ca_pem: String,
     certificate: String,
     key: String,
 }
 
-pub(crate) struct Authority {
+pub(crate) struct TestCa {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Fleet {
     pub(crate) async fn new(purpose: &str) -> Self {
-        let turn = TURN.acquire().await.unwrap();
-        let mut fleet = Self::idle(purpose);
-        fleet.turn = Some(turn);
+        let permit = FLEET_SLOTS.acquire().await.unwrap();
+        let mut fleet = Self::without_permit(purpose);
+        fleet.permit = Some(permit);
         fleet
     }
 
-    pub(crate) async fn with_certificates() -> Self {
+    pub(crate) async fn with_external_ca() -> Self {
         let mut fleet = Self::new("tls").await;
-        fleet.authority = Some(Authority::new());
+        fleet.external_ca = Some(TestCa::new());
         fleet
     }
 
-    /// One that makes its own certificates, which last for `lifetime`.
-    pub(crate) async fn of_its_own(lifetime: &'static str) -> Self {
+    /// Creates a fleet whose built-in CA issues certificates valid for `lifetime`.
+    pub(crate) async fn with_builtin_ca(lifetime: &'static str) -> Self {
         let mut fleet = Self::new("own").await;
-        fleet.lifetime = Some(lifetime);
+        fleet.builtin_cert_lifetime = Some(lifetime);
         fleet
     }
 
-    /// Another fleet of the same name, of which nothing runs: whom its authority vouches for.
-    pub(crate) fn stranger() -> Client {
-        let mut fleet = Self::idle("stranger");
-        fleet.authority = Some(Authority::new());
-        fleet.operator("ada")
+    /// Returns operator credentials from the CA of another fleet with the same name.
+    pub(crate) fn foreign_operator() -> Credentials {
+        let mut fleet = Self::without_permit("stranger");
+        fleet.external_ca = Some(TestCa::new());
+        fleet.issue_operator("ada")
     }
 
-    fn idle(purpose: &str) -> Self {
+    fn without_permit(purpose: &str) -> Self {
         let dir = tempfile::Builder::new().prefix(&format!("lm-{purpose}-")).tempdir().unwrap();
-        Self { name: "web".to_owned(), dir, authority: None, lifetime: None, turn: None }
+        Self {
+            name: "web".to_owned(),
+            dir,
+            external_ca: None,
+            builtin_cert_lifetime: None,
+            permit: None,
+        }
     }
 
-    /// Starts the fleet with an agent, which then runs.
-    pub(crate) async fn first(&self, name: &str, roles: &[&str]) -> Agent {
-        let mut agent = self.agent(name, roles);
-        agent.succeed(&["init", "--fleet", &self.name]).await;
-        agent.run().await;
+    /// Initializes the fleet on a new agent and starts that agent.
+    pub(crate) async fn start_first_agent(&self, name: &str, roles: &[&str]) -> Agent {
+        let mut agent = self.create_agent(name, roles);
+        agent.run_command_ok(&["init", "--fleet", &self.name]).await;
+        agent.start().await;
         agent
     }
 
-    /// An agent that joined by way of another, and runs.
-    pub(crate) async fn joined(&self, name: &str, roles: &[&str], by: &Agent) -> Agent {
-        let mut agent = self.agent(name, roles);
-        agent.join(by).await;
-        agent.run().await;
+    /// Creates an agent, joins it through `via` and starts it.
+    pub(crate) async fn start_joined_agent(
+        &self,
+        name: &str,
+        roles: &[&str],
+        via: &Agent,
+    ) -> Agent {
+        let mut agent = self.create_agent(name, roles);
+        agent.join(via).await;
+        agent.start().await;
         agent
     }
 
-    /// An agent that is configured, and in no fleet.
-    pub(crate) fn agent(&self, name: &str, roles: &[&str]) -> Agent {
-        self.machine(name, name, roles)
+    /// Creates an agent that is configured but has not joined.
+    pub(crate) fn create_agent(&self, name: &str, roles: &[&str]) -> Agent {
+        self.create_agent_in_dir(name, name, roles)
     }
 
-    /// Another machine with the configuration of a node and a copy of its disk, which must not change meanwhile.
-    pub(crate) fn copied(&self, name: &str, roles: &[&str], of: &Agent) -> Agent {
-        assert!(of.child.is_none(), "a log that is being written cannot be copied");
-        let copy = self.machine(&format!("{name}-copy"), name, roles);
+    /// Creates another machine with the node's name and a copy of `source`'s data directory. `source` must be stopped.
+    pub(crate) fn clone_agent_disk(&self, name: &str, roles: &[&str], source: &Agent) -> Agent {
+        assert!(source.child.is_none(), "a log that is being written cannot be copied");
+        let copy = self.create_agent_in_dir(&format!("{name}-copy"), name, roles);
         let data = copy.dir.join("data");
         std::fs::create_dir(&data).unwrap();
-        for file in std::fs::read_dir(of.dir.join("data")).unwrap().flatten() {
+        for file in std::fs::read_dir(source.dir.join("data")).unwrap().flatten() {
             std::fs::copy(file.path(), data.join(file.file_name())).unwrap();
         }
         copy
     }
 
-    /// An agent of that name on a machine of its own.
-    pub(crate) fn machine(&self, dir: &str, name: &str, roles: &[&str]) -> Agent {
+    /// Creates an agent named `name` with its own address, in the subdirectory `dir`.
+    pub(crate) fn create_agent_in_dir(&self, dir: &str, name: &str, roles: &[&str]) -> Agent {
         let dir = self.dir.path().join(dir);
         std::fs::create_dir(&dir).unwrap();
         let address = unused_address();
-        let tls = match &self.authority {
+        let tls = match &self.external_ca {
             None => String::new(),
             Some(_) => {
-                put(&dir, 0, &self.node(name));
-                let [ca, cert, key] = FILES.map(|file| dir.join("tls").join(file));
+                install_tls_files(&dir, 0, &self.issue_node(name));
+                let [ca, cert, key] = TLS_FILE_NAMES.map(|file| dir.join("tls").join(file));
                 format!("[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n")
             }
         };
-        let lifetime = self.lifetime.map(|span| format!("certificate_lifetime = \"{span}\"\n"));
+        let lifetime =
+            self.builtin_cert_lifetime.map(|span| format!("certificate_lifetime = \"{span}\"\n"));
         let config = format!(
             "{}name = \"{name}\"\nroles = {roles:?}\naddresses = [\"{address}\"]\n\
              data_dir = {:?}\nrun_dir = {:?}\n\
@@ -145,70 +157,78 @@ impl Fleet {
         Agent {
             dir,
             address,
-            client: self.authority.is_some().then(|| self.operator("test")),
-            own: self.lifetime.is_some(),
+            operator_credentials: self.external_ca.is_some().then(|| self.issue_operator("test")),
+            uses_builtin_ca: self.builtin_cert_lifetime.is_some(),
             child: None,
         }
     }
 
-    pub(crate) fn operator(&self, name: &str) -> Client {
+    pub(crate) fn issue_operator(&self, name: &str) -> Credentials {
         self.issue(&[&format!("spiffe://{}/operator/{name}", self.name)])
     }
 
-    /// An operator whose certificate names that role.
-    pub(crate) fn operator_as(&self, name: &str, role: &str) -> Client {
+    /// Issues an operator certificate that includes `role`.
+    pub(crate) fn issue_operator_with_role(&self, name: &str, role: &str) -> Credentials {
         let name = format!("spiffe://{}/operator/{name}", self.name);
         self.issue(&[&name, &format!("lvsmesh:role/{role}")])
     }
 
-    /// Somebody who has a node's certificate and key.
-    pub(crate) fn node(&self, name: &str) -> Client {
+    /// Issues a node certificate and key.
+    pub(crate) fn issue_node(&self, name: &str) -> Credentials {
         self.issue(&[&format!("spiffe://{}/node/{name}", self.name)])
     }
 
-    fn issue(&self, uris: &[&str]) -> Client {
-        self.authority().issue(uris, 4000)
+    fn issue(&self, uris: &[&str]) -> Credentials {
+        self.external_ca().issue(uris, 4000)
     }
 
-    pub(crate) fn authority(&self) -> &Authority {
-        self.authority.as_ref().unwrap()
+    pub(crate) fn external_ca(&self) -> &TestCa {
+        self.external_ca.as_ref().unwrap()
     }
 
-    /// Has an agent find a certificate that ends with the beginning of that year, and other authorities, behind the link that `agent.toml` names.
-    pub(crate) fn replace(&self, agent: &Agent, by: &Authority, end: i32, trusted: &[&Authority]) {
+    /// Installs a certificate from `issuer` that expires at the start of `expiry_year`, and the `trusted` CAs. Then
+    /// reloads the agent.
+    pub(crate) fn replace_certificate(
+        &self,
+        agent: &Agent,
+        issuer: &TestCa,
+        expiry_year: i32,
+        trusted: &[&TestCa],
+    ) {
         let name = agent.dir.file_name().unwrap().to_str().unwrap();
-        let client = by.issue(&[&format!("spiffe://{}/node/{name}", self.name)], end);
-        let authority = trusted.iter().map(|authority| authority.pem.as_str()).collect();
-        let number = std::fs::read_dir(&agent.dir).unwrap().count();
-        put(&agent.dir, number, &Client { authority, ..client });
+        let client = issuer.issue(&[&format!("spiffe://{}/node/{name}", self.name)], expiry_year);
+        let ca_pem = trusted.iter().map(|authority| authority.pem.as_str()).collect();
+        let generation = std::fs::read_dir(&agent.dir).unwrap().count();
+        install_tls_files(&agent.dir, generation, &Credentials { ca_pem, ..client });
         agent.signal(Signal::SIGHUP);
     }
 }
 
-/// Names of the files of a certificate.
-const FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
+const TLS_FILE_NAMES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 
-/// Writes them into a directory of their own, and has a link point there from one moment to the next.
-fn put(dir: &Path, number: usize, client: &Client) {
-    let own = dir.join(format!("tls-{number}"));
-    std::fs::create_dir(&own).unwrap();
-    for (file, text) in FILES.iter().zip([&client.authority, &client.certificate, &client.key]) {
-        std::fs::write(own.join(file), text).unwrap();
+/// Writes the TLS files to a new directory and atomically points the `tls` symlink at it.
+fn install_tls_files(dir: &Path, generation: usize, client: &Credentials) {
+    let version_dir = dir.join(format!("tls-{generation}"));
+    std::fs::create_dir(&version_dir).unwrap();
+    for (file, text) in
+        TLS_FILE_NAMES.iter().zip([&client.ca_pem, &client.certificate, &client.key])
+    {
+        std::fs::write(version_dir.join(file), text).unwrap();
     }
-    std::os::unix::fs::symlink(&own, dir.join("next")).unwrap();
+    std::os::unix::fs::symlink(&version_dir, dir.join("next")).unwrap();
     std::fs::rename(dir.join("next"), dir.join("tls")).unwrap();
 }
 
-impl Authority {
-    fn issue(&self, uris: &[&str], end: i32) -> Client {
+impl TestCa {
+    fn issue(&self, uris: &[&str], expiry_year: i32) -> Credentials {
         let mut params = CertificateParams::default();
         let text = |text: &str| Ia5String::try_from(text).unwrap();
         params.subject_alt_names = uris.iter().map(|uri| SanType::URI(text(uri))).collect();
         params.subject_alt_names.push(SanType::DnsName(text("lvsmesh")));
         let key = KeyPair::generate().unwrap();
-        params.not_after = rcgen::date_time_ymd(end, 1, 1);
+        params.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
-        Client { authority: self.pem.clone(), certificate, key: key.serialize_pem() }
+        Credentials { ca_pem: self.pem.clone(), certificate, key: key.serialize_pem() }
     }
 
     pub(crate) fn new() -> Self {
@@ -221,9 +241,9 @@ impl Authority {
 }
 
 impl Drop for Fleet {
-    /// A test that fails shows what its agents had to say, before the directory goes.
+    /// Prints the agents' logs if the test failed, before the directory is deleted.
     fn drop(&mut self) {
-        drop(self.turn.take());
+        drop(self.permit.take());
         if !std::thread::panicking() {
             return;
         }
@@ -234,32 +254,31 @@ impl Drop for Fleet {
     }
 }
 
-impl Client {
-    pub(crate) fn of(authority: &str, certificate: &str, key: &str) -> Self {
-        Self { authority: authority.into(), certificate: certificate.into(), key: key.into() }
+impl Credentials {
+    pub(crate) fn from_pem(ca_pem: &str, certificate: &str, key: &str) -> Self {
+        Self { ca_pem: ca_pem.into(), certificate: certificate.into(), key: key.into() }
     }
 
-    /// Shows its own certificate, but trusts whom the other trusts.
-    pub(crate) fn trusting(self, other: &Self) -> Self {
-        Self { authority: other.authority.clone(), ..self }
+    /// Keeps the certificate and key, but trusts the CAs of `other`.
+    pub(crate) fn with_ca_of(self, other: &Self) -> Self {
+        Self { ca_pem: other.ca_pem.clone(), ..self }
     }
 }
 
-/// All of 127/8 is loopback: each agent of each test process gets an address of its own, and needs no free port.
+/// Returns a loopback address in 127/8 that is unique across test processes, so that agents can use fixed ports.
 fn unused_address() -> Ipv4Addr {
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
-    // 127.0.x.x is left to others.
+    // Leave 127.0.x.x to other tests.
     Ipv4Addr::new(127, high | 0x80, low, NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// One agent, running or not.
+/// One agent, which may or may not be running.
 pub(crate) struct Agent {
     dir: PathBuf,
     address: Ipv4Addr,
-    client: Option<Client>,
-    /// Its fleet makes its own certificates.
-    own: bool,
+    operator_credentials: Option<Credentials>,
+    uses_builtin_ca: bool,
     child: Option<Child>,
 }
 
@@ -271,31 +290,31 @@ impl Agent {
         command
     }
 
-    /// Returns its standard error.
-    pub(crate) async fn succeed(&self, arguments: &[&str]) -> String {
+    /// Runs `lvs-agent` with `arguments`, asserts success and returns its standard error.
+    pub(crate) async fn run_command_ok(&self, arguments: &[&str]) -> String {
         let mut command = self.command(arguments);
-        if self.client.is_none() && !self.own {
+        if self.operator_credentials.is_none() && !self.uses_builtin_ca {
             command.arg("--insecure");
         }
-        let output = timeout(PATIENCE, command.output()).await.unwrap().unwrap();
+        let output = timeout(WAIT_TIMEOUT, command.output()).await.unwrap().unwrap();
         let text = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{arguments:?}: {text}");
         text.into_owned()
     }
 
-    pub(crate) async fn join(&self, by: &Self) {
-        self.succeed(&["join", &by.address.to_string()]).await;
+    pub(crate) async fn join(&self, via: &Self) {
+        self.run_command_ok(&["join", &via.address.to_string()]).await;
     }
 
-    /// Starts it, and returns when it says to systemd that it is ready.
-    pub(crate) async fn run(&mut self) {
+    /// Starts the agent and waits for its systemd readiness notification.
+    pub(crate) async fn start(&mut self) {
         let path = self.dir.join("notify");
         drop(std::fs::remove_file(&path));
         let socket = UnixDatagram::bind(&path).unwrap();
         let log =
             std::fs::File::options().create(true).append(true).open(self.dir.join("log")).unwrap();
         let mut command = self.command(&["run"]);
-        if self.client.is_none() && !self.own {
+        if self.operator_credentials.is_none() && !self.uses_builtin_ca {
             command.arg("--insecure");
         }
         let mut child = command.env("NOTIFY_SOCKET", &path).stderr(log).spawn().unwrap();
@@ -305,7 +324,7 @@ impl Agent {
             assert_eq!(&buffer[..length], b"READY=1\n");
         };
         tokio::select! {
-            answer = timeout(PATIENCE, ready) => answer.expect("not ready in time"),
+            result = timeout(WAIT_TIMEOUT, ready) => result.expect("not ready in time"),
             status = child.wait() => panic!("{}: {status:?}\n{}", self.dir.display(), self.log()),
         }
         self.child = Some(child);
@@ -315,11 +334,11 @@ impl Agent {
         std::fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 
-    /// SIGKILL.
+    /// Kills the agent with SIGKILL.
     pub(crate) fn kill(&mut self) {
         let mut child = self.child.take().unwrap();
         child.start_kill().unwrap();
-        // Reaped before anything else is done: its ports are free then.
+        // Reap the process first, so that its ports are free.
         tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(child.wait()))
             .unwrap();
     }
@@ -333,35 +352,35 @@ impl Agent {
         nix::sys::signal::kill(self.pid(), signal).unwrap();
     }
 
-    /// SIGTERM, and an orderly end.
+    /// Sends SIGTERM and asserts a clean exit.
     pub(crate) async fn stop(&mut self) {
         self.signal(Signal::SIGTERM);
         let mut child = self.child.take().unwrap();
-        let status = timeout(PATIENCE, child.wait()).await.unwrap().unwrap();
+        let status = timeout(WAIT_TIMEOUT, child.wait()).await.unwrap().unwrap();
         assert!(status.success(), "{status}\n{}", self.log());
     }
 
-    /// Writes zeroes over the beginning of its log.
-    pub(crate) fn damage_log(&self) {
+    /// Zeroes the beginning of the Raft log file.
+    pub(crate) fn corrupt_raft_log(&self) {
         let path = self.dir.join("data/raft.redb");
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[..512].fill(0);
         std::fs::write(&path, bytes).unwrap();
     }
 
-    pub(crate) fn empty_disk(&self) {
+    pub(crate) fn wipe_data_dir(&self) {
         std::fs::remove_dir_all(self.dir.join("data")).unwrap();
     }
 
     pub(crate) fn control(&self) -> ControlClient<Channel> {
-        match self.own {
-            true => self.local(),
-            false => control(self, self.client.as_ref()),
+        match self.uses_builtin_ca {
+            true => self.local_control(),
+            false => control(self, self.operator_credentials.as_ref()),
         }
     }
 
-    /// What it keeps below its data directory.
-    pub(crate) fn data(&self, file: &str) -> PathBuf {
+    /// Returns the path of `file` in the agent's data directory.
+    pub(crate) fn data_path(&self, file: &str) -> PathBuf {
         self.dir.join("data").join(file)
     }
 
@@ -369,30 +388,30 @@ impl Agent {
         self.address
     }
 
-    /// Who it is to others, by the files that its fleet has given it.
-    pub(crate) fn as_client(&self) -> Client {
-        self.files().read()
+    /// Returns the agent's current node certificate and key.
+    pub(crate) fn node_credentials(&self) -> Credentials {
+        self.tls_files().read()
     }
 
-    /// The files that say who it is to others: those that its fleet has given it, or its own.
-    pub(crate) fn files(&self) -> Files {
-        match self.own {
-            true => Files(self.data("tls"), ["ca.pem", "node.pem", "node.key"]),
-            false => Files(self.dir.join("tls"), FILES),
+    /// Returns the location of the agent's TLS files, from the built-in or the external CA.
+    pub(crate) fn tls_files(&self) -> TlsFiles {
+        match self.uses_builtin_ca {
+            true => TlsFiles(self.data_path("tls"), ["ca.pem", "node.pem", "node.key"]),
+            false => TlsFiles(self.dir.join("tls"), TLS_FILE_NAMES),
         }
     }
 
-    /// As root asks on the agent's machine.
-    pub(crate) fn local(&self) -> ControlClient<Channel> {
+    /// Returns a client for the agent's Unix control socket, as used by root.
+    pub(crate) fn local_control(&self) -> ControlClient<Channel> {
         let socket = format!("unix:{}", self.dir.join("run/control.sock").display());
         ControlClient::new(Endpoint::from_shared(socket).unwrap().connect_lazy())
     }
 
-    /// Watches the status until it is as wanted.
-    pub(crate) async fn until(
+    /// Watches the status until `condition` holds. Panics with `description` on timeout.
+    pub(crate) async fn wait_for_status(
         &self,
-        what: &str,
-        wanted: impl Fn(&StatusResponse) -> bool,
+        description: &str,
+        condition: impl Fn(&StatusResponse) -> bool,
     ) -> StatusResponse {
         let mut last = None;
         let watch = async {
@@ -400,23 +419,23 @@ impl Agent {
                 self.control().watch(StatusRequest::default()).await.unwrap().into_inner();
             loop {
                 let status = stream.message().await.unwrap().expect("the agent stopped");
-                if wanted(&status) {
+                if condition(&status) {
                     return status;
                 }
                 last = Some(status);
             }
         };
-        match timeout(PATIENCE, watch).await {
+        match timeout(WAIT_TIMEOUT, watch).await {
             Ok(status) => status,
-            Err(_) => panic!("{what}: not in time; last seen: {last:#?}\n{}", self.log()),
+            Err(_) => panic!("{description}: not in time; last seen: {last:#?}\n{}", self.log()),
         }
     }
 
-    /// The metadata that a call of an agent of its fleet needs.
+    /// Returns the gRPC metadata that a call from an agent of the same fleet must carry.
     pub(crate) async fn fleet_metadata(&self) -> MetadataMap {
         const KEY: &str = "lvsmesh-fleet-id";
         let (response, mut metadata) =
-            (self.local().version(VersionRequest {}).await.unwrap(), MetadataMap::new());
+            (self.local_control().version(VersionRequest {}).await.unwrap(), MetadataMap::new());
         metadata.insert(KEY, response.metadata().get(KEY).unwrap().clone());
         metadata
     }
@@ -434,35 +453,35 @@ impl Agent {
         self.address = other.address;
     }
 
-    /// The metrics page, with its head.
+    /// Returns the HTTP response of the metrics endpoint, including headers.
     pub(crate) async fn metrics(&self) -> String {
         let mut stream = TcpStream::connect((self.address, 7402)).await.unwrap();
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
-        let mut page = String::new();
-        stream.read_to_string(&mut page).await.unwrap();
-        page
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     }
 }
 
-/// Where a certificate is, which may be another one the next time.
-pub(crate) struct Files(PathBuf, [&'static str; 3]);
+/// Directory and names of an agent's TLS files. The files may be replaced between reads.
+pub(crate) struct TlsFiles(PathBuf, [&'static str; 3]);
 
-impl Files {
-    pub(crate) fn read(&self) -> Client {
-        // All of one time.
+impl TlsFiles {
+    pub(crate) fn read(&self) -> Credentials {
+        // Resolve the symlink once, so that all files belong to the same certificate.
         let dir = self.0.canonicalize().unwrap();
-        let [authority, certificate, key] =
+        let [ca_pem, certificate, key] =
             self.1.map(|file| std::fs::read_to_string(dir.join(file)).unwrap());
-        Client { authority, certificate, key }
+        Credentials { ca_pem, certificate, key }
     }
 }
 
-/// A channel to an agent, as whoever it may be.
-pub(crate) fn channel(agent: &Agent, client: Option<&Client>) -> Channel {
+/// Returns a lazy gRPC channel to `agent`, over TLS if there are credentials.
+pub(crate) fn channel(agent: &Agent, client: Option<&Credentials>) -> Channel {
     channel_to(agent.address, client)
 }
 
-fn channel_to(address: Ipv4Addr, client: Option<&Client>) -> Channel {
+fn channel_to(address: Ipv4Addr, client: Option<&Credentials>) -> Channel {
     let address = SocketAddr::from((address, 7400));
     let scheme = if client.is_some() { "https" } else { "http" };
     let endpoint = Endpoint::from_shared(format!("{scheme}://{address}")).unwrap();
@@ -471,7 +490,7 @@ fn channel_to(address: Ipv4Addr, client: Option<&Client>) -> Channel {
         Some(client) => {
             let tls = ClientTlsConfig::new()
                 .domain_name("lvsmesh")
-                .ca_certificate(Certificate::from_pem(&client.authority))
+                .ca_certificate(Certificate::from_pem(&client.ca_pem))
                 .identity(Identity::from_pem(&client.certificate, &client.key));
             endpoint.tls_config(tls).unwrap()
         }
@@ -479,19 +498,23 @@ fn channel_to(address: Ipv4Addr, client: Option<&Client>) -> Channel {
     .connect_lazy()
 }
 
-/// What operators ask, as whoever it may be.
-pub(crate) fn control(agent: &Agent, client: Option<&Client>) -> ControlClient<Channel> {
+/// Returns a control API client for `agent` with the given credentials.
+pub(crate) fn control(agent: &Agent, client: Option<&Credentials>) -> ControlClient<Channel> {
     ControlClient::new(channel(agent, client))
 }
 
-/// The same of the agent at that address.
-pub(crate) fn control_at(address: Ipv4Addr, client: Option<&Client>) -> ControlClient<Channel> {
+/// Returns a control API client for the agent at `address`.
+pub(crate) fn control_at(
+    address: Ipv4Addr,
+    client: Option<&Credentials>,
+) -> ControlClient<Channel> {
     ControlClient::new(channel_to(address, client))
 }
 
-/// What an agent says of itself to other nodes, as which it is asked here.
-pub(crate) async fn own_status(agent: &Agent) -> SelfResponse {
-    let client = (agent.own || agent.client.is_some()).then(|| agent.as_client());
+/// Calls the peer API's `Self` method on `agent`, with the agent's own node credentials.
+pub(crate) async fn peer_self_status(agent: &Agent) -> SelfResponse {
+    let client = (agent.uses_builtin_ca || agent.operator_credentials.is_some())
+        .then(|| agent.node_credentials());
     let mut peer = PeerClient::new(channel(agent, client.as_ref()));
     peer.self_(agent.peer_request(SelfRequest {}).await).await.unwrap().into_inner()
 }

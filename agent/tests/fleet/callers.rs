@@ -15,11 +15,12 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::agent::{Fleet, channel};
-use crate::members::{all_vote, term};
-use crate::{PATIENCE, own, roles};
+use crate::members::{are_all_voters, raft_term_metric};
+use crate::{WAIT_TIMEOUT, own, roles};
 
-/// Who is accepted, and for which methods. Nodes claim to forward an admin's call, except when they join or renew.
-const TABLE: &str = "
+/// Each row lists caller types and the methods that accept them. Nodes mark their calls as forwarded for an admin,
+/// except to join or renew.
+const ACCESS_TABLE: &str = "
     director witness server: Raft Greet Self Report StatusReports Foresee Recall Resign Ping Rejoin HashState
     director witness server: FetchLeaseKey
     director: WatchSelf Announce Probe SecondOpinion SyncLog Compare Order Merge ReportRoutes Entrust Consent SendSyns
@@ -34,9 +35,9 @@ const TABLE: &str = "
     director: CreateOperator ListOperators RevokeOperator FinalizeUpgrade";
 
 /// Sends a message that cannot be decoded, so that an authorized call has no effect.
-struct Undecodable;
+struct UndecodableCodec;
 
-impl Codec for Undecodable {
+impl Codec for UndecodableCodec {
     type Encode = ();
     type Decode = ();
     type Encoder = Self;
@@ -51,7 +52,7 @@ impl Codec for Undecodable {
     }
 }
 
-impl Encoder for Undecodable {
+impl Encoder for UndecodableCodec {
     type Item = ();
     type Error = Status;
 
@@ -61,7 +62,7 @@ impl Encoder for Undecodable {
     }
 }
 
-impl Decoder for Undecodable {
+impl Decoder for UndecodableCodec {
     type Item = ();
     type Error = Status;
 
@@ -86,7 +87,7 @@ impl Caller {
         Request::from_parts(metadata, tonic::Extensions::new(), message)
     }
 
-    async fn raft(&self, messages: Vec<Vec<u8>>) -> Result<(), Status> {
+    async fn send_raft_messages(&self, messages: Vec<Vec<u8>>) -> Result<(), Status> {
         let batch = RaftBatch {
             fleet: "web".into(),
             from: self.id,
@@ -102,7 +103,7 @@ impl Caller {
 
     async fn is_accepted(&self, service: &str, method: &str) -> bool {
         let result = match method {
-            "Raft" => self.raft(Vec::new()).await.map(|()| true),
+            "Raft" => self.send_raft_messages(Vec::new()).await.map(|()| true),
             "Greet" => {
                 let request = self.request(
                     GreetRequest { fleet: "web".into(), id: self.id, ..Default::default() },
@@ -116,14 +117,18 @@ impl Caller {
                 client.ready().await.unwrap();
                 let request = self.request((), !["Join", "Enrol", "Renew"].contains(&method));
                 client
-                    .unary(request, format!("/{service}/{method}").parse().unwrap(), Undecodable)
+                    .unary(
+                        request,
+                        format!("/{service}/{method}").parse().unwrap(),
+                        UndecodableCodec,
+                    )
                     .await
                     .map(|_| true)
             }
         };
         result.unwrap_or_else(|status| {
             let refused = status.code() == Code::PermissionDenied
-                || crate::reason(&status) == Some("no-member");
+                || crate::error_reason(&status) == Some("no-member");
             assert!(refused || status.message().contains("decode"), "{method}: {status}");
             !refused
         })
@@ -131,45 +136,45 @@ impl Caller {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_kind_of_caller_can_make_only_its_calls() {
-    let fleet = Fleet::of_its_own("720h").await;
-    let (one, [director_token, token]) = own::first(&fleet).await;
-    let (operator, _) = roles::operator_for(&one, "ada", "admin", 20_000).await;
-    let operator = channel(&one, Some(&operator));
+async fn each_caller_type_is_authorized_only_for_its_methods() {
+    let fleet = Fleet::with_builtin_ca("720h").await;
+    let (n1, [director_token, token]) = own::init_fleet_with_tokens(&fleet).await;
+    let (operator, _) = roles::create_operator_with_lifetime(&n1, "ada", "admin", 20_000).await;
+    let operator = channel(&n1, Some(&operator));
     let mut stream = ControlClient::new(operator.clone())
         .watch(StatusRequest::default())
         .await
         .unwrap()
         .into_inner();
-    let director = own::joined(&fleet, "n2", "director", &one, &director_token).await;
-    let witness = own::joined(&fleet, "n3", "realserver", &one, &token).await;
-    one.until("three voters", |status| all_vote(status, 3)).await;
+    let director = own::join_with_token(&fleet, "n2", "director", &n1, &director_token).await;
+    let witness = own::join_with_token(&fleet, "n3", "realserver", &n1, &token).await;
+    n1.wait_for_status("three voters", |status| are_all_voters(status, 3)).await;
     let (removed, server) =
-        (fleet.agent("n4", &["realserver"]), fleet.agent("n5", &["realserver"]));
-    let join = ["join", &one.address().to_string(), "--token", &token, "--replace"];
-    removed.succeed(&join[..4]).await;
-    server.succeed(&join[..4]).await;
-    let replaced = server.as_client();
-    server.succeed(&join).await;
-    one.local().remove_node(RemoveNodeRequest { name: "n4".into() }).await.unwrap();
+        (fleet.create_agent("n4", &["realserver"]), fleet.create_agent("n5", &["realserver"]));
+    let join = ["join", &n1.address().to_string(), "--token", &token, "--replace"];
+    removed.run_command_ok(&join[..4]).await;
+    server.run_command_ok(&join[..4]).await;
+    let replaced = server.node_credentials();
+    server.run_command_ok(&join).await;
+    n1.local_control().remove_node(RemoveNodeRequest { name: "n4".into() }).await.unwrap();
     let ended = async { while stream.message().await.unwrap().is_some() {} };
-    tokio::time::timeout(PATIENCE, ended).await.expect("the stream outlives the certificate");
+    tokio::time::timeout(WAIT_TIMEOUT, ended).await.expect("the stream outlives the certificate");
 
-    let (metadata, before) = (one.fleet_metadata().await, term(&one).await);
+    let (metadata, term_before) = (n1.fleet_metadata().await, raft_term_metric(&n1).await);
     let node = |client, id: u64| Caller {
-        channel: channel(&one, Some(&client)),
+        channel: channel(&n1, Some(&client)),
         id,
         metadata: metadata.clone(),
     };
-    let mut other_fleet = node(director.as_client(), 2);
+    let mut other_fleet = node(director.node_credentials(), 2);
     other_fleet.metadata.insert("lvsmesh-fleet-id", 2_u64.into());
     let callers = BTreeMap::from([
-        ("director", node(director.as_client(), 2)),
-        ("witness", node(witness.as_client(), 3)),
-        ("removed", node(removed.as_client(), 4)),
-        ("server", node(server.as_client(), 6)),
+        ("director", node(director.node_credentials(), 2)),
+        ("witness", node(witness.node_credentials(), 3)),
+        ("removed", node(removed.node_credentials(), 4)),
+        ("server", node(server.node_credentials(), 6)),
         ("replaced", node(replaced, 6)),
-        ("unassigned", node(removed.as_client(), 99)),
+        ("unassigned", node(removed.node_credentials(), 99)),
         ("other-fleet", other_fleet),
         ("expired", Caller { channel: operator, id: 2, metadata: metadata.clone() }),
     ]);
@@ -177,7 +182,7 @@ async fn each_kind_of_caller_can_make_only_its_calls() {
         for (service, method) in
             file.service.iter().flat_map(|it| it.method.iter().map(move |m| (it, m.name())))
         {
-            let mut rows = TABLE.lines().filter_map(|line| line.split_once(':'));
+            let mut rows = ACCESS_TABLE.lines().filter_map(|line| line.split_once(':'));
             let row = rows.find(|(_, methods)| methods.split(' ').any(|it| it == method));
             let (expected, _) = row.unwrap_or_else(|| panic!("{method} has no row"));
             let mut accepted = BTreeSet::new();
@@ -189,7 +194,7 @@ async fn each_kind_of_caller_can_make_only_its_calls() {
         }
     }
 
-    // A real server speaks only for itself, and cannot lead without a vote.
+    // A real server may report only about itself, and cannot act as leader because it is not a voter.
     let server = &callers["server"];
     let report = ReportRequest {
         readiness: Some(Readiness { node: 3, ..Default::default() }),
@@ -208,8 +213,8 @@ async fn each_kind_of_caller_can_make_only_its_calls() {
         ..Message::default()
     };
     assert_eq!(
-        server.raft(vec![append.encode_to_vec()]).await.unwrap_err().code(),
+        server.send_raft_messages(vec![append.encode_to_vec()]).await.unwrap_err().code(),
         Code::PermissionDenied
     );
-    assert_eq!(term(&one).await, before);
+    assert_eq!(raft_term_metric(&n1).await, term_before);
 }

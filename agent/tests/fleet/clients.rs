@@ -1,4 +1,4 @@
-//! Programs that are not `lvsctl`: they follow the fleet, ask for its health, and for the calls that there are.
+//! Third-party gRPC clients: watch streams, the health service and reflection.
 
 use futures_util::future::join_all;
 use lvsmesh_proto::v1::control_client::ControlClient;
@@ -17,7 +17,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_types::StatusExt as _;
 
 use crate::agent::{Agent, Fleet};
-use crate::{PATIENCE, apply};
+use crate::{WAIT_TIMEOUT, apply_request};
 
 fn endpoint(agent: &Agent) -> Endpoint {
     Endpoint::from_shared(format!("http://{}:7400", agent.address())).unwrap()
@@ -27,39 +27,41 @@ fn channel(agent: &Agent) -> Channel {
     endpoint(agent).connect_lazy()
 }
 
-const fn after(revision: u64) -> StatusRequest {
+const fn watch_request_after(revision: u64) -> StatusRequest {
     StatusRequest { after: Some(revision) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_goes_on_at_another_agent_and_a_slow_client_is_told_to_begin_anew() {
-    /// Of which 200 are kept.
-    const REVISIONS: u32 = 600;
+async fn slow_watch_fails_with_unknown_revision_and_resumes_on_another_agent() {
+    /// The fleet retains only the last 200.
+    const REVISION_COUNT: u32 = 600;
     let fleet = Fleet::new("watch").await;
-    let one = fleet.first("n1", &["director"]).await;
-    let two = fleet.joined("n2", &["director"], &one).await;
+    let n1 = fleet.start_first_agent("n1", &["director"]).await;
+    let n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;
 
-    // A client that does not read, behind a window that some of the revisions fill.
+    // A client that does not read, with a flow control window smaller than all revisions together.
     let window = 65_535;
-    let slow = endpoint(&one).initial_stream_window_size(window);
+    let slow = endpoint(&n1).initial_stream_window_size(window);
     let slow = slow.initial_connection_window_size(window).connect_lazy();
-    let mut slow = ControlClient::new(slow).watch(after(0)).await.unwrap().into_inner();
-    let change = async |mark: u32| {
-        let request = ApplyRequest { message: "x".repeat(900), ..apply(mark, None) };
-        one.control().apply(request).await.unwrap().into_inner().revision
+    let mut slow =
+        ControlClient::new(slow).watch(watch_request_after(0)).await.unwrap().into_inner();
+    let apply_revision = async |weight: u32| {
+        let request = ApplyRequest { message: "x".repeat(900), ..apply_request(weight, None) };
+        n1.control().apply(request).await.unwrap().into_inner().revision
     };
     let mut last = 0;
-    for first in (1..=REVISIONS).step_by(20) {
-        // Nobody waits for that client.
-        let made = timeout(PATIENCE, join_all((first..first + 20).map(change))).await.unwrap();
-        last = last.max(made.into_iter().max().unwrap());
+    for first in (1..=REVISION_COUNT).step_by(20) {
+        // Writes must not block on the slow client.
+        let applied =
+            timeout(WAIT_TIMEOUT, join_all((first..first + 20).map(apply_revision))).await.unwrap();
+        last = last.max(applied.into_iter().max().unwrap());
     }
-    assert_eq!(last, u64::from(REVISIONS));
+    assert_eq!(last, u64::from(REVISION_COUNT));
     let mut seen = 0;
-    let end = loop {
-        match timeout(PATIENCE, slow.message()).await.unwrap() {
-            Ok(answer) => {
-                for revision in answer.expect("the agent runs").revisions {
+    let error = loop {
+        match timeout(WAIT_TIMEOUT, slow.message()).await.unwrap() {
+            Ok(response) => {
+                for revision in response.expect("the agent runs").revisions {
                     assert_eq!(revision.revision, seen + 1, "one was left out");
                     seen += 1;
                 }
@@ -67,15 +69,17 @@ async fn a_watch_goes_on_at_another_agent_and_a_slow_client_is_told_to_begin_ane
             Err(status) => break status,
         }
     };
-    assert_eq!(end.code(), Code::NotFound, "{end}");
-    assert_eq!(end.get_details_error_info().unwrap().reason, "UNKNOWN_REVISION");
+    assert_eq!(error.code(), Code::NotFound, "{error}");
+    assert_eq!(error.get_details_error_info().unwrap().reason, "UNKNOWN_REVISION");
     assert!(seen < last, "it was not slow");
 
-    // It begins anew, and goes on at another agent.
-    let known = one.control().get(GetRequest::default()).await.unwrap().into_inner().revision;
-    assert_eq!(known, last);
-    let mut stream = two.control().watch(after(known)).await.unwrap().into_inner();
-    let new = change(1).await;
+    // The client fetches the current revision and resumes the watch on another agent.
+    let current_revision =
+        n1.control().get(GetRequest::default()).await.unwrap().into_inner().revision;
+    assert_eq!(current_revision, last);
+    let mut stream =
+        n2.control().watch(watch_request_after(current_revision)).await.unwrap().into_inner();
+    let new = apply_revision(1).await;
     let found = async {
         loop {
             let status = stream.message().await.unwrap().expect("the agent runs");
@@ -84,53 +88,56 @@ async fn a_watch_goes_on_at_another_agent_and_a_slow_client_is_told_to_begin_ane
             }
         }
     };
-    assert_eq!(timeout(PATIENCE, found).await.unwrap(), (new, 1, new));
+    assert_eq!(timeout(WAIT_TIMEOUT, found).await.unwrap(), (new, 1, new));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_without_protos_learns_which_calls_there_are_and_whether_they_work() {
+async fn reflection_lists_public_services_and_health_follows_quorum() {
     let fleet = Fleet::new("asked").await;
-    let one = fleet.first("n1", &["director"]).await;
-    let mut two = fleet.joined("n2", &["director"], &one).await;
-    one.until("two voters", |status| {
+    let n1 = fleet.start_first_agent("n1", &["director"]).await;
+    let mut n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;
+    n1.wait_for_status("two voters", |status| {
         status.quorum && status.nodes.iter().filter(|node| node.raft == "voter").count() == 2
     })
     .await;
 
-    let mut health = HealthClient::new(channel(&one));
-    let of = |service: &str| HealthCheckRequest { service: service.to_owned() };
-    let unknown = health.check(of("lvsmesh.internal.v1.Peer")).await.unwrap_err();
+    let mut health = HealthClient::new(channel(&n1));
+    let health_request = |service: &str| HealthCheckRequest { service: service.to_owned() };
+    let unknown = health.check(health_request("lvsmesh.internal.v1.Peer")).await.unwrap_err();
     assert_eq!(unknown.code(), Code::NotFound, "{unknown}");
-    let mut serving = health.watch(of("lvsmesh.v1.Control")).await.unwrap().into_inner();
-    let mut becomes = async |wanted: ServingStatus| {
-        let told = async {
+    let mut serving =
+        health.watch(health_request("lvsmesh.v1.Control")).await.unwrap().into_inner();
+    let mut wait_for_serving_status = async |wanted: ServingStatus| {
+        let reached = async {
             while serving.message().await.unwrap().expect("the agent runs").status != wanted as i32
             {
             }
         };
-        timeout(PATIENCE, told).await.unwrap();
+        timeout(WAIT_TIMEOUT, reached).await.unwrap();
     };
-    becomes(ServingStatus::Serving).await;
+    wait_for_serving_status(ServingStatus::Serving).await;
 
-    let (ask, questions) = tokio::sync::mpsc::channel(1);
-    let questions = tokio_stream::wrappers::ReceiverStream::new(questions);
-    let mut reflection = ServerReflectionClient::new(channel(&two));
-    let answers = reflection.server_reflection_info(questions).await.unwrap();
-    let mut answers = answers.into_inner();
+    let (request_tx, requests) = tokio::sync::mpsc::channel(1);
+    let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
+    let mut reflection = ServerReflectionClient::new(channel(&n2));
+    let responses = reflection.server_reflection_info(requests).await.unwrap();
+    let mut responses = responses.into_inner();
     let list = MessageRequest::ListServices(String::new());
     let list = ServerReflectionRequest { host: String::new(), message_request: Some(list) };
-    ask.send(list).await.unwrap();
-    let answer = answers.next().await.unwrap().unwrap().message_response;
-    let Some(MessageResponse::ListServicesResponse(list)) = answer else { panic!("{answer:?}") };
+    request_tx.send(list).await.unwrap();
+    let response = responses.next().await.unwrap().unwrap().message_response;
+    let Some(MessageResponse::ListServicesResponse(list)) = response else {
+        panic!("{response:?}")
+    };
     let names: Vec<_> = list.service.iter().map(|service| service.name.as_str()).collect();
     assert!(names.contains(&"lvsmesh.v1.Control"), "{names:?}");
     assert!(!names.iter().any(|name| name.contains("internal")), "{names:?}");
 
-    // Whoever keeps such a stream open does not keep the agent from stopping.
-    two.stop().await;
-    assert!(!two.log().contains("some tasks did not stop in time"), "{}", two.log());
-    becomes(ServingStatus::NotServing).await;
-    let agent = health.check(of("")).await.unwrap().into_inner();
+    // An open reflection stream does not keep the agent from stopping.
+    n2.stop().await;
+    assert!(!n2.log().contains("some tasks did not stop in time"), "{}", n2.log());
+    wait_for_serving_status(ServingStatus::NotServing).await;
+    let agent = health.check(health_request("")).await.unwrap().into_inner();
     assert_eq!(agent.status, ServingStatus::Serving as i32, "it still answers");
-    drop(ask);
+    drop(request_tx);
 }

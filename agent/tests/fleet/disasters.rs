@@ -1,4 +1,4 @@
-//! A majority that is lost, a disk that is damaged, a state that is saved.
+//! Disaster recovery: a lost quorum, a corrupt log, and snapshots.
 
 use std::collections::BTreeSet;
 
@@ -8,133 +8,147 @@ use lvsmesh_proto::v1::SaveSnapshotRequest;
 use tonic::{Code, Status};
 
 use crate::agent::{Agent, Fleet};
-use crate::members::{all_vote, is_out, term};
-use crate::{apply, reason, revisions};
+use crate::members::{are_all_voters, assert_not_a_member, raft_term_metric};
+use crate::{apply_request, error_reason, node_revisions};
 
-/// Runs a command to its end: whether it succeeded, and all that it said.
-async fn say(agent: &Agent, arguments: &[&str]) -> (bool, String) {
+/// Runs an `lvs-agent` command. Returns whether it succeeded, and its stdout and stderr.
+async fn run_command(agent: &Agent, arguments: &[&str]) -> (bool, String) {
     let output = agent.command(arguments).output().await.unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let combined = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&combined).into_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_survivor_goes_on_alone_and_the_old_epoch_must_rejoin() {
+async fn force_new_fleet_keeps_survivor_and_old_members_must_rejoin() {
     let fleet = Fleet::new("recover").await;
-    let mut one = fleet.first("n1", &["director"]).await;
-    let mut two = fleet.joined("n2", &["director"], &one).await;
-    let mut three = fleet.joined("n3", &["realserver"], &one).await;
-    one.until("three voters", |status| all_vote(status, 3)).await;
-    one.control().apply(apply(1, None)).await.unwrap();
-    two.until("revision 1 everywhere", |status| revisions(status) == [1, 1, 1]).await;
+    let mut n1 = fleet.start_first_agent("n1", &["director"]).await;
+    let mut n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;
+    let mut n3 = fleet.start_joined_agent("n3", &["realserver"], &n1).await;
+    n1.wait_for_status("three voters", |status| are_all_voters(status, 3)).await;
+    n1.control().apply(apply_request(1, None)).await.unwrap();
+    n2.wait_for_status("revision 1 everywhere", |status| node_revisions(status) == [1, 1, 1]).await;
 
     let force = ["recover", "force-new-fleet", "--fleet", "web", "--survivor", "n2"];
     for arguments in [&["recover", "inspect"][..], &force[..]] {
-        let (done, said) = say(&two, arguments).await;
+        let (succeeded, output) = run_command(&n2, arguments).await;
         assert!(
-            !done && said.contains("error: an agent is running with the data directory "),
-            "{said}"
+            !succeeded && output.contains("error: an agent is running with the data directory "),
+            "{output}"
         );
     }
-    two.kill();
-    let (done, said) = say(&two, &force).await;
-    assert!(!done && said.contains("voters of this fleet are still reachable: n1 ("), "{said}");
-    one.kill();
-    three.kill();
-    let (done, said) = say(&two, &["recover", "inspect"]).await;
-    assert!(done && said.contains("or 1 with the uncommitted entries"), "{said}");
-    let (done, said) =
-        say(&two, &["recover", "force-new-fleet", "--fleet", "mail", "--survivor", "n2"]).await;
-    assert!(!done && said.contains("--fleet mail: this is web"), "{said}");
-    let (done, said) = say(&two, &force).await;
-    assert!(done && said.contains("this node is now the only member"), "{said}");
+    n2.kill();
+    let (succeeded, output) = run_command(&n2, &force).await;
+    assert!(
+        !succeeded && output.contains("voters of this fleet are still reachable: n1 ("),
+        "{output}"
+    );
+    n1.kill();
+    n3.kill();
+    let (succeeded, output) = run_command(&n2, &["recover", "inspect"]).await;
+    assert!(succeeded && output.contains("or 1 with the uncommitted entries"), "{output}");
+    let (succeeded, output) =
+        run_command(&n2, &["recover", "force-new-fleet", "--fleet", "mail", "--survivor", "n2"])
+            .await;
+    assert!(!succeeded && output.contains("--fleet mail: this is web"), "{output}");
+    let (succeeded, output) = run_command(&n2, &force).await;
+    assert!(succeeded && output.contains("this node is now the only member"), "{output}");
 
-    two.run().await;
-    let status = two.until("n2 alone", |status| all_vote(status, 1)).await;
+    n2.start().await;
+    let status = n2.wait_for_status("n2 alone", |status| are_all_voters(status, 1)).await;
     assert_eq!((status.leader.as_str(), status.revision), ("n2", 1));
-    assert_eq!(two.control().apply(apply(2, Some(1))).await.unwrap().into_inner().revision, 2);
+    assert_eq!(
+        n2.control().apply(apply_request(2, Some(1))).await.unwrap().into_inner().revision,
+        2
+    );
 
-    // The old majority comes back, disks and all. It elects a leader among itself, and hears from the survivor that it is over.
-    let before = term(&two).await;
-    one.run().await;
-    three.run().await;
-    let why = "was recovered from a surviving node: it is in epoch 1, and node ";
-    is_out(&one, "n1", "superseded", why).await;
-    is_out(&three, "n3", "superseded", why).await;
-    assert_eq!(two.control().apply(apply(3, Some(2))).await.unwrap().into_inner().revision, 3);
-    assert_eq!(term(&two).await, before, "nobody campaigned against the survivor");
+    // The old majority restarts with its old disks. It elects its own leader, and then the survivor reports that its
+    // epoch is superseded.
+    let term_before = raft_term_metric(&n2).await;
+    n1.start().await;
+    n3.start().await;
+    let expected_reason = "was recovered from a surviving node: it is in epoch 1, and node ";
+    assert_not_a_member(&n1, "n1", "superseded", expected_reason).await;
+    assert_not_a_member(&n3, "n3", "superseded", expected_reason).await;
+    assert_eq!(
+        n2.control().apply(apply_request(3, Some(2))).await.unwrap().into_inner().revision,
+        3
+    );
+    assert_eq!(raft_term_metric(&n2).await, term_before, "nobody campaigned against the survivor");
 
-    // Wiped, they join like anybody.
-    for agent in [&mut one, &mut three] {
+    // After a wipe, the old members join as new nodes.
+    for agent in [&mut n1, &mut n3] {
         agent.kill();
-        agent.empty_disk();
-        agent.join(&two).await;
-        agent.run().await;
+        agent.wipe_data_dir();
+        agent.join(&n2).await;
+        agent.start().await;
     }
-    let status = two.until("three voters", |status| all_vote(status, 3)).await;
+    let status = n2.wait_for_status("three voters", |status| are_all_voters(status, 3)).await;
     let ids = status.nodes.iter().map(|node| node.id).collect::<BTreeSet<_>>();
     assert_eq!(ids, BTreeSet::from([2, 4, 5]), "no id is used again");
-    one.until("revision 3 everywhere", |status| revisions(status) == [3, 3, 3]).await;
-    assert_eq!(one.control().apply(apply(4, Some(3))).await.unwrap().into_inner().revision, 4);
+    n1.wait_for_status("revision 3 everywhere", |status| node_revisions(status) == [3, 3, 3]).await;
+    assert_eq!(
+        n1.control().apply(apply_request(4, Some(3))).await.unwrap().into_inner().revision,
+        4
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_log_is_refused_and_names_the_way_back() {
+async fn corrupt_raft_log_is_rejected_with_rejoin_hint() {
     let fleet = Fleet::new("damaged").await;
-    let one = fleet.first("n1", &["director"]).await;
-    let mut two = fleet.joined("n2", &["director"], &one).await;
-    one.until("two voters", |status| all_vote(status, 2)).await;
-    two.stop().await;
-    two.damage_log();
-    let (done, said) = say(&two, &["run", "--insecure"]).await;
-    assert!(!done && said.contains("raft.redb is corrupt"), "{said}");
-    assert!(said.contains("hint: ") && said.contains("lvs-agent join ADDRESS"), "{said}");
-    let (done, said) = say(&two, &["recover", "inspect"]).await;
-    assert!(!done && said.contains("raft.redb is corrupt"), "{said}");
+    let n1 = fleet.start_first_agent("n1", &["director"]).await;
+    let mut n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;
+    n1.wait_for_status("two voters", |status| are_all_voters(status, 2)).await;
+    n2.stop().await;
+    n2.corrupt_raft_log();
+    let (succeeded, output) = run_command(&n2, &["run", "--insecure"]).await;
+    assert!(!succeeded && output.contains("raft.redb is corrupt"), "{output}");
+    assert!(output.contains("hint: ") && output.contains("lvs-agent join ADDRESS"), "{output}");
+    let (succeeded, output) = run_command(&n2, &["recover", "inspect"]).await;
+    assert!(!succeeded && output.contains("raft.redb is corrupt"), "{output}");
 }
 
-async fn saved(agent: &Agent, stale: bool) -> Result<Backup, Status> {
-    let mut pieces =
+async fn fetch_snapshot(agent: &Agent, stale: bool) -> Result<Backup, Status> {
+    let mut chunks =
         agent.control().save_snapshot(SaveSnapshotRequest { stale }).await?.into_inner();
     let mut file = Vec::new();
-    while let Some(piece) = pieces.next().await {
-        file.extend(piece?.piece);
+    while let Some(chunk) = chunks.next().await {
+        file.extend(chunk?.piece);
     }
     Ok(backup::decode(&file).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_node_gives_the_newest_snapshot_and_without_a_majority_only_its_own() {
+async fn snapshot_is_current_on_any_node_and_only_stale_without_quorum() {
     let fleet = Fleet::new("backup").await;
-    let mut one = fleet.first("n1", &["director"]).await;
-    let mut two = fleet.joined("n2", &["director"], &one).await;
-    let three = fleet.joined("n3", &["realserver"], &one).await;
-    one.until("three voters", |status| all_vote(status, 3)).await;
-    for (mark, agent) in (1..).zip([&one, &two, &three]) {
+    let mut n1 = fleet.start_first_agent("n1", &["director"]).await;
+    let mut n2 = fleet.start_joined_agent("n2", &["director"], &n1).await;
+    let n3 = fleet.start_joined_agent("n3", &["realserver"], &n1).await;
+    n1.wait_for_status("three voters", |status| are_all_voters(status, 3)).await;
+    for (weight, agent) in (1..).zip([&n1, &n2, &n3]) {
         let revision =
-            agent.control().apply(apply(mark, None)).await.unwrap().into_inner().revision;
-        // Whoever is asked next must know of it.
-        for asked in [&three, &one, &two] {
-            let backup = saved(asked, false).await.unwrap();
+            agent.control().apply(apply_request(weight, None)).await.unwrap().into_inner().revision;
+        // Every node's snapshot must include that revision at once.
+        for node in [&n3, &n1, &n2] {
+            let backup = fetch_snapshot(node, false).await.unwrap();
             assert_eq!(backup.state.revision(), revision);
             assert!(!backup.header.stale);
         }
     }
-    let backup = saved(&three, false).await.unwrap();
+    let backup = fetch_snapshot(&n3, false).await.unwrap();
     assert_eq!((backup.header.fleet.as_str(), backup.header.epoch), ("web", 0));
     assert_eq!(backup.header.voters, [1, 2, 3]);
     assert_eq!(backup.state.members().len(), 3);
     assert_eq!(backup.state.history().summaries().count(), 3, "revisions are in it");
 
-    one.kill();
-    two.kill();
-    let refused = saved(&three, false).await.unwrap_err();
+    n1.kill();
+    n2.kill();
+    let refused = fetch_snapshot(&n3, false).await.unwrap_err();
     assert_eq!(
-        (refused.code(), reason(&refused)),
+        (refused.code(), error_reason(&refused)),
         (Code::Unavailable, Some("no-quorum")),
         "{refused}"
     );
-    let backup = saved(&three, true).await.unwrap();
+    let backup = fetch_snapshot(&n3, true).await.unwrap();
     assert_eq!((backup.state.revision(), backup.header.stale), (3, true));
     assert_eq!(backup.header.taken_by, "n3");
 }

@@ -1,107 +1,123 @@
-//! Machines that are not the node that the fleet expects, and nodes that have missed membership changes.
+//! Machines whose identity differs from what the fleet expects, and nodes that missed membership changes.
 
 use lvsmesh_proto::v1::{CreateTokenRequest, RemoveNodeRequest, StatusResponse};
 
 use crate::agent::{Agent, Fleet};
-use crate::members::{all_vote, term};
-use crate::{apply, revisions};
+use crate::members::{are_all_voters, raft_term_metric};
+use crate::{apply_request, node_revisions};
 
-fn warns(status: &StatusResponse, parts: &[&str]) -> bool {
+fn has_warning_with(status: &StatusResponse, parts: &[&str]) -> bool {
     status.warnings.iter().any(|line| parts.iter().all(|part| line.contains(part)))
 }
 
 /// Joins with a token if the fleet needs one, and starts the agent. Returns what `join` printed.
-async fn join(agent: &mut Agent, role: &str, by: &Agent) -> String {
-    by.until("a leader", |status| status.quorum).await;
+async fn join_and_start(agent: &mut Agent, role: &str, via: &Agent) -> String {
+    via.wait_for_status("a leader", |status| status.quorum).await;
     let request = CreateTokenRequest {
         roles: vec![role.into()],
         uses: 1,
         lifetime_ms: 600_000,
         ..CreateTokenRequest::default()
     };
-    let token = by.control().create_token(request).await.map(|response| response.into_inner().text);
-    let address = by.address().to_string();
+    let token =
+        via.control().create_token(request).await.map(|response| response.into_inner().text);
+    let address = via.address().to_string();
     let mut arguments = vec!["join", &address];
     arguments.extend(token.iter().flat_map(|token| ["--token", token]));
-    let printed = agent.succeed(&arguments).await;
-    agent.run().await;
+    let printed = agent.run_command_ok(&arguments).await;
+    agent.start().await;
     printed
 }
 
-async fn three(fleet: &Fleet, third: &str) -> [Agent; 3] {
-    let one = fleet.first("n1", &["director"]).await;
-    let (mut two, mut three) = (fleet.agent("n2", &["director"]), fleet.agent("n3", &[third]));
-    join(&mut two, "director", &one).await;
-    join(&mut three, third, &one).await;
-    one.control().apply(apply(1, None)).await.unwrap();
-    one.until("three voters", |status| all_vote(status, 3) && revisions(status) == [1; 3]).await;
-    [one, two, three]
+async fn start_three_voters(fleet: &Fleet, third_role: &str) -> [Agent; 3] {
+    let n1 = fleet.start_first_agent("n1", &["director"]).await;
+    let (mut n2, mut n3) =
+        (fleet.create_agent("n2", &["director"]), fleet.create_agent("n3", &[third_role]));
+    join_and_start(&mut n2, "director", &n1).await;
+    join_and_start(&mut n3, third_role, &n1).await;
+    n1.control().apply(apply_request(1, None)).await.unwrap();
+    n1.wait_for_status("three voters", |status| {
+        are_all_voters(status, 3) && node_revisions(status) == [1; 3]
+    })
+    .await;
+    [n1, n2, n3]
 }
 
-async fn second_init(fleet: Fleet) {
-    let [mut one, two, _three] = three(&fleet, "director").await;
-    one.stop().await;
-    let leader =
-        two.until("a new leader", |status| status.quorum && status.leader != "n1").await.leader;
-    let before = term(&two).await;
-    one.empty_disk();
-    one.succeed(&["init", "--fleet", "web"]).await;
-    one.run().await;
-    for mark in 7..10 {
-        one.control().apply(apply(mark, None)).await.unwrap();
+async fn assert_second_init_creates_separate_fleet(fleet: Fleet) {
+    let [mut n1, n2, _n3] = start_three_voters(&fleet, "director").await;
+    n1.stop().await;
+    let leader = n2
+        .wait_for_status("a new leader", |status| status.quorum && status.leader != "n1")
+        .await
+        .leader;
+    let term_before = raft_term_metric(&n2).await;
+    n1.wipe_data_dir();
+    n1.run_command_ok(&["init", "--fleet", "web"]).await;
+    n1.start().await;
+    for weight in 7..10 {
+        n1.control().apply(apply_request(weight, None)).await.unwrap();
     }
     let cause = ["node n1", "another fleet", "lvs-agent init", "lvs-agent leave"];
-    let status = two.until("the cause is named", |status| warns(status, &cause)).await;
-    assert_eq!((revisions(&status), status.nodes[0].reachable), (vec![0, 1, 1], false));
-    assert_eq!(two.control().apply(apply(2, Some(1))).await.unwrap().into_inner().revision, 2);
-    assert_eq!((status.leader, term(&two).await), (leader, before));
-    one.until("the new fleet is separate", |status| status.quorum && revisions(status) == [3])
-        .await;
+    let status =
+        n2.wait_for_status("the cause is named", |status| has_warning_with(status, &cause)).await;
+    assert_eq!((node_revisions(&status), status.nodes[0].reachable), (vec![0, 1, 1], false));
+    assert_eq!(
+        n2.control().apply(apply_request(2, Some(1))).await.unwrap().into_inner().revision,
+        2
+    );
+    assert_eq!((status.leader, raft_term_metric(&n2).await), (leader, term_before));
+    n1.wait_for_status("the new fleet is separate", |status| {
+        status.quorum && node_revisions(status) == [3]
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_init_with_certificates_from_files_is_another_fleet() {
-    second_init(Fleet::with_certificates().await).await;
+async fn second_init_with_external_ca_creates_separate_fleet() {
+    assert_second_init_creates_separate_fleet(Fleet::with_external_ca().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_init_with_the_built_in_ca_is_another_fleet() {
-    second_init(Fleet::of_its_own("720h").await).await;
+async fn second_init_with_builtin_ca_creates_separate_fleet() {
+    assert_second_init_creates_separate_fleet(Fleet::with_builtin_ca("720h").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_server_with_a_later_epoch_retires_nobody() {
-    let fleet = Fleet::of_its_own("720h").await;
-    let [one, two, mut three] = three(&fleet, "realserver").await;
-    three.stop().await;
-    let path = three.data("identity.toml");
+async fn real_server_with_later_epoch_cannot_supersede_other_nodes() {
+    let fleet = Fleet::with_builtin_ca("720h").await;
+    let [n1, n2, mut n3] = start_three_voters(&fleet, "realserver").await;
+    n3.stop().await;
+    let path = n3.data_path("identity.toml");
     std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + "epoch = 1\n").unwrap();
-    three.run().await;
-    one.until("it is rejected", |status| warns(status, &["node n3", "epoch"])).await;
-    one.control().remove_node(RemoveNodeRequest { name: "n3".into() }).await.unwrap();
-    three
-        .until("it is told", |status| warns(status, &["n3 is not a fleet member (removed)"]))
+    n3.start().await;
+    n1.wait_for_status("it is rejected", |status| has_warning_with(status, &["node n3", "epoch"]))
         .await;
-    for (mark, agent) in [(2, &one), (3, &two)] {
-        agent.control().apply(apply(mark, None)).await.unwrap();
+    n1.control().remove_node(RemoveNodeRequest { name: "n3".into() }).await.unwrap();
+    n3.wait_for_status("it is told", |status| {
+        has_warning_with(status, &["n3 is not a fleet member (removed)"])
+    })
+    .await;
+    for (weight, agent) in [(2, &n1), (3, &n2)] {
+        agent.control().apply(apply_request(weight, None)).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_at_a_reused_address_does_not_answer_for_the_dead_one() {
+async fn dead_node_stays_unreachable_when_its_address_is_reused() {
     for tls in [false, true] {
-        let fleet = if tls { Fleet::of_its_own("720h").await } else { Fleet::new("reuse").await };
-        let [one, _two, mut dead] = three(&fleet, "director").await;
-        // A voter is asked for its status, and a real server pushes it.
+        let fleet =
+            if tls { Fleet::with_builtin_ca("720h").await } else { Fleet::new("reuse").await };
+        let [n1, _n2, mut dead] = start_three_voters(&fleet, "director").await;
+        // Covers both cases: a voter is polled for its status, and a real server pushes it.
         for (index, old, new) in [(2, "n3", "n4"), (3, "n4", "n5")] {
             dead.kill();
-            let mut next = fleet.agent(new, &["realserver"]);
+            let mut next = fleet.create_agent(new, &["realserver"]);
             next.take_address(&dead);
-            let printed = join(&mut next, "realserver", &one).await;
+            let printed = join_and_start(&mut next, "realserver", &n1).await;
             assert!(printed.contains(&format!("node {old} has the same address")), "{printed}");
-            one.until("only the new node answers", |status| {
-                warns(status, &[&format!("node {old} ("), "is unreachable", "address"])
-                    && revisions(status)[index..] == [0, 1]
+            n1.wait_for_status("only the new node answers", |status| {
+                has_warning_with(status, &[&format!("node {old} ("), "is unreachable", "address"])
+                    && node_revisions(status)[index..] == [0, 1]
             })
             .await;
             dead = next;
@@ -110,25 +126,25 @@ async fn a_node_at_a_reused_address_does_not_answer_for_the_dead_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lagging_node_catches_up_after_every_director_was_replaced() {
+async fn lagging_node_catches_up_after_all_directors_are_replaced() {
     for built_in in [false, true] {
         let fleet = if built_in {
-            Fleet::of_its_own("720h").await
+            Fleet::with_builtin_ca("720h").await
         } else {
-            Fleet::with_certificates().await
+            Fleet::with_external_ca().await
         };
-        let mut directors = three(&fleet, "director").await;
-        let mut server = fleet.agent("n4", &["realserver"]);
-        join(&mut server, "realserver", &directors[0]).await;
-        server.until("it has the state", |status| status.revision == 1).await;
+        let mut directors = start_three_voters(&fleet, "director").await;
+        let mut server = fleet.create_agent("n4", &["realserver"]);
+        join_and_start(&mut server, "realserver", &directors[0]).await;
+        server.wait_for_status("it has the state", |status| status.revision == 1).await;
         server.stop().await;
         for _ in 0..3 {
             let [old, other, _] = &mut directors;
             old.stop().await;
-            old.empty_disk();
-            join(old, "director", other).await;
+            old.wipe_data_dir();
+            join_and_start(old, "director", other).await;
             other
-                .until("it votes again", |status| {
+                .wait_for_status("it votes again", |status| {
                     status.quorum
                         && status
                             .nodes
@@ -140,8 +156,8 @@ async fn a_lagging_node_catches_up_after_every_director_was_replaced() {
                 .await;
             directors.rotate_left(1);
         }
-        directors[0].control().apply(apply(2, None)).await.unwrap();
-        server.run().await;
-        server.until("it has caught up", |status| revisions(status) == [2; 4]).await;
+        directors[0].control().apply(apply_request(2, None)).await.unwrap();
+        server.start().await;
+        server.wait_for_status("it has caught up", |status| node_revisions(status) == [2; 4]).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Fleets that make their own certificates: who gets in, and how certificates live on.
+//! Fleets with the built-in CA: join tokens and certificate renewal.
 
 use std::time::Duration;
 
@@ -9,78 +9,84 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use crate::agent::{self, Agent, Fleet};
-use crate::{PATIENCE, apply, revisions};
+use crate::{WAIT_TIMEOUT, apply_request, node_revisions};
 
-/// What an agent's command said, and whether it did its work.
-pub(crate) async fn run(agent: &Agent, arguments: &[&str]) -> (bool, String) {
-    let output = timeout(PATIENCE, agent.command(arguments).output()).await.unwrap().unwrap();
+/// Runs an `lvs-agent` command. Returns whether it succeeded, and its stdout and stderr.
+pub(crate) async fn run_command(agent: &Agent, arguments: &[&str]) -> (bool, String) {
+    let output = timeout(WAIT_TIMEOUT, agent.command(arguments).output()).await.unwrap().unwrap();
     let text = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8(text).unwrap())
 }
 
-/// The words of the commands that `init` or `lvsctl token create` prints.
-fn joins(text: &str) -> Vec<Vec<&str>> {
+/// Splits the `lvs-agent` command lines that `init` or `lvsctl token create` prints into arguments.
+fn parse_join_commands(text: &str) -> Vec<Vec<&str>> {
     let lines = text.lines().filter_map(|line| line.strip_prefix("lvs-agent "));
     lines.map(|line| line.split_whitespace().collect()).collect()
 }
 
-/// A director that has started a fleet and runs, and what it says that a director and a real server have to run.
-pub(crate) async fn first(fleet: &Fleet) -> (Agent, [String; 2]) {
-    let mut one = fleet.agent("n1", &["director"]);
-    let (done, text) = run(&one, &["init", "--fleet", "web"]).await;
-    assert!(done, "{text}");
-    let tokens: Vec<String> = joins(&text).iter().map(|words| words[3].to_owned()).collect();
-    assert_eq!(joins(&text)[0][..3], ["join", &one.address().to_string(), "--token"]);
-    one.run().await;
-    one.until("a leader", |status| status.quorum).await;
-    (one, tokens.try_into().unwrap())
+/// Initializes a fleet and starts its first director. Returns that agent and the join tokens for a director and a real
+/// server.
+pub(crate) async fn init_fleet_with_tokens(fleet: &Fleet) -> (Agent, [String; 2]) {
+    let mut n1 = fleet.create_agent("n1", &["director"]);
+    let (succeeded, text) = run_command(&n1, &["init", "--fleet", "web"]).await;
+    assert!(succeeded, "{text}");
+    let tokens: Vec<String> =
+        parse_join_commands(&text).iter().map(|words| words[3].to_owned()).collect();
+    assert_eq!(parse_join_commands(&text)[0][..3], ["join", &n1.address().to_string(), "--token"]);
+    n1.start().await;
+    n1.wait_for_status("a leader", |status| status.quorum).await;
+    (n1, tokens.try_into().unwrap())
 }
 
-pub(crate) async fn joined(
+pub(crate) async fn join_with_token(
     fleet: &Fleet,
     name: &str,
     role: &str,
-    by: &Agent,
+    via: &Agent,
     token: &str,
 ) -> Agent {
-    let mut agent = fleet.agent(name, &[role]);
-    let (done, text) = run(&agent, &["join", &by.address().to_string(), "--token", token]).await;
-    assert!(done, "{text}");
-    agent.run().await;
+    let mut agent = fleet.create_agent(name, &[role]);
+    let (succeeded, text) =
+        run_command(&agent, &["join", &via.address().to_string(), "--token", token]).await;
+    assert!(succeeded, "{text}");
+    agent.start().await;
     agent
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn machines_join_with_tokens_and_root_needs_no_certificate() {
-    let fleet = Fleet::of_its_own("720h").await;
-    let (one, [director, server]) = first(&fleet).await;
-    let two = joined(&fleet, "n2", "director", &one, &director).await;
-    // By way of an agent that may not lead.
-    let three = joined(&fleet, "n3", "realserver", &two, &server).await;
-    one.until("three voters", |status| {
+    let fleet = Fleet::with_builtin_ca("720h").await;
+    let (n1, [director_token, server_token]) = init_fleet_with_tokens(&fleet).await;
+    let n2 = join_with_token(&fleet, "n2", "director", &n1, &director_token).await;
+    // Join through an agent that may not be the leader.
+    let n3 = join_with_token(&fleet, "n3", "realserver", &n2, &server_token).await;
+    n1.wait_for_status("three voters", |status| {
         status.quorum && status.nodes.iter().filter(|node| node.raft != "learner").count() == 3
     })
     .await;
 
-    assert_eq!(two.local().apply(apply(1, None)).await.unwrap().into_inner().revision, 1);
-    let refused = three.local().apply(apply(2, None)).await.unwrap_err();
+    assert_eq!(
+        n2.local_control().apply(apply_request(1, None)).await.unwrap().into_inner().revision,
+        1
+    );
+    let refused = n3.local_control().apply(apply_request(2, None)).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-    three.until("revision 1 everywhere", |status| revisions(status) == [1, 1, 1]).await;
-    let history = three.local().history(HistoryRequest { limit: 1 }).await.unwrap().into_inner();
+    n3.wait_for_status("revision 1 everywhere", |status| node_revisions(status) == [1, 1, 1]).await;
+    let history =
+        n3.local_control().history(HistoryRequest { limit: 1 }).await.unwrap().into_inner();
     assert_eq!(history.revisions[0].author, "local/n2");
 
-    // Only directors have the key that makes certificates.
+    // Only directors have the CA's private key.
     let started = Instant::now();
-    while !two.data("authority/ca.key").exists() {
-        assert!(started.elapsed() < PATIENCE, "{}", two.log());
+    while !n2.data_path("authority/ca.key").exists() {
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{}", n2.log());
         sleep(Duration::from_millis(100)).await;
     }
-    assert!(!three.data("authority").exists());
-    let mut peer = PeerClient::new(agent::channel(&one, Some(&three.as_client())));
-    let refused =
-        peer.entrust(one.peer_request(EntrustRequest::default()).await).await.unwrap_err();
+    assert!(!n3.data_path("authority").exists());
+    let mut peer = PeerClient::new(agent::channel(&n1, Some(&n3.node_credentials())));
+    let refused = peer.entrust(n1.peer_request(EntrustRequest::default()).await).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-    // A certificate of today does not admit another machine, nor the same one as something else.
+    // A valid node certificate does not admit another machine, or the same machine with another role.
     let request = JoinRequest {
         candidate: Some(Candidate {
             name: "n3".into(),
@@ -98,99 +104,105 @@ async fn machines_join_with_tokens_and_root_needs_no_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_does_not_fit_is_refused_by_name_and_leaves_nothing_behind() {
-    let fleet = Fleet::of_its_own("720h").await;
-    let (one, [director, server]) = first(&fleet).await;
-    let wish = || CreateTokenRequest {
+async fn invalid_join_token_is_rejected_with_reason_and_leaves_no_state() {
+    let fleet = Fleet::with_builtin_ca("720h").await;
+    let (n1, [director_token, server_token]) = init_fleet_with_tokens(&fleet).await;
+    let token_request = || CreateTokenRequest {
         roles: vec!["realserver".into()],
         uses: 1,
         lifetime_ms: 3_600_000,
         ..CreateTokenRequest::default()
     };
-    let make = async |wish: CreateTokenRequest| {
-        one.local().create_token(wish).await.unwrap().into_inner().text
+    let create_token = async |token_request: CreateTokenRequest| {
+        n1.local_control().create_token(token_request).await.unwrap().into_inner().text
     };
-    let ended = make(CreateTokenRequest { lifetime_ms: 1, ..wish() }).await;
-    let named = make(CreateTokenRequest { names: "web-*".into(), ..wish() }).await;
-    let placed = make(CreateTokenRequest { from: "192.0.2.0/24".into(), ..wish() }).await;
-    let once = make(wish()).await;
-    let revoked = make(wish()).await;
+    let expired = create_token(CreateTokenRequest { lifetime_ms: 1, ..token_request() }).await;
+    let name_restricted =
+        create_token(CreateTokenRequest { names: "web-*".into(), ..token_request() }).await;
+    let subnet_restricted =
+        create_token(CreateTokenRequest { from: "192.0.2.0/24".into(), ..token_request() }).await;
+    let single_use = create_token(token_request()).await;
+    let revoked = create_token(token_request()).await;
     let id = revoked.split('-').nth(1).unwrap().to_owned();
-    one.local().revoke_token(v1::RevokeTokenRequest { id }).await.unwrap();
-    let _two = joined(&fleet, "n2", "realserver", &one, &once).await;
-    let parts: Vec<&str> = server.split('-').collect();
-    let other: Vec<&str> = director.split('-').collect();
-    let guessed = [parts[0], parts[1], other[2], parts[3]].join("-");
-    let elsewhere = [parts[0], parts[1], parts[2], &"a".repeat(32)].join("-");
+    n1.local_control().revoke_token(v1::RevokeTokenRequest { id }).await.unwrap();
+    let _n2 = join_with_token(&fleet, "n2", "realserver", &n1, &single_use).await;
+    let parts: Vec<&str> = server_token.split('-').collect();
+    let other: Vec<&str> = director_token.split('-').collect();
+    let wrong_secret = [parts[0], parts[1], other[2], parts[3]].join("-");
+    let other_fleet = [parts[0], parts[1], parts[2], &"a".repeat(32)].join("-");
 
-    let by = one.address().to_string();
-    let refused = async |agent: &Agent, token: &str| {
-        let (done, text) = run(agent, &["join", &by, "--token", token]).await;
-        assert!(!done, "{text}");
-        assert!(!agent.data("").exists(), "something was left behind after: {text}");
+    let join_address = n1.address().to_string();
+    let expect_join_failure = async |agent: &Agent, token: &str| {
+        let (succeeded, text) =
+            run_command(agent, &["join", &join_address, "--token", token]).await;
+        assert!(!succeeded, "{text}");
+        assert!(!agent.data_path("").exists(), "something was left behind after: {text}");
         text
     };
-    let three = fleet.agent("n3", &["realserver"]);
-    let four = fleet.agent("n4", &["director"]);
-    let twin = fleet.machine("twin", "n2", &["realserver"]);
+    let n3 = fleet.create_agent("n3", &["realserver"]);
+    let n4 = fleet.create_agent("n4", &["director"]);
+    let twin = fleet.create_agent_in_dir("twin", "n2", &["realserver"]);
     #[rustfmt::skip]
     let cases = [
-        (&three,    ended.as_str(),     "has expired"),
-        (&three,    &named,             "is for machines named web-*, not for `n3`"),
-        (&three,    &placed,            "is for machines in 192.0.2.0/24"),
-        (&three,    &once,              "has no uses left"),
-        (&three,    &revoked,           "not found: it was revoked"),
-        (&three,    &guessed,           "wrong secret for join token"),
-        (&four,     &server,            "is for a realserver, not for a director"),
-        (&twin,     &server,            "node `n2` is already running"),
-        (&three,    &elsewhere,         "does not belong to the fleet that issued this token"),
-        (&three,    "lvsmesh-abc",      "invalid or incomplete join token"),
+        (&n3,    expired.as_str(),     "has expired"),
+        (&n3,    &name_restricted,             "is for machines named web-*, not for `n3`"),
+        (&n3,    &subnet_restricted,            "is for machines in 192.0.2.0/24"),
+        (&n3,    &single_use,              "has no uses left"),
+        (&n3,    &revoked,           "not found: it was revoked"),
+        (&n3,    &wrong_secret,           "wrong secret for join token"),
+        (&n4,     &server_token,            "is for a realserver, not for a director"),
+        (&twin,     &server_token,            "node `n2` is already running"),
+        (&n3,    &other_fleet,         "does not belong to the fleet that issued this token"),
+        (&n3,    "lvsmesh-abc",      "invalid or incomplete join token"),
     ];
     for (agent, token, expected) in cases {
-        let text = refused(agent, token).await;
+        let text = expect_join_failure(agent, token).await;
         assert!(text.contains(expected), "{expected}: {text}");
     }
-    let status = one.local().status(StatusRequest::default()).await.unwrap().into_inner();
+    let status = n1.local_control().status(StatusRequest::default()).await.unwrap().into_inner();
     assert_eq!(status.nodes.len(), 2, "nobody else was admitted");
 
-    // Eight were counted.
+    // Eight failed attempts have been counted. Two more reach the limit.
     for _ in 0..2 {
-        let text = refused(&three, &guessed).await;
+        let text = expect_join_failure(&n3, &wrong_secret).await;
         assert!(text.contains("wrong secret for join token"), "{text}");
     }
-    let text = refused(&three, &server).await;
+    let text = expect_join_failure(&n3, &server_token).await;
     assert!(text.contains("too many invalid tokens from 127."), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_renewed_below_open_streams_and_after_their_end() {
-    let fleet = Fleet::of_its_own("12s").await;
-    let (one, [_, server]) = first(&fleet).await;
-    let two = joined(&fleet, "n2", "realserver", &one, &server).await;
-    let mut three = joined(&fleet, "n3", "realserver", &one, &server).await;
-    one.until("three voters", |status| status.nodes.iter().all(|node| node.raft != "learner"))
-        .await;
-    let certificate = |agent: &Agent| std::fs::read_to_string(agent.data("tls/node.pem")).unwrap();
-    let before = [certificate(&one), certificate(&two)];
-    let client = two.as_client();
+async fn certificates_renew_during_open_streams_and_after_expiry() {
+    let fleet = Fleet::with_builtin_ca("12s").await;
+    let (n1, [_, server_token]) = init_fleet_with_tokens(&fleet).await;
+    let n2 = join_with_token(&fleet, "n2", "realserver", &n1, &server_token).await;
+    let mut n3 = join_with_token(&fleet, "n3", "realserver", &n1, &server_token).await;
+    n1.wait_for_status("three voters", |status| {
+        status.nodes.iter().all(|node| node.raft != "learner")
+    })
+    .await;
+    let certificate =
+        |agent: &Agent| std::fs::read_to_string(agent.data_path("tls/node.pem")).unwrap();
+    let before = [certificate(&n1), certificate(&n2)];
+    let client = n2.node_credentials();
     let mut stream =
-        agent::control(&one, Some(&client)).watch(StatusRequest::default()).await.unwrap();
+        agent::control(&n1, Some(&client)).watch(StatusRequest::default()).await.unwrap();
     let stream = stream.get_mut();
 
-    // Off past the end of its certificate.
-    three.stop().await;
+    // Keep n3 offline until its certificate has expired.
+    n3.stop().await;
     sleep(Duration::from_secs(20)).await;
-    assert!(before[0] != certificate(&one) && before[1] != certificate(&two), "not renewed");
-    // A member is known by its key, whatever the dates on its certificate.
-    agent::control(&one, Some(&client)).version(VersionRequest {}).await.unwrap();
-    let fresh = two.as_client();
-    agent::control(&one, Some(&fresh)).version(VersionRequest {}).await.unwrap();
-    three.run().await;
-    one.until("n3 is back", |status| status.nodes.iter().all(|node| node.reachable)).await;
+    assert!(before[0] != certificate(&n1) && before[1] != certificate(&n2), "not renewed");
+    // A member is identified by its key, even if its certificate has expired.
+    agent::control(&n1, Some(&client)).version(VersionRequest {}).await.unwrap();
+    let fresh = n2.node_credentials();
+    agent::control(&n1, Some(&fresh)).version(VersionRequest {}).await.unwrap();
+    n3.start().await;
+    n1.wait_for_status("n3 is back", |status| status.nodes.iter().all(|node| node.reachable)).await;
 
-    // The stream has outlived the certificates of both its ends.
-    one.local().apply(apply(1, None)).await.unwrap();
-    let seen = async {
+    // The stream has outlived the certificates of both peers.
+    n1.local_control().apply(apply_request(1, None)).await.unwrap();
+    let revision_arrives = async {
         while let Some(status) = stream.message().await.unwrap() {
             if status.revision == 1 {
                 return;
@@ -198,13 +210,13 @@ async fn certificates_are_renewed_below_open_streams_and_after_their_end() {
         }
         panic!("the stream has ended");
     };
-    timeout(PATIENCE, seen).await.unwrap();
+    timeout(WAIT_TIMEOUT, revision_arrives).await.unwrap();
 
-    // A machine with another key gets none, whatever it says it is, and is told what to do.
+    // Renewal with a different key is rejected with a hint, whatever node ID is claimed.
     let key = rcgen::KeyPair::generate().unwrap();
     let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap();
     let request = RenewRequest { id: 2, request: request.der().to_vec() };
-    let mut peer = PeerClient::new(agent::channel(&one, Some(&fresh)));
+    let mut peer = PeerClient::new(agent::channel(&n1, Some(&fresh)));
     let refused = peer.renew(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     let hint = refused.metadata().get_bin("lvsmesh-hint-bin").unwrap().to_bytes().unwrap();
@@ -212,26 +224,26 @@ async fn certificates_are_renewed_below_open_streams_and_after_their_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_fleet_comes_back_after_the_end_of_all_its_certificates() {
-    let fleet = Fleet::of_its_own("10s").await;
-    let (mut one, [_, server]) = first(&fleet).await;
-    let mut two = joined(&fleet, "n2", "realserver", &one, &server).await;
-    two.until("it has the state", |status| {
+async fn fleet_restarts_after_all_certificates_expire() {
+    let fleet = Fleet::with_builtin_ca("10s").await;
+    let (mut n1, [_, server_token]) = init_fleet_with_tokens(&fleet).await;
+    let mut n2 = join_with_token(&fleet, "n2", "realserver", &n1, &server_token).await;
+    n2.wait_for_status("it has the state", |status| {
         status.quorum && status.nodes.iter().all(|node| node.converged)
     })
     .await;
-    one.kill();
-    two.kill();
+    n1.kill();
+    n2.kill();
     sleep(Duration::from_secs(11)).await;
-    // The real server first: nobody is there to give it a certificate.
-    two.run().await;
-    one.run().await;
-    one.until("both are back with new certificates", |status| {
+    // Start the real server first, while no director can renew its certificate.
+    n2.start().await;
+    n1.start().await;
+    n1.wait_for_status("both are back with new certificates", |status| {
         status.quorum
             && status.nodes.iter().all(|node| node.reachable)
             && !status.warnings.iter().any(|line| line.contains("certificate"))
     })
     .await;
-    one.local().apply(apply(1, None)).await.unwrap();
-    two.until("revision 1 everywhere", |status| revisions(status) == [1, 1]).await;
+    n1.local_control().apply(apply_request(1, None)).await.unwrap();
+    n2.wait_for_status("revision 1 everywhere", |status| node_revisions(status) == [1, 1]).await;
 }

@@ -213,7 +213,7 @@ kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir
         let asked = Request { body: Some((method, body.into())), ..asked };
         let answer = self.node.namespace.inside(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let answer = asked.answer(64_usize << 20);
+            let answer = asked.fetch(64_usize << 20);
             let answer = async { tokio::time::timeout(Duration::from_secs(10), answer).await };
             runtime.expect("a runtime").block_on(answer)
         });

@@ -35,7 +35,7 @@ pub(super) fn missing_files(config: &Config, document: &Document) -> Vec<String>
         .map(|file| format!("{file} does not exist"));
     let secrets = secret_files(document)
         .into_iter()
-        .filter_map(|file| secrets.whole(file).err().map(String::from));
+        .filter_map(|file| secrets.read_all(file).err().map(String::from));
     programs.chain(files).chain(secrets).take(MAX_MISSING_FILES).collect()
 }
 

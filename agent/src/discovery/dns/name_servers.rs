@@ -1,8 +1,8 @@
-//! Name servers, and how they are asked so that an answer is whole.
+//! DNS client that avoids truncated answers.
 //!
-//! A list of real servers that is cut off is worse than none: the pool loses members that are well. Some servers cut what does not fit a datagram and do not
-//! say so (Consul, unless `enable_truncate` is set), each time at another place. So questions go over TCP first, which every server has to
-//! answer (RFC 7766 §5), and over UDP with EDNS where it does not.
+//! A truncated list is worse than none, because the pool loses healthy members. Some servers truncate UDP answers, at a
+//! varying position, without setting the TC flag (Consul, unless `enable_truncate` is set). Queries therefore use TCP
+//! first, which every server must support (RFC 7766 §5), and fall back to UDP with EDNS.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,82 +17,86 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::system_conf::parse_resolv_conf;
 
-/// For one question to one server.
-const ANSWER: Duration = Duration::from_secs(2);
+/// Timeout for one query to one server.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Bytes of a datagram that are asked for: what does not fit is asked for over TCP again.
-const DATAGRAM: u16 = 4_096;
+/// Advertised UDP payload size in bytes. Larger answers are retried over TCP.
+const EDNS_PAYLOAD_LEN: u16 = 4_096;
 
-/// Where the machine says whom to ask.
+/// Location of the system's resolver configuration.
 #[derive(Clone, Debug)]
-pub(in crate::discovery) struct System {
-    /// `/etc/resolv.conf`.
-    pub(in crate::discovery) file: PathBuf,
-    /// The port of every server that it names.
+pub(in crate::discovery) struct ResolvConf {
+    pub(in crate::discovery) path: PathBuf,
+    /// Port of all name servers listed in the file.
     pub(in crate::discovery) port: u16,
 }
 
-impl Default for System {
+impl Default for ResolvConf {
     fn default() -> Self {
-        Self { file: PathBuf::from("/etc/resolv.conf"), port: 53 }
+        Self { path: PathBuf::from("/etc/resolv.conf"), port: 53 }
     }
 }
 
-impl System {
-    /// The servers that the file names now.
-    pub(super) async fn servers(&self) -> Result<Vec<SocketAddr>, String> {
-        let wrong = |error: String| format!("{}: {error}", self.file.display());
-        let text = tokio::fs::read(&self.file).await.map_err(|error| wrong(error.to_string()))?;
-        let (config, _) = parse_resolv_conf(text).map_err(|error| wrong(error.to_string()))?;
+impl ResolvConf {
+    /// Reads the current name server addresses from the file.
+    pub(super) async fn read_name_servers(&self) -> Result<Vec<SocketAddr>, String> {
+        let with_path = |error: String| format!("{}: {error}", self.path.display());
+        let text =
+            tokio::fs::read(&self.path).await.map_err(|error| with_path(error.to_string()))?;
+        let (config, _) = parse_resolv_conf(text).map_err(|error| with_path(error.to_string()))?;
         let servers = config.name_servers().iter();
         Ok(servers.map(|server| SocketAddr::new(server.ip, self.port)).collect())
     }
 }
 
-/// Some name servers, and connections to them.
-pub(super) struct Servers {
+/// TCP and UDP resolvers for a set of name servers.
+pub(super) struct NameServers {
     addresses: Vec<SocketAddr>,
-    streams: TokioResolver,
-    datagrams: TokioResolver,
-    /// They answer over UDP only.
-    no_streams: AtomicBool,
+    tcp_resolver: TokioResolver,
+    udp_resolver: TokioResolver,
+    /// Set once a query has failed over TCP and succeeded over UDP.
+    is_udp_only: AtomicBool,
 }
 
-impl Servers {
+impl NameServers {
     pub(super) fn new(addresses: Vec<SocketAddr>) -> Result<Self, String> {
         Ok(Self {
-            streams: resolver(&addresses, &[ConnectionConfig::tcp()])?,
-            datagrams: resolver(&addresses, &[ConnectionConfig::udp(), ConnectionConfig::tcp()])?,
+            tcp_resolver: build_resolver(&addresses, &[ConnectionConfig::tcp()])?,
+            udp_resolver: build_resolver(
+                &addresses,
+                &[ConnectionConfig::udp(), ConnectionConfig::tcp()],
+            )?,
             addresses,
-            no_streams: AtomicBool::new(false),
+            is_udp_only: AtomicBool::new(false),
         })
     }
 
-    pub(super) fn are(&self, addresses: &[SocketAddr]) -> bool {
+    pub(super) fn has_addresses(&self, addresses: &[SocketAddr]) -> bool {
         self.addresses == addresses
     }
 
-    /// What they say about a name; `None` if that is nothing.
-    pub(super) async fn ask(
+    /// Queries the name servers. Returns `None` if there are no such records.
+    pub(super) async fn lookup(
         &self,
         name: &Name,
-        kind: RecordType,
+        record_type: RecordType,
     ) -> Result<Option<Lookup>, String> {
-        if !self.no_streams.load(Ordering::Relaxed)
-            && let Ok(answer) = said(self.streams.lookup(name.clone(), kind).await)
+        if !self.is_udp_only.load(Ordering::Relaxed)
+            && let Ok(answer) =
+                no_records_as_none(self.tcp_resolver.lookup(name.clone(), record_type).await)
         {
             return Ok(answer);
         }
-        let answer = said(self.datagrams.lookup(name.clone(), kind).await);
+        let answer = no_records_as_none(self.udp_resolver.lookup(name.clone(), record_type).await);
         if answer.is_ok() {
-            self.no_streams.store(true, Ordering::Relaxed);
+            self.is_udp_only.store(true, Ordering::Relaxed);
         }
         answer.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
     }
 }
 
-/// That there is no such name is an answer.
-fn said(outcome: Result<Lookup, NetError>) -> Result<Option<Lookup>, NetError> {
+/// Maps a "no records" error to `Ok(None)`, because it is a valid answer.
+fn no_records_as_none(outcome: Result<Lookup, NetError>) -> Result<Option<Lookup>, NetError> {
     match outcome {
         Ok(lookup) => Ok(Some(lookup)),
         Err(error) if error.is_no_records_found() => Ok(None),
@@ -100,26 +104,27 @@ fn said(outcome: Result<Lookup, NetError>) -> Result<Option<Lookup>, NetError> {
     }
 }
 
-fn resolver(
+fn build_resolver(
     servers: &[SocketAddr],
     connections: &[ConnectionConfig],
 ) -> Result<TokioResolver, String> {
-    let server = |at: &SocketAddr| {
+    let server_config = |address: &SocketAddr| {
         let mut connections = connections.to_vec();
         for connection in &mut connections {
-            connection.port = at.port();
+            connection.port = address.port();
         }
-        NameServerConfig::new(at.ip(), true, connections)
+        NameServerConfig::new(address.ip(), true, connections)
     };
-    let config = ResolverConfig::from_parts(None, vec![], servers.iter().map(server).collect());
+    let config =
+        ResolverConfig::from_parts(None, vec![], servers.iter().map(server_config).collect());
     let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
     let options = builder.options_mut();
-    // No cache: the interval says how often the server is asked.
+    // No cache: the source's interval alone determines how often the server is queried.
     options.cache_size = 0;
     options.use_hosts_file = ResolveHosts::Never;
-    options.timeout = ANSWER;
+    options.timeout = QUERY_TIMEOUT;
     options.attempts = 1;
     options.edns0 = true;
-    options.edns_payload_len = DATAGRAM;
+    options.edns_payload_len = EDNS_PAYLOAD_LEN;
     builder.build().map_err(|error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! The API server of a Kubernetes, and how to find the one in which an agent runs itself.
+//! Kubernetes API client for EndpointSlices, with in-cluster configuration.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,164 +8,179 @@ use lvsmesh_common::text;
 use lvsmesh_core::model::{KubernetesSource, Secret};
 use tokio::time::timeout;
 
-use super::endpoint_slices::{GONE, Slices, Status, read};
+use super::endpoint_slices::{STATUS_GONE, Slices, Status, parse_json};
 use crate::external_clients::error::ClientError;
 use crate::external_clients::http::{Lines, Request};
-use crate::external_clients::http_exchange::{HttpResponse, encoded};
+use crate::external_clients::http_exchange::{HttpResponse, percent_encode};
 use crate::external_clients::secret_files::Secrets;
 use crate::external_clients::tls::Tls;
 
-/// An answer that is not there by then is taken for a failure.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Of a list, in bytes: half a million endpoints take less.
-const MOST: usize = 256 << 20;
+/// Enough for half a million endpoints.
+const MAX_LIST_BYTES: usize = 256 << 20;
 
-/// Of a line of a watch, in bytes: etcd keeps no object that is larger.
-const MOST_OF_A_SLICE: usize = 4 << 20;
+/// Maximum size of one watch event. etcd stores no larger object.
+const MAX_WATCH_EVENT_BYTES: usize = 4 << 20;
 
-/// What the Kubernetes around an agent tells each of its pods.
+/// API access configuration that Kubernetes provides to each pod.
 #[derive(Clone, Debug)]
-pub(super) struct InCluster {
-    /// Where its API is; `None` outside of any.
+pub(super) struct InClusterConfig {
+    /// API server URL, or `None` outside a cluster.
     pub(super) url: Option<String>,
-    /// Has the files `token`, `ca.crt` and `namespace`.
-    pub(super) account: PathBuf,
+    /// Contains the files `token`, `ca.crt` and `namespace`.
+    pub(super) service_account_dir: PathBuf,
 }
 
-/// A service's slices in an API.
+/// Lists and watches the EndpointSlices of one service.
 #[derive(Debug)]
 pub(super) struct Api {
-    inside: InCluster,
+    in_cluster: InClusterConfig,
     source: KubernetesSource,
     secrets: Secrets,
 }
 
-/// Why a watch does not go on from where it was.
+/// The watch cannot resume, so the slices must be listed again.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Lost {
+pub(super) struct WatchError {
     pub(super) reason: String,
-    /// It is refused, and not only too old or without an answer.
-    pub(super) for_good: bool,
+    /// Whether the server refused the watch, as opposed to an expired resource version or a missing response.
+    pub(super) is_permanent: bool,
 }
 
-/// What is needed for a question.
-struct Access {
+/// URL and credentials for an API request.
+struct RequestConfig {
     url: String,
     token: Option<Secret>,
     tls: Tls,
 }
 
-impl Access {
+impl RequestConfig {
     fn request(&self, url: &str) -> Request {
         Request::new(url, self.tls.clone()).bearer(self.token.as_ref())
     }
 }
 
-impl InCluster {
-    pub(super) fn of_this_process() -> Self {
-        let told = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let host = told("KUBERNETES_SERVICE_HOST");
-        let url = host.zip(told("KUBERNETES_SERVICE_PORT")).map(|(host, port)| {
+impl InClusterConfig {
+    pub(super) fn from_env() -> Self {
+        let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let host = env_var("KUBERNETES_SERVICE_HOST");
+        let url = host.zip(env_var("KUBERNETES_SERVICE_PORT")).map(|(host, port)| {
             if host.contains(':') {
                 format!("https://[{host}]:{port}")
             } else {
                 format!("https://{host}:{port}")
             }
         });
-        Self { url, account: "/var/run/secrets/kubernetes.io/serviceaccount".into() }
+        Self { url, service_account_dir: "/var/run/secrets/kubernetes.io/serviceaccount".into() }
     }
 
-    fn read(&self, file: &str) -> Result<String, String> {
-        let file = self.account.join(file);
+    fn read_service_account_file(&self, file: &str) -> Result<String, String> {
+        let file = self.service_account_dir.join(file);
         let text = text::file(&file).map_err(|error| format!("{}: {error}", file.display()))?;
         Ok(text.as_str().trim().to_owned())
     }
 }
 
 impl Api {
-    pub(super) fn new(inside: InCluster, source: &KubernetesSource, secrets: &Secrets) -> Self {
-        Self { inside, source: source.clone(), secrets: secrets.clone() }
+    pub(super) fn new(
+        in_cluster: InClusterConfig,
+        source: &KubernetesSource,
+        secrets: &Secrets,
+    ) -> Self {
+        Self { in_cluster, source: source.clone(), secrets: secrets.clone() }
     }
 
-    /// What is wrong, with the service's name.
-    pub(super) fn failed(&self, reason: &str) -> String {
-        let url = self.source.url.as_ref().or(self.inside.url.as_ref());
-        let at = url.map_or_else(String::new, |url| format!(" at {url}"));
-        format!("kubernetes{at}: {reason}")
+    /// Prefixes an error message with "kubernetes" and the API server's URL.
+    pub(super) fn format_error(&self, reason: &str) -> String {
+        let url = self.source.url.as_ref().or(self.in_cluster.url.as_ref());
+        let location = url.map_or_else(String::new, |url| format!(" at {url}"));
+        format!("kubernetes{location}: {reason}")
     }
 
     pub(super) async fn list(&self) -> Result<Slices, String> {
-        let answer = timeout(PATIENCE, self.listed()).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no response within {PATIENCE:?}")));
-        answer.map_err(|reason| self.failed(&reason))
+        let result = timeout(REQUEST_TIMEOUT, self.request_list()).await;
+        let result =
+            result.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
+        result.map_err(|reason| self.format_error(&reason))
     }
 
-    async fn listed(&self) -> Result<Slices, String> {
-        let access = self.access()?;
-        let answer = access.request(&access.url).answer(MOST).await?;
-        if answer.status != StatusCode::OK {
-            return Err(refusal(&answer));
+    async fn request_list(&self) -> Result<Slices, String> {
+        let config = self.request_config()?;
+        let response = config.request(&config.url).fetch(MAX_LIST_BYTES).await?;
+        if response.status != StatusCode::OK {
+            return Err(format_error_response(&response));
         }
-        Slices::listed(&answer.page()?)
+        Slices::parse_list(&response.into_success_body()?)
     }
 
-    /// What changes after that version, an event in each line. The server ends it after so long.
-    pub(super) async fn watch(&self, version: &str, lasts: Duration) -> Result<Lines, Lost> {
-        let lost = |reason| Lost { reason, for_good: false };
-        let access = self.access().map_err(lost)?;
+    /// Starts a watch for changes after `version`, one event per line. The server ends it after `duration`.
+    pub(super) async fn watch(
+        &self,
+        version: &str,
+        duration: Duration,
+    ) -> Result<Lines, WatchError> {
+        let transient_error = |reason| WatchError { reason, is_permanent: false };
+        let config = self.request_config().map_err(transient_error)?;
         let url = format!(
             "{}&watch=true&allowWatchBookmarks=true&resourceVersion={}&timeoutSeconds={}",
-            access.url,
-            encoded(version),
-            lasts.as_secs()
+            config.url,
+            percent_encode(version),
+            duration.as_secs()
         );
-        let lines = timeout(PATIENCE, access.request(&url).lines(MOST_OF_A_SLICE)).await;
-        let lines = lines.unwrap_or_else(|_| Err(ClientError::Timeout(PATIENCE)));
-        let lines = lines.map_err(|error| lost(error.into()))?;
+        let lines =
+            timeout(REQUEST_TIMEOUT, config.request(&url).lines(MAX_WATCH_EVENT_BYTES)).await;
+        let lines = lines.unwrap_or_else(|_| Err(ClientError::Timeout(REQUEST_TIMEOUT)));
+        let lines = lines.map_err(|error| transient_error(error.into()))?;
         match lines.status {
             StatusCode::OK => Ok(lines),
-            status => Err(Lost { reason: format!("HTTP {status}"), for_good: status != GONE }),
+            status => Err(WatchError {
+                reason: format!("HTTP {status}"),
+                is_permanent: status != STATUS_GONE,
+            }),
         }
     }
 
-    /// Files are read each time: Kubernetes renews its tokens within the hour.
-    fn access(&self) -> Result<Access, String> {
+    /// Builds the URL and credentials. Files are re-read each time, because Kubernetes rotates tokens within an hour.
+    fn request_config(&self) -> Result<RequestConfig, String> {
         let KubernetesSource { service, namespace, url, token_file, tls, verify, .. } =
             &self.source;
-        // Whoever may change the document must not have the pod's own token sent somewhere.
-        let inside = if url.is_none() { self.inside.url.as_ref() } else { None };
-        let Some(url) = url.as_ref().or(inside) else {
+        // Use the pod's token only with the in-cluster URL, so that a document author cannot have it sent elsewhere.
+        let in_cluster_url = if url.is_none() { self.in_cluster.url.as_ref() } else { None };
+        let Some(url) = url.as_ref().or(in_cluster_url) else {
             return Err(
                 "`url` is required because this agent does not run in a Kubernetes pod".to_owned()
             );
         };
-        let own = |file: &str| inside.map(|_| self.inside.read(file)).transpose();
+        let read_in_cluster = |file: &str| {
+            in_cluster_url.map(|_| self.in_cluster.read_service_account_file(file)).transpose()
+        };
         let token = match token_file {
             Some(file) => Some(self.secrets.read(file)?),
-            None => own("token")?.map(Secret::from),
+            None => read_in_cluster("token")?.map(Secret::from),
         };
         let mut tls = Tls::read(tls, *verify, &self.secrets)?;
         if tls.authorities.is_none() {
-            tls.authorities = own("ca.crt")?.map(Secret::from);
+            tls.authorities = read_in_cluster("ca.crt")?.map(Secret::from);
         }
         let namespace = match namespace {
             Some(namespace) => namespace.clone(),
-            None => own("namespace")?.unwrap_or_else(|| "default".to_owned()),
+            None => read_in_cluster("namespace")?.unwrap_or_else(|| "default".to_owned()),
         };
         let url = format!(
             "{}/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3D{}",
             url.trim_end_matches('/'),
-            encoded(&namespace),
-            encoded(service)
+            percent_encode(&namespace),
+            percent_encode(service)
         );
-        Ok(Access { url, token, tls })
+        Ok(RequestConfig { url, token, tls })
     }
 }
 
-/// The server's own words, which name the right that is missing.
-fn refusal(answer: &HttpResponse) -> String {
-    let said = read::<Status>(&answer.body).map(|status| status.message).unwrap_or_default();
-    let colon = if said.is_empty() { "" } else { ": " };
-    format!("HTTP {}{colon}{said}", answer.status)
+/// Formats an error response with the server's message, which names any missing permission.
+fn format_error_response(response: &HttpResponse) -> String {
+    let message =
+        parse_json::<Status>(&response.body).map(|status| status.message).unwrap_or_default();
+    let colon = if message.is_empty() { "" } else { ": " };
+    format!("HTTP {}{colon}{message}", response.status)
 }

@@ -1,4 +1,4 @@
-//! What a Kubernetes says of a service's endpoints: slices of up to a hundred, each an object of its own, all with the label `kubernetes.io/service-name`.
+//! A Kubernetes service's EndpointSlices: objects of up to 100 endpoints, labelled `kubernetes.io/service-name`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,17 +9,17 @@ use lvsmesh_core::model::RealServer;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// A slice that has it gives its endpoints that weight; others give them 1.
-const WEIGHT: &str = "lvsmesh/weight";
+/// Slice label that sets the weight of the slice's endpoints. The default weight is 1.
+const WEIGHT_LABEL: &str = "lvsmesh/weight";
 
-/// HTTP's own word for it, in events as well: changes since then are not known any more.
-pub(super) const GONE: u16 = 410;
+/// HTTP 410, also used in watch events: the requested resource version has expired.
+pub(super) const STATUS_GONE: u16 = 410;
 
-/// All slices of a service, as of one moment.
+/// All EndpointSlices of a service at one resource version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Slices {
-    /// Of that moment. What it is made of means nothing to others.
-    version: String,
+    /// Opaque to clients.
+    resource_version: String,
     by_name: BTreeMap<String, Slice>,
 }
 
@@ -45,13 +45,13 @@ struct Metadata {
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 struct Endpoint {
-    /// All of one machine; the first does.
+    /// Addresses of the same endpoint. Only the first is used.
     addresses: Vec<String>,
     #[serde(default)]
     conditions: Conditions,
 }
 
-/// Nothing said of `ready` is a yes, of `serving` the same as `ready`, and of `terminating` a no.
+/// Endpoint conditions. If absent, `ready` is true, `serving` equals `ready`, and `terminating` is false.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 struct Conditions {
     ready: Option<bool>,
@@ -63,7 +63,7 @@ struct Conditions {
 struct Port {
     /// Absent or empty if the service has only one.
     name: Option<String>,
-    /// Absent: any.
+    /// If absent, the endpoints accept all ports.
     port: Option<u16>,
 }
 
@@ -79,14 +79,14 @@ struct ListMetadata {
     resource_version: String,
 }
 
-/// A line of a watch.
+/// One line of a watch response.
 #[derive(Deserialize)]
 #[serde(tag = "type", content = "object", rename_all = "UPPERCASE")]
 enum Event {
     Added(Slice),
     Modified(Slice),
     Deleted(Slice),
-    /// Nothing has changed until then.
+    /// Advances the resource version without a change.
     Bookmark(Bookmark),
     Error(Status),
 }
@@ -96,7 +96,7 @@ struct Bookmark {
     metadata: ListMetadata,
 }
 
-/// Why something was not done.
+/// Kubernetes `Status` object, which describes a failed request.
 #[derive(Debug, Deserialize)]
 pub(super) struct Status {
     pub(super) code: Option<u16>,
@@ -104,86 +104,83 @@ pub(super) struct Status {
     pub(super) message: String,
 }
 
-/// What a line of a watch comes to.
+/// Effect of one watch event on the cached slices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum WatchEvent {
-    /// Slices are others than before.
-    Change,
-    /// Only time has passed.
-    Nothing,
-    /// The slices have to be listed again, because of that.
-    Lost(String),
+    Changed,
+    Unchanged,
+    /// The slices must be listed again, for the given reason.
+    RelistNeeded(String),
 }
 
-pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     serde_json::from_slice(bytes)
         .map_err(|error| format!("invalid response from Kubernetes: {error}"))
 }
 
 impl Slices {
-    /// Reads a list.
-    pub(super) fn listed(bytes: &[u8]) -> Result<Self, String> {
-        let list: List = read(bytes)?;
-        let named = |slice: Slice| (slice.metadata.name.clone(), slice);
-        let by_name = list.items.into_iter().flatten().map(named).collect();
-        Ok(Self { version: list.metadata.resource_version, by_name })
+    pub(super) fn parse_list(bytes: &[u8]) -> Result<Self, String> {
+        let list: List = parse_json(bytes)?;
+        let with_name = |slice: Slice| (slice.metadata.name.clone(), slice);
+        let by_name = list.items.into_iter().flatten().map(with_name).collect();
+        Ok(Self { resource_version: list.metadata.resource_version, by_name })
     }
 
-    /// From where on changes are news.
-    pub(super) fn version(&self) -> &str {
-        &self.version
+    /// Returns the resource version from which a watch resumes.
+    pub(super) fn resource_version(&self) -> &str {
+        &self.resource_version
     }
 
-    /// Takes a line of a watch.
-    pub(super) fn hear(&mut self, line: &[u8]) -> WatchEvent {
-        let event = match read(line) {
+    pub(super) fn apply_watch_event(&mut self, line: &[u8]) -> WatchEvent {
+        let event = match parse_json(line) {
             Ok(event) => event,
-            Err(reason) => return WatchEvent::Lost(reason),
+            Err(reason) => return WatchEvent::RelistNeeded(reason),
         };
         let slice = match event {
             Event::Added(slice) | Event::Modified(slice) => {
-                self.version.clone_from(&slice.metadata.resource_version);
-                let (name, known) =
+                self.resource_version.clone_from(&slice.metadata.resource_version);
+                let (name, previous) =
                     (slice.metadata.name.clone(), self.by_name.get(&slice.metadata.name));
-                let same = known.is_some_and(|known| known.says_the_same_as(&slice));
+                let is_unchanged =
+                    previous.is_some_and(|previous| previous.has_same_targets(&slice));
                 self.by_name.insert(name, slice);
-                return if same { WatchEvent::Nothing } else { WatchEvent::Change };
+                return if is_unchanged { WatchEvent::Unchanged } else { WatchEvent::Changed };
             }
             Event::Deleted(slice) => slice,
             Event::Bookmark(Bookmark { metadata }) => {
-                self.version = metadata.resource_version;
-                return WatchEvent::Nothing;
+                self.resource_version = metadata.resource_version;
+                return WatchEvent::Unchanged;
             }
             Event::Error(Status { code, message }) => {
                 let code = code.map_or_else(String::new, |code| format!("{code} "));
-                return WatchEvent::Lost(format!("{code}{message}"));
+                return WatchEvent::RelistNeeded(format!("{code}{message}"));
             }
         };
         self.by_name.remove(&slice.metadata.name);
-        self.version = slice.metadata.resource_version;
-        WatchEvent::Change
+        self.resource_version = slice.metadata.resource_version;
+        WatchEvent::Changed
     }
 
-    /// The endpoints as real servers, at the port of that name; `None`: at the only one.
+    /// Converts the endpoints to real servers on the named `port`, or on the only port if `None`.
     ///
-    /// One that stops and still serves gets no new connections, unless all do: then they are better than nobody.
+    /// A terminating endpoint that still serves gets weight 0, unless no endpoint is ready.
     pub(super) fn targets(&self, port: Option<&str>) -> Result<Targets, String> {
         let mut found: BTreeMap<SocketAddr, (Phase, u32)> = BTreeMap::new();
         let mut ignored = BTreeSet::new();
         for slice in self.by_name.values() {
             let name = &slice.metadata.name;
-            let at = match slice.port(port) {
-                Ok(at) => at,
+            let port_number = match slice.select_port(port) {
+                Ok(port_number) => port_number,
                 Err(reason) => {
                     ignored.insert(format!("slice {name}: {reason}"));
                     continue;
                 }
             };
-            let weight = slice.metadata.labels.get(WEIGHT);
+            let weight = slice.metadata.labels.get(WEIGHT_LABEL);
             let weight = weight.map_or(Ok(1), |weight| weight.parse::<u16>());
             let Ok(weight) = weight else {
                 ignored.insert(format!(
-                    "slice {name}: invalid label {WEIGHT}: expected a weight from 0 to 65535"
+                    "slice {name}: invalid label {WEIGHT_LABEL}: expected a weight from 0 to 65535"
                 ));
                 continue;
             };
@@ -192,15 +189,16 @@ impl Slices {
                 let Some(Ok(address)) =
                     endpoint.addresses.first().map(|first| first.parse::<IpAddr>())
                 else {
-                    let kind = &slice.address_type;
-                    ignored.insert(format!("slice {name}: unsupported address type {kind}"));
+                    let address_type = &slice.address_type;
+                    ignored
+                        .insert(format!("slice {name}: unsupported address type {address_type}"));
                     continue;
                 };
-                let own = (phase, u32::from(weight));
+                let candidate = (phase, u32::from(weight));
                 // While an endpoint moves from one slice to another, it is in both.
-                match found.entry(SocketAddr::new(address, at)) {
-                    Entry::Vacant(entry) => _ = entry.insert(own),
-                    Entry::Occupied(mut entry) => _ = entry.insert(own.max(*entry.get())),
+                match found.entry(SocketAddr::new(address, port_number)) {
+                    Entry::Vacant(entry) => _ = entry.insert(candidate),
+                    Entry::Occupied(mut entry) => _ = entry.insert(candidate.max(*entry.get())),
                 }
             }
         }
@@ -209,10 +207,10 @@ impl Slices {
         }
         let none_ready = !found.values().any(|(phase, _)| *phase == Phase::Ready);
         let unready = found.iter().filter(|(_, (phase, _))| *phase == Phase::Unready);
-        let unhealthy = unready.map(|(at, _)| *at).collect();
-        let real_servers = found.into_iter().map(|(at, (phase, weight))| {
+        let unhealthy = unready.map(|(port_number, _)| *port_number).collect();
+        let real_servers = found.into_iter().map(|(port_number, (phase, weight))| {
             let weight = if phase != Phase::Terminating || none_ready { weight } else { 0 };
-            RealServer::new(at.ip(), at.port(), weight)
+            RealServer::new(port_number.ip(), port_number.port(), weight)
         });
         Ok(Targets {
             real_servers: real_servers.collect(),
@@ -223,49 +221,53 @@ impl Slices {
 }
 
 impl Slice {
-    fn says_the_same_as(&self, other: &Self) -> bool {
-        let weight = |slice: &Self| slice.metadata.labels.get(WEIGHT).cloned();
+    fn has_same_targets(&self, other: &Self) -> bool {
+        let weight = |slice: &Self| slice.metadata.labels.get(WEIGHT_LABEL).cloned();
         (&self.endpoints, &self.ports, weight(self))
             == (&other.endpoints, &other.ports, weight(other))
     }
 
-    fn port(&self, wanted: Option<&str>) -> Result<u16, String> {
+    fn select_port(&self, port_name: Option<&str>) -> Result<u16, String> {
         let ports = self.ports.iter().flatten();
-        let fitting = ports.filter(|port| {
-            wanted.is_none_or(|wanted| port.name.as_deref().unwrap_or_default() == wanted)
+        let matching = ports.filter(|port| {
+            port_name.is_none_or(|port_name| port.name.as_deref().unwrap_or_default() == port_name)
         });
         // DNS has one port for TCP and UDP, with two names.
-        let fitting: BTreeSet<u16> =
-            fitting.filter_map(|port| port.port).filter(|&port| port > 0).collect();
-        match (fitting.len(), fitting.first(), wanted) {
+        let matching: BTreeSet<u16> =
+            matching.filter_map(|port| port.port).filter(|&port| port > 0).collect();
+        match (matching.len(), matching.first(), port_name) {
             (1, Some(&port), _) => Ok(port),
-            (0, _, Some(wanted)) => Err(format!("has no port `{wanted}`; it has {}", self.ports())),
+            (0, _, Some(port_name)) => {
+                Err(format!("has no port `{port_name}`; it has {}", self.format_ports()))
+            }
             (0, _, None) => Err("has no port".to_owned()),
-            _ => Err(format!("has several ports ({}); choose one with `port`", self.ports())),
+            _ => {
+                Err(format!("has several ports ({}); choose one with `port`", self.format_ports()))
+            }
         }
     }
 
-    fn ports(&self) -> String {
-        let told = |port: &Port| {
+    fn format_ports(&self) -> String {
+        let format_port = |port: &Port| {
             let name = port.name.as_deref().filter(|name| !name.is_empty()).unwrap_or("unnamed");
             port.port.map_or_else(|| name.to_owned(), |port| format!("{name} ({port})"))
         };
-        let all: Vec<String> = self.ports.iter().flatten().map(told).collect();
-        if all.is_empty() { "none".to_owned() } else { all.join(", ") }
+        let descriptions: Vec<String> = self.ports.iter().flatten().map(format_port).collect();
+        if descriptions.is_empty() { "none".to_owned() } else { descriptions.join(", ") }
     }
 }
 
-/// The best last.
+/// Endpoint state, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Unready,
-    /// And still serving.
+    /// Terminating but still serving.
     Terminating,
     Ready,
 }
 
 impl Conditions {
-    /// `None`: it has stopped.
+    /// Returns `None` for a terminating endpoint that no longer serves.
     fn phase(self) -> Option<Phase> {
         let ready = self.ready.unwrap_or(true);
         match (ready, self.serving.unwrap_or(ready), self.terminating.unwrap_or(false)) {

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 
-fn slice(name: &str, version: u32, endpoints: &Value) -> Value {
+fn slice_json(name: &str, version: u32, endpoints: &Value) -> Value {
     json!({
         "metadata": { "name": name, "resourceVersion": version.to_string(), "labels": { "kubernetes.io/service-name": "web" } },
         "addressType": "IPv4",
@@ -23,179 +23,202 @@ fn slice(name: &str, version: u32, endpoints: &Value) -> Value {
     })
 }
 
-fn list(version: u32, items: &Value) -> Vec<u8> {
+fn list_response(version: u32, items: &Value) -> Vec<u8> {
     json!({ "metadata": { "resourceVersion": version.to_string() }, "items": items })
         .to_string()
         .into()
 }
 
-fn event(kind: &str, object: &Value) -> Vec<u8> {
+fn watch_event(kind: &str, object: &Value) -> Vec<u8> {
     json!({ "type": kind, "object": object }).to_string().into()
 }
 
-/// Addresses with ports and weights, and what was ignored.
-fn shown(slices: &Slices, port: Option<&str>) -> String {
-    let told = |found: &Targets| {
+/// Formats the real servers as `address:port=weight`, with `!` if unhealthy, followed by the warnings.
+fn format_targets(slices: &Slices, port: Option<&str>) -> String {
+    let to_text = |found: &Targets| {
         let servers = found.real_servers.iter().map(|it| {
             let unhealthy = if found.unhealthy.contains(&it.socket_addr()) { "!" } else { "" };
             format!("{}={}{unhealthy}", it.socket_addr(), it.weight)
         });
         servers.chain(found.ignored.iter().cloned()).collect::<Vec<_>>().join(" ")
     };
-    slices.targets(port).map_or_else(|reason| format!("failed: {reason}"), |found| told(&found))
+    slices.targets(port).map_or_else(|reason| format!("failed: {reason}"), |found| to_text(&found))
 }
 
 #[test]
-fn endpoints_serve_as_their_conditions_say() {
-    let endpoints = |all: &[Value]| {
-        let one = |(index, conditions): (usize, &Value)| json!({ "addresses": [format!("10.0.0.{}", index + 1)], "conditions": conditions });
-        let all = Value::from(all.iter().enumerate().map(one).collect::<Vec<_>>());
-        shown(&Slices::listed(&list(1, &json!([slice("web-a", 1, &all)]))).unwrap(), Some("http"))
+fn endpoint_conditions_determine_weight_and_health() {
+    let targets_for = |all: &[Value]| {
+        let endpoint = |(index, conditions): (usize, &Value)| json!({ "addresses": [format!("10.0.0.{}", index + 1)], "conditions": conditions });
+        let all = Value::from(all.iter().enumerate().map(endpoint).collect::<Vec<_>>());
+        format_targets(
+            &Slices::parse_list(&list_response(1, &json!([slice_json("web-a", 1, &all)]))).unwrap(),
+            Some("http"),
+        )
     };
     let ready = json!({ "ready": true, "serving": true, "terminating": false });
-    let stops = json!({ "ready": false, "serving": true, "terminating": true });
-    let stopped = json!({ "ready": false, "serving": false, "terminating": true });
-    let starts = json!({ "ready": false, "serving": false });
-    let all = [json!({}), ready, stops.clone(), stopped.clone(), starts.clone()];
-    assert_eq!(endpoints(&all), "10.0.0.1:8080=1 10.0.0.2:8080=1 10.0.0.3:8080=0 10.0.0.5:8080=1!");
+    let terminating = json!({ "ready": false, "serving": true, "terminating": true });
+    let terminated = json!({ "ready": false, "serving": false, "terminating": true });
+    let starting = json!({ "ready": false, "serving": false });
+    let all = [json!({}), ready, terminating.clone(), terminated.clone(), starting.clone()];
     assert_eq!(
-        endpoints(&[starts.clone(), stops]),
+        targets_for(&all),
+        "10.0.0.1:8080=1 10.0.0.2:8080=1 10.0.0.3:8080=0 10.0.0.5:8080=1!"
+    );
+    assert_eq!(
+        targets_for(&[starting.clone(), terminating]),
         "10.0.0.1:8080=1! 10.0.0.2:8080=1",
         "better than nobody"
     );
-    assert_eq!(endpoints(&[starts, stopped]), "10.0.0.1:8080=1!");
+    assert_eq!(targets_for(&[starting, terminated]), "10.0.0.1:8080=1!");
 }
 
 #[test]
-fn slices_of_one_service_are_one_set() {
-    let one = |address: &str, ready: bool| json!([{ "addresses": [address], "conditions": { "ready": ready } }]);
-    let mut weighed = slice("web-b", 2, &one("10.0.0.2", true));
-    weighed["metadata"]["labels"]["lvsmesh/weight"] = json!("5");
-    weighed["ports"] = json!([{ "name": "http", "port": 81 }]);
-    let mut named = slice("web-c", 3, &one("web.example", true));
-    named["addressType"] = json!("FQDN");
-    let mut other = slice("web-d", 4, &one("10.0.0.4", true));
-    other["metadata"]["labels"]["lvsmesh/weight"] = json!("heavy");
-    let moving =
-        [slice("web-a", 1, &one("10.0.0.1", true)), slice("web-e", 5, &one("10.0.0.1", false))];
-    let items = Value::from([&moving[..], &[weighed, named, other]].concat());
-    let slices = Slices::listed(&list(7, &items)).unwrap();
+fn slices_of_one_service_are_merged() {
+    let single_endpoint = |address: &str, ready: bool| json!([{ "addresses": [address], "conditions": { "ready": ready } }]);
+    let mut weighted = slice_json("web-b", 2, &single_endpoint("10.0.0.2", true));
+    weighted["metadata"]["labels"]["lvsmesh/weight"] = json!("5");
+    weighted["ports"] = json!([{ "name": "http", "port": 81 }]);
+    let mut fqdn = slice_json("web-c", 3, &single_endpoint("web.example", true));
+    fqdn["addressType"] = json!("FQDN");
+    let mut bad_weight = slice_json("web-d", 4, &single_endpoint("10.0.0.4", true));
+    bad_weight["metadata"]["labels"]["lvsmesh/weight"] = json!("heavy");
+    let moving = [
+        slice_json("web-a", 1, &single_endpoint("10.0.0.1", true)),
+        slice_json("web-e", 5, &single_endpoint("10.0.0.1", false)),
+    ];
+    let items = Value::from([&moving[..], &[weighted, fqdn, bad_weight]].concat());
+    let slices = Slices::parse_list(&list_response(7, &items)).unwrap();
     insta::assert_snapshot!(
-        [Some("http"), None, Some("web")].map(|port| shown(&slices, port)).join("\n"),
+        [Some("http"), None, Some("web")].map(|port| format_targets(&slices, port)).join("\n"),
         @"
     10.0.0.1:8080=1 10.0.0.2:81=5 slice web-c: unsupported address type FQDN slice web-d: invalid label lvsmesh/weight: expected a weight from 0 to 65535
     10.0.0.2:81=5 slice web-a: has several ports (http (8080), metrics (9090)); choose one with `port` slice web-c: has several ports (http (8080), metrics (9090)); choose one with `port` slice web-d: has several ports (http (8080), metrics (9090)); choose one with `port` slice web-e: has several ports (http (8080), metrics (9090)); choose one with `port`
     failed: slice web-a: has no port `web`; it has http (8080), metrics (9090)
     "
     );
-    assert_eq!(shown(&Slices::listed(&list(7, &Value::Null)).unwrap(), None), "");
-    assert!(Slices::listed(b"{}").unwrap_err().starts_with("invalid response from Kubernetes: "));
+    assert_eq!(
+        format_targets(&Slices::parse_list(&list_response(7, &Value::Null)).unwrap(), None),
+        ""
+    );
+    assert!(
+        Slices::parse_list(b"{}").unwrap_err().starts_with("invalid response from Kubernetes: ")
+    );
 }
 
 #[test]
-fn a_watch_changes_what_was_listed() {
-    let at = |address: &str| json!([{ "addresses": [address] }]);
-    let mut slices =
-        Slices::listed(&list(7, &json!([slice("web-a", 5, &at("10.0.0.1"))]))).unwrap();
-    let mut hear = |kind: &str, object: &Value| {
-        let heard = slices.hear(&event(kind, object));
-        (heard, slices.version().to_owned(), shown(&slices, Some("http")))
+fn watch_events_update_listed_slices() {
+    let endpoints_at = |address: &str| json!([{ "addresses": [address] }]);
+    let mut slices = Slices::parse_list(&list_response(
+        7,
+        &json!([slice_json("web-a", 5, &endpoints_at("10.0.0.1"))]),
+    ))
+    .unwrap();
+    let mut apply = |kind: &str, object: &Value| {
+        let effect = slices.apply_watch_event(&watch_event(kind, object));
+        (effect, slices.resource_version().to_owned(), format_targets(&slices, Some("http")))
     };
-    let now = |heard, version: &str, found: &str| (heard, version.to_owned(), found.to_owned());
+    let expected =
+        |effect, version: &str, found: &str| (effect, version.to_owned(), found.to_owned());
     let both = "10.0.0.1:8080=1 10.0.0.2:8080=1";
     assert_eq!(
-        hear("ADDED", &slice("web-b", 8, &at("10.0.0.2"))),
-        now(WatchEvent::Change, "8", both)
+        apply("ADDED", &slice_json("web-b", 8, &endpoints_at("10.0.0.2"))),
+        expected(WatchEvent::Changed, "8", both)
     );
-    let again = slice("web-b", 9, &at("10.0.0.2"));
+    let same_endpoints = slice_json("web-b", 9, &endpoints_at("10.0.0.2"));
     assert_eq!(
-        hear("MODIFIED", &again),
-        now(WatchEvent::Nothing, "9", both),
+        apply("MODIFIED", &same_endpoints),
+        expected(WatchEvent::Unchanged, "9", both),
         "nothing that matters"
     );
     let bookmark = json!({ "kind": "EndpointSlice", "metadata": { "resourceVersion": "12" } });
-    assert_eq!(hear("BOOKMARK", &bookmark), now(WatchEvent::Nothing, "12", both));
-    let gone = slice("web-a", 13, &at("10.0.0.1"));
-    assert_eq!(hear("DELETED", &gone), now(WatchEvent::Change, "13", "10.0.0.2:8080=1"));
-    let old = json!({ "kind": "Status", "code": 410, "reason": "Expired", "message": "too old resource version" });
-    assert_eq!(hear("ERROR", &old).0, WatchEvent::Lost("410 too old resource version".to_owned()));
-    assert!(matches!(slices.hear(b"<html>"), WatchEvent::Lost(_)));
+    assert_eq!(apply("BOOKMARK", &bookmark), expected(WatchEvent::Unchanged, "12", both));
+    let deleted = slice_json("web-a", 13, &endpoints_at("10.0.0.1"));
+    assert_eq!(apply("DELETED", &deleted), expected(WatchEvent::Changed, "13", "10.0.0.2:8080=1"));
+    let expired = json!({ "kind": "Status", "code": 410, "reason": "Expired", "message": "too old resource version" });
+    assert_eq!(
+        apply("ERROR", &expired).0,
+        WatchEvent::RelistNeeded("410 too old resource version".to_owned())
+    );
+    assert!(matches!(slices.apply_watch_event(b"<html>"), WatchEvent::RelistNeeded(_)));
 }
 
-/// A small API server: whatever is in `listed`, and a watch whose lines come from the test.
+/// Mock API server. Serves `list_response` and streams the watch events that the test sends.
 #[derive(Clone, Default)]
-struct Mock(Arc<Mutex<Inner>>);
+struct MockApiServer(Arc<Mutex<MockState>>);
 
 #[derive(Default)]
-struct Inner {
-    listed: Vec<u8>,
-    lists: usize,
-    /// That was asked for last.
+struct MockState {
+    list_response: Vec<u8>,
+    list_count: usize,
+    /// Namespace of the last list request.
     namespace: String,
-    /// The versions from which it was watched.
-    watched: Vec<String>,
-    lines: Option<mpsc::UnboundedSender<Vec<u8>>>,
-    /// What watches get.
-    refuses: Option<StatusCode>,
+    /// Starting resource version of each watch request.
+    watched_versions: Vec<String>,
+    event_sender: Option<mpsc::UnboundedSender<Vec<u8>>>,
+    /// If set, watch requests fail with this status.
+    watch_error: Option<StatusCode>,
 }
 
-impl Mock {
-    fn with<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
+impl MockApiServer {
+    fn with_state<T>(&self, f: impl FnOnce(&mut MockState) -> T) -> T {
         f(&mut self.0.lock().unwrap())
     }
 
-    fn say(&self, kind: &str, object: &Value) {
-        let line = [event(kind, object), b"\n".to_vec()].concat();
-        self.with(|inner| inner.lines.as_ref().expect("somebody watches").send(line).unwrap());
+    fn send_event(&self, kind: &str, object: &Value) {
+        let line = [watch_event(kind, object), b"\n".to_vec()].concat();
+        self.with_state(|inner| {
+            inner.event_sender.as_ref().expect("somebody watches").send(line).unwrap()
+        });
     }
 
     async fn start(&self) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let path = "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices";
-        let router = Router::new().route(path, get(answer)).with_state(self.clone());
+        let router = Router::new().route(path, get(handle_request)).with_state(self.clone());
         tokio::spawn(async move { axum::serve(listener, router).await });
         url
     }
 }
 
-async fn answer(
-    State(mock): State<Mock>,
+async fn handle_request(
+    State(mock): State<MockApiServer>,
     Path(namespace): Path<String>,
-    Query(asked): Query<BTreeMap<String, String>>,
+    Query(query): Query<BTreeMap<String, String>>,
     headers: HeaderMap,
 ) -> Response {
     if headers.get(AUTHORIZATION).is_none_or(|token| token != "Bearer open") {
-        let why =
+        let error =
             json!({ "kind": "Status", "message": "endpointslices is forbidden", "code": 403 });
-        return (StatusCode::FORBIDDEN, why.to_string()).into_response();
+        return (StatusCode::FORBIDDEN, error.to_string()).into_response();
     }
-    assert_eq!(asked["labelSelector"], "kubernetes.io/service-name=web");
-    if !asked.contains_key("watch") {
-        return mock.with(|inner| {
-            inner.lists += 1;
+    assert_eq!(query["labelSelector"], "kubernetes.io/service-name=web");
+    if !query.contains_key("watch") {
+        return mock.with_state(|inner| {
+            inner.list_count += 1;
             inner.namespace = namespace;
-            inner.listed.clone().into_response()
+            inner.list_response.clone().into_response()
         });
     }
-    assert_eq!(asked["allowWatchBookmarks"], "true");
-    let (lines, mut said) = mpsc::unbounded_channel();
-    let refused = mock.with(|inner| {
-        inner.watched.push(asked["resourceVersion"].clone());
-        inner.lines = Some(lines);
-        inner.refuses
+    assert_eq!(query["allowWatchBookmarks"], "true");
+    let (sender, mut receiver) = mpsc::unbounded_channel();
+    let watch_error = mock.with_state(|inner| {
+        inner.watched_versions.push(query["resourceVersion"].clone());
+        inner.event_sender = Some(sender);
+        inner.watch_error
     });
-    if let Some(status) = refused {
+    if let Some(status) = watch_error {
         return status.into_response();
     }
     let body = futures_util::stream::poll_fn(move |context| {
-        said.poll_recv(context)
+        receiver
+            .poll_recv(context)
             .map(|line| line.map(|line| Ok::<_, std::io::Error>(Bytes::from(line))))
     });
     Body::from_stream(body).into_response()
 }
 
-fn source(url: Option<String>, token_file: Option<String>) -> KubernetesSource {
+fn sample_source(url: Option<String>, token_file: Option<String>) -> KubernetesSource {
     KubernetesSource {
         service: "web".into(),
         namespace: None,
@@ -207,8 +230,8 @@ fn source(url: Option<String>, token_file: Option<String>) -> KubernetesSource {
     }
 }
 
-fn found(answer: Result<Targets, String>) -> String {
-    let told = |found: Targets| {
+fn format_snapshot(result: Result<Targets, String>) -> String {
+    let to_text = |found: Targets| {
         found
             .real_servers
             .iter()
@@ -216,94 +239,113 @@ fn found(answer: Result<Targets, String>) -> String {
             .collect::<Vec<_>>()
             .join(" ")
     };
-    answer.map_or_else(|reason| reason, told)
+    result.map_or_else(|reason| reason, to_text)
 }
 
 #[tokio::test]
-async fn a_service_is_listed_once_and_then_watched() {
-    let mock = Mock::default();
-    let at = |address: &str| json!([{ "addresses": [address] }]);
-    mock.with(|inner| inner.listed = list(7, &json!([slice("web-a", 5, &at("10.0.0.1"))])));
+async fn service_is_listed_once_then_watched() {
+    let mock = MockApiServer::default();
+    let endpoints_at = |address: &str| json!([{ "addresses": [address] }]);
+    mock.with_state(|inner| {
+        inner.list_response =
+            list_response(7, &json!([slice_json("web-a", 5, &endpoints_at("10.0.0.1"))]))
+    });
     let url = mock.start().await;
     let directory = tempfile::tempdir().unwrap();
     let token = directory.path().join("token");
     std::fs::write(&token, "shut").unwrap();
-    let (secrets, outside) =
-        (Secrets::below(directory.path()), InCluster { url: None, account: "/".into() });
-    let source = source(Some(url.clone()), Some(token.display().to_string()));
-    let mut web = Kubernetes::within(outside, &source, &secrets);
+    let (secrets, outside) = (
+        Secrets::below(directory.path()),
+        InClusterConfig { url: None, service_account_dir: "/".into() },
+    );
+    let source = sample_source(Some(url.clone()), Some(token.display().to_string()));
+    let mut web = Kubernetes::with_in_cluster_config(outside, &source, &secrets);
     let refused = format!("kubernetes at {url}: HTTP 403 Forbidden: endpointslices is forbidden");
-    assert_eq!(found(web.snapshot().await), refused);
+    assert_eq!(format_snapshot(web.snapshot().await), refused);
     std::fs::write(&token, "open").unwrap();
-    assert_eq!(found(web.snapshot().await), "10.0.0.1=1");
-    assert_eq!(mock.with(|inner| inner.namespace.clone()), "default");
+    assert_eq!(format_snapshot(web.snapshot().await), "10.0.0.1=1");
+    assert_eq!(mock.with_state(|inner| inner.namespace.clone()), "default");
 
-    let watched = async |times: usize| {
+    let wait_for_watches = async |count: usize| {
         for _ in 0..600 {
-            if mock.with(|inner| inner.watched.len() == times) {
+            if mock.with_state(|inner| inner.watched_versions.len() == count) {
                 return;
             }
             sleep(Duration::from_millis(10)).await;
         }
-        panic!("watched from {:?}", mock.with(|inner| inner.watched.clone()));
+        panic!("watched from {:?}", mock.with_state(|inner| inner.watched_versions.clone()));
     };
-    // Three changes are one, and a bookmark is none.
-    tokio::join!(web.due(), async {
-        watched(1).await;
-        mock.say("BOOKMARK", &json!({ "metadata": { "resourceVersion": "20" } }));
-        mock.say("ADDED", &slice("web-b", 21, &at("10.0.0.2")));
-        mock.say("ADDED", &slice("web-c", 22, &at("10.0.0.3")));
-        mock.say("DELETED", &slice("web-a", 23, &at("10.0.0.1")));
+    // Three changes produce one snapshot, and a bookmark is not a change.
+    tokio::join!(web.wait_until_due(), async {
+        wait_for_watches(1).await;
+        mock.send_event("BOOKMARK", &json!({ "metadata": { "resourceVersion": "20" } }));
+        mock.send_event("ADDED", &slice_json("web-b", 21, &endpoints_at("10.0.0.2")));
+        mock.send_event("ADDED", &slice_json("web-c", 22, &endpoints_at("10.0.0.3")));
+        mock.send_event("DELETED", &slice_json("web-a", 23, &endpoints_at("10.0.0.1")));
     });
-    assert_eq!(found(web.snapshot().await), "10.0.0.2=1 10.0.0.3=1");
+    assert_eq!(format_snapshot(web.snapshot().await), "10.0.0.2=1 10.0.0.3=1");
 
-    // The server ends the watch, as it does each minute: the next one begins where that one was.
-    tokio::join!(web.due(), async {
-        mock.with(|inner| inner.lines = None);
-        watched(2).await;
-        mock.say("DELETED", &slice("web-b", 24, &at("10.0.0.2")));
+    // The server ends the watch, as it does every minute. The next watch resumes from the last version.
+    tokio::join!(web.wait_until_due(), async {
+        mock.with_state(|inner| inner.event_sender = None);
+        wait_for_watches(2).await;
+        mock.send_event("DELETED", &slice_json("web-b", 24, &endpoints_at("10.0.0.2")));
     });
-    assert_eq!(found(web.snapshot().await), "10.0.0.3=1");
+    assert_eq!(format_snapshot(web.snapshot().await), "10.0.0.3=1");
     assert_eq!(
-        mock.with(|inner| (inner.lists, inner.watched.clone())),
+        mock.with_state(|inner| (inner.list_count, inner.watched_versions.clone())),
         (1, vec!["7".into(), "23".into()])
     );
 
-    // That is too long ago: everything is listed again.
-    mock.with(|inner| inner.listed = list(90, &json!([slice("web-d", 88, &at("10.0.0.4"))])));
-    tokio::join!(web.due(), async {
-        mock.say("ERROR", &json!({ "kind": "Status", "code": 410, "message": "too old" }));
+    // An expired resource version causes a relist.
+    mock.with_state(|inner| {
+        inner.list_response =
+            list_response(90, &json!([slice_json("web-d", 88, &endpoints_at("10.0.0.4"))]))
     });
-    assert_eq!(found(web.snapshot().await), "10.0.0.4=1");
-    mock.with(|inner| inner.refuses = Some(StatusCode::GONE));
-    web.due().await;
-    mock.with(|inner| inner.refuses = None);
-    assert_eq!(found(web.snapshot().await), "10.0.0.4=1");
-    assert_eq!(mock.with(|inner| (inner.lists, inner.watched.len())), (3, 3));
+    tokio::join!(web.wait_until_due(), async {
+        mock.send_event("ERROR", &json!({ "kind": "Status", "code": 410, "message": "too old" }));
+    });
+    assert_eq!(format_snapshot(web.snapshot().await), "10.0.0.4=1");
+    mock.with_state(|inner| inner.watch_error = Some(StatusCode::GONE));
+    web.wait_until_due().await;
+    mock.with_state(|inner| inner.watch_error = None);
+    assert_eq!(format_snapshot(web.snapshot().await), "10.0.0.4=1");
+    assert_eq!(mock.with_state(|inner| (inner.list_count, inner.watched_versions.len())), (3, 3));
 }
 
 #[tokio::test]
-async fn an_agent_in_a_pod_knows_its_kubernetes() {
-    let mock = Mock::default();
-    let only = slice("web-a", 5, &json!([{ "addresses": ["10.0.0.1"] }]));
-    mock.with(|inner| inner.listed = list(7, &json!([only])));
+async fn agent_in_pod_uses_in_cluster_config() {
+    let mock = MockApiServer::default();
+    let only = slice_json("web-a", 5, &json!([{ "addresses": ["10.0.0.1"] }]));
+    mock.with_state(|inner| inner.list_response = list_response(7, &json!([only])));
     let url = mock.start().await;
     let account = tempfile::tempdir().unwrap();
     for (file, text) in [("token", "open\n"), ("ca.crt", "-----BEGIN"), ("namespace", "shop")] {
         std::fs::write(account.path().join(file), text).unwrap();
     }
     let secrets = Secrets::below(&account.path().join("secrets"));
-    let ask = async |own: Option<&String>, named: Option<&String>| {
-        let inside = InCluster { url: own.cloned(), account: account.path().to_owned() };
-        found(Kubernetes::within(inside, &source(named.cloned(), None), &secrets).snapshot().await)
+    let fetch = async |in_cluster_url: Option<&String>, configured_url: Option<&String>| {
+        let in_cluster = InClusterConfig {
+            url: in_cluster_url.cloned(),
+            service_account_dir: account.path().to_owned(),
+        };
+        format_snapshot(
+            Kubernetes::with_in_cluster_config(
+                in_cluster,
+                &sample_source(configured_url.cloned(), None),
+                &secrets,
+            )
+            .snapshot()
+            .await,
+        )
     };
-    assert_eq!(ask(Some(&url), None).await, "10.0.0.1=1");
-    assert_eq!(mock.with(|inner| inner.namespace.clone()), "shop");
+    assert_eq!(fetch(Some(&url), None).await, "10.0.0.1=1");
+    assert_eq!(mock.with_state(|inner| inner.namespace.clone()), "shop");
     assert_eq!(
-        ask(None, None).await,
+        fetch(None, None).await,
         "kubernetes: `url` is required because this agent does not run in a Kubernetes pod"
     );
-    // Whoever writes the document gets the pod's token sent nowhere.
+    // The pod's token is never sent to a URL from the document.
     let refused = format!("kubernetes at {url}: HTTP 403 Forbidden: endpointslices is forbidden");
-    assert_eq!(ask(Some(&url), Some(&url)).await, refused);
+    assert_eq!(fetch(Some(&url), Some(&url)).await, refused);
 }

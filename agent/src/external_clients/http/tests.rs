@@ -8,18 +8,19 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::fixtures::ReservedPort;
 
-/// `/echo` answers with the credentials and the body, `/to?url=` redirects for good, and `/loop` for ever.
-async fn server() -> String {
+/// Starts a server: `/echo` returns the credentials and body, `/to?url=` redirects with 301, and `/loop` redirects to
+/// itself.
+async fn start_server() -> String {
     let echo = async |headers: HeaderMap, body: String| {
-        let sent = headers.get(AUTHORIZATION).map_or("none", |it| it.to_str().unwrap());
-        format!("{sent}, {body}")
+        let authorization = headers.get(AUTHORIZATION).map_or("none", |it| it.to_str().unwrap());
+        format!("{authorization}, {body}")
     };
-    let to = async |Query(query): Query<Vec<(String, String)>>| {
+    let redirect = async |Query(query): Query<Vec<(String, String)>>| {
         (StatusCode::MOVED_PERMANENTLY, [(LOCATION, query[0].1.clone())])
     };
     let router = Router::new()
         .route("/echo", any(echo))
-        .route("/to", any(to))
+        .route("/to", any(redirect))
         .route("/loop", any(async || Redirect::temporary("/loop")));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -27,39 +28,45 @@ async fn server() -> String {
     url
 }
 
-fn request(url: String) -> Request {
+fn request_with_token(url: String) -> Request {
     Request::new(url, Tls::default()).bearer(Some(&"marker".into()))
 }
 
-async fn text(request: Request) -> Result<String, String> {
-    Ok(String::from_utf8(request.answer(1000).await?.page()?).unwrap())
+async fn fetch_text(request: Request) -> Result<String, String> {
+    Ok(String::from_utf8(request.fetch(1000).await?.into_success_body()?).unwrap())
 }
 
 #[tokio::test]
-async fn a_redirect_on_one_server_keeps_the_token_and_the_body() {
-    let url = format!("{}/to?url=/echo", server().await);
-    assert_eq!(text(request(url).post("body")).await.unwrap(), "Bearer marker, body");
+async fn same_origin_redirect_keeps_token_and_body() {
+    let url = format!("{}/to?url=/echo", start_server().await);
+    assert_eq!(
+        fetch_text(request_with_token(url).post("body")).await.unwrap(),
+        "Bearer marker, body"
+    );
 }
 
 #[tokio::test]
-async fn another_server_gets_no_token_however_often_it_redirects_and_no_body() {
-    let (first, second) = (server().await, server().await);
+async fn cross_origin_redirect_drops_token_and_refuses_body() {
+    let (first, second) = (start_server().await, start_server().await);
     let url = format!("{first}/to?url={second}/to?url=/echo");
-    assert_eq!(text(request(url.clone())).await.unwrap(), "none, ");
-    let refused = text(request(url).post("password")).await.unwrap_err();
+    assert_eq!(fetch_text(request_with_token(url.clone())).await.unwrap(), "none, ");
+    let refused = fetch_text(request_with_token(url).post("password")).await.unwrap_err();
     assert_eq!(refused, format!("refusing a redirect to another server, {second}"));
 }
 
 #[tokio::test]
-async fn a_loop_of_redirects_ends() {
-    let url = format!("{}/loop", server().await);
-    assert_eq!(text(request(url)).await.unwrap_err(), "refusing a redirect after 10 others");
+async fn redirect_loop_fails_at_limit() {
+    let url = format!("{}/loop", start_server().await);
+    assert_eq!(
+        fetch_text(request_with_token(url)).await.unwrap_err(),
+        "refusing a redirect after 10 others"
+    );
 }
 
 #[tokio::test]
-async fn neither_a_request_nor_its_error_shows_a_secret() {
+async fn debug_output_and_errors_omit_secrets() {
     let closed = ReservedPort::new();
-    let request = request(format!("http://{}/marker", closed.address())).post("marker");
+    let request = request_with_token(format!("http://{}/marker", closed.address())).post("marker");
     assert!(!format!("{request:?}").contains("marker"));
-    assert_eq!(text(request).await.unwrap_err(), "Connection refused (os error 111)");
+    assert_eq!(fetch_text(request).await.unwrap_err(), "Connection refused (os error 111)");
 }

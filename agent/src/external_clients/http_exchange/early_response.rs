@@ -1,4 +1,5 @@
-//! Holds back a response that arrives before the request was written. Status scripts behind inetd send one, and hyper takes it for a protocol error.
+//! Delays reading until the request is written. Status scripts behind inetd respond early, which hyper treats as a
+//! protocol error.
 
 use std::io;
 use std::pin::Pin;
@@ -9,13 +10,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// A connection that is not readable until something was written to it.
 pub(super) struct RequestFirst<C> {
     connection: C,
-    written: bool,
-    reader: Option<Waker>,
+    has_written: bool,
+    read_waker: Option<Waker>,
 }
 
 impl<C> RequestFirst<C> {
     pub(super) const fn new(connection: C) -> Self {
-        Self { connection, written: false, reader: None }
+        Self { connection, has_written: false, read_waker: None }
     }
 }
 
@@ -25,15 +26,16 @@ impl<C: AsyncRead + Unpin> AsyncRead for RequestFirst<C> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.written {
-            self.reader = Some(context.waker().clone());
+        if !self.has_written {
+            self.read_waker = Some(context.waker().clone());
             return Poll::Pending;
         }
         Pin::new(&mut self.connection).poll_read(context, buffer)
     }
 }
 
-/// A write fails if the server has answered and closed already. Its response can still be read; without one, the read fails.
+/// Ignores write errors, because the server may have responded and closed already. The response can still be read. If
+/// there is none, the read fails.
 impl<C: AsyncWrite + Unpin> AsyncWrite for RequestFirst<C> {
     fn poll_write(
         mut self: Pin<&mut Self>,
@@ -41,8 +43,8 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for RequestFirst<C> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.connection).poll_write(context, bytes));
-        self.written = true;
-        if let Some(reader) = self.reader.take() {
+        self.has_written = true;
+        if let Some(reader) = self.read_waker.take() {
             reader.wake();
         }
         Poll::Ready(Ok(written.unwrap_or(bytes.len())))

@@ -1,7 +1,7 @@
 //! TLS with `verify: false`: any certificate and any key are accepted.
 //!
-//! The handshake's signature is not checked either. It would only prove that the server owns a key that nobody vouches for, and checking it means
-//! refusing X.509 version 1 and short RSA keys.
+//! The handshake signature is not verified either. It would only prove possession of an untrusted key, and verifying it
+//! would reject X.509 version 1 and short RSA keys.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +13,7 @@ use rustls::{
     ClientConfig, DigitallySignedStruct, Error, NamedGroup, PeerMisbehaved, SignatureScheme,
 };
 
-pub(super) fn unverified() -> Arc<ClientConfig> {
+pub(super) fn unverified_config() -> Arc<ClientConfig> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
     let config = || {
         let mut provider = ring::default_provider();
@@ -74,12 +74,13 @@ impl ServerCertVerifier for AcceptAnyCertificate {
     }
 }
 
-/// Key exchange on P-521, which ring lacks. A TLS 1.2 server with a P-521 key refuses clients that do not offer the curve.
+/// Key exchange on P-521, which ring lacks. A TLS 1.2 server with a P-521 key refuses clients that do not offer the
+/// curve.
 #[derive(Debug)]
 struct P521;
 
-/// A private key, and its public point.
-struct Exchange(p521::SecretKey, p521::EncodedPoint);
+/// An ephemeral private key and its public point.
+struct P521KeyExchange(p521::SecretKey, p521::EncodedPoint);
 
 impl SupportedKxGroup for P521 {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
@@ -89,7 +90,7 @@ impl SupportedKxGroup for P521 {
         bytes[0] &= 1;
         let key = p521::SecretKey::from_slice(&bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
         let public = key.public_key().to_encoded_point(false);
-        Ok(Box::new(Exchange(key, public)))
+        Ok(Box::new(P521KeyExchange(key, public)))
     }
 
     fn name(&self) -> NamedGroup {
@@ -97,7 +98,7 @@ impl SupportedKxGroup for P521 {
     }
 }
 
-impl ActiveKeyExchange for Exchange {
+impl ActiveKeyExchange for P521KeyExchange {
     fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
         let peer =
             p521::PublicKey::from_sec1_bytes(peer).map_err(|_| PeerMisbehaved::InvalidKeyShare)?;

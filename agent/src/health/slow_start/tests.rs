@@ -4,7 +4,7 @@ use lvsmesh_core::command::HealthChange;
 use lvsmesh_core::model::{Check, CheckKind};
 
 use super::*;
-use crate::fixtures::{TestFleet, document, ip};
+use crate::fixtures::{TestFleet, ip, reference_document};
 
 /// A fake Raft log that applies every proposal except the third.
 #[derive(Clone)]
@@ -20,7 +20,7 @@ impl Proposer for FakeLog {
         if fleet.1 == 3 {
             return Err("no".into());
         }
-        fleet.0.run(command);
+        fleet.0.apply_command(command);
         self.state.send_replace(fleet.0.applied());
         Ok(())
     }
@@ -28,14 +28,14 @@ impl Proposer for FakeLog {
 
 #[tokio::test]
 async fn slow_start_reaches_full_weight_despite_failed_proposal() {
-    let mut document = document();
+    let mut document = reference_document();
     document.pools[0].checks.push(Check::new(CheckKind::Tcp));
     document.pools[0].slow_start = Some(Duration::from_millis(100));
-    let mut fleet = TestFleet::with(document);
+    let mut fleet = TestFleet::with_document(document);
     let address = (ip(3), 80).into();
     for fault in [Some("refused".into()), None] {
         let change = HealthChange { pool: "web".into(), real_server: address, fault };
-        fleet.run(Command::Health(vec![change]));
+        fleet.apply_command(Command::Health(vec![change]));
     }
     let (state, mut state_rx) = watch::channel(fleet.applied());
     let log = FakeLog { fleet: Arc::new(Mutex::new((fleet, 0))), state: state.clone() };

@@ -150,7 +150,7 @@ impl Client {
 }
 
 fn responder_group() -> Vip {
-    Vip { attach: Attach::Responder, ..vip() }
+    Vip { attach: Attach::Responder, ..reference_vip() }
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn lease_is_released_early_only_with_attach_address_or_a_fallback_policy() {
     assert!(released_at >= until, "it let go {:?} too early", until.remaining(released_at));
     // Removing addresses, and continuing without a lease, both start 10 ms before expiry. Retry, because a busy machine
     // may observe the release late.
-    let address_group = || Vip { attach: Attach::Address, ..vip() };
+    let address_group = || Vip { attach: Attach::Address, ..reference_vip() };
     for (vip, policy) in [(address_group(), Policy::Strict), (responder_group(), Policy::Sticky)] {
         let releases_early = || {
             let (until, released_at) = expiry_and_release_times(vip.clone(), policy);
@@ -354,7 +354,7 @@ fn attach_mode_can_be_changed_while_holding() {
     let holder = Holder::start();
     holder.elect_with_group(responder_group());
     let inputs = &holder.handle.inputs;
-    inputs.send_command(LeaseCommand::Vips(vec![vip()]));
+    inputs.send_command(LeaseCommand::Vips(vec![reference_vip()]));
     wait_until("the kernel has it", vip_is_on_interface);
     wait_until("the agent is unreachable", || {
         let status = holder.handle.outlook.borrow();

@@ -13,19 +13,19 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 use super::*;
-use crate::fixtures::{LVS_2, TestFleet, WEB_1, document};
+use crate::fixtures::{LVS_2, TestFleet, WEB_1, reference_document};
 
-/// Applies what is proposed, as the log would.
+/// Fake Raft log that applies each proposal immediately.
 #[derive(Clone)]
-struct Log {
+struct FakeLog {
     fleet: Arc<Mutex<TestFleet>>,
     state: watch::Sender<Applied>,
 }
 
-impl Proposer for Log {
+impl Proposer for FakeLog {
     async fn propose(&self, command: Command) -> Result<(), String> {
         let mut fleet = self.fleet.lock().unwrap();
-        fleet.run(command);
+        fleet.apply_command(command);
         self.state.send_replace(fleet.applied());
         Ok(())
     }
@@ -34,18 +34,19 @@ impl Proposer for Log {
 /// Path, token, and body of each post.
 type Posts = Arc<Mutex<Vec<(String, String, Value)>>>;
 
-/// A web server that refuses the first post to `/shut`, events at `/small`, and a lost node at `/picky`.
-async fn server() -> (String, Posts) {
+/// Starts a webhook receiver. It returns 503 for the first POST to `/shut`, and 400 for a body with events at `/small`
+/// or a lost node at `/picky`.
+async fn start_webhook_server() -> (String, Posts) {
     let posts = Posts::default();
-    let seen = Arc::clone(&posts);
-    let take = async move |Path(path): Path<String>, headers: HeaderMap, body: String| {
+    let recorded = Arc::clone(&posts);
+    let handler = async move |Path(path): Path<String>, headers: HeaderMap, body: String| {
         let token = headers.get(AUTHORIZATION).map_or("", |token| token.to_str().unwrap());
-        let mut posts = seen.lock().unwrap();
-        let refused = path == "shut" && posts.iter().all(|(other, _, _)| *other != path);
+        let mut posts = recorded.lock().unwrap();
+        let is_unavailable = path == "shut" && posts.iter().all(|(other, _, _)| *other != path);
         let rejected = (path == "small" && body.contains("\"kind\""))
             || (path == "picky" && body.contains(" lost"));
         posts.push((path, token.to_owned(), serde_json::from_str(&body).unwrap()));
-        match (refused, rejected) {
+        match (is_unavailable, rejected) {
             (true, _) => StatusCode::SERVICE_UNAVAILABLE,
             (false, true) => StatusCode::BAD_REQUEST,
             (false, false) => StatusCode::NO_CONTENT,
@@ -53,14 +54,14 @@ async fn server() -> (String, Posts) {
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let router = Router::new().route("/{path}", post(take));
+    let router = Router::new().route("/{path}", post(handler));
     tokio::spawn(async move { axum::serve(listener, router).await });
     (url, posts)
 }
 
 #[tokio::test]
-async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
-    let (url, posts) = server().await;
+async fn each_webhook_gets_all_events_even_if_another_fails() {
+    let (url, posts) = start_webhook_server().await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("token");
     std::fs::write(&file, "open sesame\nmore\n").unwrap();
@@ -72,19 +73,19 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
         tls: TlsFiles::default(),
     };
     let mut fleet = TestFleet::new();
-    // What happened before they were there is not for them.
-    fleet.run(Command::Seen(vec![Fact::Silent(LVS_2)]));
-    let mut document = document();
+    // Events from before a webhook was configured are not delivered to it.
+    fleet.apply_command(Command::Seen(vec![Fact::Silent(LVS_2)]));
+    let mut document = reference_document();
     document.fleet.notifications.webhooks = vec![hook("open", true), hook("shut", false)];
-    fleet.apply(document);
-    let (state, seen) = watch::channel(fleet.applied());
-    let log = Log { fleet: Arc::new(Mutex::new(fleet)), state };
-    let undelivered = DeliveryFailures::default();
+    fleet.apply_document(document);
+    let (state, state_rx) = watch::channel(fleet.applied());
+    let log = FakeLog { fleet: Arc::new(Mutex::new(fleet)), state };
+    let failures = DeliveryFailures::default();
     let secrets = Secrets::below(directory.path());
-    let duty = tokio::spawn(lead(
+    let task = tokio::spawn(supervise_senders(
         log.clone(),
-        seen.clone(),
-        undelivered.clone(),
+        state_rx.clone(),
+        failures.clone(),
         secrets,
         Observer::default(),
     ));
@@ -92,19 +93,24 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
     for fact in [Fact::Answers(LVS_2), Fact::Silent(WEB_1)] {
         log.propose(Command::Seen(vec![fact])).await.unwrap();
     }
-    let told = |state: &State, path: &str| {
-        state.events().reported_state().told.get(&format!("{url}/{path}")).map(|told| told.done)
+    let delivered = |state: &State, path: &str| {
+        state
+            .events()
+            .reported_state()
+            .told
+            .get(&format!("{url}/{path}"))
+            .map(|delivered| delivered.done)
     };
-    let until = async |path: &str| {
-        let mut seen = seen.clone();
-        let told = seen.wait_for(|applied| told(&applied.state, path) == Some(3));
-        timeout(Duration::from_secs(60), told).await.expect("told in time").unwrap();
+    let wait_for_delivery = async |path: &str| {
+        let mut state_rx = state_rx.clone();
+        let delivered = state_rx.wait_for(|applied| delivered(&applied.state, path) == Some(3));
+        timeout(Duration::from_secs(60), delivered).await.expect("told in time").unwrap();
     };
-    until("open").await;
-    // The other one has refused by now, or will.
-    until("shut").await;
-    assert_eq!(undelivered.untold(), [""; 0]);
-    duty.abort();
+    wait_for_delivery("open").await;
+    // `/shut` fails the first POST, so this waits for the retry.
+    wait_for_delivery("shut").await;
+    assert_eq!(failures.notification_warnings(), [""; 0]);
+    task.abort();
 
     let posts = posts.lock().unwrap().clone();
     let paths: Vec<&str> = posts.iter().map(|(path, _, _)| path.as_str()).collect();
@@ -124,8 +130,8 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
 }
 
 #[tokio::test]
-async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
-    let (url, posts) = server().await;
+async fn rejected_message_is_shortened_or_dropped_without_blocking_later_ones() {
+    let (url, posts) = start_webhook_server().await;
     let name = |path: &str| format!("{url}/{path}");
     let hook = |path| Webhook {
         url: WebhookUrl::Inline(name(path)),
@@ -134,36 +140,38 @@ async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
         format: WebhookFormat::Json,
         tls: TlsFiles::default(),
     };
-    let (mut fleet, mut document) = (TestFleet::new(), document());
+    let (mut fleet, mut document) = (TestFleet::new(), reference_document());
     document.fleet.notifications.webhooks = vec![hook("small"), hook("picky")];
-    fleet.apply(document);
-    let (state, seen) = watch::channel(fleet.applied());
-    let log = Log { fleet: Arc::new(Mutex::new(fleet)), state };
-    let undelivered = DeliveryFailures::default();
+    fleet.apply_document(document);
+    let (state, state_rx) = watch::channel(fleet.applied());
+    let log = FakeLog { fleet: Arc::new(Mutex::new(fleet)), state };
+    let failures = DeliveryFailures::default();
     let secrets = Secrets::below(std::path::Path::new("/nonexistent"));
-    let duty = tokio::spawn(lead(
+    let task = tokio::spawn(supervise_senders(
         log.clone(),
-        seen.clone(),
-        undelivered.clone(),
+        state_rx.clone(),
+        failures.clone(),
         secrets,
         Observer::default(),
     ));
-    let tell = async |fact| {
+    let emit_and_wait = async |fact| {
         log.propose(Command::Seen(vec![fact])).await.unwrap();
-        let mut seen = seen.clone();
-        let told = seen.wait_for(|applied| {
+        let mut state_rx = state_rx.clone();
+        let delivered = state_rx.wait_for(|applied| {
             let known = applied.state.events().reported_state();
-            known.told.values().all(|told| told.done == known.last)
+            known.told.values().all(|delivered| delivered.done == known.last)
         });
-        timeout(Duration::from_secs(60), told).await.expect("told in time").unwrap();
+        timeout(Duration::from_secs(60), delivered).await.expect("told in time").unwrap();
     };
 
-    tell(Fact::Silent(WEB_1)).await;
-    let [warning] = &undelivered.untold()[..] else { panic!("{:?}", undelivered.untold()) };
+    emit_and_wait(Fact::Silent(WEB_1)).await;
+    let [warning] = &failures.notification_warnings()[..] else {
+        panic!("{:?}", failures.notification_warnings())
+    };
     assert!(warning.contains("was dropped") && !warning.contains("picky"), "{warning}");
-    tell(Fact::Answers(WEB_1)).await;
-    assert_eq!(undelivered.untold(), [""; 0]);
-    duty.abort();
+    emit_and_wait(Fact::Answers(WEB_1)).await;
+    assert_eq!(failures.notification_warnings(), [""; 0]);
+    task.abort();
     let posts = posts.lock().unwrap();
     let (_, _, last) = posts.iter().rfind(|(path, _, _)| path == "small").unwrap();
     assert_eq!(
@@ -173,8 +181,8 @@ async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
 }
 
 #[tokio::test]
-async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
-    let (url, posts) = server().await;
+async fn url_file_is_reread_for_each_post_and_url_is_omitted_from_errors() {
+    let (url, posts) = start_webhook_server().await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("chat");
     let name = file.to_str().unwrap().to_owned();
@@ -186,25 +194,30 @@ async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
         tls: TlsFiles::default(),
     };
     let mut fleet = TestFleet::new();
-    fleet.run(Command::Seen(vec![Fact::Silent(LVS_2)]));
-    let message =
-        Message::of(&fleet.state, &lvsmesh_core::service_health::Facts::held(true), 0, 1).unwrap();
+    fleet.apply_command(Command::Seen(vec![Fact::Silent(LVS_2)]));
+    let message = Message::from_event_range(
+        &fleet.state,
+        &lvsmesh_core::service_health::Facts::held(true),
+        0,
+        1,
+    )
+    .unwrap();
     let secrets = Secrets::below(directory.path());
     let send = async |content: String| {
         std::fs::write(&file, content).unwrap();
         webhook::send(&secrets, &hook, &message).await
     };
 
-    // As Windows saves it.
-    assert_eq!(send(format!("\u{feff}{url}/s3cret\r\n")).await, Ok(Delivery::Taken));
-    assert_eq!(send(format!("{url}/renewed")).await, Ok(Delivery::Taken));
+    // With a BOM and CRLF, as saved on Windows.
+    assert_eq!(send(format!("\u{feff}{url}/s3cret\r\n")).await, Ok(Delivery::Accepted));
+    assert_eq!(send(format!("{url}/renewed")).await, Ok(Delivery::Accepted));
     let paths: Vec<String> = posts.lock().unwrap().iter().map(|post| post.0.clone()).collect();
     assert_eq!(paths, ["s3cret", "renewed"]);
     let error = send("chat.example/s3cret".to_owned()).await.unwrap_err();
     assert!(error.contains(&name) && !error.contains("s3cret"), "{error}");
-    let elsewhere = Secrets::below(&directory.path().join("secrets"));
+    let other_secrets = Secrets::below(&directory.path().join("secrets"));
     assert!(
-        webhook::send(&elsewhere, &hook, &message)
+        webhook::send(&other_secrets, &hook, &message)
             .await
             .unwrap_err()
             .contains("not in the secrets directory")
@@ -221,5 +234,5 @@ fn dingtalk_gets_fewer_than_twenty_messages_a_minute() {
         verify: true,
         tls: Default::default(),
     };
-    assert!(Target::Webhook(hook).patience().apart > Duration::from_secs(3));
+    assert!(Target::Webhook(hook).batch_timing().apart > Duration::from_secs(3));
 }

@@ -12,16 +12,16 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::inputs::Inputs;
-use super::{FAREWELL, Hooks};
+use super::{Hooks, SHUTDOWN_TIMEOUT};
 use crate::config::{Config, NotifyScript};
 use crate::scripts::Runner;
 
-/// The subject of this module's entries in `NotifyResults::failing`.
-const SUBJECT: &str = "";
+/// Subject under which VIP group scripts are listed in `NotifyResults::failing`.
+const GROUP_SCRIPT_SUBJECT: &str = "";
 
 #[derive(Default)]
 struct Group {
-    machine: GroupScripts,
+    state_machine: GroupScripts,
     priority: u8,
     runs: BTreeMap<u64, AbortHandle>,
 }
@@ -29,8 +29,8 @@ struct Group {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Running,
-    /// The agent is starting, or hands over before it stops.
-    Quiet,
+    /// The agent is starting, or is handing over before it stops. State changes are not reported.
+    Suppressed,
     Stopped,
 }
 
@@ -38,7 +38,7 @@ struct Driver {
     hooks: Hooks,
     inputs: Inputs,
     groups: BTreeMap<String, Group>,
-    /// Each returns its group, number and result.
+    /// Running scripts. Each task returns its group name, run ID and result.
     runs: JoinSet<(String, u64, Result<(), String>)>,
 }
 
@@ -54,33 +54,34 @@ pub(super) async fn run(
         groups: BTreeMap::new(),
         runs: JoinSet::new(),
     };
-    shutdown.run_until_cancelled(driver.follow(stopping)).await;
-    driver.inputs.released().await;
+    shutdown.run_until_cancelled(driver.drive_scripts(stopping)).await;
+    driver.inputs.wait_for_routes_removed().await;
     driver.runs.abort_all();
     driver.step(Phase::Stopped);
     let _timed_out =
-        timeout(FAREWELL, async { while driver.runs.join_next().await.is_some() {} }).await;
+        timeout(SHUTDOWN_TIMEOUT, async { while driver.runs.join_next().await.is_some() {} }).await;
 }
 
 impl Driver {
-    async fn follow(&mut self, mut stopping: watch::Receiver<bool>) {
+    async fn drive_scripts(&mut self, mut stopping: watch::Receiver<bool>) {
         drop(self.inputs.config.wait_for(|config| !config.notify_scripts.is_empty()).await);
-        self.step(Phase::Quiet);
-        self.inputs.started().await;
+        self.step(Phase::Suppressed);
+        self.inputs.wait_for_startup().await;
         loop {
-            let phase = if *stopping.borrow() { Phase::Quiet } else { Phase::Running };
+            let phase = if *stopping.borrow() { Phase::Suppressed } else { Phase::Running };
             self.step(phase);
-            let due = self.groups.values().filter_map(|group| group.machine.deadline()).min();
+            let deadline =
+                self.groups.values().filter_map(|group| group.state_machine.deadline()).min();
             tokio::select! {
                 () = self.inputs.changed() => {}
                 Ok(()) = stopping.changed() => {}
-                () = sleep(due.map_or(Duration::MAX, |at| at.remaining(raw_now()))) => {}
+                () = sleep(deadline.map_or(Duration::MAX, |at| at.remaining(raw_now()))) => {}
                 Some(ended) = self.runs.join_next() => {
-                    if let Ok((name, run, result)) = ended
+                    if let Ok((name, run_id, result)) = ended
                         && let Some(group) = self.groups.get_mut(&name)
                     {
-                        group.runs.remove(&run);
-                        group.machine.finished(raw_now(), run, result);
+                        group.runs.remove(&run_id);
+                        group.state_machine.finished(raw_now(), run_id, result);
                     }
                 }
             }
@@ -89,71 +90,78 @@ impl Driver {
 
     fn step(&mut self, phase: Phase) {
         let config = Arc::clone(&self.inputs.config.borrow());
-        let present: BTreeMap<String, u8> = self.hooks.read(|state| {
+        let priorities: BTreeMap<String, u8> = self.hooks.read_director_state(|state| {
             state.document().held().map(|vip| (vip.name.clone(), vip.vrrp.priority)).collect()
         });
-        for (name, priority) in &present {
+        for (name, priority) in &priorities {
             self.groups.entry(name.clone()).or_default().priority = *priority;
         }
-        let mut triggers = triggers(&config);
+        let mut triggers = triggers_by_group(&config);
         for (name, group) in &mut self.groups {
-            let (claim, fit) = self.inputs.claim(name);
+            let (claim, is_eligible) = self.inputs.claim_and_eligibility(name);
             let state = match phase {
-                Phase::Quiet => None,
-                _ if !present.contains_key(name) => {
+                Phase::Suppressed => None,
+                _ if !priorities.contains_key(name) => {
                     (!self.inputs.has_routes(name)).then_some((NotifyState::Deleted, 0))
                 }
-                Phase::Running => claim.state(fit),
+                Phase::Running => claim.state(is_eligible),
                 Phase::Stopped => Some((NotifyState::Stop, 0)),
             };
-            let seen = Observation {
+            let observation = Observation {
                 state,
                 leased: self.inputs.is_leased(),
                 scripts: &triggers.remove(name.as_str()).unwrap_or_default(),
                 wait: if phase == Phase::Stopped { Duration::ZERO } else { config.notify_wait },
             };
-            for action in group.machine.step(raw_now(), seen) {
+            for action in group.state_machine.step(raw_now(), observation) {
                 match action {
-                    Action::Kill(run) => {
-                        group.runs.remove(&run).iter().for_each(AbortHandle::abort);
+                    Action::Kill(run_id) => {
+                        group.runs.remove(&run_id).iter().for_each(AbortHandle::abort);
                     }
-                    Action::Start(run, script, part) => {
-                        let (name, result) =
-                            (name.clone(), call(self.hooks.clone(), script, part, group.priority));
-                        group
-                            .runs
-                            .insert(run, self.runs.spawn(async move { (name, run, result.await) }));
+                    Action::Start(run_id, script, group_state) => {
+                        let (name, result) = (
+                            name.clone(),
+                            run_script(self.hooks.clone(), script, group_state, group.priority),
+                        );
+                        group.runs.insert(
+                            run_id,
+                            self.runs.spawn(async move { (name, run_id, result.await) }),
+                        );
                     }
                 }
             }
         }
-        self.groups.retain(|_, group| !group.machine.is_over());
-        self.publish(&config);
+        self.groups.retain(|_, group| !group.state_machine.is_over());
+        self.publish_results(&config);
     }
 
-    fn publish(&self, config: &Config) {
+    fn publish_results(&self, config: &Config) {
         let mut penalties = BTreeMap::new();
         self.hooks.results.send_modify(|results| {
-            results.failing.retain(|(_, subject), _| subject != SUBJECT);
+            results.failing.retain(|(_, subject), _| subject != GROUP_SCRIPT_SUBJECT);
             (results.unconfirmed, results.failed_repeat) = (BTreeMap::new(), None);
             for (name, script) in &config.notify_scripts {
                 let Some(group) = script.vip() else { continue };
-                let state = self.groups.get(group).and_then(|it| it.machine.scripts().get(name));
+                let state =
+                    self.groups.get(group).and_then(|it| it.state_machine.scripts().get(name));
                 let (key, state) =
                     (format!("notify.script.{name}"), state.cloned().unwrap_or_default());
                 results.failing.extend(
-                    state.failure.clone().map(|why| ((key.clone(), SUBJECT.to_owned()), why)),
+                    state
+                        .failure
+                        .clone()
+                        .map(|reason| ((key.clone(), GROUP_SCRIPT_SUBJECT.to_owned()), reason)),
                 );
-                penalties.extend(state.penalty.map(|(why, _)| (key.clone(), why)));
+                penalties.extend(state.penalty.map(|(reason, _)| (key.clone(), reason)));
                 match (script.ensure, state.succeeded) {
                     (None, _) => {}
                     (Some(_), true) => {
                         results.failed_repeat = state.failure.or(results.failed_repeat.take());
                     }
                     (Some(_), false) => {
-                        let why =
+                        let reason =
                             state.failure.unwrap_or_else(|| format!("{key} has not succeeded yet"));
-                        results.unconfirmed.insert(group.to_owned(), why);
+                        results.unconfirmed.insert(group.to_owned(), reason);
                     }
                 }
             }
@@ -162,8 +170,8 @@ impl Driver {
     }
 }
 
-/// By VIP group and script.
-fn triggers(config: &Config) -> BTreeMap<&str, BTreeMap<String, Trigger>> {
+/// Returns the trigger of each script, by VIP group and script name.
+fn triggers_by_group(config: &Config) -> BTreeMap<&str, BTreeMap<String, Trigger>> {
     let trigger = |script: &NotifyScript| match script.ensure {
         Some(ensure) => Trigger::Ensure(ensure.interval),
         None => Trigger::States(
@@ -173,30 +181,38 @@ fn triggers(config: &Config) -> BTreeMap<&str, BTreeMap<String, Trigger>> {
                 .collect(),
         ),
     };
-    let mut all: BTreeMap<&str, BTreeMap<String, Trigger>> = BTreeMap::new();
+    let mut by_group: BTreeMap<&str, BTreeMap<String, Trigger>> = BTreeMap::new();
     for (name, script) in &config.notify_scripts {
         if let Some(group) = script.vip() {
-            all.entry(group).or_default().insert(name.clone(), trigger(script));
+            by_group.entry(group).or_default().insert(name.clone(), trigger(script));
         }
     }
-    all
+    by_group
 }
 
-async fn call(hooks: Hooks, script: String, part: NotifyState, priority: u8) -> Result<(), String> {
+async fn run_script(
+    hooks: Hooks,
+    script: String,
+    state: NotifyState,
+    priority: u8,
+) -> Result<(), String> {
     let config = Arc::clone(&hooks.config.borrow());
     let ensure = config.notify_scripts.get(&script).and_then(|it| it.ensure);
-    let limit = ensure.map_or(Duration::MAX, |it| it.timeout);
+    let time_limit = ensure.map_or(Duration::MAX, |it| it.timeout);
     let (runner, priority) =
-        (Runner::in_run_dir(&config.run_dir), hooks.priority().unwrap_or(priority));
-    let result = match timeout(limit, runner.run_notify_script(&script, part.name(), priority))
-        .await
+        (Runner::in_run_dir(&config.run_dir), hooks.effective_priority().unwrap_or(priority));
+    let result = match timeout(
+        time_limit,
+        runner.run_notify_script(&script, state.name(), priority),
+    )
+    .await
     {
         Ok(Some(result)) => result,
-        // The script is repeated until it succeeds, which clears this.
+        // An `ensure` script is retried until it succeeds, which clears this error.
         Ok(None) if ensure.is_some() => Err("the script runner stopped before it ended".to_owned()),
         // Nothing would clear a failure before the next state change.
         Ok(None) => return Ok(()),
-        Err(_) => Err(format!("timed out after {limit:?}")),
+        Err(_) => Err(format!("timed out after {time_limit:?}")),
     };
-    hooks.account(&format!("notify.script.{script}"), part.name(), result)
+    hooks.log_script_result(&format!("notify.script.{script}"), state.name(), result)
 }

@@ -1,4 +1,4 @@
-//! What notify calls depend on.
+//! The watch channels from which notify hooks derive state changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 use crate::reconcile::NodeReport;
 
-/// An agent that has just started has this long to find out whether it could hold.
-const START: Duration = Duration::from_secs(3);
+/// Maximum time that a starting agent waits to become eligible to hold the VIPs.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Inputs {
     pub(super) config: watch::Receiver<Arc<Config>>,
     pub(super) state: watch::Receiver<Applied>,
-    routed: watch::Receiver<BTreeSet<String>>,
-    outlook: watch::Receiver<LeaseStatus>,
+    groups_with_routes: watch::Receiver<BTreeSet<String>>,
+    lease_status: watch::Receiver<LeaseStatus>,
     report: watch::Receiver<NodeReport>,
     tracked: watch::Receiver<Tracked>,
 }
@@ -34,18 +34,25 @@ impl Inputs {
         Self {
             config: hooks.config.clone(),
             state: hooks.fleet.serving.subscribe(),
-            routed: hooks.routed.subscribe(),
-            outlook: hooks.fleet.lease.outlook.clone(),
+            groups_with_routes: hooks.groups_with_routes.subscribe(),
+            lease_status: hooks.fleet.lease.outlook.clone(),
             report: hooks.report.clone(),
             tracked: hooks.tracked.subscribe(),
         }
     }
 
-    /// Until the kernel was read, a node that could hold looks like one that could not.
-    pub(super) async fn started(&mut self) {
+    /// Waits for the node's initial eligibility. Until the kernel state has been read, an eligible node appears
+    /// ineligible.
+    pub(super) async fn wait_for_startup(&mut self) {
         drop(self.tracked.wait_for(|tracked| !tracked.has_pending_mandatory_item()).await);
         if self.tracked.borrow().fault().is_none() {
-            drop(timeout(START, self.report.wait_for(|report| report.ineligible.is_none())).await);
+            drop(
+                timeout(
+                    STARTUP_TIMEOUT,
+                    self.report.wait_for(|report| report.ineligible.is_none()),
+                )
+                .await,
+            );
         }
     }
 
@@ -53,64 +60,71 @@ impl Inputs {
         tokio::select! {
             Ok(()) = self.config.changed() => {}
             Ok(()) = self.state.changed() => {}
-            Ok(()) = self.routed.changed() => {}
-            Ok(()) = self.outlook.changed() => {}
+            Ok(()) = self.groups_with_routes.changed() => {}
+            Ok(()) = self.lease_status.changed() => {}
             Ok(()) = self.report.changed() => {}
             Ok(()) = self.tracked.changed() => {}
             else => std::future::pending().await,
         }
     }
 
-    /// Whether the group's addresses and routes are here, and whether this node is fit to serve it.
-    pub(super) fn claim(&self, group: &str) -> (Claim, bool) {
-        let claim = self.outlook.borrow().claims.get(group).copied();
-        let passes = self.tracked.borrow().fault().is_none();
+    /// Returns the group's claim state, counting both addresses and routes, and whether this node is eligible to serve
+    /// it.
+    pub(super) fn claim_and_eligibility(&self, group: &str) -> (Claim, bool) {
+        let claim = self.lease_status.borrow().claims.get(group).copied();
+        let tracking_passes = self.tracked.borrow().fault().is_none();
         let (installed, report) = (self.has_routes(group), self.report.borrow());
-        let down = report.unclaimable.contains_key(group);
+        let is_unclaimable = report.unclaimable.contains_key(group);
         let claim = match claim {
             // A group without carrier stays claimed while the holder has others.
-            Some(Claim::Held(_)) if down => Claim::Released,
+            Some(Claim::Held(_)) if is_unclaimable => Claim::Released,
             Some(claim) if matches!(claim, Claim::Held(_)) == installed => claim,
             Some(_) | None => Claim::Pending,
         };
-        (claim, passes && !down && report.ineligible.is_none())
+        (claim, tracking_passes && !is_unclaimable && report.ineligible.is_none())
     }
 
     pub(super) fn has_routes(&self, group: &str) -> bool {
-        self.routed.borrow().contains(group)
+        self.groups_with_routes.borrow().contains(group)
     }
 
     pub(super) fn is_leased(&self) -> bool {
-        self.outlook.borrow().unleased.is_none()
+        self.lease_status.borrow().unleased.is_none()
     }
 
     /// Waits until a stopping agent has removed its routes.
-    pub(super) async fn released(&mut self) {
-        drop(timeout(Duration::from_millis(500), self.routed.wait_for(BTreeSet::is_empty)).await);
+    pub(super) async fn wait_for_routes_removed(&mut self) {
+        drop(
+            timeout(
+                Duration::from_millis(500),
+                self.groups_with_routes.wait_for(BTreeSet::is_empty),
+            )
+            .await,
+        );
     }
 }
 
 impl Hooks {
-    /// Reads the served state. A node that is not a director gets the default.
-    pub(super) fn read<T: Default>(&self, read: impl FnOnce(&State) -> T) -> T {
+    /// Calls `read` on the served state. Returns the default value if this node is not a director.
+    pub(super) fn read_director_state<T: Default>(&self, read: impl FnOnce(&State) -> T) -> T {
         let state = self.fleet.serving.state();
-        let director = state.member(self.fleet.identity.id).is_some_and(Member::is_director);
-        if director { read(&state) } else { T::default() }
+        let is_director = state.member(self.fleet.identity.id).is_some_and(Member::is_director);
+        if is_director { read(&state) } else { T::default() }
     }
 
-    /// The groups that this machine may hold.
-    pub(super) fn vips(&self) -> Vec<Vip> {
-        self.read(|state| state.document().held().cloned().collect())
+    /// Returns the VIP groups that this node may hold.
+    pub(super) fn holdable_vip_groups(&self) -> Vec<Vip> {
+        self.read_director_state(|state| state.document().held().cloned().collect())
     }
 
-    /// `track.priority` with its weights.
-    pub(super) fn priority(&self) -> Option<u8> {
+    /// Returns `track.priority` adjusted by the weights of tracked items.
+    pub(super) fn effective_priority(&self) -> Option<u8> {
         let configured = self.config.borrow().track.priority;
         self.tracked.borrow().score(configured).effective()?.try_into().ok()
     }
 
-    /// Logs and counts the result of a run, and names the script in its error.
-    pub(super) fn account(
+    /// Logs a script's result and counts a failure. Adds the script's name to the error.
+    pub(super) fn log_script_result(
         &self,
         script: &str,
         call: &str,
@@ -121,8 +135,8 @@ impl Hooks {
             return Ok(());
         };
         tracing::error!(script, call, error, "a notify script failed");
-        let why = format!("{script} failed for {call}: {error}");
-        self.results.send_modify(|results| results.count_failure(&why));
-        Err(why)
+        let message = format!("{script} failed for {call}: {error}");
+        self.results.send_modify(|results| results.count_failure(&message));
+        Err(message)
     }
 }

@@ -1,4 +1,4 @@
-//! Events as alerts for Alertmanager's `/api/v2/alerts`. A recovery resolves the alert of its failure.
+//! Converts events to alerts for Alertmanager's `/api/v2/alerts`. A recovery event resolves the failure's alert.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,55 +7,59 @@ use lvsmesh_core::events::{Event, Kind};
 use lvsmesh_core::model::text;
 use serde_json::{Value, json};
 
-/// Between two posts of the active alerts. Alertmanager keeps none over a restart.
-pub(crate) const RESEND: Duration = Duration::from_secs(30);
+/// Interval for resending active alerts, because Alertmanager loses them on restart.
+pub(crate) const RESEND_INTERVAL: Duration = Duration::from_secs(30);
 /// An alert that is not sent again expires after this time.
-const LIFETIME_MS: u64 = 180_000;
+const ALERT_LIFETIME_MS: u64 = 180_000;
 
-/// The alerts that one Alertmanager was last sent, by their labels.
+/// The firing alerts last sent to one Alertmanager, keyed by their labels.
 #[derive(Debug, Default)]
-pub(crate) struct Firing(BTreeMap<String, Value>);
+pub(crate) struct FiringAlerts(BTreeMap<String, Value>);
 
-impl Firing {
-    /// The `active` alerts, and the end of those that are gone, even without a recovery event.
+impl FiringAlerts {
+    /// Returns the `active` alerts, and resolves alerts that are no longer active, even without a recovery event.
     pub(crate) fn refresh(&mut self, fleet: &str, active: &[Event], now_ms: u64) -> Vec<Value> {
         let now = json!(text::time(now_ms));
-        let firing =
-            alerts(fleet, active, now_ms).into_iter().filter(|it| it.get("startsAt").is_some());
-        let mut all = std::mem::replace(
+        let firing = events_to_alerts(fleet, active, now_ms)
+            .into_iter()
+            .filter(|it| it.get("startsAt").is_some());
+        let mut to_send = std::mem::replace(
             &mut self.0,
             firing.map(|it| (it["labels"].to_string(), it)).collect(),
         );
-        for alert in all.values_mut() {
+        for alert in to_send.values_mut() {
             *alert = json!({ "labels": alert["labels"], "annotations": alert["annotations"], "endsAt": now });
         }
-        all.extend(self.0.clone());
-        all.into_values().collect()
+        to_send.extend(self.0.clone());
+        to_send.into_values().collect()
     }
 }
 
-/// What an event does to an alert.
+/// Effect of an event on an alert.
 #[derive(Clone, Copy)]
-enum Effect {
+enum AlertEffect {
     Fires,
     Resolves,
-    /// It fires for Alertmanager's `resolve_timeout`.
-    Passes,
+    /// Fires once and expires after Alertmanager's `resolve_timeout`.
+    FiresOnce,
 }
 
-pub(super) fn alerts(fleet: &str, events: &[Event], now_ms: u64) -> Vec<Value> {
-    // Of alerts with the same labels the last counts.
+pub(super) fn events_to_alerts(fleet: &str, events: &[Event], now_ms: u64) -> Vec<Value> {
+    // If alerts have the same labels, the last one wins.
     let mut alerts = BTreeMap::new();
     // Routed groups that fail together may recover one by one.
-    let each = events.iter().flat_map(|event| {
-        let routed =
+    let event_targets = events.iter().flat_map(|event| {
+        let is_route_event =
             [Kind::RouteReady, Kind::RouteSpare, Kind::RouteWithdrawn].contains(&event.kind);
-        let targets =
-            if routed { event.target.split(", ").collect() } else { vec![event.target.as_str()] };
+        let targets = if is_route_event {
+            event.target.split(", ").collect()
+        } else {
+            vec![event.target.as_str()]
+        };
         targets.into_iter().map(move |target| (event, target))
     });
-    for (event, target) in each {
-        for (kind, effect) in effects(event.kind) {
+    for (event, target) in event_targets {
+        for (kind, effect) in alert_effects(event.kind) {
             let mut labels = BTreeMap::from([
                 ("alertname", kind.name()),
                 ("fleet", fleet),
@@ -63,29 +67,29 @@ pub(super) fn alerts(fleet: &str, events: &[Event], now_ms: u64) -> Vec<Value> {
             ]);
             if kind != Kind::VipsLost {
                 let Event { node, pool, real_server, service, .. } = event;
-                let about = [
+                let subject_labels = [
                     ("node", node.as_str()),
                     ("pool", pool),
                     ("real_server", real_server),
                     ("service", service),
                     ("target", target),
                 ];
-                labels.extend(about.into_iter().filter(|(_, it)| !it.is_empty()));
+                labels.extend(subject_labels.into_iter().filter(|(_, it)| !it.is_empty()));
             }
             let mut alert =
                 json!({ "labels": labels, "annotations": { "summary": event.to_string() } });
-            let at = json!(text::time(if event.unix_ms == 0 {
+            let timestamp = json!(text::time(if event.unix_ms == 0 {
                 now_ms
             } else {
                 event.unix_ms.min(now_ms)
             }));
             match effect {
-                Effect::Fires => {
+                AlertEffect::Fires => {
                     (alert["startsAt"], alert["endsAt"]) =
-                        (at, json!(text::time(now_ms + LIFETIME_MS)));
+                        (timestamp, json!(text::time(now_ms + ALERT_LIFETIME_MS)));
                 }
-                Effect::Resolves => alert["endsAt"] = at,
-                Effect::Passes => alert["startsAt"] = at,
+                AlertEffect::Resolves => alert["endsAt"] = timestamp,
+                AlertEffect::FiresOnce => alert["startsAt"] = timestamp,
             }
             alerts.insert(labels, alert);
         }
@@ -93,15 +97,24 @@ pub(super) fn alerts(fleet: &str, events: &[Event], now_ms: u64) -> Vec<Value> {
     alerts.into_values().collect()
 }
 
-fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
-    let resolves = |failure| vec![(failure, Effect::Resolves)];
+fn alert_effects(kind: Kind) -> Vec<(Kind, AlertEffect)> {
+    let resolves = |failure| vec![(failure, AlertEffect::Resolves)];
     match kind {
-        Kind::VipsMoved => vec![(Kind::VipsLost, Effect::Resolves), (kind, Effect::Passes)],
-        Kind::RouteReady => {
-            vec![(Kind::RouteSpare, Effect::Resolves), (Kind::RouteWithdrawn, Effect::Resolves)]
+        Kind::VipsMoved => {
+            vec![(Kind::VipsLost, AlertEffect::Resolves), (kind, AlertEffect::FiresOnce)]
         }
-        Kind::RouteSpare => vec![(Kind::RouteWithdrawn, Effect::Resolves), (kind, Effect::Fires)],
-        Kind::RouteWithdrawn => vec![(Kind::RouteSpare, Effect::Resolves), (kind, Effect::Fires)],
+        Kind::RouteReady => {
+            vec![
+                (Kind::RouteSpare, AlertEffect::Resolves),
+                (Kind::RouteWithdrawn, AlertEffect::Resolves),
+            ]
+        }
+        Kind::RouteSpare => {
+            vec![(Kind::RouteWithdrawn, AlertEffect::Resolves), (kind, AlertEffect::Fires)]
+        }
+        Kind::RouteWithdrawn => {
+            vec![(Kind::RouteSpare, AlertEffect::Resolves), (kind, AlertEffect::Fires)]
+        }
         Kind::RealServerUp => resolves(Kind::RealServerDown),
         Kind::Undrained => resolves(Kind::Drained),
         Kind::PoolBack => resolves(Kind::PoolShort),
@@ -124,14 +137,14 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
         | Kind::StateDiverged
         | Kind::SourceFailed
         | Kind::PublishingFailed
-        | Kind::NotificationFailed => vec![(kind, Effect::Fires)],
+        | Kind::NotificationFailed => vec![(kind, AlertEffect::Fires)],
         Kind::DriftRepaired
         | Kind::NoQuorum
         | Kind::LocalChangeDropped
         | Kind::CertificateEnds
         | Kind::OnTrial
         | Kind::Confirmed
-        | Kind::TakenBack => vec![(kind, Effect::Passes)],
+        | Kind::TakenBack => vec![(kind, AlertEffect::FiresOnce)],
     }
 }
 

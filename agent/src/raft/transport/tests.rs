@@ -467,7 +467,7 @@ fn only_the_leader_keeps_streams_to_non_voters() {
     let mut fleet = TestFleet::new();
     for number in 4..=6_u8 {
         let address = SocketAddr::from(([192, 168, 3, number], 7400));
-        fleet.run(Command::Admit(candidate(&format!("lvs-{number}"), address)));
+        fleet.apply_command(Command::Admit(candidate(&format!("lvs-{number}"), address)));
     }
     let (voters, learners) = (BTreeSet::from([NodeId(1), NodeId(2)]), BTreeSet::from([NodeId(3)]));
     let status = |leading| RaftStatus {

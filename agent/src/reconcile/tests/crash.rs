@@ -10,8 +10,8 @@ use super::*;
 /// and removed. On a dual-role node, the VIP on `lo` changes too.
 fn documents_before_and_after() -> (Document, Document) {
     let mut before = document_with_services(6);
-    before.pools.extend(document().pools);
-    before.services.extend(document().services);
+    before.pools.extend(reference_document().pools);
+    before.services.extend(reference_document().services);
     let mut after = with_weight(with_weight(document_with_services(8), 1, 0), 2, 9);
     after.services[3].scheduler = Scheduler::Rr;
     after.services.remove(0);
@@ -24,11 +24,11 @@ async fn crash_and_recover(node_id: NodeId, operations: usize) -> (Machine, usiz
     let mut machine = Machine::new(node_id);
     let (key, service) = foreign_service();
     machine.kernel.state().table.as_mut().unwrap().insert(key, service);
-    machine.fleet = TestFleet::with(before);
+    machine.fleet = TestFleet::with_document(before);
     assert!(machine.run_round(HOLDING).await.converged);
     machine.take_performed();
 
-    machine.fleet.apply(after);
+    machine.fleet.apply_document(after);
     machine.kernel.state().dies_after = Some(operations);
     machine.run_round_with_depth(HOLDING, ReadDepth::SkipTable).await;
     let performed = machine.take_performed().len();

@@ -7,7 +7,7 @@ use super::*;
 
 /// Builds a document with `count` services, each with its own pool of two unmanaged real servers.
 pub(super) fn document_with_services(count: u16) -> Document {
-    let mut document = document();
+    let mut document = reference_document();
     document.pools.clear();
     document.services.clear();
     for index in 0..count {
@@ -33,7 +33,7 @@ pub(super) fn with_weight(mut document: Document, pool_index: usize, weight: u32
 
 async fn converged_director(count: u16) -> Machine {
     let mut machine = Machine::new(LVS_1);
-    machine.fleet = TestFleet::with(document_with_services(count));
+    machine.fleet = TestFleet::with_document(document_with_services(count));
     assert!(machine.run_round(Tenure::None).await.converged);
     machine.take_performed();
     machine.kernel.state().reads = Reads::default();
@@ -49,7 +49,7 @@ impl Machine {
 #[tokio::test]
 async fn weight_change_runs_one_op_and_reads_back_one_service() {
     let mut machine = converged_director(100).await;
-    machine.fleet.apply(with_weight(document_with_services(100), 70, 9));
+    machine.fleet.apply_document(with_weight(document_with_services(100), 70, 9));
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
     let operation =
@@ -65,7 +65,7 @@ async fn table_only_change_reads_nothing_before_executing() {
         [(9, ReadDepth::CacheOnly, 1), (8, ReadDepth::SkipTable, 2), (7, ReadDepth::CacheOnly, 1)]
     {
         machine.kernel.state().host_reads = 0;
-        machine.fleet.apply(with_weight(document_with_services(100), 70, weight));
+        machine.fleet.apply_document(with_weight(document_with_services(100), 70, weight));
         assert!(machine.run_round_with_depth(Tenure::None, depth).await.converged);
         assert_eq!(machine.take_performed().len(), 1);
         assert_eq!(machine.kernel.state().host_reads, host_reads, "{depth:?}");
@@ -74,7 +74,7 @@ async fn table_only_change_reads_nothing_before_executing() {
     machine.kernel.state().host_reads = 0;
     let mut other = document_with_services(100);
     other.fleet.ipvs.timeouts.tcp = Some(Duration::from_secs(77));
-    machine.fleet.apply(other);
+    machine.fleet.apply_document(other);
     assert!(machine.run_round_with_depth(Tenure::None, ReadDepth::CacheOnly).await.converged);
     assert_eq!(machine.kernel.state().globals.timeouts.tcp, 77);
     assert_eq!(machine.kernel.state().host_reads, 2);
@@ -140,7 +140,7 @@ async fn every_kind_of_table_drift_is_detected_and_repaired() {
 async fn change_with_stale_cache_falls_back_to_full_read() {
     let mut machine = converged_director(100).await;
     machine.kernel.state().table.as_mut().unwrap().clear();
-    machine.fleet.apply(with_weight(document_with_services(100), 70, 9));
+    machine.fleet.apply_document(with_weight(document_with_services(100), 70, 9));
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(report.warnings, [""; 0], "the surprise is no failure any more");
@@ -158,7 +158,7 @@ async fn persistent_failure_is_retried_without_repeated_full_reads() {
     let mut machine = converged_director(100).await;
     let mut with_missing_scheduler = document_with_services(100);
     with_missing_scheduler.services[70].scheduler = Scheduler::Mh;
-    machine.fleet.apply(with_missing_scheduler);
+    machine.fleet.apply_document(with_missing_scheduler);
     machine.kernel.state().missing_schedulers.insert("mh".into());
     for round in 0..3 {
         let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
@@ -179,7 +179,7 @@ async fn lost_responses_trigger_full_read_without_repeating_ops() {
     for index in [3, 50, 97] {
         changed = with_weight(changed, index, 9);
     }
-    machine.fleet.apply(changed);
+    machine.fleet.apply_document(changed);
     machine.kernel.state().lose_answers = 2;
     let report = machine.run_round_with_depth(Tenure::None, ReadDepth::SkipTable).await;
     assert!(report.converged, "{report:?}");
@@ -204,7 +204,7 @@ async fn long_failure_list_is_truncated_in_report() {
     for service in &mut unknown.services {
         service.scheduler = Scheduler::Mh;
     }
-    machine.fleet = TestFleet::with(unknown);
+    machine.fleet = TestFleet::with_document(unknown);
     machine.kernel.state().missing_schedulers.insert("mh".into());
     let report = machine.run_round(Tenure::None).await;
     assert!(!report.converged);

@@ -26,7 +26,7 @@ impl Page<'_> {
         let mut request = Request::with_files(self.url, self.token_file, tls, secrets)
             .map_err(|error| error.to_string())?;
         request.body = sent.map(|body| (Method::POST, body.into()));
-        request.answer(most).await.map_err(|error| error.to_string())
+        request.fetch(most).await.map_err(|error| error.to_string())
     }
 }
 
@@ -40,17 +40,17 @@ pub struct Asked<'a> {
 }
 
 impl Asked<'_> {
-    pub async fn answer(self, extent: Extent) -> Result<Answer, String> {
-        self.request().answer(extent).await.map_err(|error| error.to_string())
+    pub async fn answer(self, extent: BodyLimit) -> Result<Answer, String> {
+        self.request().fetch(extent).await.map_err(|error| error.to_string())
     }
 
     pub async fn answer_to(
         self,
         media_type: &'static str,
-        extent: Extent,
+        extent: BodyLimit,
     ) -> Result<Answer, String> {
         let request = Request { media_type, ..self.request() };
-        request.answer(extent).await.map_err(|error| error.to_string())
+        request.fetch(extent).await.map_err(|error| error.to_string())
     }
 
     pub async fn lines(self, longest: usize) -> Result<Lines, String> {

@@ -1,4 +1,4 @@
-//! One message to a name server and its answer, both signed if the server knows the fleet by a key (TSIG, RFC 8945).
+//! One DNS request and response, signed with TSIG (RFC 8945) if a key is configured.
 
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,91 +14,94 @@ use tokio::time::timeout;
 
 use crate::external_clients::secret_files::Secrets;
 
-/// For one message.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How far the clocks of director and server may differ, in seconds: what RFC 8945 §10 recommends.
-const FUDGE: u16 = 300;
+/// Allowed clock skew between director and server, as recommended by RFC 8945 §10.
+const TSIG_FUDGE_SECS: u16 = 300;
 
-/// The primary server of a zone.
+/// Client for a zone's primary name server.
 #[derive(Debug)]
-pub(super) struct Server {
-    /// With its zone.
-    name: String,
-    at: SocketAddr,
+pub(super) struct PrimaryServer {
+    /// Names the server and zone in error messages.
+    display_name: String,
+    address: SocketAddr,
     key_file: Option<String>,
     secrets: Secrets,
 }
 
-impl Server {
+impl PrimaryServer {
     pub(super) fn new(zone: &DnsZone, secrets: &Secrets) -> Self {
         Self {
-            name: Registry::Dns(zone.clone()).description(),
-            at: zone.server,
+            display_name: Registry::Dns(zone.clone()).description(),
+            address: zone.server,
             key_file: zone.key_file.clone(),
             secrets: secrets.clone(),
         }
     }
 
-    /// What is wrong with it, with its name.
-    pub(super) fn failed(&self, reason: &str) -> String {
-        format!("{}: {reason}", self.name)
+    /// Prefixes an error message with the server's display name.
+    pub(super) fn format_error(&self, reason: &str) -> String {
+        format!("{}: {reason}", self.display_name)
     }
 
-    /// The answer, whatever it says; over TCP, as it may be long.
-    pub(super) async fn ask(&self, message: Message) -> Result<Message, String> {
-        let answer = timeout(PATIENCE, self.exchange(message)).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no response within {PATIENCE:?}")));
-        answer.map_err(|reason| self.failed(&reason))
+    /// Sends `message` and returns the response, regardless of its response code. Uses TCP because messages may be
+    /// large.
+    pub(super) async fn request(&self, message: Message) -> Result<Message, String> {
+        let result = timeout(REQUEST_TIMEOUT, self.exchange(message)).await;
+        let result =
+            result.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
+        result.map_err(|reason| self.format_error(&reason))
     }
 
     async fn exchange(&self, mut message: Message) -> Result<Message, String> {
-        let key = self.key_file.as_ref().map(|file| {
-            key(self.secrets.read(file)?.expose()).map_err(|reason| format!("{file}: {reason}"))
+        let signer = self.key_file.as_ref().map(|file| {
+            parse_tsig_key(self.secrets.read(file)?.expose())
+                .map_err(|reason| format!("{file}: {reason}"))
         });
-        let wrong = |error: &dyn std::fmt::Display| error.to_string();
+        let to_message = |error: &dyn std::fmt::Display| error.to_string();
         let mut verifier = None;
-        if let Some(key) = key.transpose()? {
-            // Signatures count for some minutes.
+        if let Some(signer) = signer.transpose()? {
+            // A signature is valid only for a few minutes around this time.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            verifier = message.finalize(&key, now).map_err(|error| wrong(&error))?;
+            verifier = message.finalize(&signer, now).map_err(|error| to_message(&error))?;
         }
-        let bytes = message.to_vec().map_err(|error| wrong(&error))?;
+        let bytes = message.to_vec().map_err(|error| to_message(&error))?;
         let length =
             u16::try_from(bytes.len()).map_err(|_| "the message is too long".to_owned())?;
 
-        let mut stream = TcpStream::connect(self.at).await.map_err(|error| wrong(&error))?;
-        let sent = [&length.to_be_bytes()[..], &bytes].concat();
-        stream.write_all(&sent).await.map_err(|error| wrong(&error))?;
-        let length = stream.read_u16().await.map_err(|error| wrong(&error))?;
+        let mut stream =
+            TcpStream::connect(self.address).await.map_err(|error| to_message(&error))?;
+        let framed = [&length.to_be_bytes()[..], &bytes].concat();
+        stream.write_all(&framed).await.map_err(|error| to_message(&error))?;
+        let length = stream.read_u16().await.map_err(|error| to_message(&error))?;
         let mut bytes = vec![0; length.into()];
-        stream.read_exact(&mut bytes).await.map_err(|error| wrong(&error))?;
+        stream.read_exact(&mut bytes).await.map_err(|error| to_message(&error))?;
 
-        let answer = Message::from_vec(&bytes).map_err(|error| wrong(&error))?;
-        if answer.metadata.id != message.metadata.id {
+        let response = Message::from_vec(&bytes).map_err(|error| to_message(&error))?;
+        if response.metadata.id != message.metadata.id {
             return Err("the response does not match the query".to_owned());
         }
-        // Whoever does not know the key cannot sign that.
-        let refused = [ResponseCode::NotAuth, ResponseCode::Refused, ResponseCode::FormErr];
+        // A server that does not have the key cannot sign these error responses.
+        let unsigned_codes = [ResponseCode::NotAuth, ResponseCode::Refused, ResponseCode::FormErr];
         if let Some(mut verifier) = verifier
-            && !refused.contains(&answer.metadata.response_code)
+            && !unsigned_codes.contains(&response.metadata.response_code)
         {
             verifier
                 .verify(&bytes)
                 .map_err(|error| format!("invalid TSIG signature in the response: {error}"))?;
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-/// `[ALGORITHM:]NAME:SECRET`, as `dig -y` and `nsupdate -y` take it.
-fn key(text: &str) -> Result<TSigner, String> {
-    const FORM: &str = "expected the format of `dig -y`: `hmac-sha256:NAME:SECRET`";
+/// Parses `[ALGORITHM:]NAME:SECRET`, the format of `dig -y` and `nsupdate -y`.
+fn parse_tsig_key(text: &str) -> Result<TSigner, String> {
+    const FORMAT_ERROR: &str = "expected the format of `dig -y`: `hmac-sha256:NAME:SECRET`";
     let parts: Vec<&str> = text.split(':').collect();
     let (algorithm, name, secret) = match parts.as_slice() {
         [name, secret] => ("hmac-sha256", name, secret),
         [algorithm, name, secret] => (*algorithm, name, secret),
-        _ => return Err(FORM.to_owned()),
+        _ => return Err(FORMAT_ERROR.to_owned()),
     };
     let algorithm = match algorithm.to_ascii_lowercase().as_str() {
         "hmac-sha256" => TsigAlgorithm::HmacSha256,
@@ -106,9 +109,9 @@ fn key(text: &str) -> Result<TSigner, String> {
         "hmac-sha512" => TsigAlgorithm::HmacSha512,
         _ => return Err("the algorithm must be hmac-sha256, hmac-sha384 or hmac-sha512".to_owned()),
     };
-    let secret = BASE64.decode(secret.as_bytes()).map_err(|_| FORM.to_owned())?;
-    let name = Name::from_ascii(name).map_err(|_| FORM.to_owned())?;
-    TSigner::new(secret, algorithm, name, FUDGE).map_err(|error| error.to_string())
+    let secret = BASE64.decode(secret.as_bytes()).map_err(|_| FORMAT_ERROR.to_owned())?;
+    let name = Name::from_ascii(name).map_err(|_| FORMAT_ERROR.to_owned())?;
+    TSigner::new(secret, algorithm, name, TSIG_FUDGE_SECS).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -116,20 +119,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_written_as_dig_takes_it() {
-        let read = |text: &str| {
-            key(text)
+    fn tsig_key_is_parsed_in_dig_format() {
+        let parse = |text: &str| {
+            parse_tsig_key(text)
                 .map(|key| format!("{} {} {:?}", key.algorithm(), key.signer_name(), key.key()))
         };
-        assert_eq!(read("lvsmesh:AQI=").unwrap(), "hmac-sha256 lvsmesh. [1, 2]");
-        assert_eq!(read("HMAC-SHA512:lvsmesh.:AQI=").unwrap(), "hmac-sha512 lvsmesh. [1, 2]");
-        for (text, why) in [
+        assert_eq!(parse("lvsmesh:AQI=").unwrap(), "hmac-sha256 lvsmesh. [1, 2]");
+        assert_eq!(parse("HMAC-SHA512:lvsmesh.:AQI=").unwrap(), "hmac-sha512 lvsmesh. [1, 2]");
+        for (text, expected) in [
             ("AQI=", "dig -y"),
             ("lvsmesh:secret", "dig -y"),
             ("hmac-md5:lvsmesh:AQI=", "must be hmac-sha256"),
         ] {
-            let refused = read(text).unwrap_err();
-            assert!(refused.contains(why) && !refused.contains("secret\""), "{text}: {refused}");
+            let error = parse(text).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("secret\""), "{text}: {error}");
         }
     }
 }
