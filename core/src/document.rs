@@ -1,13 +1,13 @@
-//! A YAML or JSON tree becomes a document, and a document becomes such a tree.
+//! Conversion between a YAML or JSON tree and a validated [`Document`].
 //!
-//! *In*: a [`Value`], from a file or from the wire. *Out*: a [`Document`] that keeps every rule, or every [`Fault`] at once, each with its
-//! path and, where there is one, a hint: `services[0].scheduler: no scheduler "wlcc"; did you mean "wlc"?`.
+//! Decoding a [`Value`], from a file or the wire, yields a valid [`Document`] or all [`Fault`]s at once. Each fault has
+//! a path and may have a hint: `services[0].scheduler: invalid scheduler "wlcc"; did you mean "wlc"?`.
 //!
-//! Keys are the field names of `lvsmesh/v1/desired.proto` without unit suffix ([`objects`]), enums their lower-case words, durations text
-//! (`6s`). What lvsmesh is meant to do and does not do yet is refused by name.
+//! Keys are the field names of `lvsmesh/v1/desired.proto` without unit suffix ([`objects`]). Enums are lower-case
+//! keywords, and durations are strings (`6s`). Planned but unimplemented keys are rejected by name.
 //!
-//! Each file here is one thing that a document names, with all that there is to say about it: its keys, their ranges and defaults, how it is
-//! read, written and checked, and what is said of a change. `grammar/` is what they have in common.
+//! Each submodule covers one kind of object: its keys, ranges and defaults, and how to read, write, validate and diff
+//! it. `grammar/` contains the shared code.
 
 mod discovery;
 pub mod feature_level;
@@ -34,21 +34,23 @@ mod warnings;
 pub use {faults as check, released_paths::level, released_paths::schema};
 
 pub use discovery::is_url;
-use grammar::{At, Difference, Faults, Findings, Map, object, values};
+use grammar::{At, Difference, Faults, Findings, Map, write_list, write_object};
 pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
-pub(crate) use routed_vips::routing_loop;
+pub(crate) use routed_vips::routing_loop_message;
 pub use routed_vips::{abandoned_groups, attach_changes, routing_loops};
-pub use warnings::{STRICT_PAIR, advice, advice_on_change, advice_on_voters, lint, refused_by_dh};
+pub use warnings::{
+    STRICT_PAIR_WARNING, advice, advice_on_change, advice_on_voters, dh_zero_weight_warning, lint,
+};
 
 use crate::model::Document;
 
-/// What documents are read with, for other files that people write.
+/// The document's parsing helpers, for reuse with other configuration files.
 pub mod reading {
     pub use super::grammar::{At, Faults, Map, boolean, list, nearest, string};
     pub use super::notifications::mail_server;
 }
 
-/// Ranges that values keep, for whoever fits foreign ones into a document.
+/// Valid ranges of values, for importers that convert foreign configuration to a document.
 pub mod limits {
     pub use super::grammar::limits::{INTERVAL, NAME, WEIGHT};
     pub use super::health_check::{RETRIES, RETRY_DELAY, TIMEOUT};
@@ -71,7 +73,7 @@ pub const DOCUMENT: Object = Object { name: "Document", planned: &[], keys: &[
     Key::new("services", Kind::List(&Kind::Map(&service::SERVICE)), "Virtual services"),
 ] };
 
-/// Every kind of map that a document is made of, each once; the document itself first.
+/// Returns each kind of map that can occur in a document, starting with the top-level map.
 pub fn objects() -> impl Iterator<Item = &'static Object> {
     let mut all = vec![&DOCUMENT];
     let mut next = 0;
@@ -86,76 +88,84 @@ pub fn objects() -> impl Iterator<Item = &'static Object> {
     all.into_iter()
 }
 
-/// Reads a document and checks every rule that can be checked without knowing the fleet.
+/// Decodes a document and checks every rule that does not depend on the fleet's state.
 ///
 /// # Errors
 ///
-/// Every fault: what cannot be read in the tree's order, then what breaks a rule. A rule that rests on a value that cannot be read is not
-/// reported as well.
+/// Returns all faults: parse errors in tree order, then rule violations. A violation that depends on an unparsable
+/// value is omitted.
 pub fn decode(value: &Value) -> Result<Document, Vec<Fault>> {
     let (document, mut faults) = read(value);
-    let unread = faults.len();
-    for finding in findings(&document).0 {
-        if !finding.rests_on_any(&faults[..unread]) {
+    let parse_fault_count = faults.len();
+    for finding in collect_findings(&document).0 {
+        if !finding.depends_on_any(&faults[..parse_fault_count]) {
             faults.push(finding.fault);
         }
     }
     if faults.is_empty() { Ok(document) } else { Err(faults) }
 }
 
-/// Reads a document without checking rules between values, or limits narrower than a value's type.
+/// Decodes a document without checking cross-field rules, or limits narrower than a value's type.
 ///
-/// For what passed [`decode`] once already: a log entry that an older version committed stays readable when a rule becomes stricter.
+/// Use this for documents that already passed [`decode`], so that a log entry committed by an older version stays
+/// readable when a rule becomes stricter.
 ///
 /// # Errors
 ///
-/// Every key that is unknown or missing, and every value that is not of its type.
+/// Returns a fault for each unknown or missing key, and for each value of the wrong type.
 pub fn decode_committed(value: &Value) -> Result<Document, Vec<Fault>> {
     let (document, faults) = read(value);
     if faults.is_empty() { Ok(document) } else { Err(faults) }
 }
 
-/// Writes a document, every default included; [`decode`] gives the same document again.
+/// Encodes a document, including defaults. [`decode`] returns the same document from the result.
 ///
-/// Passwords are part of it: what is shown to people is the caller's decision.
+/// The result contains passwords, so the caller decides what to display.
 #[must_use]
 pub fn encode(document: &Document) -> Value {
-    object(
+    write_object(
         &DOCUMENT,
         [
             Some(fleet_settings::write(&document.fleet)),
-            Some(values(&document.vips, vip::write)),
-            Some(values(&document.pools, pool::write)),
-            Some(values(&document.services, service::write)),
+            Some(write_list(&document.vips, vip::write)),
+            Some(write_list(&document.pools, pool::write)),
+            Some(write_list(&document.services, service::write)),
         ],
     )
 }
 
-/// Every rule that the document breaks, in the document's order; empty if it is sound.
+/// Returns all rule violations in document order; empty if the document is valid.
 #[must_use]
 pub fn faults(document: &Document) -> Vec<Fault> {
-    findings(document).0.into_iter().map(|finding| finding.fault).collect()
+    collect_findings(document).0.into_iter().map(|finding| finding.fault).collect()
 }
 
-/// One line for each object that differs, in the document's order: `services/web: scheduler wlc -> rr`.
+/// Returns one line for each changed object, in document order: `services/web: scheduler wlc -> rr`.
 ///
 /// Empty only if the documents are equal. Passwords are never shown.
 #[must_use]
 pub fn changes(old: &Document, new: &Document) -> Vec<String> {
     let mut lines = Vec::new();
     let mut fleet = Difference::default();
-    fleet_settings::differences(&old.fleet, &new.fleet, &mut fleet);
-    fleet.into_line("fleet", None, &mut lines);
+    fleet_settings::diff(&old.fleet, &new.fleet, &mut fleet);
+    fleet.append_summary_line("fleet", None, &mut lines);
 
     let (pools, services) = (&old.pools, &old.services);
-    grammar::by_name("vips", &old.vips, &new.vips, |vip| &vip.name, vip::differences, &mut lines);
-    grammar::by_name("pools", pools, &new.pools, |pool| &pool.name, pool::differences, &mut lines);
-    let differ = service::differences;
-    grammar::by_name("services", services, &new.services, |it| &it.name, differ, &mut lines);
+    grammar::diff_by_name("vips", &old.vips, &new.vips, |vip| &vip.name, vip::diff, &mut lines);
+    grammar::diff_by_name("pools", pools, &new.pools, |pool| &pool.name, pool::diff, &mut lines);
+    let diff_service = service::diff;
+    grammar::diff_by_name(
+        "services",
+        services,
+        &new.services,
+        |it| &it.name,
+        diff_service,
+        &mut lines,
+    );
     lines
 }
 
-/// The whole document; it may be used only if there is no fault.
+/// Parses the document without validating it. The result is usable only if there are no faults.
 fn read(value: &Value) -> (Document, Vec<Fault>) {
     let mut faults = Faults::default();
     let mut map = Map::open(At { path: String::new(), value }, &DOCUMENT, &mut faults);
@@ -167,19 +177,22 @@ fn read(value: &Value) -> (Document, Vec<Fault>) {
     (document, faults.0)
 }
 
-/// Every broken rule, with what else it is about.
-fn findings(document: &Document) -> Findings {
-    let mut found = Findings(Vec::new());
-    fleet_settings::rules(&document.fleet, &mut found);
-    vip::rules(document, &mut found);
-    vrrp::no_quorum(document, &mut found);
-    ipvs::rules(&document.fleet.ipvs, &mut found);
-    service_registration::rules(document, &mut found);
-    pool::rules(document, &mut found);
-    service::rules(document, &mut found);
-    routed_vips::rules(document, &mut found);
-    found
+/// Returns all rule violations, each with the paths that it depends on.
+fn collect_findings(document: &Document) -> Findings {
+    let mut findings = Findings(Vec::new());
+    fleet_settings::validate(&document.fleet, &mut findings);
+    vip::validate(document, &mut findings);
+    vrrp::validate_no_quorum_priority(document, &mut findings);
+    ipvs::validate(&document.fleet.ipvs, &mut findings);
+    service_registration::validate(document, &mut findings);
+    pool::validate(document, &mut findings);
+    service::validate(document, &mut findings);
+    routed_vips::validate(document, &mut findings);
+    findings
 }
+
+#[doc(hidden)]
+pub use {STRICT_PAIR_WARNING as STRICT_PAIR, dh_zero_weight_warning as refused_by_dh};
 
 #[cfg(test)]
 mod tests;

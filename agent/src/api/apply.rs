@@ -2,7 +2,7 @@
 
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
-use lvsmesh_core::document::feature_level::{Need, beyond, keep_hidden};
+use lvsmesh_core::document::feature_level::{Need, keep_hidden, newest_unsupported_key};
 use lvsmesh_core::kernel_planner::implied_sysctls;
 use lvsmesh_core::model::{Document, DocumentDelta};
 use lvsmesh_core::routed_vips::directors;
@@ -113,7 +113,7 @@ pub(super) fn required_feature(document: &Document, needs_confirmation: bool) ->
         true => cluster_version::command_requirement("apply --confirm-within", Feature::Rollback),
         false => Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST },
     };
-    beyond(document, command.level).unwrap_or(command)
+    newest_unsupported_key(document, command.level).unwrap_or(command)
 }
 
 /// Copies the keys that the client is too old to see from the current document, then validates the result against the

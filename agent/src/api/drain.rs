@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::command::{Command, Drain, Place};
-use lvsmesh_core::document::refused_by_dh;
+use lvsmesh_core::document::dh_zero_weight_warning;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::RealServer;
 use lvsmesh_core::model::{Connections, Scheduler};
@@ -141,7 +141,7 @@ fn drain_warnings(
                 "service {name} has no other real server: new clients {consequence}"
             ));
         } else if view.scheduler == Scheduler::Dh.name() {
-            warnings.push(refused_by_dh(name));
+            warnings.push(dh_zero_weight_warning(name));
         }
         if relies_on_hashing && view.scheduler == Scheduler::Mh.name() {
             warnings.push(format!("without `fleet.ipvs.sync`, a failover drops the open connections of service {name} to a drained real server"));

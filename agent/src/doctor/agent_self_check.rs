@@ -12,7 +12,7 @@ use lvsmesh_core::doctor::clocks::{Drift, Offset};
 use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
-use lvsmesh_core::document::STRICT_PAIR;
+use lvsmesh_core::document::STRICT_PAIR_WARNING;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Document, Member, NoQuorum};
 use lvsmesh_core::state::State;
@@ -266,8 +266,9 @@ impl Doctor {
         let (status, document) = (self.fleet.raft.status.borrow(), state.document());
         let strict =
             document.fleet.no_quorum == NoQuorum::Strict && document.held().next().is_some();
-        (strict && status.voters.len() == 2 && status.is_voter())
-            .then(|| Finding::warning(Check::Membership, STRICT_PAIR.0, STRICT_PAIR.1))
+        (strict && status.voters.len() == 2 && status.is_voter()).then(|| {
+            Finding::warning(Check::Membership, STRICT_PAIR_WARNING.0, STRICT_PAIR_WARNING.1)
+        })
     }
 
     /// Reports VIP groups that this node could not serve. `has_other_fault` hides unclaimable groups, because that

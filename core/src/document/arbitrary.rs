@@ -1,4 +1,4 @@
-//! Sound documents for property tests, of this crate and of others that include this file beside a `model` module.
+//! Proptest strategies for valid documents. Other crates include this file next to a `model` module.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -18,31 +18,34 @@ use super::model::{
     WebhookUrl,
 };
 
-/// Any document that keeps every rule.
+/// Generates a valid document.
 pub(crate) fn document() -> impl Strategy<Value = Document> {
     let vips = proptest::collection::vec(vip(), 0..4);
-    // Pools of one port may stand in for one another.
-    let alike = (1..=u16::MAX).prop_flat_map(|port| proptest::collection::vec(pool(port), 0..4));
-    let apart = proptest::collection::vec((1..=u16::MAX).prop_flat_map(pool), 0..4);
-    let pools = prop_oneof![alike, apart];
+    // Pools with the same port can be each other's sorry pools.
+    let same_port =
+        (1..=u16::MAX).prop_flat_map(|port| proptest::collection::vec(pool(port), 0..4));
+    let different_ports = proptest::collection::vec((1..=u16::MAX).prop_flat_map(pool), 0..4);
+    let pools = prop_oneof![same_port, different_ports];
     (vips, pools).prop_flat_map(|(vips, pools)| {
         let services = (0..vips.len().min(pools.len()) * 2)
             .map(|_| service(vips.len(), pools.len()))
             .collect::<Vec<_>>();
-        let fleet = (name(), select(&NoQuorum::ALL[..]), failback(), notifications(), publish());
-        (Just(vips), Just(pools), services, fleet)
-            .prop_map(|(vips, pools, services, fleet)| assemble(vips, pools, services, fleet))
+        let fleet =
+            (name(), select(&NoQuorum::ALL[..]), failback(), notifications(), publications());
+        (Just(vips), Just(pools), services, fleet).prop_map(|(vips, pools, services, fleet)| {
+            assemble_document(vips, pools, services, fleet)
+        })
     })
 }
 
-type Policies = (String, NoQuorum, Failback, Notifications, Vec<Publication>);
+type FleetSettings = (String, NoQuorum, Failback, Notifications, Vec<Publication>);
 
-/// Makes names unique and references real.
-fn assemble(
+/// Builds a document from generated parts, making names unique and references valid.
+fn assemble_document(
     mut vips: Vec<Vip>,
     pools: Vec<(u16, Pool)>,
     services: Vec<(usize, usize, Service)>,
-    (fleet, no_quorum, failback, notifications, mut publish): Policies,
+    (fleet, no_quorum, failback, notifications, mut publish): FleetSettings,
 ) -> Document {
     for (index, vip) in (0u8..).zip(&mut vips) {
         vip.name = format!("{}-{index}", vip.name);
@@ -68,7 +71,7 @@ fn assemble(
         let sorry = pools[index].sorry.take();
         pools[index].sorry = sorry.map(|sorry| Sorry { pool: next, ..sorry });
     }
-    let mut kept: Vec<Service> = Vec::new();
+    let mut unique_services: Vec<Service> = Vec::new();
     for (index, (vip, pool, mut service)) in services.into_iter().enumerate() {
         service.name = format!("{}-{index}", service.name);
         service.vip.clone_from(&vips[vip].name);
@@ -78,23 +81,23 @@ fn assemble(
             Listen::Mark { mark, .. } => *mark += u32::try_from(index).unwrap(),
         }
         if !service.addresses.is_empty() {
-            // Every other one.
+            // Listen on every second address of the group.
             let listed = vips[vip].addresses.iter().skip(index % 2).step_by(2);
             service.addresses = listed.copied().collect();
         }
-        let own: Vec<IpAddr> = service.served(&vips[vip]).collect();
-        let apart = |other: &Service| {
+        let served: Vec<IpAddr> = service.served(&vips[vip]).collect();
+        let is_disjoint = |other: &Service| {
             (&other.vip, &other.listen) != (&service.vip, &service.listen)
-                || other.served(&vips[vip]).all(|address| !own.contains(&address))
+                || other.served(&vips[vip]).all(|address| !served.contains(&address))
         };
-        if kept.iter().all(apart) {
-            kept.push(service);
+        if unique_services.iter().all(is_disjoint) {
+            unique_services.push(service);
         }
     }
-    // Every other group is routed, if its services allow it.
+    // Make every second group routed, if its services allow it.
     for vip in vips.iter_mut().skip(1).step_by(2) {
-        let mut own = kept.iter().filter(|service| service.vip == vip.name);
-        if own.all(|it| {
+        let mut served = unique_services.iter().filter(|service| service.vip == vip.name);
+        if served.all(|it| {
             it.scheduler == Scheduler::Mh
                 && it.forwarding != Forwarding::Nat
                 && it.persistence.timeout.is_zero()
@@ -106,13 +109,13 @@ fn assemble(
         }
     }
     let ipvs = Ipvs::default();
-    // A third of them is published to each kind of registry.
-    let names = || kept.iter().map(|service| service.name.clone());
-    for (place, publication) in publish.iter_mut().enumerate() {
-        publication.services = names().skip(place).step_by(3).collect();
+    // Publish a third of the services to each kind of registry.
+    let names = || unique_services.iter().map(|service| service.name.clone());
+    for (offset, publication) in publish.iter_mut().enumerate() {
+        publication.services = names().skip(offset).step_by(3).collect();
     }
     let fleet = Fleet { name: fleet, no_quorum, failback, ipvs, notifications, publish };
-    Document { fleet, vips, pools, services: kept }
+    Document { fleet, vips, pools, services: unique_services }
 }
 
 fn failback() -> impl Strategy<Value = Failback> {
@@ -127,21 +130,22 @@ fn notifications() -> impl Strategy<Value = Notifications> {
     let server = select(&["mail.example.org", "localhost", "192.0.2.25", "2001:db8::25"][..]);
     let address = || "[a-z]{1,9}@[a-z]{1,9}\\.org";
     let to = proptest::collection::btree_set(address(), 1..4);
-    let ways = (select(&MailTls::ALL[..]), option::of(1..=u16::MAX), any::<bool>(), 1..300_u64);
-    let mail = (to, address(), server, ways, option::of(Just("lvs-1")));
-    let mail = mail.prop_map(|(to, from, server, (tls, port, verify, seconds), known)| {
-        let plain = tls == MailTls::None;
-        let user = known.filter(|_| !plain).map(str::to_owned);
+    let transport =
+        (select(&MailTls::ALL[..]), option::of(1..=u16::MAX), any::<bool>(), 1..300_u64);
+    let mail = (to, address(), server, transport, option::of(Just("lvs-1")));
+    let mail = mail.prop_map(|(to, from, server, (tls, port, verify, seconds), login_name)| {
+        let is_plaintext = tls == MailTls::None;
+        let user = login_name.filter(|_| !is_plaintext).map(str::to_owned);
         Mail {
             to: to.into_iter().collect(),
             from,
             server: server.to_owned(),
             port,
             tls,
-            verify: verify || plain,
+            verify: verify || is_plaintext,
             password_file: user.as_ref().map(|user| format!("/etc/{user}")),
             user,
-            helo: known.map(str::to_owned),
+            helo: login_name.map(str::to_owned),
             timeout: Duration::from_secs(seconds),
         }
     });
@@ -163,12 +167,12 @@ fn notifications() -> impl Strategy<Value = Notifications> {
         .prop_map(|(mail, webhooks)| Notifications { mail, webhooks })
 }
 
-/// One of each kind, without services.
-fn publish() -> impl Strategy<Value = Vec<Publication>> {
+/// Generates at most one publication per kind of registry, without services.
+fn publications() -> impl Strategy<Value = Vec<Publication>> {
     let ttl = || (10_000..=3_600_000_u64).prop_map(Duration::from_millis);
     let tags = proptest::collection::btree_set("[a-z=.]{1,9}", 0..3);
-    let at = ("https?://[a-z]{1,9}(:8501)?", option::of("/[a-z]{0,9}"), any::<bool>());
-    let consul = (tags, at).prop_map(|(tags, (url, token_file, verify))| {
+    let connection = ("https?://[a-z]{1,9}(:8501)?", option::of("/[a-z]{0,9}"), any::<bool>());
+    let consul = (tags, connection).prop_map(|(tags, (url, token_file, verify))| {
         let (tags, verify) = (tags.into_iter().collect(), verify || !url.starts_with("https:"));
         Registry::Consul(ConsulAgent { url, tags, token_file, verify, tls: TlsFiles::default() })
     });
@@ -179,9 +183,10 @@ fn publish() -> impl Strategy<Value = Vec<Publication>> {
         Registry::Dns(DnsZone { zone, server, key_file })
     });
     let etcd = etcd().prop_map(Registry::Etcd);
-    let of = |registry, ttl| Publication { registry, services: Vec::new(), ttl };
-    let all = (consul, ttl(), dns, ttl(), etcd, ttl())
-        .prop_map(move |(a, b, c, d, e, f)| vec![of(a, b), of(c, d), of(e, f)]);
+    let publication = |registry, ttl| Publication { registry, services: Vec::new(), ttl };
+    let all = (consul, ttl(), dns, ttl(), etcd, ttl()).prop_map(move |(a, b, c, d, e, f)| {
+        vec![publication(a, b), publication(c, d), publication(e, f)]
+    });
     (all, 0usize..=3).prop_map(|(all, count)| all.into_iter().take(count).collect())
 }
 
@@ -203,21 +208,21 @@ fn vip() -> impl Strategy<Value = Vip> {
             |(
                 name,
                 mut addresses,
-                alone,
+                single_family,
                 interface,
                 preference,
                 (attach, mut vrrp, excluded, garp, arbiters),
             )| {
-                if let Some(alone) = alone {
-                    addresses.fill(alone);
+                if let Some(single_family) = single_family {
+                    addresses.fill(single_family);
                 }
                 let excluded = excluded.min(addresses.len() - 1);
-                let named = &addresses[..addresses.len() - excluded];
+                let advertised = &addresses[..addresses.len() - excluded];
                 if let Peers::Unicast(listed) = &mut vrrp.peers {
                     let (v4, v6) = (IpAddr::from([198, 51, 100, 7]), "fd02::7".parse().unwrap());
-                    listed.fill(if named.iter().all(IpAddr::is_ipv6) { v6 } else { v4 });
+                    listed.fill(if advertised.iter().all(IpAddr::is_ipv6) { v6 } else { v4 });
                 }
-                if named.iter().all(IpAddr::is_ipv6) {
+                if advertised.iter().all(IpAddr::is_ipv6) {
                     vrrp.version = VrrpVersion::V3;
                     vrrp.auth = None;
                     vrrp.checksum = Checksum::Pseudo;
@@ -252,7 +257,7 @@ fn arbiters() -> impl Strategy<Value = Vec<IpAddr>> {
     .prop_map(|set| set.into_iter().collect())
 }
 
-/// Stands for an address until the groups have their places.
+/// Placeholder addresses, which `assemble_document` replaces with unique ones.
 const ANY_V4: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const ANY_V6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
@@ -296,61 +301,70 @@ fn pool(port: u16) -> impl Strategy<Value = (u16, Pool)> {
         hold_back: Duration::from_secs(hold_back),
         drain: Duration::from_secs(drain),
     });
-    (name(), source(port), guard, checked(), 0u32..=65_535, option::of(sorry())).prop_map(
-        move |(name, source, guard, checked, min_healthy, sorry)| {
-            let found = matches!(source, PoolSource::Discovery(_));
-            let guard = if found { guard } else { Guard::default() };
-            (port, Pool { name, source, guard, min_healthy, sorry, ..checked })
-        },
+    (
+        name(),
+        pool_source(port),
+        guard,
+        pool_with_checks(),
+        0u32..=65_535,
+        option::of(sorry_settings()),
     )
+        .prop_map(move |(name, source, guard, checked, min_healthy, sorry)| {
+            let is_discovered = matches!(source, PoolSource::Discovery(_));
+            let guard = if is_discovered { guard } else { Guard::default() };
+            (port, Pool { name, source, guard, min_healthy, sorry, ..checked })
+        })
 }
 
-/// No check is there twice, and without any nothing rests on them.
-fn checked() -> impl Strategy<Value = Pool> {
-    let any = proptest::collection::vec(check(), 0..3);
+/// Generates a pool with distinct health checks. Without checks, the settings that need them keep their defaults.
+fn pool_with_checks() -> impl Strategy<Value = Pool> {
+    let generated_checks = proptest::collection::vec(check(), 0..3);
     let slow_start = option::of((5_000..=3_600_000_u64).prop_map(Duration::from_millis));
-    let settings = (any, select(&OnFailure::ALL[..]), select(&NewServers::ALL[..]), slow_start);
+    let settings =
+        (generated_checks, select(&OnFailure::ALL[..]), select(&NewServers::ALL[..]), slow_start);
     settings.prop_map(|(checks, on_failure, new_servers, slow_start)| {
-        let bare = Pool::new("", Vec::new());
+        let empty_pool = Pool::new("", Vec::new());
         if checks.is_empty() {
-            return bare;
+            return empty_pool;
         }
-        let mut kept: Vec<Check> = Vec::new();
+        let mut distinct: Vec<Check> = Vec::new();
         for check in checks {
-            if !kept.contains(&check) {
-                kept.push(check);
+            if !distinct.contains(&check) {
+                distinct.push(check);
             }
         }
-        Pool { checks: kept, on_failure, new_servers, slow_start, ..bare }
+        Pool { checks: distinct, on_failure, new_servers, slow_start, ..empty_pool }
     })
 }
 
-/// Without the name of a pool.
-fn sorry() -> impl Strategy<Value = Sorry> {
+/// Generates sorry pool settings without a pool name.
+fn sorry_settings() -> impl Strategy<Value = Sorry> {
     let quorum = prop_oneof![1u32..4, 1..=i32::MAX as u32];
     let settings = quorum.prop_flat_map(|quorum| (Just(quorum), 0..quorum));
     settings.prop_map(|(quorum, hysteresis)| Sorry { pool: None, quorum, hysteresis })
 }
 
-fn source(port: u16) -> impl Strategy<Value = PoolSource> {
+fn pool_source(port: u16) -> impl Strategy<Value = PoolSource> {
     let settings = (0u32..=i32::MAX as u32, any::<[u32; 2]>(), option::of(Just(Forwarding::Dr)));
     let listed = proptest::collection::btree_map(any::<[u8; 2]>(), settings, 0..5);
     let listed = listed.prop_map(move |servers| {
         type Settings = (u32, [u32; 2], Option<Forwarding>);
-        let server =
-            |([third, fourth], (weight, [one, other], forwarding)): ([u8; 2], Settings)| {
-                let address = if third % 4 == 0 {
-                    IpAddr::from([0xfd01, 0, 0, 0, 0, 0, third.into(), fourth.into()])
-                } else {
-                    IpAddr::from([10, 1, third, fourth])
-                };
-                RealServer {
-                    upper_threshold: one.max(other),
-                    lower_threshold: one.min(other),
-                    forwarding,
-                    ..RealServer::new(address, port, weight)
-                }
+        let server = |([third, fourth], (weight, [threshold_a, threshold_b], forwarding)): (
+            [u8; 2],
+            Settings,
+        )| {
+            let address = if third % 4 == 0 {
+                IpAddr::from([0xfd01, 0, 0, 0, 0, 0, third.into(), fourth.into()])
+            } else {
+                IpAddr::from([10, 1, third, fourth])
             };
+            RealServer {
+                upper_threshold: threshold_a.max(threshold_b),
+                lower_threshold: threshold_a.min(threshold_b),
+                forwarding,
+                ..RealServer::new(address, port, weight)
+            }
+        };
         PoolSource::Listed(servers.into_iter().map(server).collect())
     });
     let file = ("/[a-z./ ]{0,20}", interval())
@@ -382,7 +396,7 @@ fn source(port: u16) -> impl Strategy<Value = PoolSource> {
             Discovery::Dns(DnsSource { name, record, port, weight, servers, interval })
         },
     );
-    let found = prop_oneof![
+    let discovered = prop_oneof![
         file,
         dns,
         http,
@@ -393,14 +407,14 @@ fn source(port: u16) -> impl Strategy<Value = PoolSource> {
         Just(Discovery::Push)
     ]
     .prop_map(PoolSource::Discovery);
-    prop_oneof![1 => listed, 2 => found]
+    prop_oneof![1 => listed, 2 => discovered]
 }
 
 fn consul() -> impl Strategy<Value = Discovery> {
     let tags = proptest::collection::btree_set("[a-z=.]{1,9}", 0..3);
     let names = ("[a-z./ ]{1,9}", option::of("[a-z0-9]{1,9}"), tags);
-    let at = ("https?://[a-z]{1,9}(:8501)?", option::of("/[a-z]{0,9}"), any::<bool>());
-    (names, at).prop_map(|((service, datacenter, tags), (url, token_file, verify))| {
+    let connection = ("https?://[a-z]{1,9}(:8501)?", option::of("/[a-z]{0,9}"), any::<bool>());
+    (names, connection).prop_map(|((service, datacenter, tags), (url, token_file, verify))| {
         let (tags, verify) = (tags.into_iter().collect(), verify || !url.starts_with("https:"));
         Discovery::Consul(ConsulSource {
             service,
@@ -430,9 +444,9 @@ fn etcd() -> impl Strategy<Value = EtcdSource> {
 fn nacos() -> impl Strategy<Value = NacosSource> {
     let clusters = proptest::collection::vec("[A-Z]{1,9}", 0..3);
     (etcd(), "[A-Z_]{1,9}", option::of("[a-z]{1,9}"), clusters, interval()).prop_map(
-        |(like, group, namespace, clusters, interval)| {
+        |(etcd_source, group, namespace, clusters, interval)| {
             let EtcdSource { prefix: service, mut endpoints, user, password_file, verify, .. } =
-                like;
+                etcd_source;
             let url = endpoints.remove(0);
             let verify = verify || !url.starts_with("https:");
             NacosSource {
@@ -480,59 +494,67 @@ fn interval() -> impl Strategy<Value = Duration> {
 fn check() -> impl Strategy<Value = Check> {
     let timing = (interval(), 10u64..=60_000, 0u32..=100, 10u64..=3_600_000, 1u32..=100);
     let host = option::of("[a-z][a-z0-9.-]{0,20}");
-    let own = (page(), lookup(), exchange());
-    (select(&CheckKind::ALL[..]), option::of(1u16..), timing, host, any::<bool>(), own).prop_map(
-        |(kind, port, (interval, timeout, retries, delay, rise), host, verify, own)| Check {
-            only: Vec::new(),
-            kind,
-            port: port.filter(|_| kind.has_port()),
-            through: if rise % 2 == 0 && kind.connects() { Through::Vip } else { Through::Address },
-            by: match retries % 3 {
-                1 if kind != CheckKind::Ping && rise % 2 == 1 => By::Agent,
-                2 if kind != CheckKind::Ping => By::Both,
-                _ => By::Director,
+    let per_kind = (http_settings(), dns_lookup(), udp_exchange());
+    (select(&CheckKind::ALL[..]), option::of(1u16..), timing, host, any::<bool>(), per_kind)
+        .prop_map(
+            |(kind, port, (interval, timeout, retries, delay, rise), host, verify, per_kind)| {
+                Check {
+                    only: Vec::new(),
+                    kind,
+                    port: port.filter(|_| kind.has_port()),
+                    through: if rise % 2 == 0 && kind.connects() {
+                        Through::Vip
+                    } else {
+                        Through::Address
+                    },
+                    by: match retries % 3 {
+                        1 if kind != CheckKind::Ping && rise % 2 == 1 => By::Agent,
+                        2 if kind != CheckKind::Ping => By::Both,
+                        _ => By::Director,
+                    },
+                    source: (kind.sends_to_port() && rise % 6 == 1)
+                        .then(|| "10.1.0.0/16".parse().unwrap()),
+                    fwmark: (kind.sends_to_port() && rise % 6 == 3).then_some(rise),
+                    interval,
+                    timeout: Duration::from_millis(timeout),
+                    retries,
+                    delay_before_retry: Duration::from_millis(delay),
+                    rise,
+                    helo: host.clone().filter(|_| kind == CheckKind::Smtp),
+                    service: host.clone().filter(|_| kind.is_grpc()),
+                    host: host.filter(|_| kind.has_host()),
+                    verify: verify || !kind.is_encrypted(),
+                    page: kind.is_http().then_some(per_kind.0),
+                    file: (kind == CheckKind::File).then(|| format!("/run/{retries}")),
+                    command: (kind == CheckKind::Command).then(|| format!("c{retries}")),
+                    dynamic: false,
+                    lookup: (kind == CheckKind::Dns).then_some(per_kind.1),
+                    exchange: (kind == CheckKind::Udp).then_some(per_kind.2),
+                }
             },
-            source: (kind.sends_to_port() && rise % 6 == 1).then(|| "10.1.0.0/16".parse().unwrap()),
-            fwmark: (kind.sends_to_port() && rise % 6 == 3).then_some(rise),
-            interval,
-            timeout: Duration::from_millis(timeout),
-            retries,
-            delay_before_retry: Duration::from_millis(delay),
-            rise,
-            helo: host.clone().filter(|_| kind == CheckKind::Smtp),
-            service: host.clone().filter(|_| kind.is_grpc()),
-            host: host.filter(|_| kind.has_host()),
-            verify: verify || !kind.is_encrypted(),
-            page: kind.is_http().then_some(own.0),
-            file: (kind == CheckKind::File).then(|| format!("/run/{retries}")),
-            command: (kind == CheckKind::Command).then(|| format!("c{retries}")),
-            dynamic: false,
-            lookup: (kind == CheckKind::Dns).then_some(own.1),
-            exchange: (kind == CheckKind::Udp).then_some(own.2),
-        },
-    )
+        )
 }
 
-fn exchange() -> impl Strategy<Value = Exchange> {
+fn udp_exchange() -> impl Strategy<Value = Exchange> {
     let payload = "[a-z \n]{1,9}|0x([0-9a-f]{2}){1,9}";
     (payload, option::of("[a-z\n]{0,9}|0x([0-9a-fX]{2}){1,9}"))
         .prop_map(|(payload, reply)| Exchange { payload, reply })
 }
 
-fn lookup() -> impl Strategy<Value = Lookup> {
+fn dns_lookup() -> impl Strategy<Value = Lookup> {
     let name = "\\.|([a-z0-9_-]{1,9}\\.){0,3}[a-z]{1,9}\\.?";
     (name, select(&RecordType::ALL[..])).prop_map(|(name, record)| Lookup { name, record })
 }
 
-fn page() -> impl Strategy<Value = HttpCheck> {
+fn http_settings() -> impl Strategy<Value = HttpCheck> {
     let statuses = (100u16..=599, 100u16..=599)
-        .prop_map(|(one, other)| Statuses { first: one.min(other), last: one.max(other) });
+        .prop_map(|(a, b)| Statuses { first: a.min(b), last: a.max(b) });
     let status = proptest::collection::vec(statuses, 1..4);
     let body = (option::of("[a-z ]{1,9}"), option::of("[0-9a-f]{32}"));
     ("/[!-~]{0,20}", any::<bool>(), status, body).prop_map(
         |(path, head, status, (body, digest))| {
-            let bare = head && body.is_none() && digest.is_none();
-            let method = if bare { Method::Head } else { Method::Get };
+            let use_head = head && body.is_none() && digest.is_none();
+            let method = if use_head { Method::Head } else { Method::Get };
             let value = if head {
                 HeaderValue::File("/etc/probe".into())
             } else {
@@ -554,23 +576,31 @@ fn service(vips: usize, pools: usize) -> impl Strategy<Value = (usize, usize, Se
     });
     let flags = (any::<bool>(), any::<bool>());
     (0..vips, 0..pools, name(), listen(), schedule, flags, persistence()).prop_map(
-        |(vip, pool, name, listen, (scheduler, flags), (one_packet, everywhere), persistence)| {
-            let datagrams =
+        |(
+            vip,
+            pool,
+            name,
+            listen,
+            (scheduler, flags),
+            (one_packet, all_addresses),
+            persistence,
+        )| {
+            let may_be_udp =
                 !matches!(listen, Listen::Port { protocol: Protocol::Tcp | Protocol::Sctp, .. });
             let service = Service {
                 name,
                 vip: String::new(),
-                addresses: if everywhere { Vec::new() } else { vec![ANY_V4] },
+                addresses: if all_addresses { Vec::new() } else { vec![ANY_V4] },
                 listen,
                 scheduler,
                 flags: flags.into_iter().collect(),
-                one_packet: one_packet && datagrams,
+                one_packet: one_packet && may_be_udp,
                 probe: true,
                 passive_check: true,
                 forwarding: Forwarding::Dr,
                 gateway: None,
                 persistence: Persistence {
-                    engine: persistence.engine.filter(|_| datagrams),
+                    engine: persistence.engine.filter(|_| may_be_udp),
                     ..persistence
                 },
                 pool: String::new(),
@@ -582,7 +612,7 @@ fn service(vips: usize, pools: usize) -> impl Strategy<Value = (usize, usize, Se
 
 fn listen() -> impl Strategy<Value = Listen> {
     let port = select(&Protocol::ALL[..]).prop_map(|protocol| Listen::Port { protocol, port: 1 });
-    // Ranges that are apart from one another.
+    // The ranges do not overlap.
     let range = |first: u16| (first..first + 100).prop_map(move |last| PortRange { first, last });
     let ports = prop_oneof![
         range(80).prop_map(|range| vec![range]),
@@ -595,12 +625,12 @@ fn listen() -> impl Strategy<Value = Listen> {
 }
 
 fn persistence() -> impl Strategy<Value = Persistence> {
-    let on = (1u64..=31 * 24 * 3600, any::<u32>(), 1u8..=128, option::of(Just(Engine::Sip)));
-    let on = on.prop_map(|(seconds, netmask, prefix, engine)| Persistence {
+    let enabled = (1u64..=31 * 24 * 3600, any::<u32>(), 1u8..=128, option::of(Just(Engine::Sip)));
+    let enabled = enabled.prop_map(|(seconds, netmask, prefix, engine)| Persistence {
         timeout: Duration::from_secs(seconds),
         netmask: netmask.into(),
         prefix,
         engine,
     });
-    prop_oneof![Just(Persistence::default()), on]
+    prop_oneof![Just(Persistence::default()), enabled]
 }

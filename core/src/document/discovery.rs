@@ -1,4 +1,4 @@
-//! `discovery` of a pool: the sources that its real servers are found by.
+//! A pool's `discovery` key: dynamic sources of real servers.
 
 pub(super) mod common;
 mod consul;
@@ -13,16 +13,17 @@ use std::time::Duration;
 
 use super::grammar::limits::INTERVAL;
 use super::grammar::{
-    At, Faults, Findings, Map, Object, Value, boolean, duration, object, span as span_of, string,
+    At, Faults, Findings, Map, Object, Value, boolean, duration, string, write_duration as span_of,
+    write_object,
 };
 use crate::document::grammar::keys;
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
-use common::DEFAULT_INTERVAL;
+use common::DEFAULT_POLL_INTERVAL;
 pub use common::is_url;
-pub(super) use common::{asked_for, file_path, page};
-pub(super) use dns::{dns_name, read_server, server_rule, shown_server};
+pub(super) use common::{validate_file_path, validate_http_endpoint, validate_identifier};
+pub(super) use dns::{format_dns_server, read_dns_server, validate_dns_name, validate_dns_server};
 
 #[rustfmt::skip]
 pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], keys: &[
@@ -34,39 +35,37 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
     Key::new("push", Kind::Map(&PUSH_SOURCE), "Set to `{}` to let a gRPC client supply the real servers through `SyncPool`"),
     Key::new("kubernetes", Kind::Map(&kubernetes::KUBERNETES_SOURCE), "EndpointSlices of a Kubernetes service"),
     Key::new("nacos", Kind::Map(&nacos::NACOS_SOURCE), "Enabled instances of a Nacos service"),
-    Key::new("hold_back", Kind::Duration(&HOLD_BACK), "Delay before accepting a result that shrinks the pool by more than half").default("`30s`"),
-    Key::new("drain", Kind::Duration(&DRAIN), "How long a removed real server keeps its established connections").default("`5m`"),
+    Key::new("hold_back", Kind::Duration(&HOLD_BACK_DELAY), "Delay before accepting a result that shrinks the pool by more than half").default("`30s`"),
+    Key::new("drain", Kind::Duration(&DRAIN_TIMEOUT), "How long a removed real server keeps its established connections").default("`5m`"),
 ] };
 
-/// `discovery.file`.
 #[rustfmt::skip]
 pub(crate) const FILE_SOURCE: Object = Object { name: "FileSource", planned: &[], keys: &[
     Key::new("path", Kind::Text("absolute path"), "File on the directors that lists the real servers. The leader watches it").required(),
     Key::new("interval", Kind::Duration(&INTERVAL), "Maximum time between reads of the file").default("`5s`"),
 ] };
 
-/// `discovery.http`.
 #[rustfmt::skip]
 pub(crate) const HTTP_SOURCE: Object = Object { name: "HttpSource", planned: &[], keys: &[
     Key::new("url", Kind::Text("URL"), "The endpoint").required(),
     keys::TOKEN_FILE,
     keys::VERIFY,
-    keys::POLL,
+    keys::POLL_INTERVAL,
     keys::CA_FILE,
     keys::CERT_FILE,
     keys::KEY_FILE,
 ] };
 
-/// `discovery.push`, which has nothing to say.
+/// `discovery.push`, which has no keys.
 #[rustfmt::skip]
 pub(crate) const PUSH_SOURCE: Object = Object { name: "PushSource", planned: &[], keys: &[
 ] };
 
-/// How long a thin answer is held back.
-const HOLD_BACK: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
+/// Valid delays before accepting a discovery result that shrinks the pool by more than half.
+const HOLD_BACK_DELAY: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
 
-/// How long a real server may keep its connections that is found no more.
-const DRAIN: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3600);
+/// Valid times for which a real server keeps its connections after it disappears from discovery.
+const DRAIN_TIMEOUT: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(24 * 3600);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)> {
     let path = at.path.clone();
@@ -103,7 +102,7 @@ fn read_file(at: At<'_>, faults: &mut Faults) -> FileSource {
     let mut map = Map::open(at, &FILE_SOURCE, faults);
     FileSource {
         path: map.required("path", string).unwrap_or_default(),
-        interval: map.optional("interval", duration).unwrap_or(DEFAULT_INTERVAL),
+        interval: map.optional("interval", duration).unwrap_or(DEFAULT_POLL_INTERVAL),
     }
 }
 
@@ -114,7 +113,7 @@ fn read_http(at: At<'_>, faults: &mut Faults) -> HttpSource {
         token_file: map.optional("token_file", string),
         verify: map.optional("verify", boolean).unwrap_or(true),
         tls: tls::read(&mut map),
-        interval: map.optional("interval", duration).unwrap_or(DEFAULT_INTERVAL),
+        interval: map.optional("interval", duration).unwrap_or(DEFAULT_POLL_INTERVAL),
     }
 }
 
@@ -127,28 +126,28 @@ pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
         Discovery::Etcd(etcd) => etcd::write(etcd),
         Discovery::Kubernetes(kubernetes) => kubernetes::write(kubernetes),
         Discovery::Nacos(nacos) => nacos::write(nacos),
-        Discovery::Push => object(&PUSH_SOURCE, []),
+        Discovery::Push => write_object(&PUSH_SOURCE, []),
     };
-    // Earlier versions know no such keys.
-    let other = |span: Duration, known| (span != known).then(|| span_of(span));
-    let known = Guard::default();
+    // Omit these keys at their defaults, because earlier versions do not support them.
+    let unless_default = |value: Duration, default| (value != default).then(|| span_of(value));
+    let default = Guard::default();
     let values: [_; DISCOVERY.keys.len()] =
         std::array::from_fn(|index| match DISCOVERY.keys[index].name {
-            "hold_back" => other(guard.hold_back, known.hold_back),
-            "drain" => other(guard.drain, known.drain),
+            "hold_back" => unless_default(guard.hold_back, default.hold_back),
+            "drain" => unless_default(guard.drain, default.drain),
             key => (key == discovery.name()).then(|| source.clone()),
         });
-    object(&DISCOVERY, values)
+    write_object(&DISCOVERY, values)
 }
 
 fn write_file(file: &FileSource) -> Value {
-    object(&FILE_SOURCE, [Some(file.path.as_str().into()), Some(span_of(file.interval))])
+    write_object(&FILE_SOURCE, [Some(file.path.as_str().into()), Some(span_of(file.interval))])
 }
 
 fn write_http(http: &HttpSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&http.tls);
     let encrypted = http.url.starts_with("https:");
-    object(
+    write_object(
         &HTTP_SOURCE,
         [
             Some(http.url.as_str().into()),
@@ -162,29 +161,30 @@ fn write_http(http: &HttpSource) -> Value {
     )
 }
 
-pub(super) fn rules(path: &str, discovery: &Discovery, guard: Guard, found: &mut Findings) {
-    found.span(&format!("{path}.hold_back"), guard.hold_back, &HOLD_BACK);
-    found.span(&format!("{path}.drain"), guard.drain, &DRAIN);
+pub(super) fn validate(path: &str, discovery: &Discovery, guard: Guard, findings: &mut Findings) {
+    findings.validate_duration(&format!("{path}.hold_back"), guard.hold_back, &HOLD_BACK_DELAY);
+    findings.validate_duration(&format!("{path}.drain"), guard.drain, &DRAIN_TIMEOUT);
     match discovery {
         Discovery::File(file) => {
             let path = format!("{path}.file");
-            file_path(&format!("{path}.path"), &file.path, found);
-            found.span(&format!("{path}.interval"), file.interval, &INTERVAL);
+            validate_file_path(&format!("{path}.path"), &file.path, findings);
+            findings.validate_duration(&format!("{path}.interval"), file.interval, &INTERVAL);
         }
-        Discovery::Dns(dns) => dns::rules(&format!("{path}.dns"), dns, found),
-        Discovery::Http(http) => http_rules(&format!("{path}.http"), http, found),
-        Discovery::Consul(consul) => consul::rules(&format!("{path}.consul"), consul, found),
-        Discovery::Etcd(etcd) => etcd::rules(&format!("{path}.etcd"), etcd, found),
+        Discovery::Dns(dns) => dns::validate(&format!("{path}.dns"), dns, findings),
+        Discovery::Http(http) => validate_http(&format!("{path}.http"), http, findings),
+        Discovery::Consul(consul) => consul::validate(&format!("{path}.consul"), consul, findings),
+        Discovery::Etcd(etcd) => etcd::validate(&format!("{path}.etcd"), etcd, findings),
         Discovery::Kubernetes(kubernetes) => {
-            kubernetes::rules(&format!("{path}.kubernetes"), kubernetes, found);
+            kubernetes::validate(&format!("{path}.kubernetes"), kubernetes, findings);
         }
-        Discovery::Nacos(nacos) => nacos::rules(&format!("{path}.nacos"), nacos, found),
+        Discovery::Nacos(nacos) => nacos::validate(&format!("{path}.nacos"), nacos, findings),
         Discovery::Push => {}
     }
 }
 
-/// The one port that all real servers of that source have, and the key that says so; `None`: each has the one that is found with it.
-pub(super) const fn only_port(discovery: &Discovery) -> Option<(&'static str, u16)> {
+/// Returns the key and the port that a source sets for all real servers; `None` if each is discovered with its own
+/// port.
+pub(super) const fn fixed_port(discovery: &Discovery) -> Option<(&'static str, u16)> {
     match discovery {
         Discovery::Dns(DnsSource { port: Some(port), .. }) => Some(("dns.port", *port)),
         Discovery::Dns(_)
@@ -198,14 +198,14 @@ pub(super) const fn only_port(discovery: &Discovery) -> Option<(&'static str, u1
     }
 }
 
-fn http_rules(path: &str, http: &HttpSource, found: &mut Findings) {
-    page(path, &http.url, http.token_file.as_deref(), http.verify, found);
-    tls::rules(path, &http.tls, http.url.starts_with("https:"), http.verify, found);
-    found.span(&format!("{path}.interval"), http.interval, &INTERVAL);
+fn validate_http(path: &str, http: &HttpSource, findings: &mut Findings) {
+    validate_http_endpoint(path, &http.url, http.token_file.as_deref(), http.verify, findings);
+    tls::validate(path, &http.tls, http.url.starts_with("https:"), http.verify, findings);
+    findings.validate_duration(&format!("{path}.interval"), http.interval, &INTERVAL);
 }
 
-/// A source in one line, every field of it.
-pub(super) fn told(source: &Discovery) -> String {
+/// Formats all fields of a discovery source as one line.
+pub(super) fn describe(source: &Discovery) -> String {
     match source {
         Discovery::File(file) => {
             format!("file {} every {}", file.path, text::duration(file.interval))
@@ -213,20 +213,19 @@ pub(super) fn told(source: &Discovery) -> String {
         Discovery::Http(http) => {
             let mut line = format!("http {}", http.url);
             if let Some(file) = &http.token_file {
-                // Writing to a String cannot fail.
                 let _ = write!(line, " with the token in {file}");
             }
-            line += &tls::told(&http.tls);
+            line += &tls::describe(&http.tls);
             if !http.verify {
                 line += " unverified";
             }
             line + &format!(" every {}", text::duration(http.interval))
         }
-        Discovery::Dns(source) => dns::told(source),
-        Discovery::Consul(source) => consul::told(source),
-        Discovery::Etcd(source) => etcd::told(source),
-        Discovery::Kubernetes(source) => kubernetes::told(source),
-        Discovery::Nacos(source) => nacos::told(source),
+        Discovery::Dns(source) => dns::describe(source),
+        Discovery::Consul(source) => consul::describe(source),
+        Discovery::Etcd(source) => etcd::describe(source),
+        Discovery::Kubernetes(source) => kubernetes::describe(source),
+        Discovery::Nacos(source) => nacos::describe(source),
         Discovery::Push => "a SyncPool client".to_owned(),
     }
 }

@@ -1,10 +1,11 @@
 //! The feature level of each document key.
 //!
-//! An older release ignores a key that it does not know, or stops at it. So a document is committed only if the cluster version covers all its keys; see
-//! [`crate::version`].
+//! An older release ignores an unknown key or stops at it. A document is therefore committed only if the cluster
+//! version covers all its keys; see [`crate::version`].
 //!
-//! Every type of the model is destructured here, and every enum matched, so that a new field or variant does not compile until it has a level. A new key
-//! needs a call of `Needs::add` with the level of the next release, and a place in [`for_client`] and [`keep_hidden`].
+//! Every model type is destructured here and every enum is matched, so a new field or variant does not compile until it
+//! has a level. For a new key, call `Needs::add` with the level of the next release, and handle the key in
+//! [`for_client`] and [`keep_hidden`].
 
 mod key_levels;
 mod older_clients;
@@ -22,14 +23,14 @@ use crate::model::{
 };
 use crate::version::OLDEST;
 
-/// Every key of the document that the oldest release does not know, in the document's order.
+/// Returns the keys in use that the oldest release does not support, with their levels, in document order.
 #[must_use]
 pub fn needs(document: &Document) -> Vec<Need> {
     let Document { fleet, vips, pools, services } = document;
     let mut needs = Needs::default();
-    of_fleet(fleet, &mut needs);
+    add_fleet_needs(fleet, &mut needs);
     for (index, group) in vips.iter().enumerate() {
-        for (key, value) in vip::newer_keys(group) {
+        for (key, value) in vip::level_4_keys(group) {
             needs.add(4, format!("vips[{index}].{key}"), value);
         }
         if !group.probe {
@@ -40,28 +41,28 @@ pub fn needs(document: &Document) -> Vec<Need> {
         }
     }
     for (index, pool) in pools.iter().enumerate() {
-        pool::needs(index, pool, &mut needs);
+        pool::add_pool_needs(index, pool, &mut needs);
     }
     for (index, service) in services.iter().enumerate() {
-        vip::needs(index, service, &mut needs);
+        vip::add_service_needs(index, service, &mut needs);
     }
     needs.0
 }
 
-/// The feature level that reads the whole document.
+/// Returns the minimum feature level that can read the whole document.
 #[must_use]
 pub fn level(document: &Document) -> u32 {
     needs(document).iter().map(|need| need.level).max().unwrap_or(OLDEST)
 }
 
-/// The newest key that a reader of that level does not know; of several, the first.
+/// Returns the highest-level key that a reader at `level` does not support. The first key wins a tie.
 #[must_use]
-pub fn beyond(document: &Document, level: u32) -> Option<Need> {
-    let unknown = needs(document).into_iter().filter(|need| need.level > level);
-    unknown.rev().max_by_key(|need| need.level)
+pub fn newest_unsupported_key(document: &Document, level: u32) -> Option<Need> {
+    let unsupported = needs(document).into_iter().filter(|need| need.level > level);
+    unsupported.rev().max_by_key(|need| need.level)
 }
 
-fn of_fleet(fleet: &Fleet, needs: &mut Needs) {
+fn add_fleet_needs(fleet: &Fleet, needs: &mut Needs) {
     let Fleet { name: _, no_quorum: _, failback: _, ipvs: _, notifications, publish } = fleet;
     let Notifications { mail, webhooks } = notifications;
     if *notifications != Notifications::default() {
@@ -71,7 +72,7 @@ fn of_fleet(fleet: &Fleet, needs: &mut Needs) {
         webhooks.iter().enumerate()
     {
         let path = format!("fleet.notifications.webhooks[{index}]");
-        needs.of_tls(&path, tls.files());
+        needs.add_tls_files(&path, tls.files());
         match format {
             WebhookFormat::Json => {}
             WebhookFormat::Slack
@@ -92,7 +93,7 @@ fn of_fleet(fleet: &Fleet, needs: &mut Needs) {
         };
         needs.add(level, format!("fleet.publish[{index}]"), registry.name());
         let files = registry.tls().into_iter().flat_map(TlsFiles::files);
-        needs.of_tls(&format!("fleet.publish[{index}].{}", registry.name()), files);
+        needs.add_tls_files(&format!("fleet.publish[{index}].{}", registry.name()), files);
     }
 }
 
@@ -113,6 +114,9 @@ as_old_as_its_parent! {
     TlsFiles => TlsFiles { ca_file: _, cert_file: _, key_file: _ },
     DnsZone => DnsZone { zone: _, server: _, key_file: _ },
 }
+
+#[doc(hidden)]
+pub use newest_unsupported_key as beyond;
 
 #[cfg(test)]
 mod tests;

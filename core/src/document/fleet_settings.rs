@@ -1,9 +1,11 @@
-//! `fleet`: policies of the fleet as a whole.
+//! The `fleet` key: fleet-wide settings.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::grammar::{At, Difference, Faults, Findings, Map, Value, Words, duration, span, values};
+use super::grammar::{
+    At, Difference, Faults, Findings, Keywords, Map, Value, duration, write_duration, write_list,
+};
 use super::{ipvs, notifications, service_registration};
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -28,48 +30,49 @@ settings! {
 
 enum_fields!(NoQuorum: NO_QUORUM);
 
-pub(crate) const NO_QUORUM: Words<NoQuorum> =
-    Words { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name, planned: &[] };
+pub(crate) const NO_QUORUM: Keywords<NoQuorum> =
+    Keywords { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name, planned: &[] };
 
-pub(crate) const FAILBACK: Words<&'static str> = Words {
+pub(crate) const FAILBACK: Keywords<&'static str> = Keywords {
     noun: "failback policy",
     all: &Failback::WORDS,
     name: std::convert::identity,
     planned: &[],
 };
 
-/// How long a preferred director must have been fit before `failback: delayed` moves the VIPs there. It is looked at twice a second.
+/// Valid times for which a preferred director must stay eligible before `failback: delayed` moves the VIPs to it.
+/// Eligibility is checked twice a second.
 pub const FAILBACK_DELAY: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Fleet {
     let mut map = Map::open(at, &FLEET, faults);
-    let bound = SETTINGS.read(&mut map);
+    let bound_fields = SETTINGS.read(&mut map);
     Fleet {
-        failback: failback(&mut map),
+        failback: read_failback(&mut map),
         ipvs: map.optional("ipvs", ipvs::read).unwrap_or_default(),
         notifications: map.optional("notifications", notifications::read).unwrap_or_default(),
         publish: map.list("publish", service_registration::read),
-        ..bound
+        ..bound_fields
     }
 }
 
-fn failback(map: &mut Map<'_, '_>) -> Failback {
-    let word = map.word("failback", &FAILBACK);
+fn read_failback(map: &mut Map<'_, '_>) -> Failback {
+    let keyword = map.keyword("failback", &FAILBACK);
     let delay = map.optional("failback_delay", duration);
     let [_, delayed, immediate] = Failback::WORDS;
-    if word == Some(delayed) {
+    if keyword == Some(delayed) {
         return Failback::Delayed(delay.unwrap_or(Failback::DELAY));
     }
-    // A word that cannot be read may have been that one.
-    if map.has("failback_delay") && (word.is_some() || !map.has("failback")) {
-        map.refuse(
+    // Skip this fault if `failback` is unparsable, because it may be a misspelling of `delayed`.
+    if map.has("failback_delay") && (keyword.is_some() || !map.has("failback")) {
+        map.reject_key(
             "failback_delay",
             "only valid with `failback: delayed`",
             "set `failback: delayed`, or remove it",
         );
     }
-    if word == Some(immediate) { Failback::Immediate } else { Failback::Never }
+    if keyword == Some(immediate) { Failback::Immediate } else { Failback::Never }
 }
 
 pub(super) fn write(fleet: &Fleet) -> Value {
@@ -78,29 +81,29 @@ pub(super) fn write(fleet: &Fleet) -> Value {
         [
             Some(fleet.failback.name().into()),
             (fleet.ipvs != Ipvs::default()).then(|| ipvs::write(&fleet.ipvs)),
-            fleet.failback.delay().map(span),
+            fleet.failback.delay().map(write_duration),
             (fleet.notifications != Notifications::default())
                 .then(|| notifications::write(&fleet.notifications)),
             (!fleet.publish.is_empty())
-                .then(|| values(&fleet.publish, service_registration::write)),
+                .then(|| write_list(&fleet.publish, service_registration::write)),
         ],
     )
 }
 
-pub(super) fn rules(fleet: &Fleet, found: &mut Findings) {
-    found.name("fleet.name", &fleet.name);
+pub(super) fn validate(fleet: &Fleet, findings: &mut Findings) {
+    findings.validate_name("fleet.name", &fleet.name);
     if let Some(delay) = fleet.failback.delay() {
-        found.span("fleet.failback_delay", delay, &FAILBACK_DELAY);
+        findings.validate_duration("fleet.failback_delay", delay, &FAILBACK_DELAY);
     }
-    notifications::rules(&fleet.notifications, found);
+    notifications::validate(&fleet.notifications, findings);
 }
 
-pub(super) fn differences(old: &Fleet, new: &Fleet, difference: &mut Difference) {
-    SETTINGS.differences("", old, new, difference);
-    difference.field("failback", old.failback.name(), new.failback.name());
+pub(super) fn diff(old: &Fleet, new: &Fleet, difference: &mut Difference) {
+    SETTINGS.diff_all("", old, new, difference);
+    difference.compare_field("failback", old.failback.name(), new.failback.name());
     let delay = |fleet: &Fleet| fleet.failback.delay().map_or_else(String::new, text::duration);
-    difference.field("failback_delay", delay(old), delay(new));
-    ipvs::differences(&old.ipvs, &new.ipvs, difference);
-    notifications::differences(&old.notifications, &new.notifications, difference);
-    service_registration::differences(&old.publish, &new.publish, difference);
+    difference.compare_field("failback_delay", delay(old), delay(new));
+    ipvs::diff(&old.ipvs, &new.ipvs, difference);
+    notifications::diff(&old.notifications, &new.notifications, difference);
+    service_registration::diff(&old.publish, &new.publish, difference);
 }

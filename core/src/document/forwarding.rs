@@ -1,7 +1,7 @@
-//! `forwarding` of a service or a real server, and `tunnel` beside it.
+//! The `forwarding` and `tunnel` keys of a service or a real server.
 
 use super::grammar::limits::PORT;
-use super::grammar::{At, Faults, Map, Object, Value, Words, number, object};
+use super::grammar::{At, Faults, Keywords, Map, Object, Value, number, write_object};
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Encapsulation, Forwarding, TunnelChecksum};
 
@@ -12,14 +12,14 @@ pub(crate) const TUNNEL: Object = Object { name: "Tunnel", planned: &[], keys: &
     Key::new("checksum", Kind::Word(&TUNNEL_CHECKSUM), "Tunnel checksum mode for `gue` and `gre`; `remcsum` is only for `gue`. GUE to IPv6 real servers needs `csum`").default("`none`"),
 ] };
 
-pub(crate) const FORWARDING: Words<Forwarding> = Words {
+pub(crate) const FORWARDING: Keywords<Forwarding> = Keywords {
     noun: "forwarding method",
     all: &[Forwarding::Dr, Forwarding::Nat, Forwarding::Tunnel(Encapsulation::Ipip)],
     name: Forwarding::name,
     planned: &[],
 };
 
-pub(crate) const TUNNEL_KIND: Words<Encapsulation> = Words {
+pub(crate) const TUNNEL_KIND: Keywords<Encapsulation> = Keywords {
     noun: "tunnel kind",
     all: &[
         Encapsulation::Ipip,
@@ -30,23 +30,23 @@ pub(crate) const TUNNEL_KIND: Words<Encapsulation> = Words {
     planned: &[],
 };
 
-pub(crate) const TUNNEL_CHECKSUM: Words<TunnelChecksum> = Words {
+pub(crate) const TUNNEL_CHECKSUM: Keywords<TunnelChecksum> = Keywords {
     noun: "tunnel checksum",
     all: &TunnelChecksum::ALL,
     name: TunnelChecksum::name,
     planned: &[],
 };
 
-/// `forwarding`, and `tunnel` with it.
+/// Reads the `forwarding` and `tunnel` keys.
 pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
-    let forwarding = map.word("forwarding", &FORWARDING);
-    let encapsulation = map.optional("tunnel", tunnel);
+    let forwarding = map.keyword("forwarding", &FORWARDING);
+    let encapsulation = map.optional("tunnel", read_tunnel);
     match (forwarding, encapsulation) {
         (Some(Forwarding::Tunnel(_)), Some(encapsulation)) => {
             Some(Forwarding::Tunnel(encapsulation))
         }
         (forwarding, Some(_)) => {
-            map.refuse(
+            map.reject_key(
                 "tunnel",
                 "only valid with `forwarding: tunnel`",
                 "set `forwarding: tunnel` at the same level as `tunnel`",
@@ -57,25 +57,25 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
     }
 }
 
-fn tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
+fn read_tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
     let mut map = Map::open(at, &TUNNEL, faults);
-    let kind = map.word("kind", &TUNNEL_KIND).unwrap_or_default();
+    let kind = map.keyword("kind", &TUNNEL_KIND).unwrap_or_default();
     let port = map.optional("port", number(&PORT));
-    let (has_checksum, checksum) = (map.has("checksum"), map.word("checksum", &TUNNEL_CHECKSUM));
+    let (has_checksum, checksum) = (map.has("checksum"), map.keyword("checksum", &TUNNEL_CHECKSUM));
     let checksum = checksum.unwrap_or_default();
     if !matches!(kind, Encapsulation::Gue { .. }) && port.is_some() {
-        map.refuse("port", &format!("{} has no port", kind.name()), "remove it");
+        map.reject_key("port", &format!("{} has no port", kind.name()), "remove it");
     }
     match kind {
         Encapsulation::Ipip => {
             if has_checksum && checksum != TunnelChecksum::None {
-                map.refuse("checksum", "ipip has no checksum", "remove it");
+                map.reject_key("checksum", "ipip has no checksum", "remove it");
             }
             Encapsulation::Ipip
         }
         Encapsulation::Gue { .. } => {
             if port.is_none() {
-                map.missing(
+                map.report_missing(
                     "port",
                     "set `port` to the UDP port on which the real servers receive GUE packets",
                 );
@@ -84,7 +84,7 @@ fn tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
         }
         Encapsulation::Gre { .. } => {
             if checksum == TunnelChecksum::Remcsum {
-                map.refuse(
+                map.reject_key(
                     "checksum",
                     "gre has no remote checksum offload",
                     "use `csum` or `none`",
@@ -95,7 +95,7 @@ fn tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
     }
 }
 
-/// What packets are put into, if they are.
+/// Returns the value of the `tunnel` key; `None` unless the forwarding method is a tunnel.
 pub(super) fn write_tunnel(forwarding: Forwarding) -> Option<Value> {
     let Forwarding::Tunnel(encapsulation) = forwarding else { return None };
     let (port, checksum) = match encapsulation {
@@ -103,7 +103,7 @@ pub(super) fn write_tunnel(forwarding: Forwarding) -> Option<Value> {
         Encapsulation::Gue { port, checksum } => (Some(port), Some(checksum)),
         Encapsulation::Gre { checksum } => (None, Some(checksum)),
     };
-    Some(object(
+    Some(write_object(
         &TUNNEL,
         [
             Some(encapsulation.name().into()),
@@ -113,8 +113,8 @@ pub(super) fn write_tunnel(forwarding: Forwarding) -> Option<Value> {
     ))
 }
 
-/// `dr`, `tunnel gue port 6080 csum`.
-pub(super) fn told(forwarding: Forwarding) -> String {
+/// Formats a forwarding method: `dr`, `tunnel gue port 6080 checksum csum`.
+pub(super) fn describe(forwarding: Forwarding) -> String {
     let Forwarding::Tunnel(encapsulation) = forwarding else {
         return forwarding.name().to_owned();
     };

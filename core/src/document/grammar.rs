@@ -1,4 +1,4 @@
-//! How values are read, written, judged and compared, whatever object they belong to.
+//! Generic code to read, write, validate and diff the values of a document.
 
 mod change_summary_line;
 mod compare;
@@ -13,18 +13,19 @@ mod validation_rules;
 mod value;
 mod write;
 
-pub(super) use change_summary_line::OF_REAL_SERVER;
+pub(super) use change_summary_line::REAL_SERVER_PREFIX;
 pub use change_summary_line::{Change, Detail, Effect};
-pub(super) use compare::{Difference, by_name, names};
+pub(super) use compare::{Difference, diff_by_name, format_list};
 pub use object_declarations::{Enumeration, Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{
-    NO_ADDRESS, Words, address, duration, integer, network, number, range, secret, suggest, word,
-    wrong_type,
+    Keywords, PLACEHOLDER_ADDRESS, address, duration, integer, network, number, read_keyword,
+    read_range, report_wrong_type, secret_string, spelling_hint,
 };
 pub use validation_error::{Fault, Faults, nearest};
 pub(super) use validation_rules::{
-    Findings, interface, is_link_local, outside, unique_names, whole,
+    Findings, is_link_local, is_multiple_of, out_of_range_message, validate_interface_name,
+    validate_unique_names,
 };
 pub use value::Value;
-pub(super) use write::{addresses, object, span, values};
+pub(super) use write::{write_addresses, write_duration, write_list, write_object};

@@ -1,4 +1,4 @@
-//! `check` of a pool: how its real servers are probed.
+//! A pool's `check` key: the settings of one health check.
 
 mod dns;
 mod headers;
@@ -9,11 +9,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::discovery::file_path;
+use super::discovery::validate_file_path;
 use super::grammar::limits::{INTERVAL, MARK, PORT};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Value, Words, names, network, number, string, values,
-    word,
+    At, Difference, Faults, Findings, Keywords, Map, Value, format_list, network, number,
+    read_keyword, string, write_list,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -41,7 +41,7 @@ settings! {
     Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`") => timeout;
     Key::new("retries", Kind::Number(&RETRIES),
         "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`")
-        .or(&Key::new("fall", Kind::Number(&FALL),
+        .with_alternative(&Key::new("fall", Kind::Number(&FALL),
         "Consecutive failures before a real server is down; replaces `retries`")) => retries;
     Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry")
         .default("`3s`") => delay_before_retry;
@@ -82,20 +82,19 @@ settings! {
 
 enum_fields!(Through: THROUGH, By: BY);
 
-pub(crate) const CHECK_KIND: Words<CheckKind> =
-    Words { noun: "check", all: &CheckKind::ALL, name: CheckKind::name, planned: &[] };
+pub(crate) const CHECK_KIND: Keywords<CheckKind> =
+    Keywords { noun: "check", all: &CheckKind::ALL, name: CheckKind::name, planned: &[] };
 
-pub(crate) const THROUGH: Words<Through> =
-    Words { noun: "probe path", all: &Through::ALL, name: Through::name, planned: &[] };
+pub(crate) const THROUGH: Keywords<Through> =
+    Keywords { noun: "probe path", all: &Through::ALL, name: Through::name, planned: &[] };
 
-pub(crate) const BY: Words<By> =
-    Words { noun: "prober", all: &By::ALL, name: By::name, planned: &[] };
+pub(crate) const BY: Keywords<By> =
+    Keywords { noun: "prober", all: &By::ALL, name: By::name, planned: &[] };
 
-/// Whether that kind makes use of a key.
-type Uses = fn(CheckKind) -> bool;
+/// Predicate for the check kinds that accept a key.
+type KindPredicate = fn(CheckKind) -> bool;
 
-/// Keys that not every kind makes use of, and which kinds do.
-const OWN: [(&str, Uses); 23] = [
+const KIND_SPECIFIC_KEYS: [(&str, KindPredicate); 23] = [
     ("port", CheckKind::has_port),
     ("through", CheckKind::connects),
     ("by", |kind| !matches!(kind, CheckKind::Ping)),
@@ -121,29 +120,28 @@ const OWN: [(&str, Uses); 23] = [
     ("service", CheckKind::is_grpc),
 ];
 
-/// How long a probe may take.
+/// Valid timeouts of a probe.
 pub const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
 
-/// Between a failed probe and the next.
+/// Valid delays between a failed probe and its retry.
 pub const RETRY_DELAY: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(3600);
 
-/// Probes after the first that failed.
+/// Valid numbers of retries after a failed probe.
 pub const RETRIES: RangeInclusive<u64> = 0..=100;
 
-/// Probes that must fail.
+/// Valid numbers of consecutive failures before a real server is down.
 const FALL: RangeInclusive<u64> = 1..=*RETRIES.end() + 1;
 
-/// Probes that must succeed.
+/// Valid numbers of consecutive successes before a real server is up.
 const RISE: RangeInclusive<u64> = 1..=100;
 
-/// Characters of a host's name (RFC 1035).
-const HOST: RangeInclusive<usize> = 1..=253;
+/// Valid host name lengths in characters (RFC 1035).
+const HOST_NAME_LEN: RangeInclusive<usize> = 1..=253;
 
-/// Characters of a gRPC service's name.
-const SERVICE: RangeInclusive<usize> = 1..=200;
+const GRPC_SERVICE_NAME_LEN: RangeInclusive<usize> = 1..=200;
 
-/// `fall: N`, as in `[track]` and `HAProxy`, is `retries: N-1`.
+/// Reads a health check. `fall: N`, as in `[track]` and `HAProxy`, is converted to `retries: N-1`.
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Check {
     let Value::Map(entries) = at.value else { return read_keys(at, faults) };
     let Some((_, fall)) = entries.iter().find(|(key, _)| key == "fall") else {
@@ -154,24 +152,26 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Check {
         faults.hint(&path, "cannot be combined with `retries`", "`fall: 3` is `retries: 2`");
     }
     let fall: u32 = number(&FALL)(At { path, value: fall }, faults);
-    let others = Value::Map(entries.iter().filter(|(key, _)| key != "fall").cloned().collect());
+    let without_fall =
+        Value::Map(entries.iter().filter(|(key, _)| key != "fall").cloned().collect());
     Check {
         retries: fall.saturating_sub(1),
-        ..read_keys(At { path: at.path, value: &others }, faults)
+        ..read_keys(At { path: at.path, value: &without_fall }, faults)
     }
 }
 
 fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
     let mut map = Map::open(at, &CHECK, faults);
-    let read = map.required("kind", |at, faults| word(at, faults, &CHECK_KIND)).flatten();
-    let kind = read.unwrap_or(CheckKind::Tcp);
-    if read.is_some() {
-        idle(&mut map, kind);
+    let parsed_kind =
+        map.required("kind", |at, faults| read_keyword(at, faults, &CHECK_KIND)).flatten();
+    let kind = parsed_kind.unwrap_or(CheckKind::Tcp);
+    if parsed_kind.is_some() {
+        reject_keys_of_other_kinds(&mut map, kind);
     }
     let default = Check::new(kind);
-    let bound = SETTINGS.read(&mut map);
+    let bound_fields = SETTINGS.read(&mut map);
     Check {
-        only: map.list("only", endpoint).into_iter().flatten().collect(),
+        only: map.list("only", read_real_server_address).into_iter().flatten().collect(),
         source: map.optional("source", network).flatten(),
         page: default.page.map(|default| http_get::read(&mut map, default)),
         command: (kind == CheckKind::Command).then(|| map.required("command", string)).flatten(),
@@ -179,30 +179,29 @@ fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
         lookup: default.lookup.map(|default| dns::read(&mut map, default)),
         exchange: default.exchange.map(|default| udp::read(&mut map, default)),
         kind,
-        ..bound
+        ..bound_fields
     }
 }
 
-fn endpoint(at: At<'_>, faults: &mut Faults) -> Option<SocketAddr> {
+fn read_real_server_address(at: At<'_>, faults: &mut Faults) -> Option<SocketAddr> {
     let path = at.path.clone();
-    let given = string(at, faults);
-    let read = given.parse().ok();
-    if read.is_none() && !given.is_empty() {
-        faults.add(&path, format!("invalid real server {given:?}: expected ADDRESS:PORT"));
+    let input = string(at, faults);
+    let parsed = input.parse().ok();
+    if parsed.is_none() && !input.is_empty() {
+        faults.add(&path, format!("invalid real server {input:?}: expected ADDRESS:PORT"));
     }
-    read
+    parsed
 }
 
-/// Refuses keys that this kind of check makes no use of.
-fn idle(map: &mut Map<'_, '_>, kind: CheckKind) {
-    for (key, uses) in OWN {
-        if map.has(key) && !uses(kind) {
-            let kinds = CheckKind::ALL.into_iter().filter(|kind| uses(*kind));
+fn reject_keys_of_other_kinds(map: &mut Map<'_, '_>, kind: CheckKind) {
+    for (key, applies_to) in KIND_SPECIFIC_KEYS {
+        if map.has(key) && !applies_to(kind) {
+            let kinds = CheckKind::ALL.into_iter().filter(|kind| applies_to(*kind));
             let mut names: Vec<String> = kinds.map(|kind| format!("`{}`", kind.name())).collect();
             let last = names.pop().unwrap_or_default();
             let names =
                 if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) };
-            map.refuse(key, &format!("only valid for checks of kind {names}"), "remove it");
+            map.reject_key(key, &format!("only valid for checks of kind {names}"), "remove it");
         }
     }
 }
@@ -213,7 +212,8 @@ pub(super) fn write(check: &Check) -> Value {
         check,
         [
             Some(check.kind.name().into()),
-            (!check.only.is_empty()).then(|| values(&check.only, |at| at.to_string().into())),
+            (!check.only.is_empty())
+                .then(|| write_list(&check.only, |address| address.to_string().into())),
             check.source.map(|network| network.to_string().into()),
             page.map(|page| page.path.as_str().into()),
             page.map(|page| page.method.name().into()),
@@ -232,19 +232,18 @@ pub(super) fn write(check: &Check) -> Value {
     )
 }
 
-pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
+pub(super) fn validate(path: &str, check: &Check, findings: &mut Findings) {
     if check.through == Through::Vip && check.by == By::Agent {
-        found
+        findings
             .add(
                 format!("{path}.through"),
                 "cannot be combined with `by: agent`: the real server's agent always probes locally",
             )
             .hint("remove it: the agent checks locally that its machine has the VIP");
     }
-    for (key, is_there) in [("source", check.source.is_some()), ("fwmark", check.fwmark.is_some())]
-    {
-        if is_there && check.through == Through::Vip {
-            found
+    for (key, is_set) in [("source", check.source.is_some()), ("fwmark", check.fwmark.is_some())] {
+        if is_set && check.through == Through::Vip {
+            findings
                 .add(
                     format!("{path}.{key}"),
                     "not valid with `through: vip`, which sends probes along the path of client packets",
@@ -252,76 +251,76 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
                 .hint("remove it");
         }
     }
-    SETTINGS.validate(path, check, found);
+    SETTINGS.validate(path, check, findings);
     if let Some(host) = &check.host {
-        host_name(
+        validate_host_name(
             &format!("{path}.host"),
             host,
             "use only the name, such as `www.example.org`; `port` and `path` are separate keys",
-            found,
+            findings,
         );
     }
     if let Some(helo) = &check.helo {
         let hint = "use a name such as `lvs.example.org`; the default is the director's address";
-        host_name(&format!("{path}.helo"), helo, hint, found);
+        validate_host_name(&format!("{path}.helo"), helo, hint, findings);
     }
     if let Some(page) = &check.page {
-        http_get::rules(path, page, found);
-        headers::rules(path, &page.headers, found);
+        http_get::validate(path, page, findings);
+        headers::validate(path, &page.headers, findings);
         if page.http2 && check.host_header().is_some() {
-            found
+            findings
                 .add(format!("{path}.headers"), "HTTP/2 has no `Host` header")
                 .hint("use `check.host`");
         }
     }
     if let Some(command) = &check.command {
-        found.name(&format!("{path}.command"), command);
+        findings.validate_name(&format!("{path}.command"), command);
     }
     if check.dynamic && check.by == By::Both {
-        found
+        findings
             .add(format!("{path}.dynamic"), "cannot be combined with `by: both`: only one side, the director or the real server's agent, can set the weight")
             .hint("use `by: director` or `by: agent`");
     }
     if let Some(file) = &check.file {
-        file_path(&format!("{path}.file"), file, found);
+        validate_file_path(&format!("{path}.file"), file, findings);
     }
     if let Some(lookup) = &check.lookup {
-        dns::rules(path, lookup, found);
+        dns::validate(path, lookup, findings);
     }
     if let Some(exchange) = &check.exchange {
-        udp::rules(path, exchange, found);
+        udp::validate(path, exchange, findings);
     }
     if let Some(service) = &check.service {
         let path = format!("{path}.service");
-        if !SERVICE.contains(&service.len()) {
-            found.length(&path, service.len(), "characters", &SERVICE);
+        if !GRPC_SERVICE_NAME_LEN.contains(&service.len()) {
+            findings.report_length(&path, service.len(), "characters", &GRPC_SERVICE_NAME_LEN);
         } else if !service.chars().all(|c| c.is_ascii_graphic()) {
-            found
+            findings
                 .add(path, format!("invalid gRPC service name {service:?}"))
                 .hint("use the full name, such as `shop.v1.Orders`");
         }
     }
 }
 
-/// A name, or an address in its place.
-fn host_name(path: &str, host: &str, hint: &str, found: &mut Findings) {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if !HOST.contains(&host.len()) {
-        found.length(path, host.len(), "characters", &HOST);
-    } else if host.parse::<IpAddr>().is_err() && !host.chars().all(allowed) {
-        found.add(path.to_owned(), format!("invalid host name {host:?}")).hint(hint);
+/// Validates a host name. An IP address is accepted too.
+fn validate_host_name(path: &str, host: &str, hint: &str, findings: &mut Findings) {
+    let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    if !HOST_NAME_LEN.contains(&host.len()) {
+        findings.report_length(path, host.len(), "characters", &HOST_NAME_LEN);
+    } else if host.parse::<IpAddr>().is_err() && !host.chars().all(is_valid_char) {
+        findings.add(path.to_owned(), format!("invalid host name {host:?}")).hint(hint);
     }
 }
 
-pub(super) fn differences(old: &Check, new: &Check, difference: &mut Difference) {
-    difference.field("check.kind", old.kind.name(), new.kind.name());
-    SETTINGS.compare("check.", "port", (old, new), difference);
-    difference.field("check.only", names(&old.only), names(&new.only));
-    SETTINGS.compare("check.", "through by", (old, new), difference);
+pub(super) fn diff(old: &Check, new: &Check, difference: &mut Difference) {
+    difference.compare_field("check.kind", old.kind.name(), new.kind.name());
+    SETTINGS.diff_keys("check.", "port", (old, new), difference);
+    difference.compare_field("check.only", format_list(&old.only), format_list(&new.only));
+    SETTINGS.diff_keys("check.", "through by", (old, new), difference);
     let network = |check: &Check| check.source.map(|it| it.to_string()).unwrap_or_default();
-    difference.field("check.source", network(old), network(new));
-    difference.field("check.fwmark", old.fwmark.unwrap_or(0), new.fwmark.unwrap_or(0));
-    SETTINGS.compare(
+    difference.compare_field("check.source", network(old), network(new));
+    difference.compare_field("check.fwmark", old.fwmark.unwrap_or(0), new.fwmark.unwrap_or(0));
+    SETTINGS.diff_keys(
         "check.",
         "interval timeout delay_before_retry retries rise host",
         (old, new),
@@ -331,14 +330,14 @@ pub(super) fn differences(old: &Check, new: &Check, difference: &mut Difference)
         [("check.command", &old.command, &new.command), ("check.file", &old.file, &new.file)]
     {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        difference.field(name, text(old), text(new));
+        difference.compare_field(name, text(old), text(new));
     }
-    SETTINGS.compare("check.", "helo service verify dynamic", (old, new), difference);
+    SETTINGS.diff_keys("check.", "helo service verify dynamic", (old, new), difference);
     let page = |check: &Check| check.page.clone().unwrap_or_default();
-    http_get::differences(&page(old), &page(new), difference);
-    headers::differences(&page(old), &page(new), difference);
+    http_get::diff(&page(old), &page(new), difference);
+    headers::diff(&page(old), &page(new), difference);
     let lookup = |check: &Check| check.lookup.clone().unwrap_or_default();
-    dns::differences(&lookup(old), &lookup(new), difference);
+    dns::diff(&lookup(old), &lookup(new), difference);
     let exchange = |check: &Check| check.exchange.clone().unwrap_or_default();
-    udp::differences(&exchange(old), &exchange(new), difference);
+    udp::diff(&exchange(old), &exchange(new), difference);
 }

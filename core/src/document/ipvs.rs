@@ -1,4 +1,4 @@
-//! `fleet.ipvs`: what concerns IPVS on every director.
+//! `fleet.ipvs`: IPVS settings for all directors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::grammar::limits::PORT;
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, address, integer, interface,
-    object, outside, string, suggest, values, whole,
+    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, integer,
+    is_multiple_of, out_of_range_message, spelling_hint, string, validate_interface_name,
+    write_list, write_object,
 };
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
@@ -43,82 +44,81 @@ settings! {
         => maxlen;
 }
 
-/// `fleet.ipvs.sysctls`.
 #[rustfmt::skip]
 pub(crate) const SYSCTLS: Object = Object { name: "IpvsSysctls", planned: &[], keys: &[
     Key::new("profile", Kind::Word(&PROFILE), "Preset of IPVS sysctls. `recommended` sets `backup_only`, `expire_nodest_conn`, `expire_quiescent_template` and `ignore_tunneled` to 1").default("`kernel`"),
     Key::new("values", Kind::List(&Kind::Map(&SYSCTL)), "Sysctls that override the profile"),
 ] };
 
-/// One of `fleet.ipvs.sysctls.values`.
+/// An item of `fleet.ipvs.sysctls.values`.
 #[rustfmt::skip]
 pub(crate) const SYSCTL: Object = Object { name: "IpvsSysctl", planned: &[], keys: &[
     Key::new("name", Kind::Text("IPVS sysctl"), "Name without `net.ipv4.vs.`").required(),
     Key::new("value", Kind::Integer, "Its value").required(),
 ] };
 
-pub(crate) const CONNECTIONS: Words<Connections> = Words {
+pub(crate) const CONNECTIONS: Keywords<Connections> = Keywords {
     noun: "connection policy",
     all: &Connections::ALL,
     name: Connections::name,
     planned: &[],
 };
 
-pub(crate) const PROFILE: Words<SysctlProfile> = Words {
+pub(crate) const PROFILE: Keywords<SysctlProfile> = Keywords {
     noun: "sysctl profile",
     all: &SysctlProfile::ALL,
     name: SysctlProfile::name,
     planned: &[],
 };
 
-/// IPVS timeouts, in whole seconds; ipvsadm's limit.
+/// Valid IPVS timeouts, in whole seconds. The maximum is ipvsadm's.
 pub const IPVS_TIMEOUT: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(31 * 24 * 3600);
 
-/// Ids of synchronisation daemons.
+/// Valid IDs of the IPVS sync daemon.
 pub const SYNC_ID: RangeInclusive<u64> = 0..=255;
 
-/// Hops of synchronisation messages.
+/// Valid multicast TTLs of sync messages.
 pub const SYNC_TTL: RangeInclusive<u64> = 1..=255;
 
-/// Bytes of a synchronisation message: an UDP datagram over IPv4 holds no more.
+/// Valid sync message sizes in bytes, up to the maximum UDP payload over IPv4.
 pub const SYNC_MAXLEN: RangeInclusive<u64> = 1..=65_507;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
     let mut map = Map::open(at, &IPVS, faults);
     Ipvs {
-        timeouts: map.optional("timeouts", timeouts).unwrap_or_default(),
-        sync: map.optional("sync", sync),
-        sysctls: map.optional("sysctls", sysctls).unwrap_or_default(),
-        connections: map.word("connections", &CONNECTIONS).unwrap_or_default(),
+        timeouts: map.optional("timeouts", read_timeouts).unwrap_or_default(),
+        sync: map.optional("sync", read_sync),
+        sysctls: map.optional("sysctls", read_sysctls).unwrap_or_default(),
+        connections: map.keyword("connections", &CONNECTIONS).unwrap_or_default(),
     }
 }
 
-fn timeouts(at: At<'_>, faults: &mut Faults) -> Timeouts {
+fn read_timeouts(at: At<'_>, faults: &mut Faults) -> Timeouts {
     let mut map = Map::open(at, &TIMEOUTS, faults);
     TIMEOUT_SETTINGS.read(&mut map)
 }
 
-fn sync(at: At<'_>, faults: &mut Faults) -> Sync {
+fn read_sync(at: At<'_>, faults: &mut Faults) -> Sync {
     let mut map = Map::open(at, &SYNC, faults);
-    let bound = SYNC_SETTINGS.read(&mut map);
-    Sync { group: map.optional("group", address).unwrap_or(Sync::GROUP), ..bound }
+    let bound_fields = SYNC_SETTINGS.read(&mut map);
+    Sync { group: map.optional("group", address).unwrap_or(Sync::GROUP), ..bound_fields }
 }
 
-fn sysctls(at: At<'_>, faults: &mut Faults) -> Sysctls {
+fn read_sysctls(at: At<'_>, faults: &mut Faults) -> Sysctls {
     let mut map = Map::open(at, &SYSCTLS, faults);
-    let profile = map.word("profile", &PROFILE).unwrap_or_default();
+    let profile = map.keyword("profile", &PROFILE).unwrap_or_default();
     let mut values = BTreeMap::new();
-    for (path, value) in map.list("values", sysctl) {
+    for (path, value) in map.list("values", read_sysctl) {
         let Some((name, value)) = value else { continue };
         if values.insert(name, value).is_some() {
-            map.refuse_at(&path, &format!("`{name}` is listed twice"), "remove one");
+            map.reject_path(&path, &format!("`{name}` is listed twice"), "remove one");
         }
     }
     Sysctls { profile, values }
 }
 
-fn sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str, i64)>) {
+fn read_sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str, i64)>) {
     let path = at.path.clone();
     let mut map = Map::open(at, &SYSCTL, faults);
     let name = map.required("name", string).unwrap_or_default();
@@ -127,7 +127,11 @@ fn sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str, i64
     let Some(setting) = setting_named(&name) else {
         if !name.is_empty() {
             let names = SETTINGS.map(|setting| setting.name);
-            map.refuse("name", &format!("unknown IPVS sysctl {name:?}"), &suggest(&name, &names));
+            map.reject_key(
+                "name",
+                &format!("unknown IPVS sysctl {name:?}"),
+                &spelling_hint(&name, &names),
+            );
         }
         return (path, None);
     };
@@ -136,12 +140,12 @@ fn sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str, i64
 }
 
 pub(super) fn write(ipvs: &Ipvs) -> Value {
-    let Ipvs { timeouts, sync: daemon, sysctls: set, connections } = ipvs;
-    object(
+    let Ipvs { timeouts, sync: sync_daemon, sysctls: set, connections } = ipvs;
+    write_object(
         &IPVS,
         [
             (*timeouts != Timeouts::default()).then(|| TIMEOUT_SETTINGS.write(timeouts, [])),
-            daemon.as_ref().map(write_sync),
+            sync_daemon.as_ref().map(write_sync),
             (*set != Sysctls::default()).then(|| write_sysctls(set)),
             Some(connections.name().into()),
         ],
@@ -153,46 +157,47 @@ fn write_sync(sync: &Sync) -> Value {
 }
 
 fn write_sysctls(sysctls: &Sysctls) -> Value {
-    let set: Vec<_> = sysctls.values.iter().collect();
+    let entries: Vec<_> = sysctls.values.iter().collect();
     let value = |(name, value): &(&&'static str, &i64)| {
-        object(&SYSCTL, [Some((**name).into()), Some(Value::Integer((**value).into()))])
+        write_object(&SYSCTL, [Some((**name).into()), Some(Value::Integer((**value).into()))])
     };
-    object(&SYSCTLS, [Some(sysctls.profile.name().into()), Some(values(&set, value))])
+    write_object(&SYSCTLS, [Some(sysctls.profile.name().into()), Some(write_list(&entries, value))])
 }
 
-pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
+pub(super) fn validate(ipvs: &Ipvs, findings: &mut Findings) {
     let timeouts = &ipvs.timeouts;
-    for (key, span) in [("tcp", timeouts.tcp), ("tcp_fin", timeouts.tcp_fin), ("udp", timeouts.udp)]
+    for (key, timeout) in
+        [("tcp", timeouts.tcp), ("tcp_fin", timeouts.tcp_fin), ("udp", timeouts.udp)]
     {
-        let Some(span) = span else { continue };
+        let Some(timeout) = timeout else { continue };
         let path = format!("fleet.ipvs.timeouts.{key}");
-        found.span(&path, span, &IPVS_TIMEOUT);
-        if !whole(span, Duration::from_secs(1)) {
-            let message = format!("{} is not in whole seconds", text::duration(span));
-            found
+        findings.validate_duration(&path, timeout, &IPVS_TIMEOUT);
+        if !is_multiple_of(timeout, Duration::from_secs(1)) {
+            let message = format!("{} is not in whole seconds", text::duration(timeout));
+            findings
                 .add(path, message)
                 .hint("round it: the kernel stores this timeout in whole seconds");
         }
     }
     if let Some(sync) = &ipvs.sync {
         let path = "fleet.ipvs.sync";
-        interface(&format!("{path}.interface"), &sync.interface, found);
-        SYNC_SETTINGS.validate(path, sync, found);
+        validate_interface_name(&format!("{path}.interface"), &sync.interface, findings);
+        SYNC_SETTINGS.validate(path, sync, findings);
         if !sync.group.is_multicast() {
-            found
+            findings
                 .add(format!("{path}.group"), format!("{} is not a multicast address", sync.group))
                 .hint("the default is 224.0.0.81");
         }
     }
-    let set = ipvs.sysctls.effective();
-    let number = |name| set.get(name).copied();
-    let own = setting_named("sync_period").map_or(0, |setting| setting.default);
-    let period = number("sync_period").unwrap_or(own);
-    if let Some(threshold) = number("sync_threshold")
+    let effective = ipvs.sysctls.effective();
+    let sysctl_value = |name| effective.get(name).copied();
+    let default_period = setting_named("sync_period").map_or(0, |setting| setting.default);
+    let period = sysctl_value("sync_period").unwrap_or(default_period);
+    if let Some(threshold) = sysctl_value("sync_threshold")
         && period != 0
         && threshold >= period
     {
-        found
+        findings
             .add(
                 "fleet.ipvs.sysctls.values".to_owned(),
                 format!("sync_threshold {threshold} is not below sync_period, {period}"),
@@ -203,18 +208,18 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
         let path = "fleet.ipvs.sysctls.values".to_owned();
         let Some(setting) = setting_named(name) else { continue };
         if !(setting.least..=setting.most).contains(value) {
-            let outside = outside(value, setting.least, setting.most);
-            found
-                .add(path, format!("{name}: {outside}"))
+            let message = out_of_range_message(value, setting.least, setting.most);
+            findings
+                .add(path, format!("{name}: {message}"))
                 .hint(format!("{} is the kernel's default", setting.kernel_default_text()));
         } else if *name == "sync_ports" && !value.cast_unsigned().is_power_of_two() {
-            found.add(path, format!("{name}: {value} is not a power of two"));
+            findings.add(path, format!("{name}: {value} is not a power of two"));
         }
     }
 }
 
-pub(super) fn differences(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
-    TIMEOUT_SETTINGS.differences("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
+pub(super) fn diff(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
+    TIMEOUT_SETTINGS.diff_all("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
     let sync = |ipvs: &Ipvs| {
         let sync = ipvs.sync.as_ref();
         sync.map(|sync| {
@@ -225,8 +230,12 @@ pub(super) fn differences(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
             )
         })
     };
-    difference.field("ipvs.sync", sync(old).unwrap_or_default(), sync(new).unwrap_or_default());
-    difference.field(
+    difference.compare_field(
+        "ipvs.sync",
+        sync(old).unwrap_or_default(),
+        sync(new).unwrap_or_default(),
+    );
+    difference.compare_field(
         "ipvs.sysctls.profile",
         old.sysctls.profile.name(),
         new.sysctls.profile.name(),
@@ -235,7 +244,7 @@ pub(super) fn differences(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
     for name in names {
         let value =
             |ipvs: &Ipvs| ipvs.sysctls.values.get(name).map(i64::to_string).unwrap_or_default();
-        difference.field(&format!("ipvs.sysctls.{name}"), value(old), value(new));
+        difference.compare_field(&format!("ipvs.sysctls.{name}"), value(old), value(new));
     }
-    difference.field("ipvs.connections", old.connections.name(), new.connections.name());
+    difference.compare_field("ipvs.connections", old.connections.name(), new.connections.name());
 }

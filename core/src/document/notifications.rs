@@ -1,13 +1,13 @@
-//! `fleet.notifications`: who is told what happens.
+//! `fleet.notifications`: mail and webhook notifications of events.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::discovery::{file_path, page};
+use super::discovery::{validate_file_path, validate_http_endpoint};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, list, names, object,
-    string, values,
+    At, Difference, Faults, Findings, Keywords, Map, Object, Value, boolean, format_list, list,
+    string, write_list, write_object,
 };
 use crate::document::grammar::keys;
 use crate::document::grammar::scalars::enum_fields;
@@ -33,12 +33,11 @@ settings! {
     Key::new("user", Kind::Text("1 to 255 bytes"), "SMTP user name. Requires TLS") => user;
     keys::PASSWORD_FILE => password_file;
     Key::new("helo", Kind::Text("host name"), "Name in the EHLO command").default("the machine's") => helo;
-    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of one delivery").default("`30s`") => timeout;
+    Key::new("timeout", Kind::Duration(&SMTP_TIMEOUT), "Timeout of one delivery").default("`30s`") => timeout;
 }
 
 enum_fields!(MailTls: TLS);
 
-/// One of `fleet.notifications.webhooks`.
 #[rustfmt::skip]
 pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys: &[
     Key::new("url", Kind::Text("URL"), "Webhook URL that events are posted to").default("required, or `url_file`"),
@@ -51,31 +50,28 @@ pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys:
     keys::KEY_FILE,
 ] };
 
-pub(crate) const TLS: Words<MailTls> =
-    Words { noun: "TLS mode", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
+pub(crate) const TLS: Keywords<MailTls> =
+    Keywords { noun: "TLS mode", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
 
-pub(crate) const FORMATS: Words<WebhookFormat> = Words {
+pub(crate) const FORMATS: Keywords<WebhookFormat> = Keywords {
     noun: "webhook format",
     all: &WebhookFormat::ALL,
     name: WebhookFormat::name,
     planned: &[],
 };
 
-/// How long a mail server may take.
-const TIMEOUT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
+const SMTP_TIMEOUT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
 
-/// Who gets one mail.
-const RECIPIENTS: RangeInclusive<usize> = 1..=50;
+const RECIPIENT_COUNT: RangeInclusive<usize> = 1..=50;
 
-/// Webhooks: each has a task of its own.
-const WEBHOOKS: RangeInclusive<usize> = 0..=16;
+/// Valid numbers of webhooks. Each runs in its own task.
+const WEBHOOK_COUNT: RangeInclusive<usize> = 0..=16;
 
-/// Bytes of an address, and of the part before the `@` (RFC 5321 section 4.5.3.1).
-const ADDRESS: RangeInclusive<usize> = 3..=254;
-const LOCAL_PART: RangeInclusive<usize> = 1..=64;
+/// Valid lengths in bytes of a mail address, and of the part before the `@` (RFC 5321 section 4.5.3.1).
+const MAIL_ADDRESS_LEN: RangeInclusive<usize> = 3..=254;
+const LOCAL_PART_LEN: RangeInclusive<usize> = 1..=64;
 
-/// Bytes of the name by which a server knows somebody.
-const USER: RangeInclusive<usize> = 1..=255;
+const SMTP_USER_LEN: RangeInclusive<usize> = 1..=255;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Notifications {
     let mut map = Map::open(at, &NOTIFICATIONS, faults);
@@ -90,7 +86,7 @@ fn read_webhook(at: At<'_>, faults: &mut Faults) -> Webhook {
     let mut map = Map::open(at, &WEBHOOK, faults);
     let (token_file, verify) =
         (map.optional("token_file", string), map.optional("verify", boolean).unwrap_or(true));
-    let (tls, format) = (tls::read(&mut map), map.word("format", &FORMATS).unwrap_or_default());
+    let (tls, format) = (tls::read(&mut map), map.keyword("format", &FORMATS).unwrap_or_default());
     let Some(file) = map.optional("url_file", string) else {
         let url = WebhookUrl::Inline(map.required("url", string).unwrap_or_default());
         return Webhook { url, token_file, verify, tls, format };
@@ -105,47 +101,48 @@ fn read_webhook(at: At<'_>, faults: &mut Faults) -> Webhook {
 fn read_mail(at: At<'_>, faults: &mut Faults) -> Mail {
     let mut map = Map::open(at, &MAIL, faults);
     let to = map.required("to", |at, faults| list(at, faults, string)).unwrap_or_default();
-    let bound = SETTINGS.read(&mut map);
-    let (server, port) = map.required("server", read_server).flatten().unwrap_or_default();
+    let bound_fields = SETTINGS.read(&mut map);
+    let (server, port) = map.required("server", read_mail_server).flatten().unwrap_or_default();
 
-    Mail { to, server, port, ..bound }
+    Mail { to, server, port, ..bound_fields }
 }
 
-/// `mail.example.org`, `mail.example.org:587`, `192.0.2.25`, `[2001:db8::25]:25`.
-fn read_server(at: At<'_>, faults: &mut Faults) -> Option<(String, Option<u16>)> {
+/// Reads a mail server: `mail.example.org`, `mail.example.org:587`, `192.0.2.25` or `[2001:db8::25]:25`.
+fn read_mail_server(at: At<'_>, faults: &mut Faults) -> Option<(String, Option<u16>)> {
     let path = at.path.clone();
     let text = string(at, faults);
     if text.is_empty() {
         return None;
     }
-    let read = mail_server(&text);
-    if read.is_none() {
+    let parsed = mail_server(&text);
+    if parsed.is_none() {
         let hint = "use `HOST` or `HOST:PORT`, such as `mail.example.org:587`";
         faults.hint(&path, format!("invalid mail server {text:?}"), hint);
     }
-    read
+    parsed
 }
 
-/// Host and port of `HOST` or `HOST:PORT`; `None` if a document cannot name that as its mail server.
+/// Parses `HOST` or `HOST:PORT`; `None` if the text is not a valid mail server for a document.
 #[must_use]
 pub fn mail_server(text: &str) -> Option<(String, Option<u16>)> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Some((address.to_string(), None));
     }
-    if let Ok(at) = text.parse::<SocketAddr>() {
-        return (at.port() > 0).then(|| (at.ip().to_string(), Some(at.port())));
+    if let Ok(socket_addr) = text.parse::<SocketAddr>() {
+        return (socket_addr.port() > 0)
+            .then(|| (socket_addr.ip().to_string(), Some(socket_addr.port())));
     }
     let (host, port) = match text.split_once(':') {
         None => (text, None),
         Some((host, port)) => (host, Some(port.parse().ok().filter(|port| *port > 0)?)),
     };
-    is_host(host).then(|| (host.to_owned(), port))
+    is_host_name(host).then(|| (host.to_owned(), port))
 }
 
-/// A name that DNS or `/etc/hosts` may know.
-fn is_host(text: &str) -> bool {
-    let legal = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    let label = |label: &str| (1..=63).contains(&label.len()) && label.chars().all(legal);
+/// Whether the text is a valid host name for DNS or `/etc/hosts`.
+fn is_host_name(text: &str) -> bool {
+    let is_valid_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    let label = |label: &str| (1..=63).contains(&label.len()) && label.chars().all(is_valid_char);
     text.len() <= 253 && text.split('.').all(label)
 }
 
@@ -158,7 +155,7 @@ pub(super) fn write(notifications: &Notifications) -> Value {
         };
         let [ca_file, cert_file, key_file] = tls::write(&hook.tls);
         let encrypted = url.is_none_or(|url| url.starts_with("https:"));
-        object(
+        write_object(
             &WEBHOOK,
             [
                 url.map(Into::into),
@@ -172,121 +169,144 @@ pub(super) fn write(notifications: &Notifications) -> Value {
             ],
         )
     };
-    object(
+    write_object(
         &NOTIFICATIONS,
-        [mail.as_ref().map(write_mail), (!webhooks.is_empty()).then(|| values(webhooks, webhook))],
+        [
+            mail.as_ref().map(write_mail),
+            (!webhooks.is_empty()).then(|| write_list(webhooks, webhook)),
+        ],
     )
 }
 
 fn write_mail(mail: &Mail) -> Value {
     SETTINGS.write(
         mail,
-        [Some(values(&mail.to, |to| to.as_str().into())), Some(mail.shown_server().into())],
+        [Some(write_list(&mail.to, |to| to.as_str().into())), Some(mail.shown_server().into())],
     )
 }
 
-pub(super) fn rules(notifications: &Notifications, found: &mut Findings) {
+pub(super) fn validate(notifications: &Notifications, findings: &mut Findings) {
     let path = "fleet.notifications";
     if let Some(mail) = &notifications.mail {
-        mail_rules(&format!("{path}.mail"), mail, found);
+        validate_mail(&format!("{path}.mail"), mail, findings);
     }
     let hooks = &notifications.webhooks;
-    found.count(&format!("{path}.webhooks"), "webhooks", hooks.len(), &WEBHOOKS);
+    findings.validate_count(&format!("{path}.webhooks"), "webhooks", hooks.len(), &WEBHOOK_COUNT);
     for (index, hook) in hooks.iter().enumerate() {
         let path = format!("{path}.webhooks[{index}]");
-        let (key, what) = match &hook.url {
+        let (key, noun) = match &hook.url {
             WebhookUrl::Inline(url) => {
-                page(&path, url, hook.token_file.as_deref(), hook.verify, found);
+                validate_http_endpoint(
+                    &path,
+                    url,
+                    hook.token_file.as_deref(),
+                    hook.verify,
+                    findings,
+                );
                 ("url", "URL")
             }
             WebhookUrl::File(file) => {
-                file_path(&format!("{path}.url_file"), file, found);
+                validate_file_path(&format!("{path}.url_file"), file, findings);
                 if let Some(file) = &hook.token_file {
-                    file_path(&format!("{path}.token_file"), file, found);
+                    validate_file_path(&format!("{path}.token_file"), file, findings);
                 }
                 ("url_file", "file")
             }
         };
-        tls::rules(&path, &hook.tls, !hook.url.as_str().starts_with("http:"), hook.verify, found);
+        tls::validate(
+            &path,
+            &hook.tls,
+            !hook.url.as_str().starts_with("http:"),
+            hook.verify,
+            findings,
+        );
         if hooks[..index].iter().any(|other| other.url == hook.url) {
-            found.add(format!("{path}.{key}"), format!("the {what} is listed twice"));
+            findings.add(format!("{path}.{key}"), format!("the {noun} is listed twice"));
         }
     }
 }
 
-fn mail_rules(path: &str, mail: &Mail, found: &mut Findings) {
-    found.count(&format!("{path}.to"), "recipients", mail.to.len(), &RECIPIENTS);
+fn validate_mail(path: &str, mail: &Mail, findings: &mut Findings) {
+    findings.validate_count(&format!("{path}.to"), "recipients", mail.to.len(), &RECIPIENT_COUNT);
     for (index, to) in mail.to.iter().enumerate() {
         let path = format!("{path}.to[{index}]");
-        address(&path, to, found);
+        validate_mail_address(&path, to, findings);
         if mail.to[..index].contains(to) {
-            found.add(path, format!("{to} is listed twice"));
+            findings.add(path, format!("{to} is listed twice"));
         }
     }
-    address(&format!("{path}.from"), &mail.from, found);
-    let (tls, user) = (format!("{path}.tls"), format!("{path}.user"));
-    let password = format!("{path}.password_file");
+    validate_mail_address(&format!("{path}.from"), &mail.from, findings);
+    let (tls_path, user_path) = (format!("{path}.tls"), format!("{path}.user"));
+    let password_path = format!("{path}.password_file");
     if !mail.verify && mail.tls == MailTls::None {
-        found
+        findings
             .add(format!("{path}.verify"), "has no effect without `tls`")
             .hint("remove it, or set `tls: starttls` or `tls: tls`")
-            .about([tls.clone()]);
+            .depends_on([tls_path.clone()]);
     }
-    if let Some(name) = mail.user.as_ref().filter(|name| !USER.contains(&name.len())) {
-        found.length(&user, name.len(), "bytes", &USER);
+    if let Some(name) = mail.user.as_ref().filter(|name| !SMTP_USER_LEN.contains(&name.len())) {
+        findings.report_length(&user_path, name.len(), "bytes", &SMTP_USER_LEN);
     }
     match (&mail.user, &mail.password_file) {
         (Some(_), Some(file)) => {
-            file_path(&password, file, found);
+            validate_file_path(&password_path, file, findings);
             if mail.tls == MailTls::None {
-                found
-                    .add(user, "the password would be sent unencrypted")
+                findings
+                    .add(user_path, "the password would be sent unencrypted")
                     .hint("set `tls: starttls` or `tls: tls`")
-                    .about([tls]);
+                    .depends_on([tls_path]);
             }
         }
         (Some(_), None) => {
-            found
-                .add(user, "requires `password_file`")
+            findings
+                .add(user_path, "requires `password_file`")
                 .hint("set it to a file on the directors that contains the password");
         }
         (None, Some(_)) => {
-            found.add(password, "requires `user`").hint("set `user` to the SMTP user name");
+            findings.add(password_path, "requires `user`").hint("set `user` to the SMTP user name");
         }
         (None, None) => {}
     }
-    if let Some(helo) = mail.helo.as_ref().filter(|helo| !is_host(helo)) {
-        found.add(format!("{path}.helo"), format!("invalid host name {helo:?}"));
+    if let Some(helo) = mail.helo.as_ref().filter(|helo| !is_host_name(helo)) {
+        findings.add(format!("{path}.helo"), format!("invalid host name {helo:?}"));
     }
-    SETTINGS.validate(path, mail, found);
+    SETTINGS.validate(path, mail, findings);
 }
 
-/// What every mail server takes without quotes: RFC 5321's `Dot-string@Domain`.
-fn address(path: &str, text: &str, found: &mut Findings) {
-    if !ADDRESS.contains(&text.len()) {
-        found.length(path, text.len(), "bytes", &ADDRESS);
+/// Validates a mail address as RFC 5321's `Dot-string@Domain`, which every mail server accepts without quoting.
+fn validate_mail_address(path: &str, text: &str, findings: &mut Findings) {
+    if !MAIL_ADDRESS_LEN.contains(&text.len()) {
+        findings.report_length(path, text.len(), "bytes", &MAIL_ADDRESS_LEN);
         return;
     }
-    let legal = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~".contains(c);
+    let is_valid_char = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~".contains(c);
     let is_address = text.rsplit_once('@').is_some_and(|(local, host)| {
-        LOCAL_PART.contains(&local.len())
-            && local.split('.').all(|part| !part.is_empty() && part.chars().all(legal))
-            && is_host(host)
+        LOCAL_PART_LEN.contains(&local.len())
+            && local.split('.').all(|part| !part.is_empty() && part.chars().all(is_valid_char))
+            && is_host_name(host)
     });
     if !is_address {
-        found
+        findings
             .add(path.to_owned(), format!("invalid mail address {text:?}"))
             .hint("use only the address, such as `ops@example.org`");
     }
 }
 
-pub(super) fn differences(old: &Notifications, new: &Notifications, difference: &mut Difference) {
+pub(super) fn diff(old: &Notifications, new: &Notifications, difference: &mut Difference) {
     match (&old.mail, &new.mail) {
         (Some(old), Some(new)) => {
-            difference.field("notifications.mail.to", names(&old.to), names(&new.to));
-            SETTINGS.compare("notifications.mail.", "from", (old, new), difference);
-            difference.field("notifications.mail.server", old.shown_server(), new.shown_server());
-            SETTINGS.compare(
+            difference.compare_field(
+                "notifications.mail.to",
+                format_list(&old.to),
+                format_list(&new.to),
+            );
+            SETTINGS.diff_keys("notifications.mail.", "from", (old, new), difference);
+            difference.compare_field(
+                "notifications.mail.server",
+                old.shown_server(),
+                new.shown_server(),
+            );
+            SETTINGS.diff_keys(
                 "notifications.mail.",
                 "tls verify user password_file helo timeout",
                 (old, new),
@@ -295,28 +315,28 @@ pub(super) fn differences(old: &Notifications, new: &Notifications, difference: 
         }
         (old, new) => {
             let to = |mail: &Option<Mail>| {
-                mail.as_ref().map_or_else(String::new, |mail| names(&mail.to))
+                mail.as_ref().map_or_else(String::new, |mail| format_list(&mail.to))
             };
-            difference.field("notifications.mail to", to(old), to(new));
+            difference.compare_field("notifications.mail to", to(old), to(new));
         }
     }
     let hooks = |notifications: &Notifications| -> Vec<String> {
-        notifications.webhooks.iter().map(told).collect()
+        notifications.webhooks.iter().map(describe_webhook).collect()
     };
-    difference.list("notifications.webhooks", &hooks(old), &hooks(new), Clone::clone);
+    difference.compare_list("notifications.webhooks", &hooks(old), &hooks(new), Clone::clone);
 }
 
-/// A webhook in one line, every field of it.
-fn told(hook: &Webhook) -> String {
+/// Formats all fields of a webhook as one line.
+fn describe_webhook(hook: &Webhook) -> String {
     let token = hook.token_file.as_ref();
     let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
     let unverified = if hook.verify { "" } else { " unverified" };
-    let mut rest = format!("{token}{}{unverified}", tls::told(&hook.tls));
+    let mut options = format!("{token}{}{unverified}", tls::describe(&hook.tls));
     if hook.format != WebhookFormat::Json {
-        rest = format!("{rest} for {}", hook.format.name());
+        options = format!("{options} for {}", hook.format.name());
     }
     match &hook.url {
-        WebhookUrl::Inline(url) => format!("{url}{rest}"),
-        WebhookUrl::File(file) => format!("the URL in {file}{rest}"),
+        WebhookUrl::Inline(url) => format!("{url}{options}"),
+        WebhookUrl::File(file) => format!("the URL in {file}{options}"),
     }
 }

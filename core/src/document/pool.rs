@@ -1,4 +1,4 @@
-//! One of `pools`: real servers behind services.
+//! An item of `pools`: real servers and their health checks.
 
 mod health_check_list;
 
@@ -10,12 +10,13 @@ use std::time::Duration;
 use super::grammar::scalars::enum_fields;
 use super::grammar::simple_fields::settings;
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Value, Words, list, string, unique_names, values,
+    At, Difference, Faults, Findings, Keywords, Map, Value, list, string, validate_unique_names,
+    write_list,
 };
 use super::health_check;
 use crate::document::grammar::{Key, Kind};
 pub use health_check_list::CHECKS;
-pub(super) use health_check_list::name as check_name;
+pub(super) use health_check_list::check_path as check_name;
 
 use super::{discovery, real_server, sorry_pool};
 use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};
@@ -47,16 +48,16 @@ settings! {
         "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.since(3);
 }
 
-pub(crate) const ON_FAILURE: Words<OnFailure> =
-    Words { noun: "failure action", all: &OnFailure::ALL, name: OnFailure::name, planned: &[] };
+pub(crate) const ON_FAILURE: Keywords<OnFailure> =
+    Keywords { noun: "failure action", all: &OnFailure::ALL, name: OnFailure::name, planned: &[] };
 
-pub(crate) const NEW_SERVERS: Words<NewServers> =
-    Words { noun: "state", all: &NewServers::ALL, name: NewServers::name, planned: &[] };
+pub(crate) const NEW_SERVERS: Keywords<NewServers> =
+    Keywords { noun: "state", all: &NewServers::ALL, name: NewServers::name, planned: &[] };
 
-/// A tenth of it is long enough for the log to follow.
+/// Valid slow start durations. The minimum leaves the Raft log time to commit each of the ten steps.
 const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
 
-/// Real servers that checks never remove.
+/// Valid values of `min_healthy`, the number of real servers that health checks never remove.
 pub const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;
 
 enum_fields!(OnFailure: ON_FAILURE, NewServers: NEW_SERVERS);
@@ -65,22 +66,23 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
     let mut map = Map::open(at, &POOL, faults);
     let name = map.required("name", string).unwrap_or_default();
     let listed = map.optional("real_servers", |at, faults| list(at, faults, real_server::read));
-    let found = map.optional("discovery", discovery::read);
-    let guard = found.as_ref().and_then(|found| Some(found.as_ref()?.1)).unwrap_or_default();
-    let source = match (listed, found) {
+    let discovered = map.optional("discovery", discovery::read);
+    let guard =
+        discovered.as_ref().and_then(|discovered| Some(discovered.as_ref()?.1)).unwrap_or_default();
+    let source = match (listed, discovered) {
         (Some(_), Some(_)) => {
-            map.refuse(
+            map.reject_key(
                 "discovery",
                 "cannot be combined with `real_servers`",
                 "remove `discovery` or `real_servers`",
             );
             PoolSource::Listed(Vec::new())
         }
-        (None, Some(Some((found, _)))) => PoolSource::Discovery(found),
+        (None, Some(Some((discovered, _)))) => PoolSource::Discovery(discovered),
         (Some(listed), None) => PoolSource::Listed(listed),
         (None, Some(None)) => PoolSource::Listed(Vec::new()),
         (None, None) => {
-            map.missing(
+            map.report_missing(
                 "real_servers",
                 "set `real_servers` or `discovery`; an empty pool is `real_servers: []`",
             );
@@ -90,8 +92,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
     let checks = map.optional("check", health_check_list::read);
     for key in ["on_failure", "new_servers"] {
         if checks.is_none() && map.has(key) {
-            let why = "has no effect without a health check";
-            map.refuse(key, why, "add a `check`, or remove it");
+            let message = "has no effect without a health check";
+            map.reject_key(key, message, "add a `check`, or remove it");
         }
     }
     let (checks, sorry) = (checks.unwrap_or_default(), sorry_pool::read(&mut map));
@@ -99,17 +101,17 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
 }
 
 pub(super) fn write(pool: &Pool) -> Value {
-    let (listed, found) = match &pool.source {
-        PoolSource::Listed(listed) => (Some(values(listed, real_server::write)), None),
-        PoolSource::Discovery(found) => (None, Some(discovery::write(found, pool.guard))),
+    let (listed, discovered) = match &pool.source {
+        PoolSource::Listed(listed) => (Some(write_list(listed, real_server::write)), None),
+        PoolSource::Discovery(discovered) => (None, Some(discovery::write(discovered, pool.guard))),
     };
-    let [stand_in, quorum, hysteresis] = sorry_pool::write(pool.sorry.as_ref());
+    let [sorry_pool_name, quorum, hysteresis] = sorry_pool::write(pool.sorry.as_ref());
     let (name, checks) = (Some(pool.name.as_str().into()), health_check_list::write(&pool.checks));
-    SETTINGS.write(pool, [name, listed, found, checks, stand_in, quorum, hysteresis])
+    SETTINGS.write(pool, [name, listed, discovered, checks, sorry_pool_name, quorum, hysteresis])
 }
 
-pub(super) fn rules(document: &Document, found: &mut Findings) {
-    unique_names("pools", document.pools.iter().map(|pool| pool.name.as_str()), found);
+pub(super) fn validate(document: &Document, findings: &mut Findings) {
+    validate_unique_names("pools", document.pools.iter().map(|pool| pool.name.as_str()), findings);
     let mut vips: BTreeMap<IpAddr, &str> = BTreeMap::new();
     for vip in &document.vips {
         for address in &vip.addresses {
@@ -119,39 +121,44 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
     for (index, pool) in document.pools.iter().enumerate() {
         let path = format!("pools[{index}]");
         match &pool.source {
-            PoolSource::Listed(listed) => real_server::rules(&path, listed, &vips, found),
-            PoolSource::Discovery(found_by) => {
-                discovery::rules(&format!("{path}.discovery"), found_by, pool.guard, found);
+            PoolSource::Listed(listed) => real_server::validate(&path, listed, &vips, findings),
+            PoolSource::Discovery(source) => {
+                discovery::validate(&format!("{path}.discovery"), source, pool.guard, findings);
             }
         }
-        health_check_list::rules(&path, pool, found);
-        SETTINGS.validate(&path, pool, found);
+        health_check_list::validate(&path, pool, findings);
+        SETTINGS.validate(&path, pool, findings);
     }
-    sorry_pool::rules(document, found);
+    sorry_pool::validate(document, findings);
 }
 
-pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
+pub(super) fn diff(old: &Pool, new: &Pool, difference: &mut Difference) {
     match (&old.source, &new.source) {
         (PoolSource::Listed(old), PoolSource::Listed(new)) => {
-            real_server::differences(old, new, difference);
+            real_server::diff(old, new, difference);
         }
         (PoolSource::Listed(_) | PoolSource::Discovery(_), _) => {
-            difference.field("source", source(&old.source), source(&new.source));
+            difference.compare_field(
+                "source",
+                describe_source(&old.source),
+                describe_source(&new.source),
+            );
         }
     }
-    let spans = |guard: Guard| [guard.hold_back, guard.drain].map(text::duration);
-    let ([held, drained], [holds, drains]) = (spans(old.guard), spans(new.guard));
-    difference.field("discovery.hold_back", held, holds);
-    difference.field("discovery.drain", drained, drains);
-    health_check_list::differences(&old.checks, &new.checks, difference);
-    SETTINGS.differences("", old, new, difference);
-    sorry_pool::differences(old, new, difference);
+    let durations = |guard: Guard| [guard.hold_back, guard.drain].map(text::duration);
+    let ([old_hold_back, old_drain], [new_hold_back, new_drain]) =
+        (durations(old.guard), durations(new.guard));
+    difference.compare_field("discovery.hold_back", old_hold_back, new_hold_back);
+    difference.compare_field("discovery.drain", old_drain, new_drain);
+    health_check_list::diff(&old.checks, &new.checks, difference);
+    SETTINGS.diff_all("", old, new, difference);
+    sorry_pool::diff(old, new, difference);
 }
 
-/// A source in one line, every setting of it.
-fn source(source: &PoolSource) -> String {
+/// Formats a pool's source of real servers as one line.
+fn describe_source(source: &PoolSource) -> String {
     match source {
         PoolSource::Listed(listed) => format!("{} listed real servers", listed.len()),
-        PoolSource::Discovery(found_by) => discovery::told(found_by),
+        PoolSource::Discovery(discovered) => discovery::describe(discovered),
     }
 }

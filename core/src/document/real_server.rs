@@ -1,4 +1,4 @@
-//! One of `real_servers` of a pool.
+//! An item of a pool's `real_servers`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use super::forwarding;
 use super::grammar::limits::{DEFAULT_WEIGHT, PORT_OR_ALL, WEIGHT};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, NO_ADDRESS, OF_REAL_SERVER, Object, Value, address,
-    is_link_local, number, object,
+    At, Difference, Faults, Findings, Map, Object, PLACEHOLDER_ADDRESS, REAL_SERVER_PREFIX, Value,
+    address, is_link_local, number, write_object,
 };
 use crate::document::grammar::{Key, Kind};
 use crate::model::RealServer;
@@ -24,13 +24,13 @@ pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[]
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "Tunnel settings. Requires `forwarding: tunnel` on this real server"),
 ] };
 
-/// Connection thresholds of real servers.
+/// Valid connection thresholds of a real server.
 pub const THRESHOLD: RangeInclusive<u64> = 0..=u32::MAX as u64;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> RealServer {
     let mut map = Map::open(at, &REAL_SERVER, faults);
     RealServer {
-        address: map.required("address", address).unwrap_or(NO_ADDRESS),
+        address: map.required("address", address).unwrap_or(PLACEHOLDER_ADDRESS),
         port: map.required("port", number(&PORT_OR_ALL)).unwrap_or_default(),
         weight: map.optional("weight", number(&WEIGHT)).unwrap_or(DEFAULT_WEIGHT),
         upper_threshold: map.optional("upper_threshold", number(&THRESHOLD)).unwrap_or_default(),
@@ -41,7 +41,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> RealServer {
 
 pub(super) fn write(server: &RealServer) -> Value {
     let threshold = |count: u32| (count != 0).then(|| count.into());
-    object(
+    write_object(
         &REAL_SERVER,
         [
             Some(server.address.to_string().into()),
@@ -55,68 +55,87 @@ pub(super) fn write(server: &RealServer) -> Value {
     )
 }
 
-/// `vips`: each address of a VIP group, with the group's name.
-pub(super) fn rules(
+/// Validates a pool's static real servers. `vips` maps each VIP to the name of its group.
+pub(super) fn validate(
     path: &str,
     listed: &[RealServer],
     vips: &BTreeMap<IpAddr, &str>,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
     let mut seen = BTreeMap::new();
     for (index, server) in listed.iter().enumerate() {
         let path = format!("{path}.real_servers[{index}]");
-        let (address, port) = (format!("{path}.address"), format!("{path}.port"));
-        found.unicast(&address, server.address);
+        let (address_path, port_path) = (format!("{path}.address"), format!("{path}.port"));
+        findings.validate_unicast(&address_path, server.address);
         if is_link_local(server.address) {
-            found.link_local(&address, server.address).hint("use a global or unique local address");
+            findings
+                .report_link_local(&address_path, server.address)
+                .hint("use a global or unique local address");
         }
-        found.within(&format!("{path}.weight"), server.weight.into(), &WEIGHT);
+        findings.validate_range(&format!("{path}.weight"), server.weight.into(), &WEIGHT);
         if server.lower_threshold > server.upper_threshold {
             let (lower, upper) = (server.lower_threshold, server.upper_threshold);
-            found
+            findings
                 .add(
                     format!("{path}.lower_threshold"),
                     format!("{lower} is above upper_threshold, {upper}"),
                 )
                 .hint("the kernel requires lower_threshold to be at most upper_threshold")
-                .about([format!("{path}.upper_threshold")]);
+                .depends_on([format!("{path}.upper_threshold")]);
         }
 
         if let Some(vip) = vips.get(&server.address) {
             let message = format!("{} is an address of VIP group `{vip}`", server.address);
-            found.add(address.clone(), message).hint("use the real server's own address");
+            findings.add(address_path.clone(), message).hint("use the real server's own address");
         }
         if let Some(first) = seen.insert(server.socket_addr(), path.clone()) {
-            found
+            findings
                 .add(path, format!("{} is already listed as {first}", server.socket_addr()))
-                .about([address, port, format!("{first}.address"), format!("{first}.port")]);
+                .depends_on([
+                    address_path,
+                    port_path,
+                    format!("{first}.address"),
+                    format!("{first}.port"),
+                ]);
         }
     }
 }
 
-pub(super) fn differences(old: &[RealServer], new: &[RealServer], difference: &mut Difference) {
-    let had: BTreeMap<_, _> = old.iter().map(|server| (server.socket_addr(), server)).collect();
+pub(super) fn diff(old: &[RealServer], new: &[RealServer], difference: &mut Difference) {
+    let old_by_address: BTreeMap<_, _> =
+        old.iter().map(|server| (server.socket_addr(), server)).collect();
     for server in new {
-        let at = server.socket_addr();
-        if let Some(&was) = had.get(&at).filter(|was| **was != server) {
-            difference.field(&format!("{OF_REAL_SERVER} {at} weight"), was.weight, server.weight);
+        let address = server.socket_addr();
+        if let Some(&previous) =
+            old_by_address.get(&address).filter(|previous| **previous != server)
+        {
+            difference.compare_field(
+                &format!("{REAL_SERVER_PREFIX} {address} weight"),
+                previous.weight,
+                server.weight,
+            );
             for (name, old, new) in [
-                ("upper_threshold", was.upper_threshold, server.upper_threshold),
-                ("lower_threshold", was.lower_threshold, server.lower_threshold),
+                ("upper_threshold", previous.upper_threshold, server.upper_threshold),
+                ("lower_threshold", previous.lower_threshold, server.lower_threshold),
             ] {
-                difference.field(&format!("{OF_REAL_SERVER} {at} {name}"), old, new);
+                difference.compare_field(
+                    &format!("{REAL_SERVER_PREFIX} {address} {name}"),
+                    old,
+                    new,
+                );
             }
-            let method =
-                |server: &RealServer| server.forwarding.map(forwarding::told).unwrap_or_default();
-            difference.field(
-                &format!("{OF_REAL_SERVER} {at} forwarding"),
-                method(was),
+            let method = |server: &RealServer| {
+                server.forwarding.map(forwarding::describe).unwrap_or_default()
+            };
+            difference.compare_field(
+                &format!("{REAL_SERVER_PREFIX} {address} forwarding"),
+                method(previous),
                 method(server),
             );
         }
     }
-    let at = |servers: &[RealServer]| -> Vec<_> {
+    let address = |servers: &[RealServer]| -> Vec<_> {
         servers.iter().map(RealServer::socket_addr).collect()
     };
-    difference.list(OF_REAL_SERVER, &at(old), &at(new), ToString::to_string);
+    difference.compare_list(REAL_SERVER_PREFIX, &address(old), &address(new), ToString::to_string);
 }

@@ -1,4 +1,4 @@
-//! VIP groups with `attach: routed`, and what their services cannot do.
+//! VIP groups with `attach: routed`, and the restrictions on their services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::{
-    At, Difference, Fault, Faults, Findings, Key, Kind, Map, Value, Words, names, string, values,
+    At, Difference, Fault, Faults, Findings, Key, Keywords, Kind, Map, Value, format_list, string,
+    write_list,
 };
 use crate::document::grammar::scalars::enum_fields;
 use crate::document::grammar::simple_fields::settings;
@@ -29,16 +30,16 @@ settings! {
 
 enum_fields!(Unserved: UNSERVED);
 
-const UNSERVED: Words<Unserved> =
-    Words { noun: "policy", all: &Unserved::ALL, name: Unserved::name, planned: &[] };
+const UNSERVED: Keywords<Unserved> =
+    Keywords { noun: "policy", all: &Unserved::ALL, name: Unserved::name, planned: &[] };
 
 const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
 
-/// Addresses of a routed group: each is renewed once a second.
-pub(super) const ADDRESSES: RangeInclusive<usize> = 1..=200;
+/// Valid numbers of addresses in a routed group. Each address is renewed once a second.
+pub(super) const ADDRESS_COUNT: RangeInclusive<usize> = 1..=200;
 
-/// Keys of a VIP group that only a holder could act on, each with the reason.
-pub(super) const REFUSED: [(&str, &str); 10] = [
+/// VIP group keys that are invalid in a routed group because it has no holder, each with the reason.
+pub(super) const HOLDER_ONLY_KEYS: [(&str, &str); 10] = [
     ("probe", "it does not use ARP or NDP"),
     ("excluded", "it sends no VRRP adverts, so list every address in `addresses`"),
     ("interface", "its addresses are on the devices lvs-quiet, lvs-spare and lvs-ready"),
@@ -53,31 +54,33 @@ pub(super) const REFUSED: [(&str, &str); 10] = [
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Routed {
     let mut map = Map::open(at, &ROUTED, faults);
-    let bound = SETTINGS.read(&mut map);
-    Routed { directors: map.list("directors", string), ..bound }
+    let bound_fields = SETTINGS.read(&mut map);
+    Routed { directors: map.list("directors", string), ..bound_fields }
 }
 
 pub(super) fn write(routed: &Routed) -> Value {
     let Routed { directors, .. } = routed;
-    let directors = (!directors.is_empty()).then(|| values(directors, |name| name.as_str().into()));
+    let directors =
+        (!directors.is_empty()).then(|| write_list(directors, |name| name.as_str().into()));
     SETTINGS.write(routed, [directors])
 }
 
-pub(super) fn differences(old: &Routed, new: &Routed, difference: &mut Difference) {
-    let directors =
-        |it: &Routed| if it.directors.is_empty() { "all".to_owned() } else { names(&it.directors) };
+pub(super) fn diff(old: &Routed, new: &Routed, difference: &mut Difference) {
+    let directors = |it: &Routed| {
+        if it.directors.is_empty() { "all".to_owned() } else { format_list(&it.directors) }
+    };
     let warm_up = |it: &Routed| it.warm_up.map_or("default".to_owned(), text::duration);
-    difference.field("routed.directors", directors(old), directors(new));
-    difference.field("routed.unserved", old.unserved.name(), new.unserved.name());
-    difference.field("routed.warm_up", warm_up(old), warm_up(new));
+    difference.compare_field("routed.directors", directors(old), directors(new));
+    difference.compare_field("routed.unserved", old.unserved.name(), new.unserved.name());
+    difference.compare_field("routed.warm_up", warm_up(old), warm_up(new));
 }
 
-pub(super) fn group_rules(path: &str, vip: &Vip, found: &mut Findings) {
-    SETTINGS.validate(&format!("{path}.routed"), &vip.routed, found);
+pub(super) fn validate_group(path: &str, vip: &Vip, findings: &mut Findings) {
+    SETTINGS.validate(&format!("{path}.routed"), &vip.routed, findings);
     for (index, address) in
         vip.addresses.iter().enumerate().filter(|(_, it)| vip.prefixes.contains_key(it))
     {
-        found
+        findings
             .add(
                 format!("{path}.addresses[{index}]"),
                 "a routed group announces single addresses, so a prefix length is not allowed",
@@ -86,18 +89,18 @@ pub(super) fn group_rules(path: &str, vip: &Vip, found: &mut Findings) {
     }
 }
 
-/// What the fleet's settings and the services must not do beside a routed group.
-pub(super) fn rules(document: &Document, found: &mut Findings) {
+/// Rejects fleet and service settings that are incompatible with a routed group.
+pub(super) fn validate(document: &Document, findings: &mut Findings) {
     if document.routed().next().is_none() {
         return;
     }
     let ipvs = &document.fleet.ipvs;
     if ipvs.sync.is_some() && ipvs.sysctls.values.get("backup_only") == Some(&1) {
-        found
+        findings
             .add("fleet.ipvs.sysctls.values".to_owned(), "`backup_only` 1 would stop all forwarding: with a routed VIP group, every director runs the backup sync daemon")
             .hint("remove it");
     }
-    let pools = pools(document);
+    let pools = pools_by_name(document);
     for (index, service) in document.services.iter().enumerate() {
         let path = format!("services[{index}]");
         if service
@@ -105,38 +108,40 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
             .as_ref()
             .is_some_and(|name| document.routed().any(|vip| vip.name == *name))
         {
-            found
+            findings
                 .add(format!("{path}.gateway"), "a routed VIP group cannot be a gateway: NAT replies must return through one director")
                 .hint("set `gateway` to a VIP group with `attach: responder` or `attach: address`");
         }
         if document.routed_group(service).is_none() {
             continue;
         }
-        let own = listed(&pools, service)
+        let nat_server_paths = static_real_servers(&pools, service)
             .filter(|(_, it)| it.forwarding == Some(Forwarding::Nat))
-            .map(|(at, _)| at);
-        for at in
-            (service.forwarding == Forwarding::Nat).then(|| path.clone()).into_iter().chain(own)
+            .map(|(object_path, _)| object_path);
+        for object_path in (service.forwarding == Forwarding::Nat)
+            .then(|| path.clone())
+            .into_iter()
+            .chain(nat_server_paths)
         {
-            found
-                .add(format!("{at}.forwarding"), format!("`nat` cannot be used with the routed VIP group `{}`: replies would not return through the director that translated the request", service.vip))
+            findings
+                .add(format!("{object_path}.forwarding"), format!("`nat` cannot be used with the routed VIP group `{}`: replies would not return through the director that translated the request", service.vip))
                 .hint("use `dr` or `tunnel`");
         }
         if service.scheduler != Scheduler::Mh && ipvs.sync.is_none() && !service.one_packet {
-            found
+            findings
                 .add(format!("{path}.scheduler"), format!("with scheduler {}, directors choose different real servers, so a connection breaks when the router sends it to another director", service.scheduler.name()))
                 .hint("use `mh`, or set `fleet.ipvs.sync`");
         }
         if !service.persistence.timeout.is_zero() && service.flags.contains(&SchedulerFlag::MhPort)
         {
-            found
+            findings
                 .add(format!("{path}.flags"), "`mh-port` breaks `persistence` in a routed VIP group: a client's connections go through different directors")
                 .hint("remove `mh-port`");
         }
     }
 }
 
-/// Listed real servers that are directors of their own service's routed group.
+/// Returns a fault for each static real server that is also a director of its service's routed group.
 #[must_use]
 pub fn routing_loops<'a>(
     document: &Document,
@@ -145,25 +150,26 @@ pub fn routing_loops<'a>(
     let directors = members
         .filter(|it| it.is_director())
         .flat_map(|it| it.addresses.iter().map(move |address| (*address, it)));
-    let (directors, pools): (BTreeMap<IpAddr, &Member>, _) = (directors.collect(), pools(document));
-    let mut found = Findings(Vec::new());
+    let (directors, pools): (BTreeMap<IpAddr, &Member>, _) =
+        (directors.collect(), pools_by_name(document));
+    let mut findings = Findings(Vec::new());
     for service in &document.services {
         let Some(vip) = document.routed_group(service) else { continue };
-        for (at, real_server) in listed(&pools, service) {
+        for (server_path, real_server) in static_real_servers(&pools, service) {
             if let Some(director) =
                 directors.get(&real_server.address).filter(|it| vip.routed.includes(it))
             {
-                found.add(format!("{at}.address"), routing_loop(director, vip)).hint(
+                findings.add(format!("{server_path}.address"), routing_loop_message(director, vip)).hint(
                     "remove this director from the pool, or list only the other directors in `routed.directors`",
                 );
             }
         }
     }
-    found.0.into_iter().map(|finding| finding.fault).collect()
+    findings.0.into_iter().map(|finding| finding.fault).collect()
 }
 
-/// Routed groups of `document` that would leave an address without a director, although it has one in `current`. A new group may name directors
-/// that have yet to join.
+/// Returns a fault for each routed group of `document` that leaves an address without a director, although the address
+/// has one in `current`. A new group may name directors that have not joined yet.
 pub fn abandoned_groups<'a>(
     document: &Document,
     current: &Document,
@@ -178,11 +184,11 @@ pub fn abandoned_groups<'a>(
         .filter(|vip| has_director(vip))
         .flat_map(|vip| &vip.addresses)
         .collect();
-    let mut found = Findings(Vec::new());
+    let mut findings = Findings(Vec::new());
     for (index, vip) in document.vips.iter().enumerate().filter(|(_, vip)| !has_director(vip)) {
         if let Some(address) = vip.addresses.iter().find(|it| served.contains(it)) {
             let names: Vec<&str> = directors.iter().map(|it| it.name.as_str()).collect();
-            found.add(
+            findings.add(
                 format!("vips[{index}].routed.directors"),
                 format!(
                     "no director would announce {address}: expected at least one of {}",
@@ -191,10 +197,10 @@ pub fn abandoned_groups<'a>(
             );
         }
     }
-    found.0.into_iter().map(|finding| finding.fault).collect()
+    findings.0.into_iter().map(|finding| finding.fault).collect()
 }
 
-/// A warning for each group of `document` with an address that changes between routed and non-routed.
+/// Returns a warning for each group of `document` with an address that changes between routed and non-routed.
 #[must_use]
 pub fn attach_changes(document: &Document, current: &Document) -> Vec<String> {
     let was_routed: BTreeMap<&IpAddr, bool> = current
@@ -218,18 +224,18 @@ pub fn attach_changes(document: &Document, current: &Document) -> Vec<String> {
     document.vips.iter().enumerate().filter_map(warning).collect()
 }
 
-/// Why a director of a routed group cannot be one of its real servers.
-pub(crate) fn routing_loop(director: &Member, vip: &Vip) -> String {
+/// Returns the error message for a director that is also a real server of its routed group.
+pub(crate) fn routing_loop_message(director: &Member, vip: &Vip) -> String {
     format!(
         "{} announces VIP group `{}`, so it cannot also be a real server for that group: directors would forward packets to each other in a loop",
         director.name, vip.name
     )
 }
 
-/// By name, each pool with its index.
-type Pools<'a> = BTreeMap<&'a str, (usize, &'a Pool)>;
+/// Maps a pool's name to its index and the pool.
+type PoolsByName<'a> = BTreeMap<&'a str, (usize, &'a Pool)>;
 
-fn pools(document: &Document) -> Pools<'_> {
+fn pools_by_name(document: &Document) -> PoolsByName<'_> {
     document
         .pools
         .iter()
@@ -238,19 +244,18 @@ fn pools(document: &Document) -> Pools<'_> {
         .collect()
 }
 
-/// The listed real servers of a service and of its sorry pools, each with its path.
-fn listed<'a>(
-    pools: &'a Pools<'a>,
+/// Returns the static real servers of a service's pool and sorry pools, each with its path.
+fn static_real_servers<'a>(
+    pools: &'a PoolsByName<'a>,
     service: &Service,
 ) -> impl Iterator<Item = (String, &'a RealServer)> {
     let first = pools.get(service.pool.as_str()).map(|(_, pool)| *pool);
-    let all = first.into_iter().flat_map(|first| tiers(first, |name| Some(pools.get(name)?.1)));
-    all.filter_map(|pool| pools.get(pool.name.as_str())).flat_map(|(index, pool)| {
+    let chain = first.into_iter().flat_map(|first| tiers(first, |name| Some(pools.get(name)?.1)));
+    chain.filter_map(|pool| pools.get(pool.name.as_str())).flat_map(|(index, pool)| {
         let listed =
             if let PoolSource::Listed(listed) = &pool.source { listed.as_slice() } else { &[] };
-        listed
-            .iter()
-            .enumerate()
-            .map(move |(place, it)| (format!("pools[{index}].real_servers[{place}]"), it))
+        listed.iter().enumerate().map(move |(server_index, it)| {
+            (format!("pools[{index}].real_servers[{server_index}]"), it)
+        })
     })
 }

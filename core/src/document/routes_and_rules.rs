@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 
 use super::grammar::limits::MARK;
-use super::grammar::{At, Faults, Findings, Map, Value, interface, network, number};
+use super::grammar::{At, Faults, Findings, Map, Value, network, number, validate_interface_name};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Vip, VipRoute, VipRule};
@@ -26,7 +26,7 @@ settings! {
 
 settings! {
     RULE, RULE_SETTINGS: VipRule { from, to }
-    Key::new("priority", Kind::Number(&PRIORITY), "Rule priority. 7400 is reserved").required() => priority;
+    Key::new("priority", Kind::Number(&RULE_PRIORITY), "Rule priority. 7400 is reserved").required() => priority;
     Key::new("from", Kind::Text("network"), "Source network. A rule with neither `from` nor `to` is for IPv4")
         .default("any");
     Key::new("to", Kind::Text("network"), "Destination").default("any");
@@ -35,98 +35,112 @@ settings! {
     Key::new("table", Kind::Number(&TABLE), "Table to look up. 7400 to 8399 are reserved").required() => table;
 }
 
-/// Routes, and rules, of one group.
-const COUNT: RangeInclusive<usize> = 0..=1000;
+/// Valid numbers of routes, and of rules, in one VIP group.
+const ENTRY_COUNT: RangeInclusive<usize> = 0..=1000;
 
 const METRIC: RangeInclusive<u64> = 0..=u32::MAX as u64;
 
 const TABLE: RangeInclusive<u64> = 1..=u32::MAX as u64;
 
-/// Between the kernel's rules for `local` and `main`.
-const PRIORITY: RangeInclusive<u64> = 1..=32765;
+/// Valid rule priorities: between the kernel's rules for the `local` and `main` tables.
+const RULE_PRIORITY: RangeInclusive<u64> = 1..=32765;
 
-/// The tables of the real servers' return routes. The first number is also the priority of their rules.
-const RESERVED: RangeInclusive<u32> = 7400..=8399;
+/// Routing tables reserved for the real servers' return routes. The first number is also the priority of their rules.
+const RESERVED_TABLES: RangeInclusive<u32> = 7400..=8399;
 
 pub(super) fn read_route(at: At<'_>, faults: &mut Faults) -> VipRoute {
     let mut map = Map::open(at, &ROUTE, faults);
-    let bound = ROUTE_SETTINGS.read(&mut map);
+    let bound_fields = ROUTE_SETTINGS.read(&mut map);
     VipRoute {
         to: map.required("to", network).flatten().unwrap_or_default(),
         metric: map.optional("metric", number(&METRIC)).unwrap_or_default(),
-        ..bound
+        ..bound_fields
     }
 }
 
 pub(super) fn read_rule(at: At<'_>, faults: &mut Faults) -> VipRule {
     let mut map = Map::open(at, &RULE, faults);
     let to = map.optional("to", network).flatten();
-    let bound = RULE_SETTINGS.read(&mut map);
+    let bound_fields = RULE_SETTINGS.read(&mut map);
     VipRule {
         from: map.optional("from", network).flatten().unwrap_or_else(|| VipRule::any_source(to)),
         to,
-        ..bound
+        ..bound_fields
     }
 }
 
-fn text(value: impl ToString) -> Value {
+fn string_value(value: impl ToString) -> Value {
     value.to_string().into()
 }
 
 pub(super) fn write_route(route: &VipRoute) -> Value {
-    ROUTE_SETTINGS
-        .write(route, [Some(text(route.to)), (route.metric > 0).then(|| route.metric.into())])
+    ROUTE_SETTINGS.write(
+        route,
+        [Some(string_value(route.to)), (route.metric > 0).then(|| route.metric.into())],
+    )
 }
 
 pub(super) fn write_rule(rule: &VipRule) -> Value {
-    RULE_SETTINGS.write(rule, [Some(text(rule.from)), rule.to.map(text)])
+    RULE_SETTINGS.write(rule, [Some(string_value(rule.from)), rule.to.map(string_value)])
 }
 
-pub(super) fn rules(path: &str, vip: &Vip, found: &mut Findings) {
-    found.count(&format!("{path}.routes"), "routes", vip.routes.len(), &COUNT);
-    found.count(&format!("{path}.rules"), "rules", vip.rules.len(), &COUNT);
+pub(super) fn validate(path: &str, vip: &Vip, findings: &mut Findings) {
+    findings.validate_count(&format!("{path}.routes"), "routes", vip.routes.len(), &ENTRY_COUNT);
+    findings.validate_count(&format!("{path}.rules"), "rules", vip.rules.len(), &ENTRY_COUNT);
     for (index, route) in vip.routes.iter().enumerate() {
         let path = format!("{path}.routes[{index}]");
-        shared(&path, route.table, route.interface.as_deref(), found);
+        validate_table_and_interface(&path, route.table, route.interface.as_deref(), findings);
         for (key, address) in [("via", route.via), ("source", route.source)] {
-            same_version(&path, (key, address.map(IpNet::from)), ("to", route.to), found);
+            validate_same_family(
+                &path,
+                (key, address.map(IpNet::from)),
+                ("to", route.to),
+                findings,
+            );
         }
         match (route.blackhole, route.via.is_some() || route.interface.is_some()) {
-            (true, true) => drop(found.add(path, "a blackhole route has no `via` or `interface`")),
-            (false, false) => drop(found.add(path, "needs `via`, `interface` or `blackhole`")),
+            (true, true) => _ = findings.add(path, "a blackhole route has no `via` or `interface`"),
+            (false, false) => _ = findings.add(path, "needs `via`, `interface` or `blackhole`"),
             (true, false) | (false, true) => {}
         }
     }
     for (index, rule) in vip.rules.iter().enumerate() {
         let path = format!("{path}.rules[{index}]");
-        shared(&path, rule.table, rule.interface.as_deref(), found);
-        same_version(&path, ("to", rule.to), ("from", rule.from), found);
-        found.within(&format!("{path}.priority"), rule.priority.into(), &PRIORITY);
-        if rule.priority == *RESERVED.start() {
-            found.add(format!("{path}.priority"), "7400 is reserved for lvsmesh's return routes");
+        validate_table_and_interface(&path, rule.table, rule.interface.as_deref(), findings);
+        validate_same_family(&path, ("to", rule.to), ("from", rule.from), findings);
+        findings.validate_range(&format!("{path}.priority"), rule.priority.into(), &RULE_PRIORITY);
+        if rule.priority == *RESERVED_TABLES.start() {
+            findings
+                .add(format!("{path}.priority"), "7400 is reserved for lvsmesh's return routes");
         }
     }
 }
 
-fn shared(path: &str, table: u32, name: Option<&str>, found: &mut Findings) {
-    found.within(&format!("{path}.table"), table.into(), &TABLE);
-    if RESERVED.contains(&table) {
-        found.add(format!("{path}.table"), "7400 to 8399 are reserved for lvsmesh's return routes");
+fn validate_table_and_interface(
+    path: &str,
+    table: u32,
+    interface_name: Option<&str>,
+    findings: &mut Findings,
+) {
+    findings.validate_range(&format!("{path}.table"), table.into(), &TABLE);
+    if RESERVED_TABLES.contains(&table) {
+        findings
+            .add(format!("{path}.table"), "7400 to 8399 are reserved for lvsmesh's return routes");
     }
-    if let Some(name) = name {
-        interface(&format!("{path}.interface"), name, found);
+    if let Some(interface_name) = interface_name {
+        validate_interface_name(&format!("{path}.interface"), interface_name, findings);
     }
 }
 
-fn same_version(
+fn validate_same_family(
     path: &str,
     (key, value): (&str, Option<IpNet>),
-    (other, like): (&str, IpNet),
-    found: &mut Findings,
+    (other_key, other_value): (&str, IpNet),
+    findings: &mut Findings,
 ) {
-    if value.is_some_and(|value| value.addr().is_ipv6() != like.addr().is_ipv6()) {
-        found
-            .add(format!("{path}.{key}"), format!("has a different IP version than `{other}`"))
-            .about([format!("{path}.{other}")]);
+    if value.is_some_and(|value| value.addr().is_ipv6() != other_value.addr().is_ipv6()) {
+        findings
+            .add(format!("{path}.{key}"), format!("has a different IP version than `{other_key}`"))
+            .depends_on([format!("{path}.{other_key}")]);
     }
 }

@@ -1,4 +1,4 @@
-//! One of `services`: what is balanced, and how.
+//! An item of `services`: a virtual service and its load balancing settings.
 
 mod addresses;
 pub(super) mod listen;
@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::grammar::limits::{MARK, PORT_OR_ALL};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Value, Words, address, span, string, unique_names,
-    values, word,
+    At, Difference, Faults, Findings, Keywords, Map, Value, address, read_keyword, string,
+    validate_unique_names, write_duration, write_list,
 };
 use super::pool::check_name;
 use super::{discovery, forwarding, grammar};
@@ -62,10 +62,10 @@ settings! {
         whose agent finds no listening socket").default("`true`") => passive_check.since(5);
 }
 
-pub(crate) const SCHEDULER: Words<Scheduler> =
-    Words { noun: "scheduler", all: &Scheduler::ALL, name: Scheduler::name, planned: &[] };
+pub(crate) const SCHEDULER: Keywords<Scheduler> =
+    Keywords { noun: "scheduler", all: &Scheduler::ALL, name: Scheduler::name, planned: &[] };
 
-pub(crate) const FLAG: Words<SchedulerFlag> = Words {
+pub(crate) const FLAG: Keywords<SchedulerFlag> = Keywords {
     noun: "scheduler flag",
     all: &SchedulerFlag::ALL,
     name: SchedulerFlag::name,
@@ -79,19 +79,19 @@ pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Serv
     let vip = map.required("vip", string).unwrap_or_default();
     let addresses = map.list("addresses", address);
     let listen = listen::read(&mut map);
-    let named = map.has("scheduler");
-    let scheduler = map.word("scheduler", &SCHEDULER);
-    let flags = map.list("flags", |at, faults| word(at, faults, &FLAG));
+    let has_scheduler = map.has("scheduler");
+    let scheduler = map.keyword("scheduler", &SCHEDULER);
+    let flags = map.list("flags", |at, faults| read_keyword(at, faults, &FLAG));
     let flags: BTreeSet<_> = flags.into_iter().flatten().collect();
     let (ipvs, routed) = (&document.fleet.ipvs, document.routed().any(|it| it.name == vip));
-    let hash = routed || (ipvs.connections == Connections::Keep && ipvs.sync.is_none());
-    let by_port = hash && !named && !map.has("flags");
+    let prefers_mh = routed || (ipvs.connections == Connections::Keep && ipvs.sync.is_none());
+    let default_to_mh_port = prefers_mh && !has_scheduler && !map.has("flags");
     let scheduler = match scheduler {
         Some(scheduler) => scheduler,
-        None if hash && !named => Scheduler::Mh,
+        None if prefers_mh && !has_scheduler => Scheduler::Mh,
         None => Scheduler::default(),
     };
-    let bound = SETTINGS.read(&mut map);
+    let bound_fields = SETTINGS.read(&mut map);
     let mut service = Service {
         name,
         vip,
@@ -101,9 +101,9 @@ pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Serv
         flags,
         forwarding: forwarding::read(&mut map).unwrap_or_default(),
         persistence: persistence::read(&mut map),
-        ..bound
+        ..bound_fields
     };
-    if by_port && (!routed || service.persistence.timeout.is_zero()) {
+    if default_to_mh_port && (!routed || service.persistence.timeout.is_zero()) {
         service.flags.insert(SchedulerFlag::MhPort);
     }
     service
@@ -118,7 +118,7 @@ pub(super) fn write(service: &Service) -> Value {
             Some(*mark),
             marking
                 .as_ref()
-                .map(|marking| values(&marking.ports, |range| range.to_string().into())),
+                .map(|marking| write_list(&marking.ports, |range| range.to_string().into())),
         ),
     };
     let flags: Vec<_> = service.flags.iter().collect();
@@ -129,16 +129,16 @@ pub(super) fn write(service: &Service) -> Value {
         [
             Some(service.name.as_str().into()),
             Some(service.vip.as_str().into()),
-            (!service.addresses.is_empty()).then(|| grammar::addresses(&service.addresses)),
+            (!service.addresses.is_empty()).then(|| grammar::write_addresses(&service.addresses)),
             port.map(|port| u32::from(port).into()),
             protocol.map(|protocol| protocol.name().into()),
             mark.map(Value::from),
             ports,
             Some(service.scheduler.name().into()),
-            (!flags.is_empty()).then(|| values(&flags, |flag| flag.name().into())),
+            (!flags.is_empty()).then(|| write_list(&flags, |flag| flag.name().into())),
             Some(service.forwarding.name().into()),
             forwarding::write_tunnel(service.forwarding),
-            Some(span(persistence.timeout)),
+            Some(write_duration(persistence.timeout)),
             (persistence.netmask != default.netmask)
                 .then(|| persistence.netmask.to_string().into()),
             (persistence.prefix != default.prefix).then(|| u32::from(persistence.prefix).into()),
@@ -147,9 +147,13 @@ pub(super) fn write(service: &Service) -> Value {
     )
 }
 
-pub(super) fn rules(document: &Document, found: &mut Findings) {
+pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let services = &document.services;
-    unique_names("services", services.iter().map(|service| service.name.as_str()), found);
+    validate_unique_names(
+        "services",
+        services.iter().map(|service| service.name.as_str()),
+        findings,
+    );
     let mut pools: BTreeMap<&str, usize> = BTreeMap::new();
     for (index, pool) in document.pools.iter().enumerate() {
         pools.entry(&pool.name).or_insert(index);
@@ -157,107 +161,133 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
     let mut claims = addresses::Claims::default();
     for (index, service) in services.iter().enumerate() {
         let path = format!("services[{index}]");
-        addresses::rules(&path, service, document, found);
-        listen::rules(&path, service, found);
-        scheduling(&path, service, found);
-        persistence::rules(&path, service, found);
-        references(&path, service, document, &pools, found);
-        gateway(&path, service, document, found);
-        claims.add(index, document, found);
+        addresses::validate(&path, service, document, findings);
+        listen::validate(&path, service, findings);
+        validate_scheduling(&path, service, findings);
+        persistence::validate(&path, service, findings);
+        validate_references(&path, service, document, &pools, findings);
+        validate_gateway(&path, service, document, findings);
+        claims.add(index, document, findings);
     }
 }
 
-fn scheduling(path: &str, service: &Service, found: &mut Findings) {
+fn validate_scheduling(path: &str, service: &Service, findings: &mut Findings) {
     for flag in service.flags.iter().filter(|flag| !flag.is_valid_for(service.scheduler)) {
         let scheduler = service.scheduler;
-        let possible: Vec<_> = SchedulerFlag::ALL
+        let valid_flags: Vec<_> = SchedulerFlag::ALL
             .into_iter()
             .filter(|flag| flag.is_valid_for(scheduler))
             .map(|flag| format!("`{}`", flag.name()))
             .collect();
-        found
+        findings
             .add(
                 format!("{path}.flags"),
                 format!("`{}` is not a flag of scheduler {}", flag.name(), scheduler.name()),
             )
-            .hint(format!("its flags are {}", possible.join(", ")))
-            .about([format!("{path}.scheduler")]);
+            .hint(format!("its flags are {}", valid_flags.join(", ")))
+            .depends_on([format!("{path}.scheduler")]);
     }
-    let datagrams = match service.listen {
+    let may_be_udp = match service.listen {
         Listen::Port { protocol, .. } => protocol == Protocol::Udp,
         Listen::Mark { .. } => true,
     };
-    if service.one_packet && !datagrams {
-        found
+    if service.one_packet && !may_be_udp {
+        findings
             .add(format!("{path}.one_packet"), "one-packet scheduling requires UDP")
             .hint("remove it, or set `protocol: udp`")
-            .about([format!("{path}.protocol")]);
+            .depends_on([format!("{path}.protocol")]);
     }
 }
 
-fn references(
+fn validate_references(
     path: &str,
     service: &Service,
     document: &Document,
     pools: &BTreeMap<&str, usize>,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
     if document.vip(&service.vip).is_none() {
         let names = document.vips.iter().map(|vip| vip.name.as_str());
-        found.dangling(&format!("{path}.vip"), "VIP group", &service.vip, names, "vips");
+        findings.report_dangling_reference(
+            &format!("{path}.vip"),
+            "VIP group",
+            &service.vip,
+            names,
+            "vips",
+        );
     }
-    let place = |name: &str| pools.get(name).copied();
-    let Some(first) = place(&service.pool) else {
+    let pool_index = |name: &str| pools.get(name).copied();
+    let Some(first) = pool_index(&service.pool) else {
         let names = document.pools.iter().map(|pool| pool.name.as_str());
-        found.dangling(&format!("{path}.pool"), "pool", &service.pool, names, "pools");
+        findings.report_dangling_reference(
+            &format!("{path}.pool"),
+            "pool",
+            &service.pool,
+            names,
+            "pools",
+        );
         return;
     };
-    let about = ["port", "fwmark", "forwarding"].map(|key| format!("{path}.{key}"));
-    let behind = tiers(&document.pools[first], |name| document.pools.get(place(name)?));
-    let places: BTreeSet<usize> = behind.filter_map(|pool| place(&pool.name)).collect();
-    for index in places {
-        ports(service, &document.pools[index], index, &about, found);
-        bare_gue(service, &document.pools[index], index, path, found);
-        through_vip(service, &document.pools[index], index, path, found);
+    let dependencies = ["port", "fwmark", "forwarding"].map(|key| format!("{path}.{key}"));
+    let pool_chain = tiers(&document.pools[first], |name| document.pools.get(pool_index(name)?));
+    let pool_indices: BTreeSet<usize> =
+        pool_chain.filter_map(|pool| pool_index(&pool.name)).collect();
+    for index in pool_indices {
+        validate_real_server_ports(service, &document.pools[index], index, &dependencies, findings);
+        validate_gue_checksum(service, &document.pools[index], index, path, findings);
+        validate_check_through_vip(service, &document.pools[index], index, path, findings);
     }
 }
 
-/// UDP over IPv6 needs a checksum (RFC 8200 §8.1), and the kernel's sockets for GUE make no exception.
-fn bare_gue(service: &Service, pool: &Pool, index: usize, path: &str, found: &mut Findings) {
+/// Rejects GUE without a checksum to IPv6 real servers. UDP over IPv6 needs a checksum (RFC 8200 §8.1), and the
+/// kernel's GUE sockets make no exception.
+fn validate_gue_checksum(
+    service: &Service,
+    pool: &Pool,
+    index: usize,
+    path: &str,
+    findings: &mut Findings,
+) {
     let PoolSource::Listed(listed) = &pool.source else { return };
     for (server, real_server) in listed.iter().enumerate() {
         let address = real_server.address;
-        let bare = matches!(
+        let lacks_checksum = matches!(
             service.forwarding_to(real_server),
             Forwarding::Tunnel(Encapsulation::Gue { checksum: TunnelChecksum::None, .. })
         );
-        if bare && address.is_ipv6() {
-            let at = format!("pools[{index}].real_servers[{server}]");
-            found
+        if lacks_checksum && address.is_ipv6() {
+            let server_path = format!("pools[{index}].real_servers[{server}]");
+            findings
                 .add(
-                    at.clone(),
+                    server_path.clone(),
                     format!(
                         "{address} would drop the GUE packets of service `{}`: UDP over IPv6 needs a checksum",
                         service.name
                     ),
                 )
                 .hint("set `tunnel: { checksum: csum }`")
-                .about([format!("{path}.tunnel"), format!("{at}.tunnel")]);
+                .depends_on([format!("{path}.tunnel"), format!("{server_path}.tunnel")]);
         }
     }
 }
 
-/// A real server that gets translated packets has no VIP through which it could be probed.
-fn through_vip(service: &Service, pool: &Pool, index: usize, path: &str, found: &mut Findings) {
-    let translated = |forwarding: Forwarding| forwarding == Forwarding::Nat;
-    let translated = match &pool.source {
-        PoolSource::Listed(listed) => listed.iter().any(|it| translated(service.forwarding_to(it))),
-        PoolSource::Discovery(_) => translated(service.forwarding),
+/// Rejects `through: vip` checks with NAT, because a NAT real server does not have the VIP.
+fn validate_check_through_vip(
+    service: &Service,
+    pool: &Pool,
+    index: usize,
+    path: &str,
+    findings: &mut Findings,
+) {
+    let uses_nat = |forwarding: Forwarding| forwarding == Forwarding::Nat;
+    let uses_nat = match &pool.source {
+        PoolSource::Listed(listed) => listed.iter().any(|it| uses_nat(service.forwarding_to(it))),
+        PoolSource::Discovery(_) => uses_nat(service.forwarding),
     };
-    for (place, check) in pool.checks.iter().enumerate() {
-        if translated && check.through == Through::Vip {
-            let name = check_name(&pool.checks, place);
-            found
+    for (check_index, check) in pool.checks.iter().enumerate() {
+        if uses_nat && check.through == Through::Vip {
+            let name = check_name(&pool.checks, check_index);
+            findings
                 .add(
                     format!("pools[{index}].{name}.through"),
                     format!(
@@ -266,133 +296,150 @@ fn through_vip(service: &Service, pool: &Pool, index: usize, path: &str, found: 
                     ),
                 )
                 .hint("remove `through`, or give that service its own pool")
-                .about([format!("{path}.forwarding")]);
+                .depends_on([format!("{path}.forwarding")]);
         }
     }
 }
 
-/// Only translation changes ports, so other real servers answer on the service's port or not at all. Packets of a mark go to any port.
-fn ports(service: &Service, pool: &Pool, index: usize, about: &[String], found: &mut Findings) {
-    let mut compare = |path: String, port: u16, forwarding: Forwarding| {
-        let wrong = match (&service.listen, forwarding.keeps_ports()) {
-            (Listen::Port { port: asked, .. }, true) => (port != *asked).then(|| {
-                if *asked == 0 {
-                    let why = "matches all ports";
+/// Validates real server ports. Only NAT translates ports, so other real servers must use the service's port. A
+/// firewall mark service allows any port.
+fn validate_real_server_ports(
+    service: &Service,
+    pool: &Pool,
+    index: usize,
+    dependencies: &[String],
+    findings: &mut Findings,
+) {
+    let mut validate_port = |path: String, port: u16, forwarding: Forwarding| {
+        let mismatch = match (&service.listen, forwarding.keeps_ports()) {
+            (Listen::Port { port: service_port, .. }, true) => (port != *service_port).then(|| {
+                if *service_port == 0 {
+                    let reason = "matches all ports";
                     (
-                        format!("{port} is a single port, but service `{}` {why}", service.name),
+                        format!("{port} is a single port, but service `{}` {reason}", service.name),
                         "write 0",
                     )
                 } else {
                     (
-                        format!("{port} is not the port of service `{}` ({asked})", service.name),
+                        format!(
+                            "{port} is not the port of service `{}` ({service_port})",
+                            service.name
+                        ),
                         "only `forwarding: nat` translates ports",
                     )
                 }
             }),
-            (Listen::Port { port: asked, .. }, false) => (port == 0 && *asked != 0).then(|| {
-                (
-                    format!("0 means all ports, but service `{}` has a single port", service.name),
-                    "set the port that the real server listens on",
-                )
-            }),
+            (Listen::Port { port: service_port, .. }, false) => (port == 0 && *service_port != 0)
+                .then(|| {
+                    (
+                        format!(
+                            "0 means all ports, but service `{}` has a single port",
+                            service.name
+                        ),
+                        "set the port that the real server listens on",
+                    )
+                }),
             (Listen::Mark { .. }, _) => None,
         };
-        if let Some((message, hint)) = wrong {
-            found.add(path, message).hint(hint).about(about.iter().cloned());
+        if let Some((message, hint)) = mismatch {
+            findings.add(path, message).hint(hint).depends_on(dependencies.iter().cloned());
         }
     };
     match &pool.source {
         PoolSource::Listed(listed) => {
             for (server, real_server) in listed.iter().enumerate() {
                 let path = format!("pools[{index}].real_servers[{server}].port");
-                compare(path, real_server.port, service.forwarding_to(real_server));
+                validate_port(path, real_server.port, service.forwarding_to(real_server));
             }
         }
         PoolSource::Discovery(source) => {
-            // Other ports are known only once they are found; what does not fit is then left out of the table.
-            if let Some((key, port)) = discovery::only_port(source) {
-                compare(format!("pools[{index}].discovery.{key}"), port, service.forwarding);
+            // Other ports are known only after discovery. Real servers with a mismatched port are then left out of the
+            // IPVS table.
+            if let Some((key, port)) = discovery::fixed_port(source) {
+                validate_port(format!("pools[{index}].discovery.{key}"), port, service.forwarding);
             }
         }
     }
 }
 
-/// The way back of translated connections.
-fn gateway(path: &str, service: &Service, document: &Document, found: &mut Findings) {
+/// Validates `gateway`, the VIP group for the return route of NAT connections.
+fn validate_gateway(path: &str, service: &Service, document: &Document, findings: &mut Findings) {
     let Some(gateway) = &service.gateway else { return };
-    let at = format!("{path}.gateway");
-    let translated = service.forwarding == Forwarding::Nat
+    let gateway_path = format!("{path}.gateway");
+    let uses_nat = service.forwarding == Forwarding::Nat
         || document.tiers(service).any(|pool| match &pool.source {
             PoolSource::Listed(listed) => {
                 listed.iter().any(|server| server.forwarding == Some(Forwarding::Nat))
             }
             PoolSource::Discovery(_) => false,
         });
-    if !translated {
-        found
-            .add(at, "only NAT connections need a return route through the director")
+    if !uses_nat {
+        findings
+            .add(gateway_path, "only NAT connections need a return route through the director")
             .hint("remove it, or set `forwarding: nat`")
-            .about([format!("{path}.forwarding"), "pools".to_owned()]);
+            .depends_on([format!("{path}.forwarding"), "pools".to_owned()]);
         return;
     }
     if let Listen::Mark { marking: None, .. } = &service.listen {
-        found
+        findings
             .add(
-                at.clone(),
+                gateway_path.clone(),
                 "lvsmesh cannot identify replies to packets that your own firewall rules mark",
             )
             .hint(
                 "set `ports` so that lvsmesh marks the packets, or remove `gateway` and route the replies yourself",
             )
-            .about([format!("{path}.ports"), format!("{path}.fwmark")]);
+            .depends_on([format!("{path}.ports"), format!("{path}.fwmark")]);
     }
     if let Listen::Port { port: 0, .. } = &service.listen {
-        found
-            .add(at.clone(), "a service on all ports would route all traffic of its real servers through the director")
+        findings
+            .add(gateway_path.clone(), "a service on all ports would route all traffic of its real servers through the director")
             .hint("set a port, or remove `gateway` and route the replies yourself")
-            .about([format!("{path}.port")]);
+            .depends_on([format!("{path}.port")]);
     }
-    let (Some(inside), Some(outside)) = (document.vip(gateway), document.vip(&service.vip)) else {
+    let (Some(gateway_vip), Some(service_vip)) =
+        (document.vip(gateway), document.vip(&service.vip))
+    else {
         if document.vip(gateway).is_none() {
             let names = document.vips.iter().map(|vip| vip.name.as_str());
-            found.dangling(&at, "VIP group", gateway, names, "vips");
+            findings.report_dangling_reference(&gateway_path, "VIP group", gateway, names, "vips");
         }
         return;
     };
     for ipv6 in [false, true] {
-        let answers = service.served(outside).any(|it| it.is_ipv6() == ipv6);
-        if answers && inside.addresses.iter().all(|it| it.is_ipv6() != ipv6) {
+        let serves_family = service.served(service_vip).any(|it| it.is_ipv6() == ipv6);
+        if serves_family && gateway_vip.addresses.iter().all(|it| it.is_ipv6() != ipv6) {
             let family = if ipv6 { "IPv6" } else { "IPv4" };
-            found
+            findings
                 .add(
-                    at.clone(),
+                    gateway_path.clone(),
                     format!(
                         "VIP group `{gateway}` has no {family} address, but `{}` has one",
                         service.vip
                     ),
                 )
                 .hint("real servers need a return route for each address family")
-                .about(["vips".to_owned()]);
+                .depends_on(["vips".to_owned()]);
         }
     }
 }
 
-pub(super) fn differences(old: &Service, new: &Service, difference: &mut Difference) {
-    difference.field("vip", &old.vip, &new.vip);
-    addresses::differences(old, new, difference);
-    listen::differences(&old.listen, &new.listen, difference);
-    difference.field("scheduler", old.scheduler.name(), new.scheduler.name());
+pub(super) fn diff(old: &Service, new: &Service, difference: &mut Difference) {
+    difference.compare_field("vip", &old.vip, &new.vip);
+    addresses::diff(old, new, difference);
+    listen::diff(&old.listen, &new.listen, difference);
+    difference.compare_field("scheduler", old.scheduler.name(), new.scheduler.name());
     let flags = |service: &Service| {
         service.flags.iter().map(|flag| flag.name()).collect::<Vec<_>>().join(",")
     };
-    difference.field("flags", flags(old), flags(new));
-    SETTINGS.compare("", "one_packet", (old, new), difference);
-    difference.field(
+    difference.compare_field("flags", flags(old), flags(new));
+    SETTINGS.diff_keys("", "one_packet", (old, new), difference);
+    difference.compare_field(
         "forwarding",
-        forwarding::told(old.forwarding),
-        forwarding::told(new.forwarding),
+        forwarding::describe(old.forwarding),
+        forwarding::describe(new.forwarding),
     );
-    SETTINGS.compare("", "gateway", (old, new), difference);
-    persistence::differences(&old.persistence, &new.persistence, difference);
-    SETTINGS.compare("", "pool probe passive_check", (old, new), difference);
+    SETTINGS.diff_keys("", "gateway", (old, new), difference);
+    persistence::diff(&old.persistence, &new.persistence, difference);
+    SETTINGS.diff_keys("", "pool probe passive_check", (old, new), difference);
 }

@@ -1,15 +1,16 @@
-//! `fleet.publish`: the registries in which others find the fleet's services.
+//! `fleet.publish`: the registries in which the fleet publishes its services.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::discovery::{
-    asked_for, dns_name, etcd, file_path, page, read_server, server_rule, shown_server,
+    etcd, format_dns_server, read_dns_server, validate_dns_name, validate_dns_server,
+    validate_file_path, validate_http_endpoint, validate_identifier,
 };
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, NO_ADDRESS, Object, Value, boolean, duration, names,
-    object, span, string, values,
+    At, Difference, Faults, Findings, Map, Object, PLACEHOLDER_ADDRESS, Value, boolean, duration,
+    format_list, string, write_duration, write_list, write_object,
 };
 use crate::document::grammar::keys;
 use crate::document::grammar::{Key, Kind};
@@ -27,7 +28,6 @@ pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[
     Key::new("ttl", Kind::Duration(&TTL), "Time after which published entries expire if the fleet stops renewing them. In DNS, the record TTL").default("`30s`"),
 ] };
 
-/// `fleet.publish[].consul`.
 #[rustfmt::skip]
 pub(crate) const CONSUL_AGENT: Object = Object { name: "ConsulAgent", planned: &[], keys: &[
     Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`"),
@@ -39,7 +39,6 @@ pub(crate) const CONSUL_AGENT: Object = Object { name: "ConsulAgent", planned: &
     keys::KEY_FILE,
 ] };
 
-/// `fleet.publish[].dns`.
 #[rustfmt::skip]
 pub(crate) const DNS_ZONE: Object = Object { name: "DnsZone", planned: &[], keys: &[
     Key::new("zone", Kind::Text("DNS name"), "A zone that accepts updates").required(),
@@ -47,10 +46,11 @@ pub(crate) const DNS_ZONE: Object = Object { name: "DnsZone", planned: &[], keys
     Key::new("key_file", Kind::SecretFile, "File containing the TSIG key, in the format of `dig -y`"),
 ] };
 
-/// Registries: each has a task of its own.
-const REGISTRIES: RangeInclusive<usize> = 0..=16;
+/// Valid numbers of registries. Each runs in its own task.
+const REGISTRY_COUNT: RangeInclusive<usize> = 0..=16;
 
-/// Shorter, and a leader that is replaced would be gone from the registry before the next one speaks.
+/// Valid TTLs of published entries. With a shorter TTL, entries would expire during a leader change, before the new
+/// leader renews them.
 const TTL: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(3600);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Publication {
@@ -68,9 +68,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Publication {
         let hint = "use `consul`, `dns` or `etcd`; each registry is a separate list item";
         faults.hint(&path, "expected exactly one registry", hint);
     }
-    // The document is refused without one.
-    let nowhere = || Registry::Consul(ConsulAgent::default());
-    Publication { registry: registry.unwrap_or_else(nowhere), services, ttl }
+    let placeholder = || Registry::Consul(ConsulAgent::default());
+    Publication { registry: registry.unwrap_or_else(placeholder), services, ttl }
 }
 
 fn read_consul(at: At<'_>, faults: &mut Faults) -> ConsulAgent {
@@ -86,10 +85,10 @@ fn read_consul(at: At<'_>, faults: &mut Faults) -> ConsulAgent {
 
 fn read_dns(at: At<'_>, faults: &mut Faults) -> DnsZone {
     let mut map = Map::open(at, &DNS_ZONE, faults);
-    let nobody = || SocketAddr::new(NO_ADDRESS, 53);
+    let placeholder = || SocketAddr::new(PLACEHOLDER_ADDRESS, 53);
     DnsZone {
         zone: map.required("zone", string).unwrap_or_default(),
-        server: map.required("server", read_server).unwrap_or_else(nobody),
+        server: map.required("server", read_dns_server).unwrap_or_else(placeholder),
         key_file: map.optional("key_file", string),
     }
 }
@@ -98,11 +97,11 @@ pub(super) fn write(publication: &Publication) -> Value {
     let registry = match &publication.registry {
         Registry::Consul(agent) => {
             let [ca_file, cert_file, key_file] = tls::write(&agent.tls);
-            object(
+            write_object(
                 &CONSUL_AGENT,
                 [
                     Some(agent.url.as_str().into()),
-                    Some(values(&agent.tags, |tag| tag.as_str().into())),
+                    Some(write_list(&agent.tags, |tag| tag.as_str().into())),
                     agent.token_file.as_deref().map(Into::into),
                     agent.url.starts_with("https:").then_some(Value::Bool(agent.verify)),
                     ca_file,
@@ -111,101 +110,126 @@ pub(super) fn write(publication: &Publication) -> Value {
                 ],
             )
         }
-        Registry::Dns(zone) => object(
+        Registry::Dns(zone) => write_object(
             &DNS_ZONE,
             [
                 Some(zone.zone.as_str().into()),
-                Some(shown_server(zone.server).into()),
+                Some(format_dns_server(zone.server).into()),
                 zone.key_file.as_deref().map(Into::into),
             ],
         ),
         Registry::Etcd(source) => etcd::write(source),
     };
-    let of = |key: &str| (key == publication.registry.name()).then(|| registry.clone());
+    let registry_if = |key: &str| (key == publication.registry.name()).then(|| registry.clone());
     let services = &publication.services;
-    object(
+    write_object(
         &PUBLICATION,
         [
-            of("consul"),
-            of("dns"),
-            of("etcd"),
-            (!services.is_empty()).then(|| values(services, |name| name.as_str().into())),
-            Some(span(publication.ttl)),
+            registry_if("consul"),
+            registry_if("dns"),
+            registry_if("etcd"),
+            (!services.is_empty()).then(|| write_list(services, |name| name.as_str().into())),
+            Some(write_duration(publication.ttl)),
         ],
     )
 }
 
-pub(super) fn rules(document: &Document, found: &mut Findings) {
-    let all = &document.fleet.publish;
-    found.count("fleet.publish", "registries", all.len(), &REGISTRIES);
-    for (index, Publication { registry, services, ttl }) in all.iter().enumerate() {
+pub(super) fn validate(document: &Document, findings: &mut Findings) {
+    let publications = &document.fleet.publish;
+    findings.validate_count("fleet.publish", "registries", publications.len(), &REGISTRY_COUNT);
+    for (index, Publication { registry, services, ttl }) in publications.iter().enumerate() {
         let path = format!("fleet.publish[{index}]");
-        registry_rules(&format!("{path}.{}", registry.name()), registry, found);
-        if all[..index].iter().any(|other| other.registry.is_same_as(registry)) {
-            found.add(path.clone(), format!("{} is listed twice", registry.description()));
+        validate_registry(&format!("{path}.{}", registry.name()), registry, findings);
+        if publications[..index].iter().any(|other| other.registry.is_same_as(registry)) {
+            findings.add(path.clone(), format!("{} is listed twice", registry.description()));
         }
-        found.span(&format!("{path}.ttl"), *ttl, &TTL);
-        for (place, service) in services.iter().enumerate() {
-            let path = format!("{path}.services[{place}]");
-            if services[..place].contains(service) {
-                found.add(path, format!("{service} is listed twice"));
+        findings.validate_duration(&format!("{path}.ttl"), *ttl, &TTL);
+        for (service_index, service) in services.iter().enumerate() {
+            let path = format!("{path}.services[{service_index}]");
+            if services[..service_index].contains(service) {
+                findings.add(path, format!("{service} is listed twice"));
             } else if !document.services.iter().any(|it| it.name == *service) {
-                let known = document.services.iter().map(|service| service.name.as_str());
-                found.dangling(&path, "service", service, known, "services");
+                let service_names = document.services.iter().map(|service| service.name.as_str());
+                findings.report_dangling_reference(
+                    &path,
+                    "service",
+                    service,
+                    service_names,
+                    "services",
+                );
             }
         }
     }
 }
 
-fn registry_rules(path: &str, registry: &Registry, found: &mut Findings) {
+fn validate_registry(path: &str, registry: &Registry, findings: &mut Findings) {
     match registry {
         Registry::Consul(agent) => {
-            page(path, &agent.url, agent.token_file.as_deref(), agent.verify, found);
-            tls::rules(path, &agent.tls, agent.url.starts_with("https:"), agent.verify, found);
+            validate_http_endpoint(
+                path,
+                &agent.url,
+                agent.token_file.as_deref(),
+                agent.verify,
+                findings,
+            );
+            tls::validate(
+                path,
+                &agent.tls,
+                agent.url.starts_with("https:"),
+                agent.verify,
+                findings,
+            );
             for (index, tag) in agent.tags.iter().enumerate() {
                 let path = format!("{path}.tags[{index}]");
-                asked_for(&path, tag, found);
+                validate_identifier(&path, tag, findings);
                 if agent.tags[..index].contains(tag) {
-                    found.add(path, format!("{tag:?} is listed twice"));
+                    findings.add(path, format!("{tag:?} is listed twice"));
                 }
             }
         }
         Registry::Dns(zone) => {
-            dns_name(&format!("{path}.zone"), &zone.zone, found);
-            server_rule(&format!("{path}.server"), zone.server, found);
+            validate_dns_name(&format!("{path}.zone"), &zone.zone, findings);
+            validate_dns_server(&format!("{path}.server"), zone.server, findings);
             if let Some(file) = &zone.key_file {
-                file_path(&format!("{path}.key_file"), file, found);
+                validate_file_path(&format!("{path}.key_file"), file, findings);
             }
         }
-        Registry::Etcd(source) => etcd::rules(path, source, found),
+        Registry::Etcd(source) => etcd::validate(path, source, findings),
     }
 }
 
-pub(super) fn differences(old: &[Publication], new: &[Publication], difference: &mut Difference) {
-    let told = |all: &[Publication]| all.iter().map(told).collect::<Vec<_>>();
-    difference.list("publish", &told(old), &told(new), Clone::clone);
+pub(super) fn diff(old: &[Publication], new: &[Publication], difference: &mut Difference) {
+    let describe_all =
+        |publications: &[Publication]| publications.iter().map(describe).collect::<Vec<_>>();
+    difference.compare_list("publish", &describe_all(old), &describe_all(new), Clone::clone);
 }
 
-/// A publication in one line, every field of it.
-fn told(publication: &Publication) -> String {
+/// Formats all fields of a publication as one line.
+fn describe(publication: &Publication) -> String {
     let Publication { registry, services, ttl } = publication;
     let registry = match registry {
         Registry::Consul(ConsulAgent { tags, token_file, verify, tls, .. }) => {
-            let tags =
-                if tags.is_empty() { String::new() } else { format!(" tagged {}", names(tags)) };
+            let tags = if tags.is_empty() {
+                String::new()
+            } else {
+                format!(" tagged {}", format_list(tags))
+            };
             let token = token_file.as_ref();
             let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
             let unverified = if *verify { "" } else { " unverified" };
-            format!("{}{tags}{token}{}{unverified}", registry.description(), tls::told(tls))
+            format!("{}{tags}{token}{}{unverified}", registry.description(), tls::describe(tls))
         }
         Registry::Dns(DnsZone { key_file, .. }) => {
             let key = key_file.as_ref();
             let key = key.map_or_else(String::new, |file| format!(" with the key in {file}"));
             format!("{}{key}", registry.description())
         }
-        Registry::Etcd(source @ EtcdSource { .. }) => etcd::told(source),
+        Registry::Etcd(source @ EtcdSource { .. }) => etcd::describe(source),
     };
-    let services =
-        if services.is_empty() { String::new() } else { format!(" services {}", names(services)) };
+    let services = if services.is_empty() {
+        String::new()
+    } else {
+        format!(" services {}", format_list(services))
+    };
     format!("{registry}{services} for {}", text::duration(*ttl))
 }

@@ -1,4 +1,4 @@
-//! What stands in for a pool: `sorry`, `quorum` and `hysteresis`.
+//! A pool's fallback settings: `sorry`, `quorum` and `hysteresis`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use super::grammar::{Difference, Findings, Map, Value, number, string};
 use crate::model::{Document, Pool, Sorry, TIERS, tiers};
 
-/// Weights add up to more; so much is enough for any pool.
+/// Valid values of `quorum`. The total weight can be higher, but this maximum is enough for any pool.
 pub(crate) const QUORUM: RangeInclusive<u64> = 1..=i32::MAX as u64;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Sorry> {
@@ -20,7 +20,7 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Sorry> {
     Some(Sorry { pool, quorum, hysteresis: hysteresis.unwrap_or_default() })
 }
 
-/// `sorry`, `quorum` and `hysteresis`.
+/// Returns the values of `sorry`, `quorum` and `hysteresis`.
 pub(super) fn write(sorry: Option<&Sorry>) -> [Option<Value>; 3] {
     [
         sorry.and_then(|sorry| sorry.pool.as_deref()).map(Into::into),
@@ -29,52 +29,53 @@ pub(super) fn write(sorry: Option<&Sorry>) -> [Option<Value>; 3] {
     ]
 }
 
-pub(super) fn rules(document: &Document, found: &mut Findings) {
+pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let pools: BTreeMap<&str, &Pool> =
         document.pools.iter().rev().map(|pool| (pool.name.as_str(), pool)).collect();
-    let named = |name: &str| pools.get(name).copied();
+    let pool_by_name = |name: &str| pools.get(name).copied();
     for (index, pool) in document.pools.iter().enumerate() {
         let Some(sorry) = &pool.sorry else { continue };
         let path = |key: &str| format!("pools[{index}].{key}");
-        found.within(&path("quorum"), sorry.quorum.into(), &QUORUM);
+        findings.validate_range(&path("quorum"), sorry.quorum.into(), &QUORUM);
         if sorry.hysteresis > 0 && sorry.hysteresis >= sorry.quorum {
             let (hysteresis, quorum) = (sorry.hysteresis, sorry.quorum);
-            found
+            findings
                 .add(path("hysteresis"), format!("{hysteresis} is not below the quorum, {quorum}"))
                 .hint("the pool goes down below `quorum` minus `hysteresis`, which must be at least 1")
-                .about([path("quorum")]);
+                .depends_on([path("quorum")]);
         }
-        let Some(stand_in) = &sorry.pool else { continue };
-        let Some(next) = named(stand_in) else {
+        let Some(sorry_name) = &sorry.pool else { continue };
+        let Some(next) = pool_by_name(sorry_name) else {
             let names = document.pools.iter().map(|pool| pool.name.as_str());
-            found.dangling(&path("sorry"), "pool", stand_in, names, "pools");
+            findings.report_dangling_reference(&path("sorry"), "pool", sorry_name, names, "pools");
             continue;
         };
-        let behind: Vec<&str> = tiers(next, named).map(|pool| pool.name.as_str()).collect();
-        if let Some(place) = behind.iter().position(|name| *name == pool.name) {
-            let way = [&[pool.name.as_str()], &behind[..=place]].concat().join(", ");
-            found
-                .add(path("sorry"), format!("`{}` would be its own sorry pool: {way}", pool.name))
+        let chain: Vec<&str> = tiers(next, pool_by_name).map(|pool| pool.name.as_str()).collect();
+        if let Some(position) = chain.iter().position(|name| *name == pool.name) {
+            let cycle = [&[pool.name.as_str()], &chain[..=position]].concat().join(", ");
+            findings
+                .add(path("sorry"), format!("`{}` would be its own sorry pool: {cycle}", pool.name))
                 .hint("remove `sorry` from the last pool");
-        } else if behind.len() == TIERS && !repeats(&behind) {
-            found.add(path("sorry"), format!("the chain of sorry pools is longer than {TIERS}"));
+        } else if chain.len() == TIERS && !has_cycle(&chain) {
+            findings.add(path("sorry"), format!("the chain of sorry pools is longer than {TIERS}"));
         }
     }
 }
 
-/// Whether there is a circle, which its own members report.
-fn repeats(names: &[&str]) -> bool {
-    names.iter().enumerate().any(|(place, name)| names[..place].contains(name))
+/// Whether a chain of sorry pools contains a cycle. The pools in the cycle report it themselves.
+fn has_cycle(names: &[&str]) -> bool {
+    names.iter().enumerate().any(|(index, name)| names[..index].contains(name))
 }
 
-pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
+pub(super) fn diff(old: &Pool, new: &Pool, difference: &mut Difference) {
     let name = |pool: &Pool| pool.sorry_pool().unwrap_or_default().to_owned();
-    difference.field("sorry", name(old), name(new));
+    difference.compare_field("sorry", name(old), name(new));
     let settings = |pool: &Pool| {
         let sorry = pool.sorry.as_ref();
         sorry.map_or((1, 0), |sorry| (sorry.quorum, sorry.hysteresis))
     };
-    let ((had, before), (has, after)) = (settings(old), settings(new));
-    difference.field("quorum", had, has);
-    difference.field("hysteresis", before, after);
+    let ((old_quorum, old_hysteresis), (new_quorum, new_hysteresis)) =
+        (settings(old), settings(new));
+    difference.compare_field("quorum", old_quorum, new_quorum);
+    difference.compare_field("hysteresis", old_hysteresis, new_hysteresis);
 }

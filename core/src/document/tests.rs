@@ -9,7 +9,7 @@ use crate::model;
 #[path = "arbitrary.rs"]
 mod arbitrary;
 
-/// A tree, written as it would be in a file.
+/// Builds a `Value` from YAML-like flow syntax.
 macro_rules! tree {
     ({ $($key:ident: $value:tt),* $(,)? }) => {
         Value::Map(vec![$((stringify!($key).to_owned(), tree!($value))),*])
@@ -21,7 +21,7 @@ macro_rules! tree {
     ($value:literal) => { Literal::from($value).0 };
 }
 
-// Behind the macro that it writes its trees with.
+// Declared after `tree!` so that they can use the macro.
 mod service;
 mod vrrp;
 
@@ -53,8 +53,8 @@ mod publishing;
 mod routed;
 mod sorry;
 
-/// The smallest document that serves something.
-fn small() -> Value {
+/// Returns the smallest document that has a service.
+fn minimal_tree() -> Value {
     tree!({
         fleet: { name: "blue" },
         vips: [{ name: "web", addresses: ["192.0.2.100"], interface: "eth0", vrrp: { vrid: 51 } }],
@@ -63,56 +63,57 @@ fn small() -> Value {
     })
 }
 
-/// Sets the value at `path` (`services.0.port`), or removes the key if there is none to set.
-fn put(tree: &mut Value, path: &str, value: Option<Value>) {
-    let (step, rest) = path.split_once('.').map_or((path, None), |(step, rest)| (step, Some(rest)));
+/// Sets the value at `path` (`services.0.port`), or removes it if `value` is `None`.
+fn set_path(tree: &mut Value, path: &str, value: Option<Value>) {
+    let (segment, rest) =
+        path.split_once('.').map_or((path, None), |(segment, rest)| (segment, Some(rest)));
     match (tree, rest) {
         (Value::Map(entries), None) => {
-            let at = entries.iter().position(|(key, _)| key == step);
-            match (at, value) {
-                (Some(at), Some(value)) => entries[at].1 = value,
-                (Some(at), None) => drop(entries.remove(at)),
-                (None, Some(value)) => entries.push((step.to_owned(), value)),
-                (None, None) => panic!("no {step} to remove"),
+            let position = entries.iter().position(|(key, _)| key == segment);
+            match (position, value) {
+                (Some(position), Some(value)) => entries[position].1 = value,
+                (Some(position), None) => drop(entries.remove(position)),
+                (None, Some(value)) => entries.push((segment.to_owned(), value)),
+                (None, None) => panic!("no {segment} to remove"),
             }
         }
         (Value::Map(entries), Some(rest)) => {
-            if !entries.iter().any(|(key, _)| key == step) {
-                entries.push((step.to_owned(), Value::Map(Vec::new())));
+            if !entries.iter().any(|(key, _)| key == segment) {
+                entries.push((segment.to_owned(), Value::Map(Vec::new())));
             }
-            let (_, inner) = entries.iter_mut().find(|(key, _)| key == step).unwrap();
-            put(inner, rest, value);
+            let (_, inner) = entries.iter_mut().find(|(key, _)| key == segment).unwrap();
+            set_path(inner, rest, value);
         }
         (Value::List(values), rest) => {
-            let index: usize = step.parse().unwrap();
+            let index: usize = segment.parse().unwrap();
             match (rest, value) {
-                (Some(rest), value) => put(&mut values[index], rest, value),
+                (Some(rest), value) => set_path(&mut values[index], rest, value),
                 (None, Some(value)) if index == values.len() => values.push(value),
                 (None, Some(value)) => values[index] = value,
                 (None, None) => drop(values.remove(index)),
             }
         }
-        (other, _) => panic!("{step}: {other:?} has nothing inside"),
+        (other, _) => panic!("{segment}: {other:?} has nothing inside"),
     }
 }
 
-/// What is wrong with [`small`] after the changes.
-fn faults(changes: &[(&str, Value)]) -> String {
-    let mut tree = small();
+/// Returns the faults of [`minimal_tree`] after applying `changes`, one per line.
+fn faults_after(changes: &[(&str, Value)]) -> String {
+    let mut tree = minimal_tree();
     for (path, value) in changes {
-        put(&mut tree, path, Some(value.clone()));
+        set_path(&mut tree, path, Some(value.clone()));
     }
-    lines(&tree)
+    fault_lines(&tree)
 }
 
-fn lines(tree: &Value) -> String {
+fn fault_lines(tree: &Value) -> String {
     let faults = decode(tree).err().unwrap_or_default();
     faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
-    let document = decode(&small()).unwrap();
+fn omitted_keys_get_their_defaults() {
+    let document = decode(&minimal_tree()).unwrap();
     let service = &document.services[0];
     assert_eq!(service.scheduler, model::Scheduler::Wlc);
     assert_eq!(service.forwarding, model::Forwarding::Dr);
@@ -127,18 +128,18 @@ fn what_is_left_out_has_its_default() {
     let listed = model::RealServer::new(IpAddr::from([10, 0, 0, 3]), 80, 1);
     assert_eq!(pool.source, model::PoolSource::Listed(vec![listed]));
 
-    let checked = {
-        let mut tree = small();
-        put(&mut tree, "pools.0.check", Some(tree!({ kind: "tcp" })));
+    let check = {
+        let mut tree = minimal_tree();
+        set_path(&mut tree, "pools.0.check", Some(tree!({ kind: "tcp" })));
         decode(&tree).unwrap().pools.remove(0).checks.remove(0)
     };
-    let seconds = [checked.interval, checked.timeout, checked.delay_before_retry];
-    assert_eq!(seconds.map(|span| span.as_millis()), [6000, 3000, 3000]);
-    assert_eq!((checked.retries, checked.port), (3, None));
+    let durations = [check.interval, check.timeout, check.delay_before_retry];
+    assert_eq!(durations.map(|duration| duration.as_millis()), [6000, 3000, 3000]);
+    assert_eq!((check.retries, check.port), (3, None));
 }
 
 #[test]
-fn a_fleet_alone_is_a_document() {
+fn document_with_only_a_fleet_is_valid() {
     let document = decode(&tree!({ fleet: { name: "blue" } })).unwrap();
     assert_eq!(document.fleet.name, "blue");
     assert!(document.vips.is_empty() && document.pools.is_empty() && document.services.is_empty());
@@ -146,7 +147,7 @@ fn a_fleet_alone_is_a_document() {
 
 #[test]
 fn every_fault_is_reported_at_once() {
-    assert_snapshot!(faults(&[
+    assert_snapshot!(faults_after(&[
         ("fleet.name", tree!("Blue Fleet")),
         ("fleet.no_quorum", tree!("stiky")),
         ("vips.0.addresses.0", tree!("192.0.2.100/33")),
@@ -170,16 +171,16 @@ fn every_fault_is_reported_at_once() {
 }
 
 #[test]
-fn what_is_not_built_yet_is_refused_by_name() {
-    let text = faults(&[("vips.0.vrrp.auth", tree!({ pass: "1111", hmac: {} }))]);
+fn planned_key_is_rejected_as_unsupported() {
+    let text = faults_after(&[("vips.0.vrrp.auth", tree!({ pass: "1111", hmac: {} }))]);
     assert_snapshot!(text, @r"vips[0].vrrp.auth.hmac: `hmac` is not supported yet; remove it");
 }
 
 #[test]
-fn who_holds_without_a_quorum_needs_a_priority_below_the_holders_and_sound_arbiters() {
-    let low = [("fleet.no_quorum", tree!("auto")), ("vips.0.vrrp.priority", tree!(1))];
+fn priority_1_under_no_quorum_auto_and_invalid_arbiters_are_rejected() {
+    let low_priority = [("fleet.no_quorum", tree!("auto")), ("vips.0.vrrp.priority", tree!(1))];
     let arbiters = tree!(["192.0.2.1", "192.0.2.1", "192.0.2.100", "127.0.0.1"]);
-    assert_snapshot!(faults(&low) + "\n" + &faults(&[("vips.0.arbiters", arbiters)]), @r#"
+    assert_snapshot!(faults_after(&low_priority) + "\n" + &faults_after(&[("vips.0.arbiters", arbiters)]), @r#"
     vips[0].vrrp.priority: 1 is outside 2 to 254 under `no_quorum: auto`; without a quorum, a holder advertises a priority below this one, so it must be at least 2
     vips[0].arbiters[1]: 192.0.2.1 is listed twice
     vips[0].arbiters[2]: 192.0.2.100 is an address of VIP group `web`; use a router or another host outside the fleet
@@ -187,19 +188,19 @@ fn who_holds_without_a_quorum_needs_a_priority_below_the_holders_and_sound_arbit
 }
 
 #[test]
-fn a_failback_delay_belongs_to_delayed_failback() {
-    let read = |word: &str, delay: Option<&str>| {
-        let mut tree = small();
-        put(&mut tree, "fleet.failback", Some(word.into()));
+fn failback_delay_requires_delayed_failback() {
+    let decode_failback = |policy: &str, delay: Option<&str>| {
+        let mut tree = minimal_tree();
+        set_path(&mut tree, "fleet.failback", Some(policy.into()));
         if let Some(delay) = delay {
-            put(&mut tree, "fleet.failback_delay", Some(delay.into()));
+            set_path(&mut tree, "fleet.failback_delay", Some(delay.into()));
         }
         decode(&tree).map(|document| document.fleet.failback)
     };
     let delayed = |secs| Ok(model::Failback::Delayed(std::time::Duration::from_secs(secs)));
-    assert_eq!(read("delayed", None), delayed(60));
-    assert_eq!(read("delayed", Some("90s")), delayed(90));
-    assert_eq!(read("immediate", None), Ok(model::Failback::Immediate));
+    assert_eq!(decode_failback("delayed", None), delayed(60));
+    assert_eq!(decode_failback("delayed", Some("90s")), delayed(90));
+    assert_eq!(decode_failback("immediate", None), Ok(model::Failback::Immediate));
     let mut text = String::new();
     for values in [
         [("fleet.failback", tree!("never")), ("fleet.failback_delay", tree!("60s"))],
@@ -208,7 +209,7 @@ fn a_failback_delay_belongs_to_delayed_failback() {
         [("fleet.failback", tree!("delayed")), ("fleet.failback_delay", tree!(60))],
         [("fleet.failback", tree!("delay")), ("fleet.failback_delay", tree!("60s"))],
     ] {
-        text += &faults(&values);
+        text += &faults_after(&values);
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -221,7 +222,7 @@ fn a_failback_delay_belongs_to_delayed_failback() {
 }
 
 #[test]
-fn types_are_not_guessed() {
+fn values_of_the_wrong_type_are_rejected_without_coercion() {
     let mut text = String::new();
     for (path, value) in [
         ("fleet", tree!("blue")),
@@ -248,7 +249,7 @@ fn types_are_not_guessed() {
         ("services.0.scheduler", tree!("WLC")),
         ("services.0.protocol", tree!(6)),
     ] {
-        text += &faults(&[(path, value)]);
+        text += &faults_after(&[(path, value)]);
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -276,11 +277,11 @@ fn types_are_not_guessed() {
     services[0].scheduler: invalid scheduler "WLC"; did you mean "wlc"?
     services[0].protocol: expected a protocol, found the number 6
     "#);
-    assert_snapshot!(lines(&tree!("text")), @r#"expected a map, found the string "text""#);
+    assert_snapshot!(fault_lines(&tree!("text")), @r#"expected a map, found the string "text""#);
 }
 
 #[test]
-fn limits_say_the_value_and_the_range() {
+fn out_of_range_faults_include_value_and_range() {
     let mut text = String::new();
     for (path, value) in [
         ("fleet.name", tree!("")),
@@ -315,7 +316,7 @@ fn limits_say_the_value_and_the_range() {
         ("services.0.persistence", tree!("1500ms")),
         ("services.0.persistence", tree!("745h")),
     ] {
-        text += &faults(&[(path, value)]);
+        text += &faults_after(&[(path, value)]);
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -357,7 +358,7 @@ fn limits_say_the_value_and_the_range() {
 }
 
 #[test]
-fn sources_ask_for_what_they_need() {
+fn invalid_discovery_sources_are_rejected() {
     let mut text = String::new();
     for discovery in [
         tree!({}),
@@ -382,10 +383,10 @@ fn sources_ask_for_what_they_need() {
         tree!({ nacos: {} }),
         tree!({ file: { path: "/etc/web.json" }, hold_back: "2h" }),
     ] {
-        let mut tree = small();
-        put(&mut tree, "pools.0.real_servers", None);
-        put(&mut tree, "pools.0.discovery", Some(discovery));
-        text += &lines(&tree);
+        let mut tree = minimal_tree();
+        set_path(&mut tree, "pools.0.real_servers", None);
+        set_path(&mut tree, "pools.0.discovery", Some(discovery));
+        text += &fault_lines(&tree);
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -426,13 +427,13 @@ fn sources_ask_for_what_they_need() {
 }
 
 #[test]
-fn objects_must_fit_together() {
+fn conflicts_and_dangling_references_are_rejected() {
     let mut text = String::new();
     let other_vip = |address: &str, interface: &str, vrid: i64| {
         let mut vip = tree!({ name: "two" });
-        put(&mut vip, "addresses", Some(Value::List(vec![address.into()])));
-        put(&mut vip, "interface", Some(interface.into()));
-        put(&mut vip, "vrrp.vrid", Some(Value::Integer(vrid.into())));
+        set_path(&mut vip, "addresses", Some(Value::List(vec![address.into()])));
+        set_path(&mut vip, "interface", Some(interface.into()));
+        set_path(&mut vip, "vrrp.vrid", Some(Value::Integer(vrid.into())));
         vip
     };
     for (path, value) in [
@@ -449,7 +450,7 @@ fn objects_must_fit_together() {
         ("services.1", tree!({ name: "two", vip: "web", port: 80, protocol: "udp", pool: "web" })),
         ("services.1", tree!({ name: "web", vip: "mail", port: 80, pool: "wep" })),
     ] {
-        text += &format!("# {path}\n{}\n", faults(&[(path, value)]));
+        text += &format!("# {path}\n{}\n", faults_after(&[(path, value)]));
     }
     assert_snapshot!(text, @r#"
     # vips.1
@@ -482,7 +483,7 @@ fn objects_must_fit_together() {
 }
 
 #[test]
-fn what_is_missing_or_there_twice_is_named() {
+fn missing_and_duplicate_keys_are_reported() {
     let mut text = String::new();
     for path in [
         "fleet",
@@ -501,15 +502,15 @@ fn what_is_missing_or_there_twice_is_named() {
         "services.0.port",
         "services.0.pool",
     ] {
-        let mut tree = small();
-        put(&mut tree, path, None);
-        text += &lines(&tree);
+        let mut tree = minimal_tree();
+        set_path(&mut tree, path, None);
+        text += &fault_lines(&tree);
         text.push('\n');
     }
-    let mut twice = small();
-    let Value::Map(entries) = &mut twice else { panic!("no map") };
+    let mut with_duplicate = minimal_tree();
+    let Value::Map(entries) = &mut with_duplicate else { panic!("no map") };
     entries.push(("pools".to_owned(), tree!([])));
-    text += &lines(&twice);
+    text += &fault_lines(&with_duplicate);
     assert_snapshot!(text, @r#"
     fleet: is missing
     fleet.name: is missing
@@ -531,45 +532,46 @@ fn what_is_missing_or_there_twice_is_named() {
 }
 
 #[test]
-fn a_password_is_never_repeated() {
+fn faults_never_contain_the_password() {
     for pass in [tree!("secret-of-ours"), tree!(918_273_645), tree!(["918273645"])] {
-        let text = faults(&[("vips.0.vrrp.auth", Value::Map(vec![("pass".to_owned(), pass)]))]);
+        let text =
+            faults_after(&[("vips.0.vrrp.auth", Value::Map(vec![("pass".to_owned(), pass)]))]);
         assert!(text.starts_with("vips[0].vrrp.auth.pass: "), "{text}");
         assert!(!text.contains("secret") && !text.contains("918"), "{text}");
     }
 }
 
 #[test]
-fn a_committed_document_is_read_although_a_rule_became_stricter() {
-    let mut tree = small();
-    put(&mut tree, "services.0.pool", Some(tree!("gone")));
+fn decode_committed_skips_rules_but_rejects_parse_errors() {
+    let mut tree = minimal_tree();
+    set_path(&mut tree, "services.0.pool", Some(tree!("gone")));
     assert!(decode(&tree).is_err());
     assert_eq!(decode_committed(&tree).unwrap().services[0].pool, "gone");
-    put(&mut tree, "services.0.scheduler", Some(tree!("wlcc")));
+    set_path(&mut tree, "services.0.scheduler", Some(tree!("wlcc")));
     assert!(decode_committed(&tree).is_err());
 }
 
 proptest! {
     #[test]
-    fn get_and_apply_by_an_older_client_change_nothing(document in arbitrary::document()) {
+    fn get_then_apply_by_older_client_changes_nothing(document in arbitrary::document()) {
         for client in crate::version::UNDECLARED..=crate::version::LEVEL {
-            let mut seen = feature_level::for_client(&document, client);
-            prop_assert!(feature_level::level(&seen) <= client);
-            feature_level::keep_hidden(&mut seen, &document, client);
-            prop_assert_eq!(&seen, &document);
+            let mut visible = feature_level::for_client(&document, client);
+            prop_assert!(feature_level::level(&visible) <= client);
+            feature_level::keep_hidden(&mut visible, &document, client);
+            prop_assert_eq!(&visible, &document);
         }
     }
 
     #[test]
-    fn a_document_survives_writing_and_reading(document in arbitrary::document()) {
-        prop_assert_eq!(super::faults(&document), vec![]);
+    fn document_round_trips_through_encode_and_decode(document in arbitrary::document()) {
+        prop_assert_eq!(faults(&document), vec![]);
         let tree = encode(&document);
         prop_assert_eq!(decode(&tree), Ok(document.clone()));
         prop_assert_eq!(decode_committed(&tree), Ok(document));
     }
 
     #[test]
-    fn whatever_the_tree_reading_ends_and_faults_have_texts(tree in any_tree()) {
+    fn decoding_any_tree_terminates_and_faults_have_messages(tree in mutated_tree()) {
         if let Err(faults) = decode(&tree) {
             prop_assert!(!faults.is_empty());
             for fault in faults {
@@ -579,8 +581,8 @@ proptest! {
     }
 }
 
-/// A sound document with one value replaced by anything at all.
-fn any_tree() -> impl Strategy<Value = Value> {
+/// Generates a valid document's tree with one leaf replaced by an arbitrary value.
+fn mutated_tree() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::Bool),
@@ -590,28 +592,30 @@ fn any_tree() -> impl Strategy<Value = Value> {
         Just(Value::List(vec![])),
         Just(Value::Map(vec![])),
     ];
-    (arbitrary::document(), leaf, any::<prop::sample::Index>()).prop_map(|(document, leaf, at)| {
-        let mut tree = encode(&document);
-        let count = leaves(&mut tree, &mut |_| ());
-        let (chosen, mut seen) = (at.index(count), 0);
-        leaves(&mut tree, &mut |value| {
-            if seen == chosen {
-                *value = leaf.clone();
-            }
-            seen += 1;
-        });
-        tree
-    })
+    (arbitrary::document(), leaf, any::<prop::sample::Index>()).prop_map(
+        |(document, leaf, selector)| {
+            let mut tree = encode(&document);
+            let count = visit_leaves(&mut tree, &mut |_| ());
+            let (chosen, mut visited) = (selector.index(count), 0);
+            visit_leaves(&mut tree, &mut |value| {
+                if visited == chosen {
+                    *value = leaf.clone();
+                }
+                visited += 1;
+            });
+            tree
+        },
+    )
 }
 
-/// Visits every value that has none inside, and counts them.
-fn leaves(tree: &mut Value, visit: &mut impl FnMut(&mut Value)) -> usize {
+/// Calls `visit` on every scalar and empty container, and returns their count.
+fn visit_leaves(tree: &mut Value, visit: &mut impl FnMut(&mut Value)) -> usize {
     match tree {
         Value::List(values) if !values.is_empty() => {
-            values.iter_mut().map(|value| leaves(value, visit)).sum()
+            values.iter_mut().map(|value| visit_leaves(value, visit)).sum()
         }
         Value::Map(entries) if !entries.is_empty() => {
-            entries.iter_mut().map(|(_, value)| leaves(value, visit)).sum()
+            entries.iter_mut().map(|(_, value)| visit_leaves(value, visit)).sum()
         }
         Value::Null
         | Value::Bool(_)

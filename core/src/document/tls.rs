@@ -1,6 +1,6 @@
-//! `ca_file`, `cert_file` and `key_file`, of everything that uses HTTPS.
+//! The `ca_file`, `cert_file` and `key_file` keys of every HTTPS client.
 
-use super::discovery::file_path;
+use super::discovery::validate_file_path;
 use super::grammar::{Findings, Map, Value, string};
 use crate::model::TlsFiles;
 
@@ -16,30 +16,38 @@ pub(super) fn write(tls: &TlsFiles) -> [Option<Value>; 3] {
     [&tls.ca_file, &tls.cert_file, &tls.key_file].map(|file| file.as_deref().map(Into::into))
 }
 
-pub(super) fn rules(path: &str, tls: &TlsFiles, https: bool, verify: bool, found: &mut Findings) {
-    let at = |key: &str| format!("{path}.{key}");
+pub(super) fn validate(
+    path: &str,
+    tls: &TlsFiles,
+    https: bool,
+    verify: bool,
+    findings: &mut Findings,
+) {
+    let key_path = |key: &str| format!("{path}.{key}");
     for (key, file) in tls.files() {
-        file_path(&at(key), file, found);
+        validate_file_path(&key_path(key), file, findings);
         if !https {
-            found.add(at(key), "only valid with `https` URLs");
+            findings.add(key_path(key), "only valid with `https` URLs");
         } else if key == "ca_file" && !verify {
-            found.add(at(key), "has no effect with `verify: false`").about([at("verify")]);
+            findings
+                .add(key_path(key), "has no effect with `verify: false`")
+                .depends_on([key_path("verify")]);
         }
     }
-    let (missing, given) = match (&tls.cert_file, &tls.key_file) {
+    let (missing, present) = match (&tls.cert_file, &tls.key_file) {
         (Some(_), None) => ("key_file", "cert_file"),
         (None, Some(_)) => ("cert_file", "key_file"),
         (Some(_), Some(_)) | (None, None) => return,
     };
     let hint = "a client certificate needs `cert_file` and `key_file`";
-    found.add(at(missing), "is missing").hint(hint).about([at(given)]);
+    findings.add(key_path(missing), "is missing").hint(hint).depends_on([key_path(present)]);
 }
 
-/// For the end of a line that describes their owner.
-pub(super) fn told(tls: &TlsFiles) -> String {
-    let words = |(key, file): (&str, &str)| match key {
+/// Formats the TLS files as a suffix for the one-line description of an endpoint.
+pub(super) fn describe(tls: &TlsFiles) -> String {
+    let describe_file = |(key, file): (&str, &str)| match key {
         "ca_file" => format!(" trusting {file}"),
         _ => format!(" with {key} {file}"),
     };
-    tls.files().map(words).collect()
+    tls.files().map(describe_file).collect()
 }

@@ -1,4 +1,4 @@
-//! One of `vips`: addresses with one holder, or announced by all directors.
+//! An item of `vips`: a VIP group, either held by one director or announced by all.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,8 +8,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, boolean,
-    interface, is_link_local, list, names, object, string, unique_names, values,
+    At, Difference, Faults, Findings, Keywords, Map, Object, Value, address, boolean, format_list,
+    is_link_local, list, string, validate_interface_name, validate_unique_names, write_addresses,
+    write_list, write_object,
 };
 use super::{routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::simple_fields::settings;
@@ -46,51 +47,59 @@ settings! {
         .default("`0s`") => interval;
 }
 
-pub(crate) const ATTACH: Words<Attach> =
-    Words { noun: "attach mode", all: &Attach::ALL, name: Attach::name, planned: &[] };
+pub(crate) const ATTACH: Keywords<Attach> =
+    Keywords { noun: "attach mode", all: &Attach::ALL, name: Attach::name, planned: &[] };
 
-/// Addresses of a VIP group that adverts name: keepalived reads no more from one (`VRRP_MAX_VIP`).
+/// Valid numbers of advertised addresses in a VIP group. keepalived reads at most 20 from an advert (`VRRP_MAX_VIP`).
 pub const VIP_ADDRESSES: RangeInclusive<usize> = 0..=20;
 
-/// Addresses of a VIP group that adverts do not name: each is refreshed twice a second.
+/// Valid numbers of addresses that a VIP group excludes from adverts. Each is refreshed twice a second.
 pub const EXCLUDED: RangeInclusive<usize> = 0..=200;
 
-/// Announcements of an address after a claim.
+/// Valid numbers of gratuitous ARP announcements per address after the holder claims it.
 pub const GARP_REPEAT: RangeInclusive<u64> = 1..=100;
 
-/// Between announcements later on, unless there are none.
+/// Valid intervals between periodic gratuitous ARP announcements, unless they are disabled.
 pub const GARP_REFRESH: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 
-/// Between two announcements on one interface.
+/// Valid minimum gaps between two announcements on one interface.
 pub const GARP_INTERVAL: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);
 
-/// Machines that vouch for a holder without a quorum.
+/// Valid numbers of arbiters: hosts that a holder without a quorum probes to test its connectivity.
 pub const ARBITERS: RangeInclusive<usize> = 0..=8;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let mut map = Map::open(at, &VIP, faults);
     let name = map.required("name", string).unwrap_or_default();
-    let mut all =
-        map.required("addresses", |at, faults| list(at, faults, prefixed)).unwrap_or_default();
-    let attach = map.word("attach", &ATTACH).unwrap_or_default();
-    let excluded =
-        if attach == Attach::Routed { Vec::new() } else { map.list("excluded", prefixed) };
-    all.extend(&excluded);
-    let addresses = all.iter().map(IpNet::addr).collect();
-    let prefixes = all.iter().filter(|it| it.prefix_len() < it.max_prefix_len());
+    let mut networks = map
+        .required("addresses", |at, faults| list(at, faults, read_address_with_prefix))
+        .unwrap_or_default();
+    let attach = map.keyword("attach", &ATTACH).unwrap_or_default();
+    let excluded = if attach == Attach::Routed {
+        Vec::new()
+    } else {
+        map.list("excluded", read_address_with_prefix)
+    };
+    networks.extend(&excluded);
+    let addresses = networks.iter().map(IpNet::addr).collect();
+    let prefixes = networks.iter().filter(|it| it.prefix_len() < it.max_prefix_len());
     let prefixes = prefixes.map(|it| (it.addr(), it.prefix_len())).collect();
     if attach == Attach::Routed {
-        for (key, why) in routed_vips::REFUSED {
+        for (key, reason) in routed_vips::HOLDER_ONLY_KEYS {
             if map.has(key) {
-                map.refuse(key, &format!("does not apply to a routed group: {why}"), "remove it");
+                map.reject_key(
+                    key,
+                    &format!("does not apply to a routed group: {reason}"),
+                    "remove it",
+                );
             }
         }
         let routed = map.optional("routed", routed_vips::read).unwrap_or_default();
         return Vip { prefixes, routed, ..Vip::new_routed(&name, addresses) };
     }
     if map.has("routed") {
-        map.refuse(
+        map.reject_key(
             "routed",
             "needs `attach: routed`",
             "set `attach: routed`, or remove the `routed` key",
@@ -103,7 +112,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         interface: map.required("interface", string).unwrap_or_default(),
         attach,
         preference: map.list("preference", string),
-        garp: map.optional("garp", garp).unwrap_or_default(),
+        garp: map.optional("garp", read_garp).unwrap_or_default(),
         vrrp: map.required("vrrp", vrrp::read).unwrap_or_else(|| Vrrp::new(0)),
         arbiters: map.list("arbiters", address),
         prefixes,
@@ -115,100 +124,108 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     }
 }
 
-/// An address, with or without a prefix length.
-fn prefixed(at: At<'_>, faults: &mut Faults) -> IpNet {
+/// Reads an address with an optional prefix length.
+fn read_address_with_prefix(at: At<'_>, faults: &mut Faults) -> IpNet {
     let Value::Text(text) = at.value else { return address(at, faults).into() };
     let parts = text
         .split_once('/')
         .and_then(|(address, length)| Some((address.parse::<IpAddr>().ok()?, length)));
     let Some((address, length)) = parts else { return address(at, faults).into() };
-    let read = length
+    let parsed = length
         .parse()
         .ok()
         .filter(|length| *length > 0)
         .and_then(|length| IpNet::new(address, length).ok());
-    read.unwrap_or_else(|| {
-        let most = IpNet::from(address).prefix_len();
-        faults
-            .add(&at.path, format!("{text:?} has an invalid prefix length: expected 1 to {most}"));
+    parsed.unwrap_or_else(|| {
+        let max_len = IpNet::from(address).prefix_len();
+        faults.add(
+            &at.path,
+            format!("{text:?} has an invalid prefix length: expected 1 to {max_len}"),
+        );
         address.into()
     })
 }
 
-fn garp(at: At<'_>, faults: &mut Faults) -> Garp {
+fn read_garp(at: At<'_>, faults: &mut Faults) -> Garp {
     let mut map = Map::open(at, &GARP, faults);
     GARP_SETTINGS.read(&mut map)
 }
 
 pub(super) fn write(vip: &Vip) -> Value {
     let excluded = &vip.addresses[vip.advertised().len()..];
-    let held = !vip.is_routed();
-    let written = |all: &[IpAddr]| values(all, |address| vip.format_address(*address).into());
-    object(
+    let has_holder = !vip.is_routed();
+    let write_with_prefixes =
+        |list: &[IpAddr]| write_list(list, |address| vip.format_address(*address).into());
+    write_object(
         &VIP,
         [
             Some(vip.name.as_str().into()),
-            Some(written(vip.advertised())),
-            (!excluded.is_empty()).then(|| written(excluded)),
-            held.then(|| vip.interface.as_str().into()),
+            Some(write_with_prefixes(vip.advertised())),
+            (!excluded.is_empty()).then(|| write_with_prefixes(excluded)),
+            has_holder.then(|| vip.interface.as_str().into()),
             Some(vip.attach.name().into()),
-            held.then(|| values(&vip.preference, |name| name.as_str().into())),
+            has_holder.then(|| write_list(&vip.preference, |name| name.as_str().into())),
             (vip.garp != Garp::default()).then(|| GARP_SETTINGS.write(&vip.garp, [])),
-            held.then(|| vrrp::write(&vip.vrrp)),
-            (!vip.arbiters.is_empty()).then(|| addresses(&vip.arbiters)),
+            has_holder.then(|| vrrp::write(&vip.vrrp)),
+            (!vip.arbiters.is_empty()).then(|| write_addresses(&vip.arbiters)),
             vip.unnumbered.then_some(Value::Bool(true)),
-            (!vip.routes.is_empty()).then(|| values(&vip.routes, routes_and_rules::write_route)),
-            (!vip.rules.is_empty()).then(|| values(&vip.rules, routes_and_rules::write_rule)),
-            (!held).then(|| routed_vips::write(&vip.routed)),
+            (!vip.routes.is_empty())
+                .then(|| write_list(&vip.routes, routes_and_rules::write_route)),
+            (!vip.rules.is_empty()).then(|| write_list(&vip.rules, routes_and_rules::write_rule)),
+            (!has_holder).then(|| routed_vips::write(&vip.routed)),
             (!vip.probe).then_some(Value::Bool(false)),
         ],
     )
 }
 
-pub(super) fn rules(document: &Document, found: &mut Findings) {
+pub(super) fn validate(document: &Document, findings: &mut Findings) {
     let vips = &document.vips;
-    unique_names("vips", vips.iter().map(|vip| vip.name.as_str()), found);
+    validate_unique_names("vips", vips.iter().map(|vip| vip.name.as_str()), findings);
     let mut owners: BTreeMap<IpAddr, String> = BTreeMap::new();
-    // A VRID over IPv6 is another than the same number over IPv4 (RFC 9568 §1.4).
+    // IPv4 and IPv6 have separate VRID spaces (RFC 9568 §1.4).
     let mut routers: BTreeMap<(&str, u8, bool), usize> = BTreeMap::new();
     for (index, vip) in vips.iter().enumerate() {
         let path = format!("vips[{index}]");
-        address_rules(&path, vip, &mut owners, found);
+        validate_addresses(&path, vip, &mut owners, findings);
         if vip.is_routed() {
-            directors(&format!("{path}.routed.directors"), &vip.routed.directors, found);
-            routed_vips::group_rules(&path, vip, found);
+            validate_director_names(
+                &format!("{path}.routed.directors"),
+                &vip.routed.directors,
+                findings,
+            );
+            routed_vips::validate_group(&path, vip, findings);
             continue;
         }
-        interface(&format!("{path}.interface"), &vip.interface, found);
-        directors(&format!("{path}.preference"), &vip.preference, found);
-        garp_rules(&format!("{path}.garp"), &vip.garp, found);
-        vrrp::rules(&format!("{path}.vrrp"), &vip.vrrp, found);
-        vrrp::unicast_peers(&path, vip, vips, found);
-        arbiters(&path, vip, vips, found);
-        routes_and_rules::rules(&path, vip, found);
+        validate_interface_name(&format!("{path}.interface"), &vip.interface, findings);
+        validate_director_names(&format!("{path}.preference"), &vip.preference, findings);
+        validate_garp(&format!("{path}.garp"), &vip.garp, findings);
+        vrrp::validate(&format!("{path}.vrrp"), &vip.vrrp, findings);
+        vrrp::validate_unicast_peers(&path, vip, vips, findings);
+        validate_arbiters(&path, vip, vips, findings);
+        routes_and_rules::validate(&path, vip, findings);
         let policy = document.fleet.no_quorum;
         if !vip.probe && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto) {
-            found
+            findings
                 .add(
                     format!("{path}.probe"),
                     format!("`no_quorum: {}` relies on the probe", policy.name()),
                 )
                 .hint("use `no_quorum: strict` with three voters, or a group with `addresses: []`")
-                .about(["fleet.no_quorum".to_owned()]);
+                .depends_on(["fleet.no_quorum".to_owned()]);
         }
         if vip.advertised().is_empty() && vip.excluded > 0 {
-            found.add(
+            findings.add(
                 format!("{path}.addresses"),
                 "must not be empty if there are `excluded` addresses",
             );
         }
         if vip.vrrp.virtual_mac && vip.attach != Attach::Responder {
-            found
+            findings
                 .add(format!("{path}.vrrp.virtual_mac"), "needs `attach: responder`")
-                .about([format!("{path}.attach")]);
+                .depends_on([format!("{path}.attach")]);
         }
         if vip.is_ipv6_only() {
-            vrrp::over_ipv6(&path, &vip.vrrp, found);
+            vrrp::validate_ipv6_only(&path, &vip.vrrp, findings);
         }
 
         let router = (vip.interface.as_str(), vip.vrrp.vrid, vip.is_ipv6_only());
@@ -217,103 +234,110 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
                 "VRID {} on {} is already used by vips[{first}]",
                 vip.vrrp.vrid, vip.interface
             );
-            let about = [first, index].map(|vip| format!("vips[{vip}].interface"));
-            found
+            let dependencies = [first, index].map(|vip| format!("vips[{vip}].interface"));
+            findings
                 .add(format!("{path}.vrrp.vrid"), message)
                 .hint("give each VIP group of an interface its own VRID")
-                .about(about)
-                .about([format!("vips[{first}].vrrp.vrid")]);
+                .depends_on(dependencies)
+                .depends_on([format!("vips[{first}].vrrp.vrid")]);
         }
     }
 }
 
-fn address_rules(
+fn validate_addresses(
     path: &str,
     vip: &Vip,
     owners: &mut BTreeMap<IpAddr, String>,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
-    let named = vip.advertised().len();
-    let limit = if vip.is_routed() { &routed_vips::ADDRESSES } else { &VIP_ADDRESSES };
-    found.count(&format!("{path}.addresses"), "addresses", named, limit);
-    found.count(&format!("{path}.excluded"), "addresses", vip.excluded, &EXCLUDED);
+    let advertised_count = vip.advertised().len();
+    let limit = if vip.is_routed() { &routed_vips::ADDRESS_COUNT } else { &VIP_ADDRESSES };
+    findings.validate_count(&format!("{path}.addresses"), "addresses", advertised_count, limit);
+    findings.validate_count(&format!("{path}.excluded"), "addresses", vip.excluded, &EXCLUDED);
     for (index, &address) in vip.addresses.iter().enumerate() {
-        let path = match index.checked_sub(named) {
+        let path = match index.checked_sub(advertised_count) {
             None => format!("{path}.addresses[{index}]"),
             Some(index) => format!("{path}.excluded[{index}]"),
         };
-        found.unicast(&path, address);
+        findings.validate_unicast(&path, address);
         if address.is_ipv4() && address.is_loopback() {
-            found.loopback(&path, address);
+            findings.report_loopback(&path, address);
         }
-        let leads = index == 0 && vip.addresses.len() > 1 && vip.is_ipv6_only() && !vip.is_routed();
-        if is_link_local(address) && !leads {
-            found.link_local(&path, address).hint(
+        let may_be_link_local =
+            index == 0 && vip.addresses.len() > 1 && vip.is_ipv6_only() && !vip.is_routed();
+        if is_link_local(address) && !may_be_link_local {
+            findings.report_link_local(&path, address).hint(
                 "use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise",
             );
         }
         if let Some(owner) = owners.get(&address) {
             let owner = owner.clone();
-            found.add(path, format!("{address} is already listed as {owner}")).about([owner]);
+            findings
+                .add(path, format!("{address} is already listed as {owner}"))
+                .depends_on([owner]);
         } else {
             owners.insert(address, path);
         }
     }
 }
 
-fn directors(path: &str, names: &[String], found: &mut Findings) {
+fn validate_director_names(path: &str, names: &[String], findings: &mut Findings) {
     for (index, name) in names.iter().enumerate() {
         let path = format!("{path}[{index}]");
-        found.name(&path, name);
+        findings.validate_name(&path, name);
         if names[..index].contains(name) {
-            found.add(path, format!("`{name}` is listed twice"));
+            findings.add(path, format!("`{name}` is listed twice"));
         }
     }
 }
 
-fn garp_rules(path: &str, garp: &Garp, found: &mut Findings) {
-    found.within(&format!("{path}.repeat"), garp.repeat.into(), &GARP_REPEAT);
+fn validate_garp(path: &str, garp: &Garp, findings: &mut Findings) {
+    findings.validate_range(&format!("{path}.repeat"), garp.repeat.into(), &GARP_REPEAT);
     if !garp.refresh.is_zero() {
-        found.span(&format!("{path}.refresh"), garp.refresh, &GARP_REFRESH);
+        findings.validate_duration(&format!("{path}.refresh"), garp.refresh, &GARP_REFRESH);
     }
-    found.span(&format!("{path}.interval"), garp.interval, &GARP_INTERVAL);
+    findings.validate_duration(&format!("{path}.interval"), garp.interval, &GARP_INTERVAL);
 }
 
-fn arbiters(path: &str, vip: &Vip, vips: &[Vip], found: &mut Findings) {
+fn validate_arbiters(path: &str, vip: &Vip, vips: &[Vip], findings: &mut Findings) {
     let path = format!("{path}.arbiters");
-    found.count(&path, "arbiters", vip.arbiters.len(), &ARBITERS);
+    findings.validate_count(&path, "arbiters", vip.arbiters.len(), &ARBITERS);
     for (index, &arbiter) in vip.arbiters.iter().enumerate() {
         let path = format!("{path}[{index}]");
-        found.unicast(&path, arbiter);
+        findings.validate_unicast(&path, arbiter);
         if vip.arbiters[..index].contains(&arbiter) {
-            found.add(path.clone(), format!("{arbiter} is listed twice"));
+            findings.add(path.clone(), format!("{arbiter} is listed twice"));
         }
         if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&arbiter)) {
-            found
+            findings
                 .add(path, format!("{arbiter} is an address of VIP group `{}`", vip.name))
                 .hint("use a router or another host outside the fleet");
         }
     }
 }
 
-pub(super) fn differences(old: &Vip, new: &Vip, difference: &mut Difference) {
-    difference.list("address", old.advertised(), new.advertised(), ToString::to_string);
+pub(super) fn diff(old: &Vip, new: &Vip, difference: &mut Difference) {
+    difference.compare_list("address", old.advertised(), new.advertised(), ToString::to_string);
     let excluded = |vip: &Vip| vip.addresses[vip.advertised().len()..].to_vec();
-    difference.list("excluded", &excluded(old), &excluded(new), ToString::to_string);
+    difference.compare_list("excluded", &excluded(old), &excluded(new), ToString::to_string);
     let prefixes =
         |vip: &Vip| vip.prefixes.keys().map(|it| vip.format_address(*it)).collect::<Vec<_>>();
-    difference.list("prefix", &prefixes(old), &prefixes(new), ToString::to_string);
-    difference.list("route", &old.routes, &new.routes, ToString::to_string);
-    difference.list("rule", &old.rules, &new.rules, ToString::to_string);
-    difference.field("unnumbered", old.unnumbered, new.unnumbered);
-    difference.field("probe", old.probe, new.probe);
-    difference.field("interface", &old.interface, &new.interface);
-    difference.field("attach", old.attach.name(), new.attach.name());
-    difference.field("preference", names(&old.preference), names(&new.preference));
-    difference.list("arbiter", &old.arbiters, &new.arbiters, ToString::to_string);
-    GARP_SETTINGS.differences("garp.", &old.garp, &new.garp, difference);
+    difference.compare_list("prefix", &prefixes(old), &prefixes(new), ToString::to_string);
+    difference.compare_list("route", &old.routes, &new.routes, ToString::to_string);
+    difference.compare_list("rule", &old.rules, &new.rules, ToString::to_string);
+    difference.compare_field("unnumbered", old.unnumbered, new.unnumbered);
+    difference.compare_field("probe", old.probe, new.probe);
+    difference.compare_field("interface", &old.interface, &new.interface);
+    difference.compare_field("attach", old.attach.name(), new.attach.name());
+    difference.compare_field(
+        "preference",
+        format_list(&old.preference),
+        format_list(&new.preference),
+    );
+    difference.compare_list("arbiter", &old.arbiters, &new.arbiters, ToString::to_string);
+    GARP_SETTINGS.diff_all("garp.", &old.garp, &new.garp, difference);
     if !old.is_routed() && !new.is_routed() {
-        vrrp::differences(&old.vrrp, &new.vrrp, difference);
+        vrrp::diff(&old.vrrp, &new.vrrp, difference);
     }
-    routed_vips::differences(&old.routed, &new.routed, difference);
+    routed_vips::diff(&old.routed, &new.routed, difference);
 }

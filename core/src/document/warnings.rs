@@ -1,32 +1,32 @@
-//! What a sound document will not do, though its author may expect it.
+//! Warnings about valid documents that may not behave as their authors expect.
 
 use crate::model::{
     Attach, Connections, Discovery, Document, Failback, NoQuorum, Pool, PoolSource, Registry,
     Scheduler, Service, text,
 };
 
-/// One line for each expectation that the document does not meet; none of them is a fault.
+/// Returns the document's warnings, one per line. Warnings do not make a document invalid.
 #[must_use]
 pub fn advice(document: &Document) -> Vec<String> {
-    let mut lines = [without_quorum(document), connections(document)].concat();
-    lines.extend(failback(document));
-    lines.extend(addressless(document));
-    lines.extend(conflicting_preferences(document));
-    lines.extend(brief(hashing(document)));
-    lines.extend(brief(counted_per_director(document)));
-    lines.extend(brief(checks_for_nobody(document)));
-    lines.extend(brief(published_and_found(document)));
-    lines.extend(brief(unreachable(document)));
-    lines.extend(brief(stranded(document)));
+    let mut lines = [no_quorum_warnings(document), connection_loss_warnings(document)].concat();
+    lines.extend(failback_warning(document));
+    lines.extend(addressless_group_warning(document));
+    lines.extend(conflicting_preference_warning(document));
+    lines.extend(truncate_warnings(hash_scheduler_warnings(document)));
+    lines.extend(truncate_warnings(connection_count_warnings(document)));
+    lines.extend(truncate_warnings(unknown_check_target_warnings(document)));
+    lines.extend(truncate_warnings(consul_name_conflict_warnings(document)));
+    lines.extend(truncate_warnings(unreachable_quorum_warnings(document)));
+    lines.extend(truncate_warnings(address_family_warnings(document)));
     lines
 }
 
-/// Addresses that can use none of their service's real servers.
-fn stranded(document: &Document) -> impl Iterator<Item = String> {
+/// Warns about VIPs that can use none of their service's real servers.
+fn address_family_warnings(document: &Document) -> impl Iterator<Item = String> {
     document.services.iter().enumerate().filter_map(|(index, service)| {
         let PoolSource::Listed(pool) = &document.pool(&service.pool)?.source else { return None };
-        let is_stranded = |vip: &_| !pool.is_empty() && document.real_servers_for_vip(service, pool, *vip).next().is_none();
-        let vip = service.served(document.vip(&service.vip)?).find(is_stranded)?;
+        let has_no_real_server = |vip: &_| !pool.is_empty() && document.real_servers_for_vip(service, pool, *vip).next().is_none();
+        let vip = service.served(document.vip(&service.vip)?).find(has_no_real_server)?;
         Some(format!(
             "services[{index}]: {vip} has no real server of its address family, and only tunnels without `sync` \
              mix families"
@@ -34,41 +34,44 @@ fn stranded(document: &Document) -> impl Iterator<Item = String> {
     })
 }
 
-/// Of lines or names that say the same of many things, so many are written out.
-const SHOWN: usize = 5;
+/// Maximum number of similar warnings or names to list before summarizing the rest.
+const MAX_LISTED: usize = 5;
 
-/// The first lines, and how many more there are.
-fn brief(mut lines: impl Iterator<Item = String>) -> Vec<String> {
-    let mut shown: Vec<_> = lines.by_ref().take(SHOWN).collect();
+/// Returns the first [`MAX_LISTED`] warnings, followed by a count of the rest.
+fn truncate_warnings(mut lines: impl Iterator<Item = String>) -> Vec<String> {
+    let mut listed: Vec<_> = lines.by_ref().take(MAX_LISTED).collect();
     match lines.count() {
         0 => {}
-        more => shown.push(format!("and {more} more similar warnings")),
+        more => listed.push(format!("and {more} more similar warnings")),
     }
-    shown
+    listed
 }
 
-/// The first names, and how many more there are.
-fn names(all: &[&str]) -> String {
-    let shown = all.iter().take(SHOWN).copied().collect::<Vec<_>>().join(", ");
-    match all.len().saturating_sub(SHOWN) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
+/// Joins the first [`MAX_LISTED`] names, followed by a count of the rest.
+fn summarize_names(names: &[&str]) -> String {
+    let listed = names.iter().take(MAX_LISTED).copied().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_LISTED) {
+        0 => listed,
+        more => format!("{listed} and {more} more"),
     }
 }
 
-/// What a crash does to two voters under `strict`, and the remedy.
-pub const STRICT_PAIR: (&str, &str) = (
+/// The warning and the remedy for a fleet of two voters under `no_quorum: strict`.
+pub const STRICT_PAIR_WARNING: (&str, &str) = (
     "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down (a clean stop is safe)",
     "add a third voter, or set `no_quorum: auto`",
 );
 
-/// What `fleet.no_quorum` comes to with the voters that there are, so many of them directors. For a status too: voters come and go.
+/// Returns a warning if `fleet.no_quorum` does not suit the number of voters, of which `directors` are directors. Also
+/// used for status, because the voters change over time.
 #[must_use]
 pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) -> Option<String> {
     document.held().next()?;
     match (document.fleet.no_quorum, voters, directors) {
-        (NoQuorum::Strict, 2, _) => Some(format!("{}; {}", STRICT_PAIR.0, STRICT_PAIR.1)),
-        // With more directors `auto` is `strict`.
+        (NoQuorum::Strict, 2, _) => {
+            Some(format!("{}; {}", STRICT_PAIR_WARNING.0, STRICT_PAIR_WARNING.1))
+        }
+        // With more directors, `auto` behaves like `strict`.
         (NoQuorum::Auto, 3.., ..=2) => Some(format!(
             "fleet.no_quorum: {voters} voters keep a quorum when one fails, so `strict` prevents a split brain at no cost"
         )),
@@ -76,48 +79,48 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
     }
 }
 
-/// What a policy that lets a node hold without a quorum gives up.
-fn without_quorum(document: &Document) -> Vec<String> {
+/// Warns about the risks of a policy that lets a node hold the VIPs without a quorum.
+fn no_quorum_warnings(document: &Document) -> Vec<String> {
     let policy = document.fleet.no_quorum;
     if policy == NoQuorum::Strict || document.held().next().is_none() {
         return vec![];
     }
-    let bare = document.held().filter(|vip| vip.arbiters.is_empty());
-    let bare: Vec<_> = bare.map(|vip| vip.name.as_str()).collect();
+    let without_arbiters = document.held().filter(|vip| vip.arbiters.is_empty());
+    let without_arbiters: Vec<_> = without_arbiters.map(|vip| vip.name.as_str()).collect();
     let mut lines = vec![format!(
         "fleet.no_quorum: `{}` allows a split brain if the client network is partitioned; `strict` prevents it",
         policy.name()
     )];
-    if !bare.is_empty() {
+    if !without_arbiters.is_empty() {
         lines.push(format!(
             "vips[].arbiters: {} has no arbiters, so a director without a quorum probes its default gateway, or relies on link state if it has no gateway",
-            names(&bare)
+            summarize_names(&without_arbiters)
         ));
     }
     lines
 }
 
-/// Like [`advice`], without repeating what a `no_quorum` policy that is in force already implies.
+/// Like [`advice`], but omits the warnings about a `no_quorum` policy that is already in effect.
 #[must_use]
 pub fn advice_on_change(before: &Document, document: &Document) -> Vec<String> {
-    let chosen =
+    let policy_unchanged =
         before.fleet.no_quorum == document.fleet.no_quorum && before.held().next().is_some();
-    let known = if chosen { without_quorum(document) } else { Vec::new() };
-    advice(document).into_iter().filter(|line| !known.contains(line)).collect()
+    let suppressed = if policy_unchanged { no_quorum_warnings(document) } else { Vec::new() };
+    advice(document).into_iter().filter(|line| !suppressed.contains(line)).collect()
 }
 
-fn addressless(document: &Document) -> Option<String> {
+fn addressless_group_warning(document: &Document) -> Option<String> {
     let policy = document.fleet.no_quorum;
     let groups: Vec<&str> =
         document.held().filter(|it| it.addresses.is_empty()).map(|it| it.name.as_str()).collect();
     (!groups.is_empty() && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto)).then(|| format!(
         "vips[].addresses: {} has no address to probe, so under `no_quorum: {}` a split runs MASTER twice, \
              once on each side; `strict` with three voters prevents that",
-        names(&groups), policy.name()
+        summarize_names(&groups), policy.name()
     ))
 }
 
-/// [`advice`], and what is normal while a document is built up, but suspect in a finished one.
+/// Returns [`advice`], plus warnings that are expected in an incomplete document but suspicious in a finished one.
 #[must_use]
 pub fn lint(document: &Document) -> Vec<String> {
     let responders =
@@ -130,23 +133,24 @@ pub fn lint(document: &Document) -> Vec<String> {
     lines.extend((!unused.is_empty()).then(|| format!(
         "vips[].attach: no service uses {}; with `responder`, a standby that connects to the VIP reaches \
          itself, so use `attach: address` for a daemon on the directors",
-        names(&unused)
+        summarize_names(&unused)
     )));
     lines
 }
 
-fn conflicting_preferences(document: &Document) -> Option<String> {
-    let mut firsts = document.held().filter_map(|vip| Some((&vip.name, vip.preference.first()?)));
-    let (group, director) = firsts.next()?;
-    let (other, its) = firsts.find(|(_, first)| *first != director)?;
+fn conflicting_preference_warning(document: &Document) -> Option<String> {
+    let mut first_choices =
+        document.held().filter_map(|vip| Some((&vip.name, vip.preference.first()?)));
+    let (group, director) = first_choices.next()?;
+    let (other_group, other_director) = first_choices.find(|(_, first)| *first != director)?;
     Some(format!(
-        "vips[].preference: `{group}` prefers {director} and `{other}` prefers {its}, but all VIP groups have one \
+        "vips[].preference: `{group}` prefers {director} and `{other_group}` prefers {other_director}, but all VIP groups have one \
          holder; elections prefer {director}, and there is no failback between them"
     ))
 }
 
-/// What a move back does not do, or does not wait for.
-fn failback(document: &Document) -> Option<String> {
+/// Warns if failback has no effect, or does not wait for connection sync.
+fn failback_warning(document: &Document) -> Option<String> {
     let fleet = &document.fleet;
     if fleet.failback == Failback::Never {
         return None;
@@ -169,72 +173,74 @@ fn failback(document: &Document) -> Option<String> {
     }
 }
 
-/// Real servers in a check's `only` that its pool does not list: a typo leaves the one that was meant unchecked.
-fn checks_for_nobody(document: &Document) -> impl Iterator<Item = String> {
+/// Warns if a check's `only` names a real server that is not in the pool. Such a typo leaves the intended server
+/// unchecked.
+fn unknown_check_target_warnings(document: &Document) -> impl Iterator<Item = String> {
     document.pools.iter().enumerate().filter_map(|(index, pool)| {
         let PoolSource::Listed(listed) = &pool.source else { return None };
-        let mut named = pool.checks.iter().flat_map(|check| &check.only);
-        let unknown = named.find(|at| listed.iter().all(|it| it.socket_addr() != **at))?;
+        let mut targets = pool.checks.iter().flat_map(|check| &check.only);
+        let unknown =
+            targets.find(|target| listed.iter().all(|it| it.socket_addr() != **target))?;
         Some(format!(
             "pools[{index}].check: `only` names {unknown}, which is not a real server of the pool"
         ))
     })
 }
 
-/// Services of routed groups that go by connection counts, which differ between directors.
-fn counted_per_director(document: &Document) -> impl Iterator<Item = String> {
+/// Warns about routed services that depend on connection counts, which differ between directors.
+fn connection_count_warnings(document: &Document) -> impl Iterator<Item = String> {
     let routed =
         document.services.iter().enumerate().filter(|(_, it)| document.routed_group(it).is_some());
     routed.filter_map(|(index, service)| {
-        let limited = |pool: &Pool| matches!(&pool.source, PoolSource::Listed(all) if all.iter().any(|it| it.upper_threshold > 0));
-        let what = if document.tiers(service).any(limited) {
+        let has_threshold = |pool: &Pool| matches!(&pool.source, PoolSource::Listed(servers) if servers.iter().any(|it| it.upper_threshold > 0));
+        let setting = if document.tiers(service).any(has_threshold) {
             "upper_threshold"
         } else if [Scheduler::Lc, Scheduler::Wlc, Scheduler::Sed, Scheduler::Nq, Scheduler::Ovf].contains(&service.scheduler) {
             service.scheduler.name()
         } else {
             return None;
         };
-        Some(format!("services[{index}]: `{what}` uses connection counts, and each director of the routed VIP group `{}` has its own; directors may disagree on a connection's real server", service.vip))
+        Some(format!("services[{index}]: `{setting}` uses connection counts, and each director of the routed VIP group `{}` has its own; directors may disagree on a connection's real server", service.vip))
     })
 }
 
-/// Hash schedulers that refuse or starve clients.
-fn hashing(document: &Document) -> impl Iterator<Item = String> {
+/// Warns about hash schedulers that refuse clients or starve real servers.
+fn hash_scheduler_warnings(document: &Document) -> impl Iterator<Item = String> {
     document.services.iter().enumerate().filter_map(|(index, service)| {
         let name = &service.name;
         if service.scheduler == Scheduler::Dh {
-            return Some(format!("services[{index}].scheduler: {}", refused_by_dh(name)));
+            return Some(format!("services[{index}].scheduler: {}", dh_zero_weight_warning(name)));
         }
-        let hashes = matches!(service.scheduler, Scheduler::Sh | Scheduler::Mh);
-        let PoolSource::Listed(listed) = &document.pool(hashes.then_some(&service.pool)?)?.source else { return None };
+        let is_weighted_hash = matches!(service.scheduler, Scheduler::Sh | Scheduler::Mh);
+        let PoolSource::Listed(listed) = &document.pool(is_weighted_hash.then_some(&service.pool)?)?.source else { return None };
         let weights = || listed.iter().map(|it| u64::from(it.weight));
-        let (slots, round): (u64, u64) = if service.scheduler == Scheduler::Sh {
+        let (slots, needed): (u64, u64) = if service.scheduler == Scheduler::Sh {
             (256, weights().sum())
         } else {
-            // The kernel divides by the common divisor, and keeps six bits.
+            // The kernel divides the weights by their GCD and keeps six bits.
             let unit = weights().fold(0, gcd).max(1);
             let shift = (weights().max()? / unit).checked_ilog2()?.saturating_sub(5);
             (4093, weights().map(|weight| ((weight / unit) >> shift).max(1)).sum())
         };
-        (round > slots).then(|| format!("services[{index}].scheduler: the weights of `{name}` need {round} hash slots but {} has {slots}, so some real servers get too few clients or none; use smaller weights", service.scheduler.name()))
+        (needed > slots).then(|| format!("services[{index}].scheduler: the weights of `{name}` need {needed} hash slots but {} has {slots}, so some real servers get too few clients or none; use smaller weights", service.scheduler.name()))
     })
 }
 
-/// The warning for a real server of weight 0 under `dh`, which has no fallback.
+/// Returns the warning for a real server of weight 0 under `dh`, which has no fallback.
 #[must_use]
-pub fn refused_by_dh(service: &str) -> String {
+pub fn dh_zero_weight_warning(service: &str) -> String {
     format!(
         "the dh scheduler refuses new clients of `{service}` while the real server that they hash to is drained or has weight 0"
     )
 }
 
-const fn gcd(one: u64, other: u64) -> u64 {
-    if other == 0 { one } else { gcd(other, one % other) }
+const fn gcd(a: u64, b: u64) -> u64 {
+    if b == 0 { a } else { gcd(b, a % b) }
 }
 
-/// Services that are published in Consul under a name that a pool is found by.
-fn published_and_found(document: &Document) -> impl Iterator<Item = String> {
-    let published = |name: &String| {
+/// Warns if a service is published in Consul under a name that a pool uses for discovery.
+fn consul_name_conflict_warnings(document: &Document) -> impl Iterator<Item = String> {
+    let is_published = |name: &String| {
         let mut consuls =
             document.fleet.publish.iter().filter(|it| matches!(it.registry, Registry::Consul(_)));
         consuls.any(|it| it.services.is_empty() || it.services.contains(name))
@@ -242,41 +248,41 @@ fn published_and_found(document: &Document) -> impl Iterator<Item = String> {
     };
     document.pools.iter().enumerate().filter_map(move |(index, pool)| {
         let PoolSource::Discovery(Discovery::Consul(consul)) = &pool.source else { return None };
-        published(&consul.service).then(|| format!("pools[{index}].discovery.consul.service: `{}` is also published in Consul, so its clients would get the real servers as well as the VIP and bypass the director; rename the service", consul.service))
+        is_published(&consul.service).then(|| format!("pools[{index}].discovery.consul.service: `{}` is also published in Consul, so its clients would get the real servers as well as the VIP and bypass the director; rename the service", consul.service))
     })
 }
 
-/// Quorums that the listed real servers cannot reach, or not again.
-fn unreachable(document: &Document) -> impl Iterator<Item = String> {
+/// Warns about pools whose static real servers have too little weight to reach the quorum, or to regain it.
+fn unreachable_quorum_warnings(document: &Document) -> impl Iterator<Item = String> {
     document.pools.iter().enumerate().filter_map(|(index, pool)| {
         let (Some(sorry), PoolSource::Listed(listed)) = (&pool.sorry, &pool.source) else {
             return None;
         };
-        let all: u64 = listed.iter().map(|real_server| u64::from(real_server.weight)).sum();
+        let total_weight: u64 = listed.iter().map(|real_server| u64::from(real_server.weight)).sum();
         let name = &pool.name;
-        let Some(other) = pool.sorry_pool() else {
+        let Some(sorry_pool) = pool.sorry_pool() else {
             let needed = sorry.required_weight(true);
-            return (all < needed).then(|| {
+            return (total_weight < needed).then(|| {
                 format!(
-                    "pools[{index}].quorum: the total weight of `{name}` is {all}, but {needed} is needed to reach its quorum"
+                    "pools[{index}].quorum: the total weight of `{name}` is {total_weight}, but {needed} is needed to reach its quorum"
                 )
             });
         };
-        if all < sorry.required_weight(false) {
+        if total_weight < sorry.required_weight(false) {
             return Some(format!(
-                "pools[{index}].quorum: the total weight of `{name}` is only {all}, so its sorry pool `{other}` always serves instead"
+                "pools[{index}].quorum: the total weight of `{name}` is only {total_weight}, so its sorry pool `{sorry_pool}` always serves instead"
             ));
         }
-        let back = sorry.required_weight(true);
-        (all < back).then(|| {
+        let needed_to_recover = sorry.required_weight(true);
+        (total_weight < needed_to_recover).then(|| {
             format!(
-                "pools[{index}].hysteresis: the total weight of `{name}` is {all}, but it needs {back} to recover: once the sorry pool `{other}` takes over, traffic never switches back"
+                "pools[{index}].hysteresis: the total weight of `{name}` is {total_weight}, but it needs {needed_to_recover} to recover: once the sorry pool `{sorry_pool}` takes over, traffic never switches back"
             )
         })
     })
 }
 
-fn connections(document: &Document) -> Vec<String> {
+fn connection_loss_warnings(document: &Document) -> Vec<String> {
     let ipvs = &document.fleet.ipvs;
     let services = document.services.iter().enumerate();
     let services = services
@@ -293,10 +299,10 @@ fn connections(document: &Document) -> Vec<String> {
             }
             vec![format!(
                 "fleet.ipvs.connections: open connections of {} will not survive a failover; to preserve them, set `connections: keep`, with or without `sync`",
-                names(&lost)
+                summarize_names(&lost)
             )]
         }
-        (Connections::Keep, None) => brief(services.filter(|(_, service)| !keeps(service)).map(
+        (Connections::Keep, None) => truncate_warnings(services.filter(|(_, service)| !schedules_consistently(service)).map(
             |(index, service)| {
                 format!(
                     "services[{index}].scheduler: {} is not deterministic across directors, so open connections of `{}` will not survive a failover despite `connections: keep`; use `mh` with `mh-port`, or `fleet.ipvs.sync`",
@@ -308,9 +314,10 @@ fn connections(document: &Document) -> Vec<String> {
     }
 }
 
-/// Whether directors send a connection to the same real server without knowing of it. `sh` and `dh` do not: their tables follow from the order in which real
-/// servers were added (`ip_vs_sh.c`, `ip_vs_dh.c`). That of `mh` hardly does: where two real servers want the same place, the order decides (`ip_vs_mh.c`).
-fn keeps(service: &Service) -> bool {
+/// Whether all directors pick the same real server for a connection without connection sync. `sh` and `dh` do not,
+/// because their tables depend on the order in which real servers were added (`ip_vs_sh.c`, `ip_vs_dh.c`). For `mh`,
+/// the order only decides slot collisions (`ip_vs_mh.c`).
+fn schedules_consistently(service: &Service) -> bool {
     service.scheduler == Scheduler::Mh
 }
 
@@ -320,7 +327,11 @@ mod tests {
     use crate::document::{Value, decode};
     use crate::model::{Fleet, Ipvs, Pool, RealServer, Sorry, Sync, Vip};
 
-    fn document(connections: Connections, scheduler: Scheduler, sync: bool) -> Document {
+    fn document_with_service(
+        connections: Connections,
+        scheduler: Scheduler,
+        sync: bool,
+    ) -> Document {
         let sync = sync.then(|| Sync {
             interface: "eth0".into(),
             id: 0,
@@ -337,8 +348,8 @@ mod tests {
         }
     }
 
-    /// As a document with nothing but that makes it.
-    fn vip(preference: &[&str]) -> Vip {
+    /// Decodes a minimal VIP group with the given `preference`.
+    fn vip_with_preference(preference: &[&str]) -> Vip {
         let map = |entries: Vec<(&str, Value)>| {
             Value::Map(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
         };
@@ -355,8 +366,8 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_that_allows_two_holders_says_so() {
-        let mut document = Document { vips: vec![vip(&[])], ..Document::default() };
+    fn no_quorum_policy_that_allows_split_brain_warns() {
+        let mut document = Document { vips: vec![vip_with_preference(&[])], ..Document::default() };
         assert_eq!(advice(&document), [""; 0]);
         for policy in [NoQuorum::Sticky, NoQuorum::VrrpFallback, NoQuorum::Auto] {
             document.fleet.no_quorum = policy;
@@ -368,11 +379,11 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_that_fits_the_voters_is_recommended() {
-        let mut document = Document { vips: vec![vip(&[])], ..Document::default() };
+    fn recommended_no_quorum_policy_depends_on_voter_count() {
+        let mut document = Document { vips: vec![vip_with_preference(&[])], ..Document::default() };
         #[rustfmt::skip]
         let cases = [
-            // policy                voters  directors  what is recommended
+            // policy                voters  directors  recommendation
             (NoQuorum::Strict,       1,      1,         None),
             (NoQuorum::Strict,       2,      2,         Some("set `no_quorum: auto`")),
             (NoQuorum::Strict,       3,      2,         None),
@@ -384,19 +395,19 @@ mod tests {
         for (policy, voters, directors, expected) in cases {
             document.fleet.no_quorum = policy;
             let line = advice_on_voters(&document, voters, directors);
-            let fits = match expected {
+            let is_expected = match expected {
                 None => line.is_none(),
                 Some(part) => line.as_ref().is_some_and(|line| line.contains(part)),
             };
-            assert!(fits, "{policy:?} {voters} {directors}: {line:?}");
+            assert!(is_expected, "{policy:?} {voters} {directors}: {line:?}");
         }
         assert_eq!(advice_on_voters(&Document::default(), 2, 2), None);
     }
 
     #[test]
-    fn advice_on_thousands_of_services_is_short() {
+    fn warnings_for_thousands_of_services_are_truncated() {
         for connections in [Connections::Drop, Connections::Keep] {
-            let mut document = document(connections, Scheduler::Wlc, false);
+            let mut document = document_with_service(connections, Scheduler::Wlc, false);
             document.services =
                 (0..8000).map(|n| Service::new(&format!("web-{n}"), "web", 80, "web")).collect();
             let lines = advice(&document).join("\n");
@@ -405,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_at_a_failover_is_said_beforehand() {
+    fn warns_if_connections_will_not_survive_failover() {
         use Connections::{Drop, Keep};
         #[rustfmt::skip]
         let cases = [
@@ -417,18 +428,20 @@ mod tests {
             (Drop, Scheduler::Wlc, true,  None),
         ];
         for (connections, scheduler, sync, expected) in cases {
-            let lines = advice(&document(connections, scheduler, sync));
-            let why = format!("{connections:?} {scheduler:?} {sync}: {lines:?}");
+            let lines = advice(&document_with_service(connections, scheduler, sync));
+            let context = format!("{connections:?} {scheduler:?} {sync}: {lines:?}");
             match expected {
-                None => assert!(lines.is_empty(), "{why}"),
-                Some(start) => assert!(lines.len() == 1 && lines[0].starts_with(start), "{why}"),
+                None => assert!(lines.is_empty(), "{context}"),
+                Some(start) => {
+                    assert!(lines.len() == 1 && lines[0].starts_with(start), "{context}")
+                }
             }
         }
         assert_eq!(advice(&Document::default()), [""; 0]);
     }
 
     #[test]
-    fn a_check_for_a_real_server_that_is_not_listed_is_named() {
+    fn warns_if_check_targets_unlisted_real_server() {
         use crate::model::{Check, CheckKind};
         let check = Check { only: vec![([192, 0, 2, 1], 81).into()], ..Check::new(CheckKind::Tcp) };
         let pool = Pool::new("web", vec![RealServer::new([192, 0, 2, 1].into(), 80, 1)]);
@@ -438,9 +451,9 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_that_refuses_or_starves_clients_is_named() {
-        let of = |scheduler, weights: &[u32]| {
-            let mut document = document(Connections::Drop, scheduler, true);
+    fn warns_about_dh_and_weights_that_exceed_hash_slots() {
+        let warnings_for = |scheduler, weights: &[u32]| {
+            let mut document = document_with_service(Connections::Drop, scheduler, true);
             let server =
                 |(weight, port): (&u32, u16)| RealServer::new([192, 0, 2, 1].into(), port, *weight);
             document.pools = vec![Pool::new(
@@ -449,16 +462,22 @@ mod tests {
             )];
             advice(&document).concat()
         };
-        assert!(of(Scheduler::Dh, &[1]).contains("dh scheduler refuses new clients"));
-        assert!(of(Scheduler::Sh, &[300, 300]).contains("need 600 hash slots but sh has 256"));
+        assert!(warnings_for(Scheduler::Dh, &[1]).contains("dh scheduler refuses new clients"));
         assert!(
-            of(Scheduler::Mh, &[&[100; 99][..], &[99]].concat()).contains("need 4999 hash slots")
+            warnings_for(Scheduler::Sh, &[300, 300]).contains("need 600 hash slots but sh has 256")
         );
-        assert_eq!([of(Scheduler::Sh, &[30, 30]), of(Scheduler::Mh, &[100; 99])], ["", ""]);
+        assert!(
+            warnings_for(Scheduler::Mh, &[&[100; 99][..], &[99]].concat())
+                .contains("need 4999 hash slots")
+        );
+        assert_eq!(
+            [warnings_for(Scheduler::Sh, &[30, 30]), warnings_for(Scheduler::Mh, &[100; 99])],
+            ["", ""]
+        );
     }
 
     #[test]
-    fn a_quorum_that_is_out_of_reach_is_named() {
+    fn warns_if_total_weight_cannot_reach_pool_quorum() {
         #[rustfmt::skip]
         let cases = [
             (2, 0, None),
@@ -473,21 +492,22 @@ mod tests {
             pool.sorry = Some(Sorry { quorum, hysteresis, ..Sorry::new("spare") });
             let lines = advice(&Document { pools: vec![pool], ..Document::default() });
             let line = lines.first().map(String::as_str);
-            let fits = expected.map_or(line.is_none(), |part| line.unwrap_or("").contains(part));
-            assert!(fits, "{quorum} {hysteresis}: {lines:?}");
+            let is_expected =
+                expected.map_or(line.is_none(), |part| line.unwrap_or("").contains(part));
+            assert!(is_expected, "{quorum} {hysteresis}: {lines:?}");
         }
     }
 
     #[test]
-    fn a_queue_of_nothing_keeps_nothing() {
-        let mut document = document(Connections::Keep, Scheduler::Wlc, true);
+    fn warns_if_zero_sync_qlen_max_disables_sync() {
+        let mut document = document_with_service(Connections::Keep, Scheduler::Wlc, true);
         document.fleet.ipvs.sysctls.values.insert("sync_qlen_max", 0);
         let lines = advice(&document);
         assert!(lines.len() == 1 && lines[0].contains("sync_qlen_max"), "{lines:?}");
     }
 
     #[test]
-    fn a_move_back_that_goes_nowhere_or_breaks_connections_is_said_beforehand() {
+    fn warns_if_failback_has_no_effect_or_breaks_connections() {
         let delayed = Failback::Delayed(Failback::DELAY);
         #[rustfmt::skip]
         let cases = [
@@ -499,21 +519,21 @@ mod tests {
             (Failback::Immediate, 2, true,  Some("does not wait")),
             (Failback::Immediate, 2, false, None),
         ];
-        for (failback, named, sync, expected) in cases {
-            let mut document = document(Connections::Keep, Scheduler::Mh, sync);
+        for (failback, preferred_count, sync, expected) in cases {
+            let mut document = document_with_service(Connections::Keep, Scheduler::Mh, sync);
             document.fleet.failback = failback;
-            document.vips.push(vip(&["lvs-1", "lvs-2"][..named]));
+            document.vips.push(vip_with_preference(&["lvs-1", "lvs-2"][..preferred_count]));
             let lines = advice(&document);
-            let why = format!("{failback:?} {named} {sync}: {lines:?}");
+            let context = format!("{failback:?} {preferred_count} {sync}: {lines:?}");
             match expected {
-                None => assert!(lines.is_empty(), "{why}"),
-                Some(part) => assert!(lines.len() == 1 && lines[0].contains(part), "{why}"),
+                None => assert!(lines.is_empty(), "{context}"),
+                Some(part) => assert!(lines.len() == 1 && lines[0].contains(part), "{context}"),
             }
         }
     }
 
     #[test]
-    fn a_policy_is_explained_once_and_conflicting_preferences_always() {
+    fn unchanged_document_repeats_preference_warning_but_not_no_quorum_warning() {
         let group = |name: &str, vrid: u8| Vip {
             preference: vec![format!("lvs-{vrid}")],
             ..Vip::new(name, "eth0", vrid, vec![[192, 0, 2, vrid].into()])

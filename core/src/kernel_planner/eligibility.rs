@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use super::forwarding_setup;
 use super::lookup_cache::{LookupCache, ReportedConfig};
 use crate::command::{Drain, Override, Place, Verdict};
-use crate::document::routing_loop;
+use crate::document::routing_loop_message;
 use crate::health::Unhealthy;
 use crate::model::address_families::{allows_mixed_families, can_serve_vip};
 use crate::model::{Forwarding, Listen, Member, OnFailure, Pool, RealServer, Scheduler, Service};
@@ -122,7 +122,7 @@ pub(super) fn assess_real_servers<'a>(
                 lookup.director_at(real_server.address).filter(|it| group.routed.includes(it));
             let nat = (forwarding == Forwarding::Nat)
                 .then(|| "`nat` cannot be used with a routed VIP group".to_owned());
-            director.map(|director| routing_loop(director, group)).or(nat)
+            director.map(|director| routing_loop_message(director, group)).or(nat)
         });
         let config_obstacle = unroutable
             .or_else(|| service_incompatibility(service, forwarding, &real_server))

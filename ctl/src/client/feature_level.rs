@@ -1,6 +1,6 @@
 //! An older agent drops the keys of a document that it does not know, and reports success. So it is asked for its feature level first.
 
-use lvsmesh_core::document::feature_level::{Need, beyond};
+use lvsmesh_core::document::feature_level::{Need, newest_unsupported_key};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::version::{Feature, OLDEST};
 use lvsmesh_proto::v1::control_client::ControlClient;
@@ -15,7 +15,7 @@ pub(crate) struct Keys(Option<Need>);
 
 impl Keys {
     pub(crate) fn of(document: &Document) -> Self {
-        Self(beyond(document, OLDEST))
+        Self(newest_unsupported_key(document, OLDEST))
     }
 
     /// Fails if the agent on this connection, or a leader that it forwards to, would drop a key. From level 4 on, an agent checks the leader itself.

@@ -1,84 +1,95 @@
-//! What several sources have alike.
+//! Limits and validation shared by the discovery sources.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::document::grammar::Findings;
 
-/// Bytes of a path (`PATH_MAX` less the terminator).
+/// Valid path lengths in bytes (`PATH_MAX` minus the terminator).
 pub const FILE_PATH: RangeInclusive<usize> = 1..=4095;
 
-/// Bytes of a name, a tag or a prefix.
-const ASKED: RangeInclusive<usize> = 1..=255;
+/// Valid lengths in bytes of a name, tag or prefix that is sent to a registry.
+const IDENTIFIER_LEN: RangeInclusive<usize> = 1..=255;
 
-/// Bytes of a URL.
-const URL: RangeInclusive<usize> = 1..=2000;
+const URL_LEN: RangeInclusive<usize> = 1..=2000;
 
-/// How often a source is asked that does not call by itself.
-pub(super) const DEFAULT_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(in crate::document) fn file_path(path: &str, file: &str, found: &mut Findings) {
+pub(in crate::document) fn validate_file_path(path: &str, file: &str, findings: &mut Findings) {
     if !FILE_PATH.contains(&file.len()) {
-        found.length(path, file.len(), "bytes", &FILE_PATH);
+        findings.report_length(path, file.len(), "bytes", &FILE_PATH);
     } else if !file.starts_with('/') || file.contains('\0') {
-        found.add(path.to_owned(), format!("{file:?} is not an absolute path"));
+        findings.add(path.to_owned(), format!("{file:?} is not an absolute path"));
     }
 }
 
-/// `url`, `token_file` and `verify` of whoever is asked or told something over HTTP.
-pub(in crate::document) fn page(
+/// Validates the `url`, `token_file` and `verify` keys of an HTTP endpoint.
+pub(in crate::document) fn validate_http_endpoint(
     path: &str,
-    asked: &str,
+    url: &str,
     token_file: Option<&str>,
     verify: bool,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
-    let url = format!("{path}.url");
-    address(&url, asked, "token_file", found);
+    let url_path = format!("{path}.url");
+    validate_url(&url_path, url, "token_file", findings);
     if let Some(file) = token_file {
-        file_path(&format!("{path}.token_file"), file, found);
+        validate_file_path(&format!("{path}.token_file"), file, findings);
     }
-    if !verify && !asked.starts_with("https:") {
-        found.add(format!("{path}.verify"), "only valid with `https` URLs").about([url]);
+    if !verify && !url.starts_with("https:") {
+        findings
+            .add(format!("{path}.verify"), "only valid with `https` URLs")
+            .depends_on([url_path]);
     }
 }
 
-/// `user` and `password_file`: both or none.
-pub(super) fn login(path: &str, name: Option<&str>, file: Option<&str>, found: &mut Findings) {
-    let (user, password) = (format!("{path}.user"), format!("{path}.password_file"));
+/// Validates `user_path` and `password_file`, which must be set together.
+pub(super) fn validate_credentials(
+    path: &str,
+    name: Option<&str>,
+    file: Option<&str>,
+    findings: &mut Findings,
+) {
+    let (user_path, password_path) = (format!("{path}.user"), format!("{path}.password_file"));
     match (name, file) {
         (None, None) => {}
         (Some(name), Some(file)) => {
-            asked_for(&user, name, found);
-            file_path(&password, file, found);
+            validate_identifier(&user_path, name, findings);
+            validate_file_path(&password_path, file, findings);
         }
         (Some(_), None) => {
-            found.add(password, "is missing").hint("`user` requires it").about([user]);
+            findings
+                .add(password_path, "is missing")
+                .hint("`user` requires it")
+                .depends_on([user_path]);
         }
         (None, Some(_)) => {
-            found.add(user, "is missing").hint("`password_file` requires it").about([password]);
+            findings
+                .add(user_path, "is missing")
+                .hint("`password_file` requires it")
+                .depends_on([password_path]);
         }
     }
 }
 
-/// A URL. `secrets`: the key that names a file for what does not belong into it.
-pub(super) fn address(path: &str, asked: &str, secrets: &str, found: &mut Findings) {
-    if !URL.contains(&asked.len()) {
-        found.length(path, asked.len(), "bytes", &URL);
-    } else if !is_url(asked) {
-        // It may have a password.
-        found.add(path.to_owned(), "invalid URL").hint(format!(
-            "use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `{secrets}`"
+/// Validates an HTTP(S) URL. The hint suggests `credentials_key` as the place for credentials.
+pub(super) fn validate_url(path: &str, url: &str, credentials_key: &str, findings: &mut Findings) {
+    if !URL_LEN.contains(&url.len()) {
+        findings.report_length(path, url.len(), "bytes", &URL_LEN);
+    } else if !is_url(url) {
+        // Do not echo the URL, because it may contain a password.
+        findings.add(path.to_owned(), "invalid URL").hint(format!(
+            "use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `{credentials_key}`"
         ));
     }
 }
 
-/// Text that goes into a question: not empty, and in one line.
-pub(in crate::document) fn asked_for(path: &str, text: &str, found: &mut Findings) {
-    if !ASKED.contains(&text.len()) {
-        found.length(path, text.len(), "bytes", &ASKED);
+/// Validates the length of a name, tag or prefix for a registry request, and rejects control characters.
+pub(in crate::document) fn validate_identifier(path: &str, text: &str, findings: &mut Findings) {
+    if !IDENTIFIER_LEN.contains(&text.len()) {
+        findings.report_length(path, text.len(), "bytes", &IDENTIFIER_LEN);
     } else if text.chars().any(char::is_control) {
-        found.add(path.to_owned(), format!("{text:?} contains control characters"));
+        findings.add(path.to_owned(), format!("{text:?} contains control characters"));
     }
 }
 
@@ -86,7 +97,8 @@ pub(in crate::document) fn asked_for(path: &str, text: &str, found: &mut Finding
 #[must_use]
 pub fn is_url(text: &str) -> bool {
     let Ok(url) = text.parse::<http::Uri>() else { return false };
-    let named =
-        url.authority().is_some_and(|at| !at.as_str().contains('@') && !at.host().is_empty());
-    named && matches!(url.scheme_str(), Some("http" | "https"))
+    let has_plain_host = url
+        .authority()
+        .is_some_and(|authority| !authority.as_str().contains('@') && !authority.host().is_empty());
+    has_plain_host && matches!(url.scheme_str(), Some("http" | "https"))
 }

@@ -1,11 +1,11 @@
-//! `discovery.consul`: a service of a Consul.
+//! `discovery.consul`: instances of a Consul service.
 
 use std::fmt::Write as _;
 
-use super::common::{asked_for, page};
+use super::common::{validate_http_endpoint, validate_identifier};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value, names, string, values};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list, string, write_list};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::ConsulSource;
@@ -27,46 +27,51 @@ settings! {
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> ConsulSource {
     let mut map = Map::open(at, &CONSUL_SOURCE, faults);
-    let bound = SETTINGS.read(&mut map);
-    ConsulSource { tags: map.list("tags", string), tls: tls::read(&mut map), ..bound }
+    let bound_fields = SETTINGS.read(&mut map);
+    ConsulSource { tags: map.list("tags", string), tls: tls::read(&mut map), ..bound_fields }
 }
 
 pub(super) fn write(consul: &ConsulSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&consul.tls);
     SETTINGS.write(
         consul,
-        [Some(values(&consul.tags, |tag| tag.as_str().into())), ca_file, cert_file, key_file],
+        [Some(write_list(&consul.tags, |tag| tag.as_str().into())), ca_file, cert_file, key_file],
     )
 }
 
-pub(super) fn rules(path: &str, consul: &ConsulSource, found: &mut Findings) {
-    asked_for(&format!("{path}.service"), &consul.service, found);
+pub(super) fn validate(path: &str, consul: &ConsulSource, findings: &mut Findings) {
+    validate_identifier(&format!("{path}.service"), &consul.service, findings);
     if let Some(datacenter) = &consul.datacenter {
-        asked_for(&format!("{path}.datacenter"), datacenter, found);
+        validate_identifier(&format!("{path}.datacenter"), datacenter, findings);
     }
     for (index, tag) in consul.tags.iter().enumerate() {
         let path = format!("{path}.tags[{index}]");
-        asked_for(&path, tag, found);
+        validate_identifier(&path, tag, findings);
         if consul.tags[..index].contains(tag) {
-            found.add(path, format!("{tag:?} is listed twice"));
+            findings.add(path, format!("{tag:?} is listed twice"));
         }
     }
-    page(path, &consul.url, consul.token_file.as_deref(), consul.verify, found);
-    tls::rules(path, &consul.tls, consul.url.starts_with("https:"), consul.verify, found);
+    validate_http_endpoint(
+        path,
+        &consul.url,
+        consul.token_file.as_deref(),
+        consul.verify,
+        findings,
+    );
+    tls::validate(path, &consul.tls, consul.url.starts_with("https:"), consul.verify, findings);
 }
 
-/// The source in one line, every field of it.
-pub(super) fn told(consul: &ConsulSource) -> String {
+/// Formats all fields of the source as one line.
+pub(super) fn describe(consul: &ConsulSource) -> String {
     let mut line = format!("consul {} at {}", consul.service, consul.url);
-    // Writing to a String cannot fail.
     if let Some(datacenter) = &consul.datacenter {
         let _ = write!(line, " in {datacenter}");
     }
     if !consul.tags.is_empty() {
-        let _ = write!(line, " tagged {}", names(&consul.tags));
+        let _ = write!(line, " tagged {}", format_list(&consul.tags));
     }
     if let Some(file) = &consul.token_file {
         let _ = write!(line, " with the token in {file}");
     }
-    line + &tls::told(&consul.tls) + if consul.verify { "" } else { " unverified" }
+    line + &tls::describe(&consul.tls) + if consul.verify { "" } else { " unverified" }
 }

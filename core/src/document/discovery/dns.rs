@@ -1,4 +1,4 @@
-//! `discovery.dns`: a name that is asked for.
+//! `discovery.dns`: real servers from DNS records.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -8,7 +8,8 @@ use crate::document::grammar::keys;
 use crate::document::grammar::limits::{INTERVAL, PORT};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{
-    At, Faults, Findings, Map, NO_ADDRESS, Value, Words, names, values, word, wrong_type,
+    At, Faults, Findings, Keywords, Map, PLACEHOLDER_ADDRESS, Value, format_list, read_keyword,
+    report_wrong_type, write_list,
 };
 use crate::document::grammar::{Key, Kind};
 use crate::model::{DnsRecord, DnsSource, text};
@@ -23,50 +24,51 @@ settings! {
     Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")),
         "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails")
         .default("from `/etc/resolv.conf`");
-    keys::POLL => interval;
+    keys::POLL_INTERVAL => interval;
 }
 
-pub(crate) const DNS_RECORD: Words<DnsRecord> =
-    Words { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name, planned: &[] };
+pub(crate) const DNS_RECORD: Keywords<DnsRecord> =
+    Keywords { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name, planned: &[] };
 
-/// Bytes of a DNS name in text, without the trailing dot (RFC 1035 §2.3.4).
+/// Valid lengths of a DNS name in bytes, as text without the trailing dot (RFC 1035 §2.3.4).
 pub const DNS_NAME: RangeInclusive<usize> = 1..=253;
 
-/// Bytes of one label of a DNS name (RFC 1035 §2.3.4).
+/// Valid lengths of a DNS label in bytes (RFC 1035 §2.3.4).
 pub const DNS_LABEL: RangeInclusive<usize> = 1..=63;
 
-/// Weights where a source names one.
+/// Valid values of the `weight` that a source assigns to discovered real servers.
 pub const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> DnsSource {
     let mut map = Map::open(at, &DNS_SOURCE, faults);
-    let bound = SETTINGS.read(&mut map);
+    let bound_fields = SETTINGS.read(&mut map);
     DnsSource {
         record: map
-            .required("record", |at, faults| word(at, faults, &DNS_RECORD))
+            .required("record", |at, faults| read_keyword(at, faults, &DNS_RECORD))
             .flatten()
             .unwrap_or(DnsRecord::Srv),
-        servers: map.list("servers", read_server),
-        ..bound
+        servers: map.list("servers", read_dns_server),
+        ..bound_fields
     }
 }
 
-/// `192.0.2.53`, `192.0.2.53:5353`, `2001:db8::53`, `[2001:db8::53]:5353`.
-pub(in super::super) fn read_server(at: At<'_>, faults: &mut Faults) -> SocketAddr {
-    const DNS: u16 = 53;
-    let Value::Text(given) = at.value else {
-        wrong_type(&at, "a DNS server's address", faults);
-        return SocketAddr::new(NO_ADDRESS, DNS);
+/// Reads a DNS server address: `192.0.2.53`, `192.0.2.53:5353`, `2001:db8::53` or `[2001:db8::53]:5353`.
+pub(in super::super) fn read_dns_server(at: At<'_>, faults: &mut Faults) -> SocketAddr {
+    const DNS_PORT: u16 = 53;
+    let Value::Text(input) = at.value else {
+        report_wrong_type(&at, "a DNS server's address", faults);
+        return SocketAddr::new(PLACEHOLDER_ADDRESS, DNS_PORT);
     };
-    let with_port = || given.parse::<SocketAddr>().ok();
-    let read = given.parse().ok().map(|address| SocketAddr::new(address, DNS)).or_else(with_port);
-    read.unwrap_or_else(|| {
+    let with_port = || input.parse::<SocketAddr>().ok();
+    let parsed =
+        input.parse().ok().map(|address| SocketAddr::new(address, DNS_PORT)).or_else(with_port);
+    parsed.unwrap_or_else(|| {
         faults.hint(
             &at.path,
-            format!("{given:?} is not a DNS server's address"),
+            format!("{input:?} is not a DNS server's address"),
             "use `192.0.2.53` or `192.0.2.53:5353`",
         );
-        SocketAddr::new(NO_ADDRESS, DNS)
+        SocketAddr::new(PLACEHOLDER_ADDRESS, DNS_PORT)
     })
 }
 
@@ -75,93 +77,96 @@ pub(super) fn write(dns: &DnsSource) -> Value {
         dns,
         [
             Some(dns.record.name().into()),
-            Some(values(&dns.servers, |&server| shown_server(server).into())),
+            Some(write_list(&dns.servers, |&server| format_dns_server(server).into())),
         ],
     )
 }
 
-/// Without the port where it is DNS's own.
-pub(in super::super) fn shown_server(server: SocketAddr) -> String {
+/// Formats a DNS server address, omitting the default port 53.
+pub(in super::super) fn format_dns_server(server: SocketAddr) -> String {
     if server.port() == 53 { server.ip().to_string() } else { server.to_string() }
 }
 
-pub(super) fn rules(path: &str, dns: &DnsSource, found: &mut Findings) {
-    dns_name(&format!("{path}.name"), &dns.name, found);
-    found.span(&format!("{path}.interval"), dns.interval, &INTERVAL);
-    let (record, port) = (format!("{path}.record"), format!("{path}.port"));
-    let weight = format!("{path}.weight");
+pub(super) fn validate(path: &str, dns: &DnsSource, findings: &mut Findings) {
+    validate_dns_name(&format!("{path}.name"), &dns.name, findings);
+    findings.validate_duration(&format!("{path}.interval"), dns.interval, &INTERVAL);
+    let (record_path, port_path) = (format!("{path}.record"), format!("{path}.port"));
+    let weight_path = format!("{path}.weight");
     match (dns.record, dns.port) {
         (DnsRecord::Srv, Some(_)) => {
-            found
-                .add(port, "SRV records carry their own port")
+            findings
+                .add(port_path, "SRV records carry their own port")
                 .hint("remove it")
-                .about([record.clone()]);
+                .depends_on([record_path.clone()]);
         }
         (DnsRecord::A | DnsRecord::Aaaa, None) => {
-            found
+            findings
                 .add(
-                    port,
+                    port_path,
                     format!(
                         "is missing: {} records carry no port",
                         dns.record.name().to_uppercase()
                     ),
                 )
-                .about([record.clone()]);
+                .depends_on([record_path.clone()]);
         }
         (DnsRecord::A | DnsRecord::Aaaa, Some(number)) => {
-            found.within(&port, number.into(), &PORT);
+            findings.validate_range(&port_path, number.into(), &PORT);
         }
         (DnsRecord::Srv, None) => {}
     }
     match dns.record {
         DnsRecord::Srv if dns.weight != 1 => {
-            found
-                .add(weight, "SRV records carry their own weight")
+            findings
+                .add(weight_path, "SRV records carry their own weight")
                 .hint("remove it")
-                .about([record]);
+                .depends_on([record_path]);
         }
         DnsRecord::Srv | DnsRecord::A | DnsRecord::Aaaa => {
-            found.within(&weight, dns.weight.into(), &FOUND_WEIGHT);
+            findings.validate_range(&weight_path, dns.weight.into(), &FOUND_WEIGHT);
         }
     }
     for (index, server) in dns.servers.iter().enumerate() {
         let path = format!("{path}.servers[{index}]");
-        server_rule(&path, *server, found);
+        validate_dns_server(&path, *server, findings);
         if dns.servers[..index].contains(server) {
-            found.add(path, format!("{server} is listed twice"));
+            findings.add(path, format!("{server} is listed twice"));
         }
     }
 }
 
-pub(in super::super) fn server_rule(path: &str, server: SocketAddr, found: &mut Findings) {
+pub(in super::super) fn validate_dns_server(
+    path: &str,
+    server: SocketAddr,
+    findings: &mut Findings,
+) {
     if server.ip().is_unspecified() || server.ip().is_multicast() || server.port() == 0 {
-        found.add(path.to_owned(), format!("invalid DNS server address {server}"));
+        findings.add(path.to_owned(), format!("invalid DNS server address {server}"));
     }
 }
 
-/// RFC 1035 §2.3.4 for the lengths; underscores, as SRV names have them (RFC 2782), are legal.
-pub(in super::super) fn dns_name(path: &str, name: &str, found: &mut Findings) {
-    let bare = name.strip_suffix('.').unwrap_or(name);
-    let legal = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    let label = |label: &str| DNS_LABEL.contains(&label.len()) && label.chars().all(legal);
-    if !DNS_NAME.contains(&bare.len()) {
-        found.length(path, bare.len(), "bytes", &DNS_NAME);
-    } else if !bare.split('.').all(label) {
-        found
+/// Validates a DNS name. Lengths follow RFC 1035 §2.3.4. Underscores are allowed for SRV names (RFC 2782).
+pub(in super::super) fn validate_dns_name(path: &str, name: &str, findings: &mut Findings) {
+    let trimmed = name.strip_suffix('.').unwrap_or(name);
+    let is_valid_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    let label = |label: &str| DNS_LABEL.contains(&label.len()) && label.chars().all(is_valid_char);
+    if !DNS_NAME.contains(&trimmed.len()) {
+        findings.report_length(path, trimmed.len(), "bytes", &DNS_NAME);
+    } else if !trimmed.split('.').all(label) {
+        findings
             .add(path.to_owned(), format!("{name:?} is not a DNS name"))
             .hint("expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`");
     }
 }
 
-/// The source in one line, every field of it.
-pub(super) fn told(dns: &DnsSource) -> String {
+/// Formats all fields of the source as one line.
+pub(super) fn describe(dns: &DnsSource) -> String {
     let mut line = format!("dns {} {}", dns.record.name(), dns.name);
     if let Some(port) = dns.port {
-        // Writing to a String cannot fail.
         let _ = write!(line, " port {port} weight {}", dns.weight);
     }
     if !dns.servers.is_empty() {
-        let _ = write!(line, " at {}", names(&dns.servers));
+        let _ = write!(line, " at {}", format_list(&dns.servers));
     }
     let _ = write!(line, " every {}", text::duration(dns.interval));
     line

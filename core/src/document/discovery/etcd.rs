@@ -1,12 +1,12 @@
-//! `discovery.etcd`: keys of an etcd.
+//! `discovery.etcd`: real servers from etcd keys.
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
-use super::common::{address, asked_for, login};
+use super::common::{validate_credentials, validate_identifier, validate_url};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value, names, string, values};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list, string, write_list};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::EtcdSource;
@@ -24,17 +24,16 @@ settings! {
     keys::KEY_FILE;
 }
 
-/// Members of one etcd that may be asked.
-const ENDPOINTS: RangeInclusive<usize> = 1..=9;
+const ENDPOINT_COUNT: RangeInclusive<usize> = 1..=9;
 
 pub(in crate::document) fn read(at: At<'_>, faults: &mut Faults) -> EtcdSource {
     let mut map = Map::open(at, &ETCD_SOURCE, faults);
     let endpoints = map.has("endpoints").then(|| map.list("endpoints", string));
-    let bound = SETTINGS.read(&mut map);
+    let bound_fields = SETTINGS.read(&mut map);
     EtcdSource {
         endpoints: endpoints.unwrap_or_else(|| vec![EtcdSource::ENDPOINT.to_owned()]),
         tls: tls::read(&mut map),
-        ..bound
+        ..bound_fields
     }
 }
 
@@ -42,7 +41,12 @@ pub(in crate::document) fn write(etcd: &EtcdSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&etcd.tls);
     SETTINGS.write(
         etcd,
-        [Some(values(&etcd.endpoints, |url| url.as_str().into())), ca_file, cert_file, key_file],
+        [
+            Some(write_list(&etcd.endpoints, |url| url.as_str().into())),
+            ca_file,
+            cert_file,
+            key_file,
+        ],
     )
 }
 
@@ -50,30 +54,31 @@ fn is_encrypted(etcd: &EtcdSource) -> bool {
     etcd.endpoints.iter().any(|url| url.starts_with("https:"))
 }
 
-pub(in crate::document) fn rules(path: &str, etcd: &EtcdSource, found: &mut Findings) {
-    asked_for(&format!("{path}.prefix"), &etcd.prefix, found);
-    let endpoints = format!("{path}.endpoints");
-    found.count(&endpoints, "endpoints", etcd.endpoints.len(), &ENDPOINTS);
+pub(in crate::document) fn validate(path: &str, etcd: &EtcdSource, findings: &mut Findings) {
+    validate_identifier(&format!("{path}.prefix"), &etcd.prefix, findings);
+    let endpoints_path = format!("{path}.endpoints");
+    findings.validate_count(&endpoints_path, "endpoints", etcd.endpoints.len(), &ENDPOINT_COUNT);
     for (index, url) in etcd.endpoints.iter().enumerate() {
-        let path = format!("{endpoints}[{index}]");
-        address(&path, url, "password_file", found);
+        let path = format!("{endpoints_path}[{index}]");
+        validate_url(&path, url, "password_file", findings);
         if etcd.endpoints[..index].contains(url) {
-            found.add(path, format!("{url} is listed twice"));
+            findings.add(path, format!("{url} is listed twice"));
         }
     }
-    login(path, etcd.user.as_deref(), etcd.password_file.as_deref(), found);
-    tls::rules(path, &etcd.tls, is_encrypted(etcd), etcd.verify, found);
+    validate_credentials(path, etcd.user.as_deref(), etcd.password_file.as_deref(), findings);
+    tls::validate(path, &etcd.tls, is_encrypted(etcd), etcd.verify, findings);
     if !etcd.verify && !is_encrypted(etcd) {
-        found.add(format!("{path}.verify"), "only valid with `https` URLs").about([endpoints]);
+        findings
+            .add(format!("{path}.verify"), "only valid with `https` URLs")
+            .depends_on([endpoints_path]);
     }
 }
 
-/// The source in one line, every field of it.
-pub(in crate::document) fn told(etcd: &EtcdSource) -> String {
-    let mut line = format!("etcd {} at {}", etcd.prefix, names(&etcd.endpoints));
+/// Formats all fields of the source as one line.
+pub(in crate::document) fn describe(etcd: &EtcdSource) -> String {
+    let mut line = format!("etcd {} at {}", etcd.prefix, format_list(&etcd.endpoints));
     if let (Some(user), Some(file)) = (&etcd.user, &etcd.password_file) {
-        // Writing to a String cannot fail.
         let _ = write!(line, " as {user} with the password in {file}");
     }
-    line + &tls::told(&etcd.tls) + if etcd.verify { "" } else { " unverified" }
+    line + &tls::describe(&etcd.tls) + if etcd.verify { "" } else { " unverified" }
 }

@@ -1,9 +1,9 @@
-//! `discovery.kubernetes`: a service of a Kubernetes.
+//! `discovery.kubernetes`: endpoints of a Kubernetes service.
 
 use std::fmt::Write as _;
 
-use super::common::{asked_for, page};
-use super::dns::dns_name;
+use super::common::{validate_http_endpoint, validate_identifier};
+use super::dns::validate_dns_name;
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{At, Faults, Findings, Map, Value};
@@ -29,11 +29,11 @@ settings! {
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> KubernetesSource {
     let mut map = Map::open(at, &KUBERNETES_SOURCE, faults);
-    let bound = SETTINGS.read(&mut map);
-    KubernetesSource { tls: tls::read(&mut map), ..bound }
+    let bound_fields = SETTINGS.read(&mut map);
+    KubernetesSource { tls: tls::read(&mut map), ..bound_fields }
 }
 
-/// Whether its API server may have a certificate.
+/// Whether the API server is reached over HTTPS.
 fn is_encrypted(kubernetes: &KubernetesSource) -> bool {
     kubernetes.url.as_ref().is_none_or(|url| url.starts_with("https:"))
 }
@@ -43,37 +43,36 @@ pub(super) fn write(kubernetes: &KubernetesSource) -> Value {
     SETTINGS.write(kubernetes, [ca_file, cert_file, key_file])
 }
 
-pub(super) fn rules(path: &str, kubernetes: &KubernetesSource, found: &mut Findings) {
+pub(super) fn validate(path: &str, kubernetes: &KubernetesSource, findings: &mut Findings) {
     let KubernetesSource { service, namespace, port, url, token_file, verify, tls } = kubernetes;
-    dns_name(&format!("{path}.service"), service, found);
+    validate_dns_name(&format!("{path}.service"), service, findings);
     if let Some(namespace) = namespace {
-        dns_name(&format!("{path}.namespace"), namespace, found);
+        validate_dns_name(&format!("{path}.namespace"), namespace, findings);
     }
     if let Some(port) = port {
-        asked_for(&format!("{path}.port"), port, found);
+        validate_identifier(&format!("{path}.port"), port, findings);
     }
-    // Without a URL it is `https`.
-    page(
+    // The default in-cluster URL uses `https`.
+    validate_http_endpoint(
         path,
         url.as_deref().unwrap_or("https://kubernetes"),
         token_file.as_deref(),
         *verify,
-        found,
+        findings,
     );
-    tls::rules(path, tls, is_encrypted(kubernetes), *verify, found);
+    tls::validate(path, tls, is_encrypted(kubernetes), *verify, findings);
 }
 
-/// The source in one line, every field of it.
-pub(super) fn told(kubernetes: &KubernetesSource) -> String {
+/// Formats all fields of the source as one line.
+pub(super) fn describe(kubernetes: &KubernetesSource) -> String {
     let KubernetesSource { service, namespace, port, url, token_file, verify, tls } = kubernetes;
     let mut line = format!("kubernetes {service}");
-    for (before, told) in
+    for (label, value) in
         [(" in", namespace), (" port", port), (" at", url), (" with the token in", token_file)]
     {
-        if let Some(told) = told {
-            // Writing to a String cannot fail.
-            let _ = write!(line, "{before} {told}");
+        if let Some(value) = value {
+            let _ = write!(line, "{label} {value}");
         }
     }
-    line + &tls::told(tls) + if *verify { "" } else { " unverified" }
+    line + &tls::describe(tls) + if *verify { "" } else { " unverified" }
 }

@@ -1,11 +1,11 @@
-//! `discovery.nacos`: a service of a Nacos.
+//! `discovery.nacos`: instances of a Nacos service.
 
 use std::fmt::Write as _;
 
-use super::common::{address, asked_for, login};
+use super::common::{validate_credentials, validate_identifier, validate_url};
 use crate::document::grammar::keys;
 use crate::document::grammar::simple_fields::settings;
-use crate::document::grammar::{At, Faults, Findings, Map, Value, names, string, values};
+use crate::document::grammar::{At, Faults, Findings, Map, Value, format_list, string, write_list};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::{NacosSource, text};
@@ -22,7 +22,7 @@ settings! {
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;
     keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));
-    keys::POLL => interval;
+    keys::POLL_INTERVAL => interval;
     keys::CA_FILE;
     keys::CERT_FILE;
     keys::KEY_FILE;
@@ -30,8 +30,8 @@ settings! {
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> NacosSource {
     let mut map = Map::open(at, &NACOS_SOURCE, faults);
-    let bound = SETTINGS.read(&mut map);
-    NacosSource { clusters: map.list("clusters", string), tls: tls::read(&mut map), ..bound }
+    let bound_fields = SETTINGS.read(&mut map);
+    NacosSource { clusters: map.list("clusters", string), tls: tls::read(&mut map), ..bound_fields }
 }
 
 pub(super) fn write(nacos: &NacosSource) -> Value {
@@ -39,7 +39,7 @@ pub(super) fn write(nacos: &NacosSource) -> Value {
     SETTINGS.write(
         nacos,
         [
-            Some(values(&nacos.clusters, |cluster| cluster.as_str().into())),
+            Some(write_list(&nacos.clusters, |cluster| cluster.as_str().into())),
             ca_file,
             cert_file,
             key_file,
@@ -47,39 +47,40 @@ pub(super) fn write(nacos: &NacosSource) -> Value {
     )
 }
 
-pub(super) fn rules(path: &str, nacos: &NacosSource, found: &mut Findings) {
-    let at = |key: &str| format!("{path}.{key}");
-    asked_for(&at("service"), &nacos.service, found);
-    address(&at("url"), &nacos.url, "password_file", found);
-    asked_for(&at("group"), &nacos.group, found);
+pub(super) fn validate(path: &str, nacos: &NacosSource, findings: &mut Findings) {
+    let key_path = |key: &str| format!("{path}.{key}");
+    validate_identifier(&key_path("service"), &nacos.service, findings);
+    validate_url(&key_path("url"), &nacos.url, "password_file", findings);
+    validate_identifier(&key_path("group"), &nacos.group, findings);
     if let Some(namespace) = &nacos.namespace {
-        asked_for(&at("namespace"), namespace, found);
+        validate_identifier(&key_path("namespace"), namespace, findings);
     }
     for (index, cluster) in nacos.clusters.iter().enumerate() {
-        asked_for(&format!("{path}.clusters[{index}]"), cluster, found);
+        validate_identifier(&format!("{path}.clusters[{index}]"), cluster, findings);
     }
-    login(path, nacos.user.as_deref(), nacos.password_file.as_deref(), found);
-    tls::rules(path, &nacos.tls, nacos.url.starts_with("https:"), nacos.verify, found);
+    validate_credentials(path, nacos.user.as_deref(), nacos.password_file.as_deref(), findings);
+    tls::validate(path, &nacos.tls, nacos.url.starts_with("https:"), nacos.verify, findings);
     if !nacos.verify && !nacos.url.starts_with("https:") {
-        found.add(at("verify"), "only valid with `https` URLs").about([at("url")]);
+        findings
+            .add(key_path("verify"), "only valid with `https` URLs")
+            .depends_on([key_path("url")]);
     }
-    SETTINGS.validate(path, nacos, found);
+    SETTINGS.validate(path, nacos, findings);
 }
 
-/// The source in one line, every field of it.
-pub(super) fn told(nacos: &NacosSource) -> String {
+/// Formats all fields of the source as one line.
+pub(super) fn describe(nacos: &NacosSource) -> String {
     let mut line = format!("nacos {} of {} at {}", nacos.service, nacos.group, nacos.url);
-    // Writing to a String cannot fail.
     if let Some(namespace) = &nacos.namespace {
         let _ = write!(line, " in {namespace}");
     }
     if !nacos.clusters.is_empty() {
-        let _ = write!(line, " from {}", names(&nacos.clusters));
+        let _ = write!(line, " from {}", format_list(&nacos.clusters));
     }
     if let (Some(user), Some(file)) = (&nacos.user, &nacos.password_file) {
         let _ = write!(line, " as {user} with the password in {file}");
     }
-    line += &tls::told(&nacos.tls);
+    line += &tls::describe(&nacos.tls);
     let unverified = if nacos.verify { "" } else { " unverified" };
     format!("{line}{unverified} every {}", text::duration(nacos.interval))
 }

@@ -1,27 +1,27 @@
-//! How a key's level is stated.
+//! Types and a macro that record the feature level of keys.
 
-/// A key or value that not every release knows.
+/// A key or value that requires a minimum feature level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
-    /// The key: `pools[0].slow_start`.
+    /// Path of the key: `pools[0].slow_start`.
     pub path: String,
-    /// Its value, as it is written.
+    /// The key's value, as written in the document.
     pub word: String,
-    /// The first feature level that knows it.
+    /// The first feature level that supports the key.
     pub level: u32,
 }
 
-/// Those of one document.
+/// The feature level requirements of one document.
 #[derive(Debug, Default)]
 pub(super) struct Needs(pub(super) Vec<Need>);
 
 impl Needs {
-    pub(super) fn add(&mut self, level: u32, path: impl Into<String>, word: impl ToString) {
-        self.0.push(Need { path: path.into(), word: word.to_string(), level });
+    pub(super) fn add(&mut self, level: u32, path: impl Into<String>, value: impl ToString) {
+        self.0.push(Need { path: path.into(), word: value.to_string(), level });
     }
 
-    /// For [`crate::model::TlsFiles::files`].
-    pub(super) fn of_tls<'a>(
+    /// Adds the TLS file keys from [`crate::model::TlsFiles::files`], which need level 4.
+    pub(super) fn add_tls_files<'a>(
         &mut self,
         path: &str,
         files: impl Iterator<Item = (&'static str, &'a str)>,
@@ -30,9 +30,11 @@ impl Needs {
     }
 }
 
-/// States that these fields or variants of a type came in the same release as the key that holds the type. The patterns must be exhaustive.
+/// Declares that a type's fields or variants were added in the same release as the key that contains the type. The
+/// patterns must be exhaustive.
 ///
-/// If the compiler sent you here, do not extend the pattern: move the type to its file's function, and give what is new a level.
+/// If a pattern stops compiling, do not extend it. Handle the type in its file's function, and give the new field or
+/// variant a level.
 macro_rules! as_old_as_its_parent {
     ($($type:ty => $pattern:pat,)*) => {
         $(const _: fn(&$type) = |value| match value {

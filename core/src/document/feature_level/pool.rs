@@ -11,13 +11,15 @@ use crate::model::{
 };
 use crate::version::OLDEST;
 
-pub(super) fn needs(index: usize, pool: &Pool, needs: &mut Needs) {
+pub(super) fn add_pool_needs(index: usize, pool: &Pool, needs: &mut Needs) {
     // The other fields are bound in `SETTINGS`, whose declaration is exhaustive.
     let Pool { source, guard, checks, sorry, .. } = pool;
     let path = |key: &str| format!("pools[{index}].{key}");
     match source {
         PoolSource::Listed(_) => {}
-        PoolSource::Discovery(source) => of_discovery(&path("discovery"), source, *guard, needs),
+        PoolSource::Discovery(source) => {
+            add_discovery_needs(&path("discovery"), source, *guard, needs)
+        }
     }
     match sorry {
         None => {}
@@ -26,19 +28,19 @@ pub(super) fn needs(index: usize, pool: &Pool, needs: &mut Needs) {
         }
         Some(Sorry { pool: None, quorum, hysteresis: _ }) => needs.add(3, path("quorum"), quorum),
     }
-    for setting in SETTINGS.beyond(OLDEST, pool) {
-        needs.add(setting.level, path(setting.key.name), setting.shown(pool));
+    for setting in SETTINGS.used_above_level(OLDEST, pool) {
+        needs.add(setting.level, path(setting.key.name), setting.display_value(pool));
     }
     if checks.len() > 1 {
         needs.add(3, path("check"), "a list");
     }
-    for (place, check) in checks.iter().enumerate() {
-        of_check(&path(&check_name(checks, place)), check, needs);
+    for (check_index, check) in checks.iter().enumerate() {
+        add_check_needs(&path(&check_name(checks, check_index)), check, needs);
     }
 }
 
-fn of_discovery(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs) {
-    let mut add = |level, word: &str| needs.add(level, format!("{path}.{}", source.name()), word);
+fn add_discovery_needs(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs) {
+    let mut add = |level, value: &str| needs.add(level, format!("{path}.{}", source.name()), value);
     match source {
         Discovery::File(_) | Discovery::Dns(_) => {}
         Discovery::Http(http) => add(3, &http.url),
@@ -48,9 +50,12 @@ fn of_discovery(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs)
         Discovery::Nacos(nacos) => add(3, &nacos.service),
         Discovery::Push => add(3, source.name()),
     }
-    let is_older = |key: &str| key == "ca_file" && matches!(source, Discovery::Kubernetes(_));
+    let is_level_3_key = |key: &str| key == "ca_file" && matches!(source, Discovery::Kubernetes(_));
     let files = source.tls().into_iter().flat_map(TlsFiles::files);
-    needs.of_tls(&format!("{path}.{}", source.name()), files.filter(|(key, _)| !is_older(key)));
+    needs.add_tls_files(
+        &format!("{path}.{}", source.name()),
+        files.filter(|(key, _)| !is_level_3_key(key)),
+    );
     let (Guard { hold_back, drain }, default) = (guard, Guard::default());
     if hold_back != default.hold_back {
         needs.add(3, format!("{path}.hold_back"), text::duration(hold_back));
@@ -60,8 +65,8 @@ fn of_discovery(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs)
     }
 }
 
-fn of_check(path: &str, check: &Check, needs: &mut Needs) {
-    // The declaration of the keys is exhaustive. Those without a level came with their kind.
+fn add_check_needs(path: &str, check: &Check, needs: &mut Needs) {
+    // `health_check::SETTINGS` is exhaustive. Keys without a level were added together with their check kind.
     let Check { kind, source, only, .. } = check;
     let path = |key: &str| format!("{path}.{key}");
     match kind {
@@ -78,8 +83,8 @@ fn of_check(path: &str, check: &Check, needs: &mut Needs) {
         | CheckKind::Grpcs
         | CheckKind::Ping => needs.add(3, path("kind"), kind.name()),
     }
-    for setting in health_check::SETTINGS.beyond(OLDEST, check) {
-        needs.add(setting.level, path(setting.key.name), setting.shown(check));
+    for setting in health_check::SETTINGS.used_above_level(OLDEST, check) {
+        needs.add(setting.level, path(setting.key.name), setting.display_value(check));
     }
     if let Some(source) = source {
         needs.add(3, path("source"), source);

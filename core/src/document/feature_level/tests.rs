@@ -5,7 +5,7 @@ use crate::model::{By, Check, CheckKind, NewServers, OnFailure, Pool, Service, S
 use crate::version::{LEVEL, UNDECLARED};
 
 #[test]
-fn a_key_that_older_releases_do_not_know_is_named() {
+fn needs_lists_keys_newer_than_the_oldest_release() {
     let mut document = Document::default();
     document.fleet.notifications.webhooks.push(Webhook {
         url: WebhookUrl::Inline("http://a".into()),
@@ -28,24 +28,24 @@ fn a_key_that_older_releases_do_not_know_is_named() {
     document.services[0].addresses.push([192, 0, 2, 10].into());
     let need = Need { path: "services[0].addresses".into(), word: "192.0.2.10".into(), level: 3 };
     assert_eq!(needs(&document), [need]);
-    let mut checked = Pool::new("web", vec![]);
-    checked.checks.push(Check { rise: 2, ..Check::new(CheckKind::Http) });
-    checked.checks.push(Check { through: Through::Vip, ..Check::new(CheckKind::Tcp) });
-    checked.checks.push(Check { by: By::Agent, ..Check::new(CheckKind::Tcp) });
-    checked.sorry = Some(Sorry::new("spare"));
-    (checked.on_failure, checked.new_servers) = (OnFailure::Drain, NewServers::Down);
-    checked.slow_start = Some(std::time::Duration::from_secs(30));
-    document = Document { pools: vec![checked], ..Document::default() };
-    let words: Vec<String> = needs(&document).into_iter().map(|need| need.word).collect();
+    let mut pool = Pool::new("web", vec![]);
+    pool.checks.push(Check { rise: 2, ..Check::new(CheckKind::Http) });
+    pool.checks.push(Check { through: Through::Vip, ..Check::new(CheckKind::Tcp) });
+    pool.checks.push(Check { by: By::Agent, ..Check::new(CheckKind::Tcp) });
+    pool.sorry = Some(Sorry::new("spare"));
+    (pool.on_failure, pool.new_servers) = (OnFailure::Drain, NewServers::Down);
+    pool.slow_start = Some(std::time::Duration::from_secs(30));
+    document = Document { pools: vec![pool], ..Document::default() };
+    let values: Vec<String> = needs(&document).into_iter().map(|need| need.word).collect();
     assert_eq!(
-        (words.join(" "), level(&document)),
+        (values.join(" "), level(&document)),
         ("spare drain down 30s a list http 2 vip agent".to_owned(), 3)
     );
     assert!(level(&document) <= LEVEL, "this version knows its own words");
 }
 
-/// `/…` is a file, anything else a URL.
-fn with_webhooks(webhooks: &[&str]) -> Document {
+/// Builds a document with webhooks. An entry that starts with `/` is a `url_file`, any other a `url`.
+fn document_with_webhooks(webhooks: &[&str]) -> Document {
     let webhook = |text: &&str| {
         let url = if text.starts_with('/') { WebhookUrl::File } else { WebhookUrl::Inline };
         Webhook {
@@ -62,60 +62,63 @@ fn with_webhooks(webhooks: &[&str]) -> Document {
 }
 
 #[test]
-fn the_newest_unknown_key_is_the_one_to_name() {
-    let document = with_webhooks(&["http://a", "/b", "/c"]);
+fn highest_level_unsupported_key_is_reported() {
+    let document = document_with_webhooks(&["http://a", "/b", "/c"]);
     for reader in [OLDEST, UNDECLARED] {
-        let need = beyond(&document, reader).unwrap();
+        let need = newest_unsupported_key(&document, reader).unwrap();
         assert_eq!((&*need.path, need.level), ("fleet.notifications.webhooks[1].url_file", 4));
     }
-    assert_eq!(beyond(&document, 4), None);
+    assert_eq!(newest_unsupported_key(&document, 4), None);
 }
 
 #[test]
-fn an_older_client_changes_what_it_sees_and_nothing_else() {
-    let current = with_webhooks(&["http://a", "/b", "http://c"]);
+fn older_client_changes_only_visible_webhooks() {
+    let current = document_with_webhooks(&["http://a", "/b", "http://c"]);
     #[rustfmt::skip]
     let cases: [(u32, &[&str], &[&str]); 5] = [
         // client   sends                       result
         (3,         &["http://a", "http://d"],  &["http://a", "/b", "http://d"]),
         (3,         &[],                        &["/b"]),
-        // A gRPC client that knows the key and declares no level.
+        // A gRPC client that supports the key but declares no level.
         (3,         &["/b", "/e"],              &["/b", "/e"]),
         (4,         &["http://a"],              &["http://a"]),
         (4,         &[],                        &[]),
     ];
     for (client, sends, result) in cases {
-        let mut sent = with_webhooks(sends);
+        let mut sent = document_with_webhooks(sends);
         let kept = keep_hidden(&mut sent, &current, client);
-        assert_eq!(sent, with_webhooks(result), "{client}: {sends:?}");
+        assert_eq!(sent, document_with_webhooks(result), "{client}: {sends:?}");
         assert_eq!(kept.len(), result.len() - sends.len());
     }
 }
 
 #[test]
-fn certificates_and_formats_are_hidden_from_an_older_client_and_survive_its_apply() {
-    let mut current = with_webhooks(&["https://a/b"]);
+fn webhook_tls_and_format_are_hidden_from_older_client_and_restored() {
+    let mut current = document_with_webhooks(&["https://a/b"]);
     let hook = &mut current.fleet.notifications.webhooks[0];
     (hook.format, hook.tls.ca_file) = (WebhookFormat::Slack, Some("/ca".into()));
     assert_eq!(level(&current), 4);
     let mut sent = for_client(&current, 3);
-    assert_eq!(sent, with_webhooks(&["https://a/b"]));
+    assert_eq!(sent, document_with_webhooks(&["https://a/b"]));
     let kept = ["ca_file", "format"].map(|key| format!("fleet.notifications.webhooks[0].{key}"));
     assert_eq!(keep_hidden(&mut sent, &current, 3), kept);
     assert_eq!(sent, current);
 }
 
 #[test]
-fn routes_virtual_macs_and_checks_for_some_real_servers_are_kept_from_and_for_older_clients() {
+fn level_4_vip_keys_and_checks_are_hidden_from_older_client_and_restored() {
     use crate::model::{Check, CheckKind, Pool, Vip, VipRoute};
     let address = "192.0.2.1".parse().unwrap();
     let mut vip = Vip::new("web", "eth0", 1, vec![address]);
     vip.prefixes.insert(address, 24);
     vip.routes.push(VipRoute { blackhole: true, ..VipRoute::new("10.0.0.0/8".parse().unwrap()) });
     vip.vrrp.virtual_mac = true;
-    let only = Check { only: vec!["192.0.2.3:80".parse().unwrap()], ..Check::new(CheckKind::Tcp) };
-    let pool =
-        Pool { checks: vec![only, Check::new(CheckKind::Ping)], ..Pool::new("web", Vec::new()) };
+    let scoped_check =
+        Check { only: vec!["192.0.2.3:80".parse().unwrap()], ..Check::new(CheckKind::Tcp) };
+    let pool = Pool {
+        checks: vec![scoped_check, Check::new(CheckKind::Ping)],
+        ..Pool::new("web", Vec::new())
+    };
     let current = Document { vips: vec![vip], pools: vec![pool], ..Document::default() };
     assert_eq!(level(&current), 4);
 
@@ -130,7 +133,7 @@ fn routes_virtual_macs_and_checks_for_some_real_servers_are_kept_from_and_for_ol
 }
 
 #[test]
-fn an_older_client_neither_sees_nor_removes_unprobed_and_addressless_groups() {
+fn vip_probe_and_addressless_groups_are_hidden_from_older_client_and_restored() {
     let plain = crate::model::Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
     let mut document = Document { vips: vec![plain.clone(), plain.clone()], ..Document::default() };
     (document.vips[0].name, document.vips[0].addresses, document.vips[1].probe) =
@@ -143,7 +146,7 @@ fn an_older_client_neither_sees_nor_removes_unprobed_and_addressless_groups() {
 }
 
 #[test]
-fn an_older_client_does_not_turn_probes_back_on() {
+fn older_client_does_not_reenable_service_probes() {
     let mut document = Document::default();
     document.services.push(Service::new("web", "web", 80, "web"));
     (document.services[0].probe, document.services[0].passive_check) = (false, false);

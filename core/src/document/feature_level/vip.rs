@@ -9,12 +9,12 @@ use crate::model::{
 };
 use crate::version::OLDEST;
 
-pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
-    for setting in SETTINGS.beyond(OLDEST, service) {
+pub(super) fn add_service_needs(index: usize, service: &Service, needs: &mut Needs) {
+    for setting in SETTINGS.used_above_level(OLDEST, service) {
         needs.add(
             setting.level,
             format!("services[{index}].{}", setting.key.name),
-            setting.shown(service),
+            setting.display_value(service),
         );
     }
     if let Some(address) = service.addresses.first() {
@@ -22,8 +22,8 @@ pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
     }
 }
 
-/// The keys of level 4 that a VIP group uses, each with a value.
-pub(super) fn newer_keys(vip: &Vip) -> Vec<(&'static str, String)> {
+/// Returns the level 4 keys that a VIP group uses, each with a value.
+pub(super) fn level_4_keys(vip: &Vip) -> Vec<(&'static str, String)> {
     let Vip {
         prefixes,
         unnumbered,

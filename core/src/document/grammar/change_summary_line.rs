@@ -1,6 +1,6 @@
-//! One line of a revision's changes.
+//! One line of a revision's change summary.
 //!
-//! Revisions store these lines, and the API returns them, so their structure is a format and stays as it is:
+//! Revisions store these lines and the API returns them, so the format must stay stable:
 //!
 //! ```text
 //! LIST[/NAME]: added
@@ -8,33 +8,31 @@
 //! LIST[/NAME]: DETAIL[; DETAIL]...
 //! ```
 //!
-//! A detail about one real server begins with `real server ADDRESS:PORT`. The rest of a detail is prose, which nothing reads.
+//! A detail about one real server begins with `real server ADDRESS:PORT`. The rest of a detail is free text that is
+//! never parsed.
 
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Begins a detail about one real server.
-pub(crate) const OF_REAL_SERVER: &str = "real server";
+/// Prefix of a detail about one real server.
+pub(crate) const REAL_SERVER_PREFIX: &str = "real server";
 
-/// What a revision did to one object.
+/// A revision's change to one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change<'a> {
-    /// The document's key: `fleet`, `vips`, `pools` or `services`.
+    /// The top-level key: `fleet`, `vips`, `pools` or `services`.
     pub list: &'a str,
-    /// The object's name; `None` for the fleet, and for the order of a list.
+    /// The object's name; `None` for the fleet, and for a reordered list.
     pub name: Option<&'a str>,
-    /// What happened to it.
     pub effect: Effect<'a>,
 }
 
-/// What happened to an object.
+/// The kind of change to an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<'a> {
-    /// It is new.
     Added,
-    /// It is gone.
     Removed,
-    /// These settings changed; at least one.
+    /// The changed settings; never empty.
     Modified(Vec<Detail<'a>>),
 }
 
@@ -43,21 +41,21 @@ pub enum Effect<'a> {
 pub struct Detail<'a>(pub(crate) &'a str);
 
 impl<'a> Detail<'a> {
-    /// The key that it is about: `check.path`.
+    /// Returns the changed key: `check.path`.
     #[must_use]
     pub fn key(self) -> &'a str {
         self.0.split(' ').next().unwrap_or_default()
     }
 
-    /// The real server that it is about.
+    /// Returns the address of the affected real server, if any.
     #[must_use]
     pub fn real_server(self) -> Option<SocketAddr> {
-        self.0.strip_prefix(OF_REAL_SERVER)?.split_whitespace().next()?.parse().ok()
+        self.0.strip_prefix(REAL_SERVER_PREFIX)?.split_whitespace().next()?.parse().ok()
     }
 }
 
 impl<'a> Change<'a> {
-    /// Reads a line that any release wrote.
+    /// Parses a line written by any release.
     #[must_use]
     pub fn parse(line: &'a str) -> Option<Self> {
         let (object, effect) = line.split_once(": ")?;
@@ -94,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_releases_have_stored_are_read_and_written_alike() {
+    fn stored_change_lines_round_trip() {
         let pool = "pools/web: real server [2001:db8::3]:80 weight 1 -> 2; min_healthy 0 -> 1";
         for line in ["vips/web: added", "services/a: removed", "pools: order changed", pool] {
             assert_eq!(Change::parse(line).unwrap().to_string(), line);
@@ -105,7 +103,7 @@ mod tests {
         else {
             panic!("{pool}")
         };
-        let about: Vec<_> = details.into_iter().map(Detail::real_server).collect();
-        assert_eq!(about, ["[2001:db8::3]:80".parse().ok(), None]);
+        let real_servers: Vec<_> = details.into_iter().map(Detail::real_server).collect();
+        assert_eq!(real_servers, ["[2001:db8::3]:80".parse().ok(), None]);
     }
 }

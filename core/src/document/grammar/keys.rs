@@ -15,5 +15,5 @@ pub(crate) const TOKEN_FILE: Key = Key::new("token_file", Kind::SecretFile, "Bea
 pub(crate) const USER_NAME: Key = Key::new("user", Kind::Text("name"), "User name");
 pub(crate) const PASSWORD_FILE: Key =
     Key::new("password_file", Kind::SecretFile, "Password of `user`");
-pub(crate) const POLL: Key =
+pub(crate) const POLL_INTERVAL: Key =
     Key::new("interval", Kind::Duration(&INTERVAL), "Polling interval").default("`5s`");

@@ -1,41 +1,38 @@
-//! Declarations of the document's maps and their keys. The reader, the writer, the JSON Schema and the reference are all driven by them.
+//! Declarations of the document's maps and keys. They drive the reader, the writer, the JSON Schema and the reference.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// One kind of map.
+/// The schema of one kind of map in a document.
 #[derive(Debug)]
 pub struct Object {
-    /// Its message in `lvsmesh/v1/desired.proto`.
+    /// Name of the corresponding message in `lvsmesh/v1/desired.proto`.
     pub name: &'static str,
-    /// The message's fields in their order, without unit suffix.
+    /// The message's fields in order, without unit suffix.
     pub keys: &'static [Key],
-    /// Keys that are refused by name because they are not implemented.
+    /// Keys that are rejected by name because they are not implemented yet.
     pub planned: &'static [&'static str],
 }
 
 impl Object {
-    /// The names of its keys.
+    /// Returns the names of the map's keys.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
         self.keys.iter().map(|key| key.name)
     }
 
-    pub(super) fn has(&self, key: &str) -> bool {
+    pub(super) fn has_key(&self, key: &str) -> bool {
         self.names().any(|name| name == key)
     }
 }
 
-/// One key of a map.
+/// The schema of one key of a map.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// As written in a document.
     pub name: &'static str,
-    /// The type of its value.
     pub kind: Kind,
-    /// For the reference and for editors.
+    /// Help text for the reference and for editors.
     pub description: &'static str,
-    /// Whether it must always be present.
     pub required: bool,
     /// The default: a value in backticks, or a description. May be empty.
     pub default: &'static str,
@@ -54,7 +51,7 @@ impl Key {
         Self { required: true, ..self }
     }
 
-    pub(crate) const fn or(self, alternative: &'static Self) -> Self {
+    pub(crate) const fn with_alternative(self, alternative: &'static Self) -> Self {
         Self { alternative: Some(alternative), ..self }
     }
 
@@ -66,7 +63,6 @@ impl Key {
 /// The type of a key's value.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// `true` or `false`.
     Boolean,
     /// An integer whose range depends on other keys.
     Integer,
@@ -84,16 +80,14 @@ pub enum Kind {
     SecretFile,
     /// One of a fixed set of strings.
     Word(&'static dyn Enumeration),
-    /// A nested map.
     Map(&'static Object),
-    /// A list.
     List(&'static Self),
-    /// A list, or its only item.
+    /// A list, or a single item without the list.
     OneOrList(&'static Self),
 }
 
 impl Kind {
-    /// The map that the value or its items are.
+    /// Returns the schema of the value, or of its list items, if that is a map.
     #[must_use]
     pub const fn object(self) -> Option<&'static Object> {
         match self {
@@ -114,6 +108,6 @@ impl Kind {
 
 /// A fixed set of strings.
 pub trait Enumeration: Debug + Sync {
-    /// All of them.
+    /// Returns all allowed strings.
     fn values(&self) -> Vec<&'static str>;
 }

@@ -1,7 +1,7 @@
-//! From a tree to typed values: keys, types, words.
+//! Reads typed values from a tree, checking keys, types and keywords.
 //!
-//! Reading never stops at a fault: a value that cannot be read is stood in for, so that everything else is read and checked too. The stand-in
-//! is never seen, because the document is then refused.
+//! Reading continues after a fault. An unparsable value is replaced by a placeholder, so that the rest is read and
+//! validated too. Placeholders never escape, because the document is then rejected.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -9,68 +9,67 @@ use std::time::Duration;
 
 use super::object_declarations::{Enumeration, Object};
 use super::validation_error::{Faults, nearest};
-use super::validation_rules::outside;
+use super::validation_rules::out_of_range_message;
 use super::value::Value;
 use crate::model::text;
 
-/// A value and where it stands.
+/// A value together with its path in the tree.
 #[derive(Debug)]
 pub struct At<'a> {
-    /// `services[0].port`; empty for the whole.
+    /// Path of the value: `services[0].port`; empty for the root.
     pub path: String,
-    /// The value.
     pub value: &'a Value,
 }
 
-/// A map that is being read.
+/// A reader for one map, which records faults as keys are read.
 #[derive(Debug)]
 pub struct Map<'a, 'f> {
     pub(crate) path: String,
     entries: &'a [(String, Value)],
-    /// Whether it is a map at all; otherwise that is reported already and missing keys are not.
-    open: bool,
+    /// Whether the value is a map. If not, the type error is already reported and missing keys are not.
+    is_map: bool,
     object: &'static Object,
     pub(crate) faults: &'f mut Faults,
 }
 
 impl<'a, 'f> Map<'a, 'f> {
-    /// Reports what is no map, and each key that is unknown, not supported yet, or there twice.
+    /// Starts reading a map. Reports a value that is not a map, and each unknown, unsupported or duplicate key.
     pub fn open(at: At<'a>, object: &'static Object, faults: &'f mut Faults) -> Self {
         let Value::Map(entries) = at.value else {
-            wrong_type(&at, "a map", faults);
-            return Self { path: at.path, entries: &[], open: false, object, faults };
+            report_wrong_type(&at, "a map", faults);
+            return Self { path: at.path, entries: &[], is_map: false, object, faults };
         };
-        let map = Self { path: at.path, entries, open: true, object, faults };
+        let map = Self { path: at.path, entries, is_map: true, object, faults };
         for (index, (key, _)) in entries.iter().enumerate() {
-            let path = map.path(key);
+            let path = map.key_path(key);
             if entries[..index].iter().any(|(other, _)| other == key) {
                 map.faults.add(&path, "duplicate key");
             } else if object.planned.contains(&key.as_str()) {
                 map.faults.hint(&path, format!("`{key}` is not supported yet"), "remove it");
-            } else if !object.has(key) {
+            } else if !object.has_key(key) {
                 map.faults.hint(
                     &path,
                     "unknown key",
-                    suggest(key, &object.names().collect::<Vec<_>>()),
+                    spelling_hint(key, &object.names().collect::<Vec<_>>()),
                 );
             }
         }
         map
     }
 
-    pub(crate) fn path(&self, key: &str) -> String {
+    pub(crate) fn key_path(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
 
-    /// The value of a key that may be left out.
+    /// Reads an optional key; `None` if it is absent.
     pub fn optional<T>(
         &mut self,
         key: &'static str,
         read: impl FnOnce(At<'a>, &mut Faults) -> T,
     ) -> Option<T> {
-        debug_assert!(self.object.has(key), "{} has no key {key}", self.object.name);
+        debug_assert!(self.object.has_key(key), "{} has no key {key}", self.object.name);
         let (_, value) = self.entries.iter().find(|(other, _)| other == key)?;
-        let at = At { path: self.path(key), value };
+        let at = At { path: self.key_path(key), value };
         Some(read(at, self.faults))
     }
 
@@ -80,37 +79,37 @@ impl<'a, 'f> Map<'a, 'f> {
         read: impl FnOnce(At<'a>, &mut Faults) -> T,
     ) -> Option<T> {
         let value = self.optional(key, read);
-        if value.is_none() && self.open {
-            let path = self.path(key);
+        if value.is_none() && self.is_map {
+            let path = self.key_path(key);
             self.faults.add(&path, "is missing");
         }
         value
     }
 
-    /// Whether the key is there, with whatever value.
+    /// Whether the key is present, with any value.
     pub(crate) fn has(&self, key: &'static str) -> bool {
-        debug_assert!(self.object.has(key), "{} has no key {key}", self.object.name);
+        debug_assert!(self.object.has_key(key), "{} has no key {key}", self.object.name);
         self.entries.iter().any(|(other, _)| other == key)
     }
 
-    /// Reports a key that can be read and must not be there, or not so.
-    pub(crate) fn refuse(&mut self, key: &str, message: &str, hint: &str) {
-        let path = self.path(key);
+    /// Reports a key that parses but is not allowed here, or not with this value.
+    pub(crate) fn reject_key(&mut self, key: &str, message: &str, hint: &str) {
+        let path = self.key_path(key);
         self.faults.hint(&path, message, hint);
     }
 
-    pub(crate) fn refuse_at(&mut self, path: &str, message: &str, hint: &str) {
+    pub(crate) fn reject_path(&mut self, path: &str, message: &str, hint: &str) {
         self.faults.hint(path, message, hint);
     }
 
-    pub(crate) fn missing(&mut self, key: &str, hint: &str) {
-        if self.open {
-            let path = self.path(key);
+    pub(crate) fn report_missing(&mut self, key: &str, hint: &str) {
+        if self.is_map {
+            let path = self.key_path(key);
             self.faults.hint(&path, "is missing", hint);
         }
     }
 
-    /// A list that may be left out.
+    /// Reads an optional list; empty if the key is absent.
     pub fn list<T>(
         &mut self,
         key: &'static str,
@@ -119,34 +118,34 @@ impl<'a, 'f> Map<'a, 'f> {
         self.optional(key, |at, faults| list(at, faults, item)).unwrap_or_default()
     }
 
-    /// A word that may be left out; `None` too if it cannot be read.
-    pub(crate) fn word<T: Copy>(
+    /// Reads an optional keyword; `None` if the key is absent or invalid.
+    pub(crate) fn keyword<T: Copy>(
         &mut self,
         key: &'static str,
-        words: &'static Words<T>,
+        keywords: &'static Keywords<T>,
     ) -> Option<T> {
-        self.optional(key, |at, faults| word(at, faults, words)).flatten()
+        self.optional(key, |at, faults| read_keyword(at, faults, keywords)).flatten()
     }
 }
 
-/// The words that a key takes.
+/// The keywords that a key accepts.
 #[derive(Debug)]
-pub(crate) struct Words<T: 'static> {
-    /// What one is called: `no NOUN "wlcc"`.
+pub(crate) struct Keywords<T: 'static> {
+    /// Names the value in error messages: `invalid NOUN "wlcc"`.
     pub(crate) noun: &'static str,
     pub(crate) all: &'static [T],
     pub(crate) name: fn(T) -> &'static str,
-    /// Words that are refused by name until what they ask for is built.
+    /// Keywords that are rejected by name because they are not implemented yet.
     pub(crate) planned: &'static [&'static str],
 }
 
-impl<T: Copy + Sync + std::fmt::Debug> Enumeration for Words<T> {
+impl<T: Copy + Sync + std::fmt::Debug> Enumeration for Keywords<T> {
     fn values(&self) -> Vec<&'static str> {
         self.all.iter().copied().map(self.name).collect()
     }
 }
 
-/// Every item of a list; none if it is no list.
+/// Reads every item of a list. Reports a fault and returns no items if the value is not a list.
 pub fn list<'a, T>(
     at: At<'a>,
     faults: &mut Faults,
@@ -157,7 +156,7 @@ pub fn list<'a, T>(
             let found = at.value.describe();
             faults.hint(&at.path, format!("expected a list, found {found}"), "put it in [ ]");
         } else {
-            wrong_type(&at, "a list", faults);
+            report_wrong_type(&at, "a list", faults);
         }
         return Vec::new();
     };
@@ -169,44 +168,48 @@ pub fn list<'a, T>(
         .collect()
 }
 
-pub(crate) fn word<T: Copy>(
+pub(crate) fn read_keyword<T: Copy>(
     at: At<'_>,
     faults: &mut Faults,
-    words: &'static Words<T>,
+    keywords: &'static Keywords<T>,
 ) -> Option<T> {
-    let names = || words.all.iter().map(|&word| (words.name)(word));
-    let Value::Text(given) = at.value else {
-        wrong_type(&at, &format!("a {}", words.noun), faults);
+    let names = || keywords.all.iter().map(|&word| (keywords.name)(word));
+    let Value::Text(input) = at.value else {
+        report_wrong_type(&at, &format!("a {}", keywords.noun), faults);
         return None;
     };
-    let found = words.all.iter().copied().find(|&word| (words.name)(word) == given);
-    if found.is_none() && words.planned.contains(&given.as_str()) {
+    let found = keywords.all.iter().copied().find(|&word| (keywords.name)(word) == input);
+    if found.is_none() && keywords.planned.contains(&input.as_str()) {
         let key = at.path.rsplit('.').next().unwrap_or_default();
-        let usable: Vec<_> = names().map(|name| format!("`{name}`")).collect();
+        let supported: Vec<_> = names().map(|name| format!("`{name}`")).collect();
         faults.hint(
             &at.path,
-            format!("{key} `{given}` is not supported yet"),
-            format!("use {}", usable.join(" or ")),
+            format!("{key} `{input}` is not supported yet"),
+            format!("use {}", supported.join(" or ")),
         );
     } else if found.is_none() {
         let all: Vec<_> = names().collect();
-        faults.hint(&at.path, format!("invalid {} {given:?}", words.noun), suggest(given, &all));
+        faults.hint(
+            &at.path,
+            format!("invalid {} {input:?}", keywords.noun),
+            spelling_hint(input, &all),
+        );
     }
     found
 }
 
-/// `did you mean "wlc"?`, or all that there is.
-pub(crate) fn suggest(given: &str, all: &[&'static str]) -> String {
-    nearest(given, all.iter().copied()).map_or_else(
-        || match all {
+/// Returns a hint such as `did you mean "wlc"?`, or a list of all candidates if none is close.
+pub(crate) fn spelling_hint(input: &str, candidates: &[&'static str]) -> String {
+    nearest(input, candidates.iter().copied()).map_or_else(
+        || match candidates {
             [only] => format!("expected `{only}`"),
-            _ => format!("expected one of `{}`", all.join("`, `")),
+            _ => format!("expected one of `{}`", candidates.join("`, `")),
         },
-        |meant| format!("did you mean {meant:?}?"),
+        |closest| format!("did you mean {closest:?}?"),
     )
 }
 
-/// Text; empty if it is none.
+/// Reads a string. Reports a fault and returns an empty string for any other type.
 pub fn string(at: At<'_>, faults: &mut Faults) -> String {
     match at.value {
         Value::Text(text) => text.clone(),
@@ -219,14 +222,14 @@ pub fn string(at: At<'_>, faults: &mut Faults) -> String {
             String::new()
         }
         Value::Null | Value::List(_) | Value::Map(_) => {
-            wrong_type(&at, "text", faults);
+            report_wrong_type(&at, "text", faults);
             String::new()
         }
     }
 }
 
-/// As [`string`], without repeating the value in a fault.
-pub(crate) fn secret(at: At<'_>, faults: &mut Faults) -> String {
+/// Like [`string`], but never includes the value in a fault.
+pub(crate) fn secret_string(at: At<'_>, faults: &mut Faults) -> String {
     if let Value::Text(text) = at.value {
         return text.clone();
     }
@@ -234,55 +237,55 @@ pub(crate) fn secret(at: At<'_>, faults: &mut Faults) -> String {
     String::new()
 }
 
-/// Reads a whole number that fits its type; `range` is what the fault says if it does not.
+/// Returns a reader for an integer that fits `T`. `range` is not enforced; it only appears in the overflow message.
 pub(crate) fn number<T: TryFrom<i128> + Default>(
     range: &RangeInclusive<u64>,
 ) -> impl FnOnce(At<'_>, &mut Faults) -> T + use<'_, T> {
     move |at, faults| {
         let Value::Integer(number) = *at.value else {
-            not_whole(&at, faults);
+            report_not_integer(&at, faults);
             return T::default();
         };
         T::try_from(number).unwrap_or_else(|_| {
-            faults.add(&at.path, outside(number, range.start(), range.end()));
+            faults.add(&at.path, out_of_range_message(number, range.start(), range.end()));
             T::default()
         })
     }
 }
 
-/// One of some numbers, or several that follow one another: `80` as a number or as text, `8000-8099`. `noun`: what one is called, and what several are.
-pub(crate) fn range(
+/// Reads a number (`80`, as an integer or a string) or a range (`8000-8099`). `singular` and `plural` name the value in
+/// error messages.
+pub(crate) fn read_range(
     at: At<'_>,
     faults: &mut Faults,
-    [one, several]: [&str; 2],
-    possible: &RangeInclusive<u16>,
+    [singular, plural]: [&str; 2],
+    allowed: &RangeInclusive<u16>,
     examples: &str,
 ) -> Option<(u16, u16)> {
     let text = match at.value {
         Value::Integer(number) => number.to_string(),
         Value::Text(text) => text.clone(),
         Value::Null | Value::Bool(_) | Value::Float(_) | Value::List(_) | Value::Map(_) => {
-            wrong_type(&at, &format!("a {one} or a range of {several}"), faults);
+            report_wrong_type(&at, &format!("a {singular} or a range of {plural}"), faults);
             return None;
         }
     };
     let (first, last) = text.split_once('-').unwrap_or((&text, &text));
-    let read = first.trim().parse().ok().zip(last.trim().parse().ok());
-    let range = read.filter(|(first, last)| {
-        possible.contains(first) && possible.contains(last) && first <= last
-    });
+    let parsed = first.trim().parse().ok().zip(last.trim().parse().ok());
+    let range = parsed
+        .filter(|(first, last)| allowed.contains(first) && allowed.contains(last) && first <= last);
     if range.is_none() {
-        let (least, most) = (possible.start(), possible.end());
+        let (min, max) = (allowed.start(), allowed.end());
         faults.hint(
             &at.path,
-            format!("invalid {one} or range of {several} {text:?}"),
-            format!("use {examples} with the lower one first; {several} are {least} to {most}"),
+            format!("invalid {singular} or range of {plural} {text:?}"),
+            format!("use {examples} with the lower one first; {plural} are {min} to {max}"),
         );
     }
     range
 }
 
-/// A truth value; false if it is none.
+/// Reads a boolean. Reports a fault and returns `false` for any other type.
 pub fn boolean(at: At<'_>, faults: &mut Faults) -> bool {
     match at.value {
         Value::Bool(value) => *value,
@@ -292,14 +295,14 @@ pub fn boolean(at: At<'_>, faults: &mut Faults) -> bool {
         | Value::Text(_)
         | Value::List(_)
         | Value::Map(_) => {
-            wrong_type(&at, "`true` or `false`", faults);
+            report_wrong_type(&at, "`true` or `false`", faults);
             false
         }
     }
 }
 
-/// Says what a number is written like that should be a whole one.
-fn not_whole(at: &At<'_>, faults: &mut Faults) {
+/// Reports a value that is not an integer, with a hint on how to write it.
+fn report_not_integer(at: &At<'_>, faults: &mut Faults) {
     if let Value::Text(text) = at.value
         && let Ok(number) = text.parse::<u64>()
     {
@@ -316,67 +319,67 @@ fn not_whole(at: &At<'_>, faults: &mut Faults) {
         let message = format!("{number:?} has a decimal point");
         faults.hint(&at.path, message, format!("write {number}"));
     } else {
-        wrong_type(at, "an integer", faults);
+        report_wrong_type(at, "an integer", faults);
     }
 }
 
 pub(crate) fn integer(at: At<'_>, faults: &mut Faults) -> Option<i64> {
     let Value::Integer(number) = *at.value else {
-        not_whole(&at, faults);
+        report_not_integer(&at, faults);
         return None;
     };
-    let read = i64::try_from(number).ok();
-    if read.is_none() {
+    let parsed = i64::try_from(number).ok();
+    if parsed.is_none() {
         faults.add(&at.path, format!("{number} is too large"));
     }
-    read
+    parsed
 }
 
 pub(crate) fn duration(at: At<'_>, faults: &mut Faults) -> Duration {
-    const HOW: &str = "use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`";
+    const FORMAT_HINT: &str = "use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`";
     match at.value {
-        Value::Text(given) => text::parse_duration(given).unwrap_or_else(|| {
-            faults.hint(&at.path, format!("{given:?} is not a duration"), HOW);
+        Value::Text(input) => text::parse_duration(input).unwrap_or_else(|| {
+            faults.hint(&at.path, format!("{input:?} is not a duration"), FORMAT_HINT);
             Duration::ZERO
         }),
         Value::Integer(number) => {
-            faults.hint(&at.path, format!("{number} has no unit"), HOW);
+            faults.hint(&at.path, format!("{number} has no unit"), FORMAT_HINT);
             Duration::ZERO
         }
         Value::Null | Value::Bool(_) | Value::Float(_) | Value::List(_) | Value::Map(_) => {
-            wrong_type(&at, "a duration", faults);
+            report_wrong_type(&at, "a duration", faults);
             Duration::ZERO
         }
     }
 }
 
-/// Stands in for an address that cannot be read.
-pub(crate) const NO_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// Placeholder for an unparsable address.
+pub(crate) const PLACEHOLDER_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 pub(crate) fn address(at: At<'_>, faults: &mut Faults) -> IpAddr {
-    let Value::Text(given) = at.value else {
-        wrong_type(&at, "an IP address", faults);
-        return NO_ADDRESS;
+    let Value::Text(input) = at.value else {
+        report_wrong_type(&at, "an IP address", faults);
+        return PLACEHOLDER_ADDRESS;
     };
-    given.parse().unwrap_or_else(|_| {
-        let message = format!("{given:?} is not an IP address");
-        let bare = |separator| {
-            given
+    input.parse().unwrap_or_else(|_| {
+        let message = format!("{input:?} is not an IP address");
+        let is_address_before = |separator| {
+            input
                 .split_once(separator)
                 .is_some_and(|(address, _)| address.parse::<IpAddr>().is_ok())
         };
-        if bare('/') {
+        if is_address_before('/') {
             faults.hint(&at.path, message, "remove the prefix length");
-        } else if given.parse::<SocketAddr>().is_ok() {
+        } else if input.parse::<SocketAddr>().is_ok() {
             faults.hint(&at.path, message, "remove the port: this key takes only an IP address");
         } else {
             faults.add(&at.path, message);
         }
-        NO_ADDRESS
+        PLACEHOLDER_ADDRESS
     })
 }
 
-pub(crate) fn wrong_type(at: &At<'_>, expected: &str, faults: &mut Faults) {
+pub(crate) fn report_wrong_type(at: &At<'_>, expected: &str, faults: &mut Faults) {
     let message = format!("expected {expected}, found {}", at.value.describe());
     if matches!(at.value, Value::Null) && !at.path.is_empty() {
         faults.hint(&at.path, message, "remove the key, or give it a value");
@@ -385,15 +388,16 @@ pub(crate) fn wrong_type(at: &At<'_>, expected: &str, faults: &mut Faults) {
     }
 }
 
-/// `10.1.0.0/16`, or a single address.
+/// Reads a network such as `10.1.0.0/16`, or a single address.
 pub(crate) fn network(at: At<'_>, faults: &mut Faults) -> Option<ipnet::IpNet> {
     let path = at.path.clone();
-    let given = string(at, faults);
-    let address = || given.parse::<IpAddr>().map(ipnet::IpNet::from);
-    let read = given.parse::<ipnet::IpNet>().map(|network| network.trunc()).or_else(|_| address());
-    if read.is_err() && !given.is_empty() {
+    let input = string(at, faults);
+    let address = || input.parse::<IpAddr>().map(ipnet::IpNet::from);
+    let parsed =
+        input.parse::<ipnet::IpNet>().map(|network| network.trunc()).or_else(|_| address());
+    if parsed.is_err() && !input.is_empty() {
         let hint = "use CIDR notation, such as `10.1.0.0/16`";
-        faults.hint(&path, format!("invalid network {given:?}"), hint);
+        faults.hint(&path, format!("invalid network {input:?}"), hint);
     }
-    read.ok()
+    parsed.ok()
 }

@@ -16,7 +16,7 @@ pub(crate) trait Scalar {
     fn value(&self) -> Value {
         self.text().into()
     }
-    fn check(&self, _path: &str, _kind: Kind, _found: &mut Findings) {}
+    fn check(&self, _path: &str, _kind: Kind, _findings: &mut Findings) {}
 }
 
 /// A scalar, or an optional one.
@@ -24,8 +24,8 @@ pub(crate) trait Field {
     fn read(&mut self, at: At<'_>, faults: &mut Faults, kind: Kind);
     fn clear(&mut self) {}
     fn write(&self) -> Option<Value>;
-    fn validate(&self, path: &str, kind: Kind, found: &mut Findings);
-    fn shown(&self) -> String;
+    fn validate(&self, path: &str, kind: Kind, findings: &mut Findings);
+    fn display_value(&self) -> String;
 }
 
 impl<T: Scalar> Field for T {
@@ -35,10 +35,10 @@ impl<T: Scalar> Field for T {
     fn write(&self) -> Option<Value> {
         Some(self.value())
     }
-    fn validate(&self, path: &str, kind: Kind, found: &mut Findings) {
-        self.check(path, kind, found);
+    fn validate(&self, path: &str, kind: Kind, findings: &mut Findings) {
+        self.check(path, kind, findings);
     }
-    fn shown(&self) -> String {
+    fn display_value(&self) -> String {
         self.text()
     }
 }
@@ -53,10 +53,10 @@ impl<T: Scalar> Field for Option<T> {
     fn write(&self) -> Option<Value> {
         self.as_ref().map(T::value)
     }
-    fn validate(&self, path: &str, kind: Kind, found: &mut Findings) {
-        self.iter().for_each(|it| it.check(path, kind, found));
+    fn validate(&self, path: &str, kind: Kind, findings: &mut Findings) {
+        self.iter().for_each(|it| it.check(path, kind, findings));
     }
-    fn shown(&self) -> String {
+    fn display_value(&self) -> String {
         self.as_ref().map(T::text).unwrap_or_default()
     }
 }
@@ -98,9 +98,9 @@ impl Scalar for Duration {
     fn text(&self) -> String {
         text::duration(*self)
     }
-    fn check(&self, path: &str, kind: Kind, found: &mut Findings) {
+    fn check(&self, path: &str, kind: Kind, findings: &mut Findings) {
         if let Kind::Duration(range) = kind {
-            found.span(path, *self, range);
+            findings.validate_duration(path, *self, range);
         }
     }
 }
@@ -118,9 +118,9 @@ macro_rules! numbers {
             fn value(&self) -> Value {
                 Value::Integer((*self).into())
             }
-            fn check(&self, path: &str, kind: Kind, found: &mut Findings) {
+            fn check(&self, path: &str, kind: Kind, findings: &mut Findings) {
                 if let Kind::Number(range) = kind {
-                    found.within(path, (*self).into(), range);
+                    findings.validate_range(path, (*self).into(), range);
                 }
             }
         }
@@ -128,12 +128,12 @@ macro_rules! numbers {
 }
 numbers!(u8, u16, u32);
 
-/// Implements [`Scalar`] for enums, each with its `Words`.
+/// Implements [`Scalar`] for enums, given the `Keywords` of each.
 macro_rules! enum_fields {
     ($($type:ty: $words:ident),*) => {$(
         impl $crate::document::grammar::scalars::Scalar for $type {
             fn parse(at: At<'_>, faults: &mut Faults, _: Kind) -> Self {
-                $crate::document::grammar::word(at, faults, &$words).unwrap_or_default()
+                $crate::document::grammar::read_keyword(at, faults, &$words).unwrap_or_default()
             }
             fn text(&self) -> String {
                 self.name().to_owned()

@@ -1,5 +1,5 @@
-//! Keys that map to one field of the model. Their declaration also gives their default and feature level, and reads,
-//! writes, validates and compares them.
+//! Keys that map to one field of the model. One declaration defines a key's default and feature level, and how it is
+//! read, written, validated and diffed.
 
 use super::compare::Difference;
 use super::object_declarations::{Key, Object};
@@ -10,9 +10,9 @@ use super::validation_rules::Findings;
 use super::value::Value;
 use crate::version::OLDEST;
 
-/// Declares the keys of a map. `=> FIELD` binds a key to a field of the model, and methods of [`Setting`] may follow.
-/// The braces list the fields that are handled by hand, with a placeholder if their type has no default. So a new field
-/// does not compile until it is in one of the two places.
+/// Declares the keys of a map. `=> FIELD` binds a key to a model field; calls of [`Setting`] methods may follow. The
+/// braces list the manually handled fields, with a placeholder if the type has no default. A new field does not compile
+/// until it is bound or listed.
 macro_rules! settings {
     (
         $object:ident $(= $name:literal)?, $settings:ident: $model:ident { $($other:ident $(= $blank:expr)?),* }
@@ -42,10 +42,10 @@ pub(crate) use settings;
 
 pub(crate) struct Setting<T> {
     pub(crate) key: Key,
-    /// The first feature level that knows the key, if it is newer than its map.
+    /// The first feature level that supports the key, if the key is newer than its map.
     pub(crate) level: u32,
     omits_default: bool,
-    applies: fn(&T) -> bool,
+    should_write: fn(&T) -> bool,
     get: fn(&T) -> &dyn Field,
     get_mut: fn(&mut T) -> &mut dyn Field,
 }
@@ -56,10 +56,10 @@ impl<T> Setting<T> {
         get: fn(&T) -> &dyn Field,
         get_mut: fn(&mut T) -> &mut dyn Field,
     ) -> Self {
-        Self { key, level: OLDEST, omits_default: false, applies: |_| true, get, get_mut }
+        Self { key, level: OLDEST, omits_default: false, should_write: |_| true, get, get_mut }
     }
 
-    /// Older releases do not know the key, and behave as its default does.
+    /// Marks the key as added in `level`, and omits it at its default, which matches the behaviour of older releases.
     pub(crate) const fn since(self, level: u32) -> Self {
         Self { level, ..self.omit_default() }
     }
@@ -68,12 +68,12 @@ impl<T> Setting<T> {
         Self { omits_default: true, ..self }
     }
 
-    pub(crate) const fn write_if(self, applies: fn(&T) -> bool) -> Self {
-        Self { applies, ..self }
+    pub(crate) const fn write_if(self, should_write: fn(&T) -> bool) -> Self {
+        Self { should_write, ..self }
     }
 
-    /// The key's documented default, if that is a literal.
-    fn default(&self) -> Option<Value> {
+    /// Returns the key's documented default, if that is a literal.
+    fn default_value(&self) -> Option<Value> {
         let text = self.key.default.strip_prefix('`')?.strip_suffix('`')?;
         Some(
             text.parse()
@@ -84,15 +84,15 @@ impl<T> Setting<T> {
     }
 
     pub(crate) fn is_default(&self, model: &T) -> bool {
-        (self.get)(model).write() == self.default()
+        (self.get)(model).write() == self.default_value()
     }
 
-    pub(crate) fn shown(&self, model: &T) -> String {
-        (self.get)(model).shown()
+    pub(crate) fn display_value(&self, model: &T) -> String {
+        (self.get)(model).display_value()
     }
 
     pub(crate) fn reset(&self, model: &mut T) {
-        self.set(model, self.default());
+        self.set(model, self.default_value());
     }
 
     pub(crate) fn copy(&self, from: &T, to: &mut T) {
@@ -119,7 +119,7 @@ pub(crate) struct Settings<T: 'static> {
 }
 
 impl<T> Settings<T> {
-    /// The other fields have their placeholders.
+    /// Reads the bound keys into a new model. Unbound fields keep their placeholders.
     pub(crate) fn read(&self, map: &mut Map<'_, '_>) -> T {
         let mut model = (self.blank)();
         for setting @ Setting { key, get_mut, .. } in self.bound {
@@ -137,20 +137,23 @@ impl<T> Settings<T> {
         model
     }
 
-    /// Writes the whole map. `others` are the values of the unbound keys, in their order.
+    /// Writes the whole map. `unbound` yields the values of the unbound keys in declaration order.
     pub(crate) fn write(
         &self,
         model: &T,
-        others: impl IntoIterator<Item = Option<Value>>,
+        unbound: impl IntoIterator<Item = Option<Value>>,
     ) -> Value {
-        let mut others = others.into_iter();
+        let mut unbound = unbound.into_iter();
         let entries = self.object.names().filter_map(|name| {
-            let value = match self.bound.iter().find(|it| it.key.name == name) {
-                Some(it) if !(it.applies)(model) || (it.omits_default && it.is_default(model)) => {
+            let value = match self.bound.iter().find(|setting| setting.key.name == name) {
+                Some(setting)
+                    if !(setting.should_write)(model)
+                        || (setting.omits_default && setting.is_default(model)) =>
+                {
                     None
                 }
-                Some(it) => (it.get)(model).write(),
-                None => others.next().flatten(),
+                Some(setting) => (setting.get)(model).write(),
+                None => unbound.next().flatten(),
             };
             Some((name.to_owned(), value?))
         });
@@ -158,20 +161,24 @@ impl<T> Settings<T> {
     }
 
     /// Checks the ranges of numbers and durations.
-    pub(crate) fn validate(&self, path: &str, model: &T, found: &mut Findings) {
+    pub(crate) fn validate(&self, path: &str, model: &T, findings: &mut Findings) {
         for Setting { key, get, .. } in self.bound {
-            get(model).validate(&format!("{path}.{}", key.name), key.kind, found);
+            get(model).validate(&format!("{path}.{}", key.name), key.kind, findings);
         }
     }
 
-    pub(crate) fn differences(&self, prefix: &str, old: &T, new: &T, difference: &mut Difference) {
-        for it in self.bound {
-            difference.field(&format!("{prefix}{}", it.key.name), it.shown(old), it.shown(new));
+    pub(crate) fn diff_all(&self, prefix: &str, old: &T, new: &T, difference: &mut Difference) {
+        for setting in self.bound {
+            difference.compare_field(
+                &format!("{prefix}{}", setting.key.name),
+                setting.display_value(old),
+                setting.display_value(new),
+            );
         }
     }
 
-    /// The same for some keys, separated by spaces. The history of released versions has its changes in that order.
-    pub(crate) fn compare(
+    /// Diffs only the space-separated `keys`, in that order, to match the change history written by released versions.
+    pub(crate) fn diff_keys(
         &self,
         prefix: &str,
         keys: &str,
@@ -179,13 +186,21 @@ impl<T> Settings<T> {
         difference: &mut Difference,
     ) {
         for key in keys.split(' ') {
-            let it = self.bound.iter().find(|it| it.key.name == key).expect("the key is bound");
-            difference.field(&format!("{prefix}{key}"), it.shown(old), it.shown(new));
+            let setting = self
+                .bound
+                .iter()
+                .find(|setting| setting.key.name == key)
+                .expect("the key is bound");
+            difference.compare_field(
+                &format!("{prefix}{key}"),
+                setting.display_value(old),
+                setting.display_value(new),
+            );
         }
     }
 
-    /// The settings that `model` uses and a reader of that feature level does not know.
-    pub(crate) fn beyond(&self, level: u32, model: &T) -> Vec<&'static Setting<T>> {
+    /// Returns the settings that are non-default in `model` and unsupported at feature level `level`.
+    pub(crate) fn used_above_level(&self, level: u32, model: &T) -> Vec<&'static Setting<T>> {
         self.bound.iter().filter(|it| it.level > level && !it.is_default(model)).collect()
     }
 }

@@ -1,13 +1,13 @@
-//! What is wrong with a document, and where.
+//! Validation errors and spelling suggestions.
 
-/// One thing that is wrong with a document.
+/// One validation error in a document.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fault {
-    /// `services[0].scheduler`; empty for the document as a whole.
+    /// Path of the invalid value: `services[0].scheduler`; empty for the whole document.
     pub path: String,
-    /// What is wrong, with the value and the limit.
+    /// Description of the error, with the value and the limit.
     pub message: String,
-    /// What to do, where there is more to say than the message does.
+    /// A suggested fix, if the message alone is not enough.
     pub hint: Option<String>,
 }
 
@@ -26,12 +26,12 @@ impl std::fmt::Display for Fault {
 pub struct Faults(pub Vec<Fault>);
 
 impl Faults {
-    /// Something that needs no hint.
+    /// Adds a fault without a hint.
     pub fn add(&mut self, path: &str, message: impl Into<String>) {
         self.0.push(Fault { path: path.to_owned(), message: message.into(), hint: None });
     }
 
-    /// Something with what to do about it.
+    /// Adds a fault with a suggested fix.
     pub fn hint(&mut self, path: &str, message: impl Into<String>, hint: impl Into<String>) {
         self.add(path, message);
         if let Some(last) = self.0.last_mut() {
@@ -40,45 +40,46 @@ impl Faults {
     }
 }
 
-/// The candidate that `given` is most likely meant to be: the only one that begins with it, else the nearest with at most one wrong letter
-/// in short words, two in longer ones.
-pub fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let given = given.to_lowercase().replace(' ', "_");
+/// Returns the most likely correction of `input`: the only candidate with that prefix, or else the closest within one
+/// edit (two for longer words).
+pub fn nearest<'a>(input: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let input = input.to_lowercase().replace(' ', "_");
     let candidates: Vec<_> = candidates.into_iter().collect();
-    let mut longer = candidates.iter().filter(|candidate| candidate.starts_with(&given));
-    if let (3.., Some(only), None) = (given.len(), longer.next(), longer.next()) {
+    let mut prefix_matches = candidates.iter().filter(|candidate| candidate.starts_with(&input));
+    if let (3.., Some(only), None) = (input.len(), prefix_matches.next(), prefix_matches.next()) {
         return Some(only);
     }
-    let allowed = if given.len() < 3 { 0 } else { 1 + usize::from(given.len() > 5) };
-    let length = given.chars().count();
+    let max_distance = if input.len() < 3 { 0 } else { 1 + usize::from(input.len() > 5) };
+    let length = input.chars().count();
     candidates
         .into_iter()
         // The distance is at least the difference in length, which costs far less to compute.
-        .filter(|candidate| candidate.chars().count().abs_diff(length) <= allowed)
-        .map(|candidate| (distance(&given, candidate), candidate))
-        .filter(|&(distance, _)| distance <= allowed)
+        .filter(|candidate| candidate.chars().count().abs_diff(length) <= max_distance)
+        .map(|candidate| (edit_distance(&input, candidate), candidate))
+        .filter(|&(distance, _)| distance <= max_distance)
         .min_by_key(|&(distance, _)| distance)
         .map(|(_, candidate)| candidate)
 }
 
-/// Edits that turn one word into another: a letter more, less or other, or two neighbours swapped (optimal string alignment).
-fn distance(one: &str, other: &str) -> usize {
-    let (one, other): (Vec<_>, Vec<_>) = (one.chars().collect(), other.chars().collect());
-    let mut rows: Vec<Vec<usize>> = vec![(0..=other.len()).collect()];
-    for i in 1..=one.len() {
+/// Returns the number of insertions, deletions, substitutions and adjacent swaps between two words (optimal string
+/// alignment distance).
+fn edit_distance(a: &str, b: &str) -> usize {
+    let (a, b): (Vec<_>, Vec<_>) = (a.chars().collect(), b.chars().collect());
+    let mut rows: Vec<Vec<usize>> = vec![(0..=b.len()).collect()];
+    for i in 1..=a.len() {
         let mut row = vec![i];
-        for j in 1..=other.len() {
-            let differs = usize::from(one[i - 1] != other[j - 1]);
+        for j in 1..=b.len() {
+            let differs = usize::from(a[i - 1] != b[j - 1]);
             let mut best =
                 (rows[i - 1][j] + 1).min(row[j - 1] + 1).min(rows[i - 1][j - 1] + differs);
-            if i > 1 && j > 1 && one[i - 1] == other[j - 2] && one[i - 2] == other[j - 1] {
+            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
                 best = best.min(rows[i - 2][j - 2] + 1);
             }
             row.push(best);
         }
         rows.push(row);
     }
-    rows[one.len()][other.len()]
+    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]
@@ -86,11 +87,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelt_word_finds_the_one_that_was_meant() {
+    fn nearest_suggests_correction_for_misspelled_word() {
         let words = ["rr", "wrr", "wlc", "lblcr", "scheduler", "real_servers"];
         #[rustfmt::skip]
         let cases = [
-            // given            meant
+            // input            expected
             ("wlcc",            Some("wlc")),
             ("wcl",             Some("wlc")),
             ("WLC",             Some("wlc")),
@@ -103,8 +104,8 @@ mod tests {
             ("roundrobin",      None),
             ("",                None),
         ];
-        for (given, meant) in cases {
-            assert_eq!(nearest(given, words), meant, "{given:?}");
+        for (input, expected) in cases {
+            assert_eq!(nearest(input, words), expected, "{input:?}");
         }
     }
 }

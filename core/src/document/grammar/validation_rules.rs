@@ -1,4 +1,4 @@
-//! Rules that typed values must keep, and how a broken one is told.
+//! Validation of typed values, and collection of rule violations.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,59 +14,64 @@ pub(crate) struct Findings(pub(crate) Vec<Finding>);
 impl Findings {
     pub(crate) fn add(&mut self, path: String, message: impl Into<String>) -> &mut Finding {
         let fault = Fault { path, message: message.into(), hint: None };
-        self.0.push_mut(Finding { fault, rests_on: Vec::new() })
+        self.0.push_mut(Finding { fault, dependencies: Vec::new() })
     }
 
-    pub(crate) fn name(&mut self, path: &str, name: &str) {
+    pub(crate) fn validate_name(&mut self, path: &str, name: &str) {
         if !limits::NAME.contains(&name.len()) {
-            self.length(path, name.len(), "characters", &limits::NAME);
+            self.report_length(path, name.len(), "characters", &limits::NAME);
         } else if !text::is_name(name) {
             self.add(path.to_owned(), format!("invalid name {name:?}"))
                 .hint("use only a-z, 0-9 and `-`");
         }
     }
 
-    pub(crate) fn within(&mut self, path: &str, value: u64, range: &RangeInclusive<u64>) {
+    pub(crate) fn validate_range(&mut self, path: &str, value: u64, range: &RangeInclusive<u64>) {
         if !range.contains(&value) {
-            self.add(path.to_owned(), outside(value, range.start(), range.end()));
+            self.add(path.to_owned(), out_of_range_message(value, range.start(), range.end()));
         }
     }
 
-    pub(crate) fn span(&mut self, path: &str, span: Duration, range: &RangeInclusive<Duration>) {
-        if !range.contains(&span) {
-            let [span, least, most] = [span, *range.start(), *range.end()].map(text::duration);
-            self.add(path.to_owned(), outside(span, least, most));
-        }
-    }
-
-    pub(crate) fn count(
+    pub(crate) fn validate_duration(
         &mut self,
         path: &str,
-        what: &str,
+        value: Duration,
+        range: &RangeInclusive<Duration>,
+    ) {
+        if !range.contains(&value) {
+            let [value, min, max] = [value, *range.start(), *range.end()].map(text::duration);
+            self.add(path.to_owned(), out_of_range_message(value, min, max));
+        }
+    }
+
+    pub(crate) fn validate_count(
+        &mut self,
+        path: &str,
+        noun: &str,
         count: usize,
         range: &RangeInclusive<usize>,
     ) {
         if !range.contains(&count) {
-            let message = format!("{count} {what}: expected {} to {}", range.start(), range.end());
+            let message = format!("{count} {noun}: expected {} to {}", range.start(), range.end());
             self.add(path.to_owned(), message);
         }
     }
 
-    /// Says how long a text is, not what is in it: it may be a password.
-    pub(crate) fn length(
+    /// Reports an invalid length without echoing the text, which may be a password.
+    pub(crate) fn report_length(
         &mut self,
         path: &str,
         length: usize,
         unit: &str,
         range: &RangeInclusive<usize>,
     ) {
-        let is =
+        let problem =
             if length == 0 { "is empty".to_owned() } else { format!("is {length} {unit} long") };
-        let message = format!("{is}: expected {} to {} {unit}", range.start(), range.end());
+        let message = format!("{problem}: expected {} to {} {unit}", range.start(), range.end());
         self.add(path.to_owned(), message);
     }
 
-    pub(crate) fn unicast(&mut self, path: &str, address: IpAddr) {
+    pub(crate) fn validate_unicast(&mut self, path: &str, address: IpAddr) {
         match address {
             IpAddr::V4(v4) if v4.is_broadcast() => {
                 self.add(path.to_owned(), format!("{address} is not a unicast address"));
@@ -74,7 +79,7 @@ impl Findings {
             _ if address.is_unspecified() || address.is_multicast() => {
                 self.add(path.to_owned(), format!("{address} is not a unicast address"));
             }
-            IpAddr::V6(v6) if v6.is_loopback() => self.loopback(path, address),
+            IpAddr::V6(v6) if v6.is_loopback() => self.report_loopback(path, address),
             IpAddr::V6(v6) => {
                 if let Some(v4) = v6.to_ipv4_mapped() {
                     self.add(path.to_owned(), format!("{address} is an IPv4-mapped IPv6 address"))
@@ -85,53 +90,53 @@ impl Findings {
         }
     }
 
-    pub(crate) fn loopback(&mut self, path: &str, address: IpAddr) {
+    pub(crate) fn report_loopback(&mut self, path: &str, address: IpAddr) {
         self.add(
             path.to_owned(),
             format!("{address} is a loopback address, which other machines cannot reach"),
         );
     }
 
-    pub(crate) fn link_local(&mut self, path: &str, address: IpAddr) -> &mut Finding {
+    pub(crate) fn report_link_local(&mut self, path: &str, address: IpAddr) -> &mut Finding {
         self.add(
             path.to_owned(),
             format!("{address} is link-local, and so not unique across links"),
         )
     }
 
-    pub(crate) fn dangling<'a>(
+    pub(crate) fn report_dangling_reference<'a>(
         &mut self,
         path: &str,
-        what: &str,
+        noun: &str,
         name: &str,
         names: impl ExactSizeIterator<Item = &'a str>,
         list: &str,
     ) {
-        let names_read = (0..names.len()).map(|index| format!("{list}[{index}].name"));
-        let finding = self.add(path.to_owned(), format!("no {what} is named {name:?}"));
+        let name_paths = (0..names.len()).map(|index| format!("{list}[{index}].name"));
+        let finding = self.add(path.to_owned(), format!("no {noun} is named {name:?}"));
         match nearest(name, names) {
-            Some(meant) => finding.hint(format!("did you mean {meant:?}?")),
+            Some(closest) => finding.hint(format!("did you mean {closest:?}?")),
             None => finding.hint(format!("use a name from `{list}`")),
         };
-        // It may be the name that could not be read.
-        finding.about([list.to_owned()]).about(names_read);
+        // The reference may be to an object whose name failed to parse.
+        finding.depends_on([list.to_owned()]).depends_on(name_paths);
     }
 }
 
-/// A broken rule, with the other values that it is about.
+/// A rule violation, with the paths of the other values that it depends on.
 #[derive(Debug)]
 pub(crate) struct Finding {
     pub(crate) fault: Fault,
-    /// Paths beside the fault's own.
-    pub(crate) rests_on: Vec<String>,
+    /// Paths that the violation depends on, in addition to the fault's own.
+    pub(crate) dependencies: Vec<String>,
 }
 
 impl Finding {
-    /// Whether a value that the rule is about is itself faulty: what stands in for it says nothing.
-    pub(crate) fn rests_on_any(&self, faults: &[Fault]) -> bool {
+    /// Whether the violation involves a value that failed to parse, and so may be caused by its placeholder.
+    pub(crate) fn depends_on_any(&self, faults: &[Fault]) -> bool {
         std::iter::once(&self.fault.path)
-            .chain(&self.rests_on)
-            .any(|path| faults.iter().any(|fault| covers(&fault.path, path)))
+            .chain(&self.dependencies)
+            .any(|path| faults.iter().any(|fault| path_contains(&fault.path, path)))
     }
 
     pub(crate) fn hint(&mut self, hint: impl Into<String>) -> &mut Self {
@@ -139,62 +144,62 @@ impl Finding {
         self
     }
 
-    pub(crate) fn about(&mut self, paths: impl IntoIterator<Item = String>) -> &mut Self {
-        self.rests_on.extend(paths);
+    pub(crate) fn depends_on(&mut self, paths: impl IntoIterator<Item = String>) -> &mut Self {
+        self.dependencies.extend(paths);
         self
     }
 }
 
-/// Whether `path` is `outer` or lies inside it.
-fn covers(outer: &str, path: &str) -> bool {
+/// Whether `path` equals `outer` or is nested in it.
+fn path_contains(outer: &str, path: &str) -> bool {
     path.strip_prefix(outer)
         .is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
-pub(crate) fn unique_names<'a>(
-    kind: &str,
+pub(crate) fn validate_unique_names<'a>(
+    list_key: &str,
     names: impl Iterator<Item = &'a str>,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) {
     let mut seen = BTreeMap::new();
     for (index, name) in names.enumerate() {
-        let path = format!("{kind}[{index}].name");
-        found.name(&path, name);
+        let path = format!("{list_key}[{index}].name");
+        findings.validate_name(&path, name);
         if let Some(first) = seen.insert(name, index) {
-            found
-                .add(path, format!("`{name}` is already the name of {kind}[{first}]"))
-                .about([format!("{kind}[{first}].name")]);
+            findings
+                .add(path, format!("`{name}` is already the name of {list_key}[{first}]"))
+                .depends_on([format!("{list_key}[{first}].name")]);
         }
     }
 }
 
-/// What `dev_valid_name` asks for (net/core/dev.c).
-pub(crate) fn interface(path: &str, name: &str, found: &mut Findings) {
-    let legal = |c: char| !(c == '/' || c == ':' || c.is_whitespace() || c.is_control());
+/// Validates an interface name as the kernel's `dev_valid_name` does (net/core/dev.c).
+pub(crate) fn validate_interface_name(path: &str, name: &str, findings: &mut Findings) {
+    let is_valid_char = |c: char| !(c == '/' || c == ':' || c.is_whitespace() || c.is_control());
     if !limits::INTERFACE.contains(&name.len()) {
-        found.length(path, name.len(), "bytes", &limits::INTERFACE);
-    } else if !name.chars().all(legal) || name == "." || name == ".." {
-        found.add(path.to_owned(), format!("invalid interface name {name:?}"));
+        findings.report_length(path, name.len(), "bytes", &limits::INTERFACE);
+    } else if !name.chars().all(is_valid_char) || name == "." || name == ".." {
+        findings.add(path.to_owned(), format!("invalid interface name {name:?}"));
     }
 }
 
-/// `70000 is outside 1 to 65535`, with whatever unit follows.
-pub(crate) fn outside(
+/// Formats a message such as `70000 is outside 1 to 65535`.
+pub(crate) fn out_of_range_message(
     value: impl std::fmt::Display,
-    least: impl std::fmt::Display,
-    most: impl std::fmt::Display,
+    min: impl std::fmt::Display,
+    max: impl std::fmt::Display,
 ) -> String {
-    format!("{value} is outside {least} to {most}")
+    format!("{value} is outside {min} to {max}")
 }
 
-/// fe80::/10 (RFC 4291 §2.5.6). IPv4's 169.254.0.0/16 has no zones in Linux, and is taken like any other.
+/// Whether the address is in fe80::/10 (RFC 4291 §2.5.6). IPv4's 169.254.0.0/16 is not special, because it has no zones
+/// in Linux.
 pub(crate) fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
-/// Whether `span` is a multiple of `step`.
-pub(crate) const fn whole(span: Duration, step: Duration) -> bool {
-    span.as_nanos().is_multiple_of(step.as_nanos())
+pub(crate) const fn is_multiple_of(duration: Duration, step: Duration) -> bool {
+    duration.as_nanos().is_multiple_of(step.as_nanos())
 }
 
 #[cfg(test)]
@@ -202,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_covers_itself_and_what_is_inside() {
+    fn path_contains_itself_and_nested_paths() {
         #[rustfmt::skip]
         let cases = [
             ("",                "services[0].port",     true),
@@ -214,7 +219,7 @@ mod tests {
             ("services[0].port", "services[0]",         false),
         ];
         for (outer, path, expected) in cases {
-            assert_eq!(covers(outer, path), expected, "{outer:?} {path:?}");
+            assert_eq!(path_contains(outer, path), expected, "{outer:?} {path:?}");
         }
     }
 }

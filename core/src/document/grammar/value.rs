@@ -1,26 +1,21 @@
-//! A YAML or JSON tree, before anything is known about it.
+//! An untyped YAML or JSON tree.
 
-/// A tree of plain values. Whoever parses a file makes one.
+/// A tree of untyped values, as produced by a YAML or JSON parser.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// `null`, or a YAML key with nothing behind it.
+    /// `null`, or a YAML key without a value.
     Null,
-    /// `true` or `false`.
     Bool(bool),
-    /// A whole number of any size that a file can hold.
     Integer(i128),
-    /// A number with a fraction.
     Float(f64),
-    /// Text.
     Text(String),
-    /// A list.
     List(Vec<Self>),
-    /// Keys and values in the file's order; a key that is there twice is kept twice, so that it can be reported.
+    /// Entries in file order. Duplicate keys are kept so that they can be reported.
     Map(Vec<(String, Self)>),
 }
 
 impl Value {
-    /// What the value is, as a fault says it: `text "80"`, `a list`.
+    /// Describes the value for an error message: `the string "80"`, `a list`.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Null => "nothing".to_owned(),

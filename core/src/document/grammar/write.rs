@@ -1,4 +1,4 @@
-//! From typed values to a tree: keys in their object's order.
+//! Writes typed values to a tree, with keys in schema order.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,21 +7,21 @@ use super::object_declarations::Object;
 use super::value::Value;
 use crate::model::text;
 
-/// A map of the object's keys, in their order; a key without a value is left out.
-pub(crate) fn object<const N: usize>(object: &Object, values: [Option<Value>; N]) -> Value {
+/// Builds a map from the object's keys and `values`, in order. Keys without a value are omitted.
+pub(crate) fn write_object<const N: usize>(object: &Object, values: [Option<Value>; N]) -> Value {
     debug_assert_eq!(object.keys.len(), N, "{}", object.name);
     let entries = object.names().zip(values);
     Value::Map(entries.filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
 }
 
-pub(crate) fn values<T>(items: &[T], write: impl Fn(&T) -> Value) -> Value {
+pub(crate) fn write_list<T>(items: &[T], write: impl Fn(&T) -> Value) -> Value {
     Value::List(items.iter().map(write).collect())
 }
 
-pub(crate) fn span(span: Duration) -> Value {
+pub(crate) fn write_duration(span: Duration) -> Value {
     text::duration(span).into()
 }
 
-pub(crate) fn addresses(addresses: &[IpAddr]) -> Value {
-    values(addresses, |address| address.to_string().into())
+pub(crate) fn write_addresses(addresses: &[IpAddr]) -> Value {
+    write_list(addresses, |address| address.to_string().into())
 }

@@ -1,26 +1,30 @@
-//! What `dns` checks ask for.
+//! The query of a `dns` health check.
 
-use crate::document::discovery::dns_name;
-use crate::document::grammar::{Difference, Findings, Map, Words, string};
+use crate::document::discovery::validate_dns_name;
+use crate::document::grammar::{Difference, Findings, Keywords, Map, string};
 use crate::model::{Lookup, RecordType};
 
-pub(crate) const RECORD: Words<RecordType> =
-    Words { noun: "DNS record type", all: &RecordType::ALL, name: RecordType::name, planned: &[] };
+pub(crate) const RECORD: Keywords<RecordType> = Keywords {
+    noun: "DNS record type",
+    all: &RecordType::ALL,
+    name: RecordType::name,
+    planned: &[],
+};
 
 pub(super) fn read(map: &mut Map<'_, '_>, default: Lookup) -> Lookup {
     Lookup {
         name: map.optional("name", string).unwrap_or(default.name),
-        record: map.word("record", &RECORD).unwrap_or(default.record),
+        record: map.keyword("record", &RECORD).unwrap_or(default.record),
     }
 }
 
-pub(super) fn rules(path: &str, lookup: &Lookup, found: &mut Findings) {
+pub(super) fn validate(path: &str, lookup: &Lookup, findings: &mut Findings) {
     if lookup.name != "." {
-        dns_name(&format!("{path}.name"), &lookup.name, found);
+        validate_dns_name(&format!("{path}.name"), &lookup.name, findings);
     }
 }
 
-pub(super) fn differences(old: &Lookup, new: &Lookup, difference: &mut Difference) {
-    difference.field("check.name", &old.name, &new.name);
-    difference.field("check.record", old.record.name(), new.record.name());
+pub(super) fn diff(old: &Lookup, new: &Lookup, difference: &mut Difference) {
+    difference.compare_field("check.name", &old.name, &new.name);
+    difference.compare_field("check.record", old.record.name(), new.record.name());
 }

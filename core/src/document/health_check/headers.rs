@@ -1,10 +1,10 @@
-//! What `http` and `https` checks say beside the page that they ask for.
+//! Request headers of `http` and `https` health checks.
 
 use std::ops::RangeInclusive;
 
-use crate::document::discovery::file_path;
+use crate::document::discovery::validate_file_path;
 use crate::document::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, object, string, values,
+    At, Difference, Faults, Findings, Map, Object, Value, string, write_list, write_object,
 };
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Header, HeaderValue, HttpCheck};
@@ -16,30 +16,29 @@ pub(crate) const HEADER: Object = Object { name: "Header", planned: &[], keys: &
     Key::new("value_file", Kind::SecretFile, "File containing the header value; use it instead of `value` for secrets"),
 ] };
 
-/// Headers of one request.
-const HEADERS: RangeInclusive<usize> = 0..=16;
+const HEADER_COUNT: RangeInclusive<usize> = 0..=16;
 
-/// Characters of a name, and of a value.
-const NAME: RangeInclusive<usize> = 1..=100;
-const VALUE: RangeInclusive<usize> = 0..=1000;
+const HEADER_NAME_LEN: RangeInclusive<usize> = 1..=100;
+const HEADER_VALUE_LEN: RangeInclusive<usize> = 0..=1000;
 
-/// Headers that follow from the request, or from other keys.
-const OWN: [&str; 5] = ["connection", "content-length", "transfer-encoding", "upgrade", "te"];
+/// Headers that the HTTP client derives from the request or from other keys.
+const RESERVED_HEADERS: [&str; 5] =
+    ["connection", "content-length", "transfer-encoding", "upgrade", "te"];
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Vec<Header> {
-    map.list("headers", header)
+    map.list("headers", read_header)
 }
 
-fn header(at: At<'_>, faults: &mut Faults) -> Header {
+fn read_header(at: At<'_>, faults: &mut Faults) -> Header {
     let mut map = Map::open(at, &HEADER, faults);
     let name = map.required("name", string).unwrap_or_default();
     let value = map.optional("value", string);
     let file = map.optional("value_file", string);
     if value.is_some() && file.is_some() {
-        map.refuse("value_file", "cannot be combined with `value`", "remove one of them");
+        map.reject_key("value_file", "cannot be combined with `value`", "remove one of them");
     }
     if value.is_none() && file.is_none() {
-        map.missing("value", "set `value` or `value_file`");
+        map.report_missing("value", "set `value` or `value_file`");
     }
     let value = match file {
         Some(file) => HeaderValue::File(file),
@@ -54,25 +53,25 @@ pub(super) fn write(page: &HttpCheck) -> Option<Value> {
             HeaderValue::Text(text) => (Some(text.as_str().into()), None),
             HeaderValue::File(file) => (None, Some(file.as_str().into())),
         };
-        object(&HEADER, [Some(header.name.as_str().into()), text, file])
+        write_object(&HEADER, [Some(header.name.as_str().into()), text, file])
     };
-    (!page.headers.is_empty()).then(|| values(&page.headers, header))
+    (!page.headers.is_empty()).then(|| write_list(&page.headers, header))
 }
 
-pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
-    found.count(&format!("{path}.headers"), "headers", headers.len(), &HEADERS);
+pub(super) fn validate(path: &str, headers: &[Header], findings: &mut Findings) {
+    findings.validate_count(&format!("{path}.headers"), "headers", headers.len(), &HEADER_COUNT);
     for (index, Header { name, value }) in headers.iter().enumerate() {
-        let at = |key: &str| format!("{path}.headers[{index}].{key}");
-        if !NAME.contains(&name.len()) {
-            found.length(&at("name"), name.len(), "characters", &NAME);
+        let key_path = |key: &str| format!("{path}.headers[{index}].{key}");
+        if !HEADER_NAME_LEN.contains(&name.len()) {
+            findings.report_length(&key_path("name"), name.len(), "characters", &HEADER_NAME_LEN);
         } else if http::HeaderName::from_bytes(name.as_bytes()).is_err() {
-            found
-                .add(at("name"), format!("invalid header name {name:?}"))
+            findings
+                .add(key_path("name"), format!("invalid header name {name:?}"))
                 .hint("omit the colon, as in `X-Probe`");
-        } else if OWN.iter().any(|own| own.eq_ignore_ascii_case(name)) {
-            found
+        } else if RESERVED_HEADERS.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
+            findings
                 .add(
-                    at("name"),
+                    key_path("name"),
                     format!(
                         "the header `{name}` is set by the HTTP client and cannot be overridden"
                     ),
@@ -80,14 +79,19 @@ pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
                 .hint("remove it");
         }
         match value {
-            HeaderValue::File(file) => file_path(&at("value_file"), file, found),
-            HeaderValue::Text(text) if !VALUE.contains(&text.len()) => {
-                found.length(&at("value"), text.len(), "characters", &VALUE);
+            HeaderValue::File(file) => validate_file_path(&key_path("value_file"), file, findings),
+            HeaderValue::Text(text) if !HEADER_VALUE_LEN.contains(&text.len()) => {
+                findings.report_length(
+                    &key_path("value"),
+                    text.len(),
+                    "characters",
+                    &HEADER_VALUE_LEN,
+                );
             }
             HeaderValue::Text(text) if !text.chars().all(|c| matches!(c, ' '..='~')) => {
-                // It may be a secret.
-                found
-                    .add(at("value"), "contains characters that are not valid in a header")
+                // Do not echo the value, because it may be a secret.
+                findings
+                    .add(key_path("value"), "contains characters that are not valid in a header")
                     .hint("use printable ASCII");
             }
             HeaderValue::Text(_) => {}
@@ -95,11 +99,11 @@ pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
     }
 }
 
-pub(super) fn differences(old: &HttpCheck, new: &HttpCheck, difference: &mut Difference) {
-    let told = |Header { name, value }: &Header| match value {
-        // The text may be a secret.
+pub(super) fn diff(old: &HttpCheck, new: &HttpCheck, difference: &mut Difference) {
+    let describe_header = |Header { name, value }: &Header| match value {
+        // Omit the value, because it may be a secret.
         HeaderValue::Text(_) => name.clone(),
         HeaderValue::File(file) => format!("{name} from {file}"),
     };
-    difference.list("check.headers", &old.headers, &new.headers, told);
+    difference.compare_list("check.headers", &old.headers, &new.headers, describe_header);
 }

@@ -1,49 +1,49 @@
-//! What `http` and `https` checks ask for, and what must come.
+//! The request and the expected response of `http` and `https` health checks.
 
 use std::ops::RangeInclusive;
 
 use super::headers;
 use crate::document::grammar::{
-    Difference, Findings, Map, Value, Words, boolean, list, range, string, values,
+    Difference, Findings, Keywords, Map, Value, boolean, list, read_range, string, write_list,
 };
 use crate::model::{HttpCheck, Method, Statuses};
 
-pub(crate) const METHOD: Words<Method> =
-    Words { noun: "method", all: &Method::ALL, name: Method::name, planned: &[] };
+pub(crate) const METHOD: Keywords<Method> =
+    Keywords { noun: "method", all: &Method::ALL, name: Method::name, planned: &[] };
 
-const STATUS: RangeInclusive<u16> = 100..=599;
+const STATUS_CODES: RangeInclusive<u16> = 100..=599;
 
-/// Characters of a path with its query.
-const PATH: RangeInclusive<usize> = 1..=2000;
+/// Valid lengths of a path, including its query, in characters.
+const PATH_LEN: RangeInclusive<usize> = 1..=2000;
 
-/// Characters of an expression.
-const BODY: RangeInclusive<usize> = 1..=1000;
+const BODY_REGEX_LEN: RangeInclusive<usize> = 1..=1000;
 
 pub(super) fn read(map: &mut Map<'_, '_>, default: HttpCheck) -> HttpCheck {
     let status = map.optional("status", |at, faults| {
         list(at, faults, |at, faults| {
-            range(at, faults, ["status", "statuses"], &STATUS, "`200`, or `200-299`")
+            read_range(at, faults, ["status", "statuses"], &STATUS_CODES, "`200`, or `200-299`")
         })
     });
-    let statuses = |read: Vec<Option<(u16, u16)>>| {
+    let to_statuses = |parsed: Vec<Option<(u16, u16)>>| {
         let range = |(first, last)| Statuses { first, last };
-        read.into_iter()
-            .map(|read| read.map_or(Statuses { first: 200, last: 299 }, range))
+        parsed
+            .into_iter()
+            .map(|parsed| parsed.map_or(Statuses { first: 200, last: 299 }, range))
             .collect()
     };
     HttpCheck {
         path: map.optional("path", string).unwrap_or(default.path),
-        method: map.word("method", &METHOD).unwrap_or(default.method),
+        method: map.keyword("method", &METHOD).unwrap_or(default.method),
         http2: map.optional("http2", boolean).unwrap_or(default.http2),
         headers: headers::read(map),
-        status: status.map_or(default.status, statuses),
+        status: status.map_or(default.status, to_statuses),
         body: map.optional("body", string),
         digest: map.optional("digest", string),
     }
 }
 
 pub(super) fn write_status(page: &HttpCheck) -> Value {
-    values(&page.status, |range| {
+    write_list(&page.status, |range| {
         if range.first == range.last {
             u32::from(range.first).into()
         } else {
@@ -52,50 +52,51 @@ pub(super) fn write_status(page: &HttpCheck) -> Value {
     })
 }
 
-pub(super) fn rules(path: &str, page: &HttpCheck, found: &mut Findings) {
-    let at = |key: &str| format!("{path}.{key}");
-    if !PATH.contains(&page.path.len()) {
-        found.length(&at("path"), page.path.len(), "characters", &PATH);
+pub(super) fn validate(path: &str, page: &HttpCheck, findings: &mut Findings) {
+    let key_path = |key: &str| format!("{path}.{key}");
+    if !PATH_LEN.contains(&page.path.len()) {
+        findings.report_length(&key_path("path"), page.path.len(), "characters", &PATH_LEN);
     } else if !page.path.starts_with('/') || !page.path.chars().all(|c| c.is_ascii_graphic()) {
-        found
-            .add(at("path"), format!("invalid path {:?}", page.path))
+        findings
+            .add(key_path("path"), format!("invalid path {:?}", page.path))
             .hint("it must start with `/`; encode spaces as `%20`");
     }
     if page.status.is_empty() {
-        found.add(at("status"), "is empty").hint("omit it to accept 200 to 299");
+        findings.add(key_path("status"), "is empty").hint("omit it to accept 200 to 299");
     }
     for (index, status) in page.status.iter().enumerate() {
-        if !STATUS.contains(&status.first) || !STATUS.contains(&status.last) {
-            found.add(format!("{path}.status[{index}]"), format!("{status} is outside 100 to 599"));
+        if !STATUS_CODES.contains(&status.first) || !STATUS_CODES.contains(&status.last) {
+            findings
+                .add(format!("{path}.status[{index}]"), format!("{status} is outside 100 to 599"));
         }
     }
     if let Some(body) = &page.body {
-        if !BODY.contains(&body.len()) {
-            found.length(&at("body"), body.len(), "characters", &BODY);
+        if !BODY_REGEX_LEN.contains(&body.len()) {
+            findings.report_length(&key_path("body"), body.len(), "characters", &BODY_REGEX_LEN);
         } else if let Err(error) = regex_lite::Regex::new(body) {
-            found.add(at("body"), format!("invalid regular expression {body:?}: {error}"));
+            findings.add(key_path("body"), format!("invalid regular expression {body:?}: {error}"));
         }
     }
     if let Some(digest) = &page.digest
         && (digest.len() != 32 || !digest.chars().all(|c| c.is_ascii_hexdigit()))
     {
-        found
-            .add(at("digest"), format!("invalid MD5 sum {digest:?}"))
+        findings
+            .add(key_path("digest"), format!("invalid MD5 sum {digest:?}"))
             .hint("expected 32 hexadecimal digits, as `md5sum` and `genhash` print them");
     }
     if page.method == Method::Head && (page.body.is_some() || page.digest.is_some()) {
-        found
-            .add(at("method"), "a response to `head` has no body to match")
+        findings
+            .add(key_path("method"), "a response to `head` has no body to match")
             .hint("use `get`, or remove `body` and `digest`");
     }
 }
 
-pub(super) fn differences(old: &HttpCheck, new: &HttpCheck, difference: &mut Difference) {
-    difference.field("check.path", &old.path, &new.path);
-    difference.field("check.method", old.method.name(), new.method.name());
-    difference.field("check.http2", old.http2, new.http2);
-    difference.list("check.status", &old.status, &new.status, Statuses::to_string);
+pub(super) fn diff(old: &HttpCheck, new: &HttpCheck, difference: &mut Difference) {
+    difference.compare_field("check.path", &old.path, &new.path);
+    difference.compare_field("check.method", old.method.name(), new.method.name());
+    difference.compare_field("check.http2", old.http2, new.http2);
+    difference.compare_list("check.status", &old.status, &new.status, Statuses::to_string);
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    difference.field("check.body", text(&old.body), text(&new.body));
-    difference.field("check.digest", text(&old.digest), text(&new.digest));
+    difference.compare_field("check.body", text(&old.body), text(&new.body));
+    difference.compare_field("check.digest", text(&old.digest), text(&new.digest));
 }

@@ -1,14 +1,14 @@
-//! What `udp` checks send, and what must come.
+//! The payload and the expected reply of `udp` health checks.
 
 use std::ops::RangeInclusive;
 
 use crate::document::grammar::{Difference, Findings, Map, string};
 use crate::model::{Exchange, Pattern};
 
-/// Characters of a datagram.
-const DATAGRAM: RangeInclusive<usize> = 1..=2000;
+/// Valid lengths of a payload or reply pattern, in characters.
+const PATTERN_LEN: RangeInclusive<usize> = 1..=2000;
 
-const DIGITS: &str =
+const HEX_FORMAT_HINT: &str =
     "use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`";
 
 pub(super) fn read(map: &mut Map<'_, '_>, default: Exchange) -> Exchange {
@@ -18,30 +18,30 @@ pub(super) fn read(map: &mut Map<'_, '_>, default: Exchange) -> Exchange {
     }
 }
 
-pub(super) fn rules(path: &str, exchange: &Exchange, found: &mut Findings) {
+pub(super) fn validate(path: &str, exchange: &Exchange, findings: &mut Findings) {
     let Exchange { payload, reply } = exchange;
-    let at = format!("{path}.payload");
-    if !DATAGRAM.contains(&payload.len()) {
-        found.length(&at, payload.len(), "characters", &DATAGRAM);
+    let key_path = format!("{path}.payload");
+    if !PATTERN_LEN.contains(&payload.len()) {
+        findings.report_length(&key_path, payload.len(), "characters", &PATTERN_LEN);
     } else if Pattern::read(payload).and_then(|it| it.bytes()).is_none_or(|it| it.is_empty()) {
-        found.add(at, format!("invalid payload {payload:?}")).hint(DIGITS);
+        findings.add(key_path, format!("invalid payload {payload:?}")).hint(HEX_FORMAT_HINT);
     }
     let Some(reply) = reply else { return };
-    let at = format!("{path}.reply");
-    if reply.len() > *DATAGRAM.end() {
-        found.length(&at, reply.len(), "characters", &(0..=*DATAGRAM.end()));
+    let key_path = format!("{path}.reply");
+    if reply.len() > *PATTERN_LEN.end() {
+        findings.report_length(&key_path, reply.len(), "characters", &(0..=*PATTERN_LEN.end()));
     } else if Pattern::read(reply).is_none() {
-        found
-            .add(at, format!("invalid reply pattern {reply:?}"))
-            .hint(format!("{DIGITS}; `X` is any digit"));
+        findings
+            .add(key_path, format!("invalid reply pattern {reply:?}"))
+            .hint(format!("{HEX_FORMAT_HINT}; `X` is any digit"));
     }
 }
 
-pub(super) fn differences(old: &Exchange, new: &Exchange, difference: &mut Difference) {
-    difference.field("check.payload", &old.payload, &new.payload);
+pub(super) fn diff(old: &Exchange, new: &Exchange, difference: &mut Difference) {
+    difference.compare_field("check.payload", &old.payload, &new.payload);
     let reply = |exchange: &Exchange| match &exchange.reply {
         Some(reply) => format!("{reply:?}"),
         None => "none".to_owned(),
     };
-    difference.field("check.reply", reply(old), reply(new));
+    difference.compare_field("check.reply", reply(old), reply(new));
 }

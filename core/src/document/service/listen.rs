@@ -1,33 +1,33 @@
-//! `port`, `protocol`, `fwmark` and `ports` of a service: which packets it is for.
+//! A service's `port`, `protocol`, `fwmark` and `ports` keys, which select the packets that it matches.
 
 use std::ops::RangeInclusive;
 
 use crate::document::grammar::limits::{MARK, PORT_OR_ALL};
 use crate::document::grammar::{
-    At, Difference, Faults, Findings, Map, Words, names, number, range,
+    At, Difference, Faults, Findings, Keywords, Map, format_list, number, read_range,
 };
 use crate::model::{Listen, Marking, PortRange, Protocol, Service};
 
-pub(crate) const PROTOCOL: Words<Protocol> =
-    Words { noun: "protocol", all: &Protocol::ALL, name: Protocol::name, planned: &[] };
+pub(crate) const PROTOCOL: Keywords<Protocol> =
+    Keywords { noun: "protocol", all: &Protocol::ALL, name: Protocol::name, planned: &[] };
 
-/// Port ranges that one service marks.
+/// Valid numbers of port ranges that one firewall mark service marks.
 pub const MARKED_PORTS: RangeInclusive<usize> = 1..=64;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
     let port = map.optional("port", number(&PORT_OR_ALL));
-    let protocol = map.word("protocol", &PROTOCOL);
+    let protocol = map.keyword("protocol", &PROTOCOL);
     let mark = map.optional("fwmark", number(&MARK));
     let has_ports = map.has("ports");
-    let ports: Vec<_> = map.list("ports", port_range).into_iter().flatten().collect();
+    let ports: Vec<_> = map.list("ports", read_port_range).into_iter().flatten().collect();
     match (mark, port) {
         (None, None) => {
-            map.missing("port", "set `port` or `fwmark`");
+            map.report_missing("port", "set `port` or `fwmark`");
             Listen::Port { protocol: protocol.unwrap_or(Protocol::Tcp), port: 1 }
         }
         (None, Some(port)) => {
             if has_ports {
-                map.refuse(
+                map.reject_key(
                     "ports",
                     "only valid with `fwmark`",
                     "define a service for each port, or use `fwmark` instead of `port`",
@@ -37,14 +37,14 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
         }
         (Some(mark), port) => {
             if port.is_some() {
-                map.refuse(
+                map.reject_key(
                     "port",
                     "cannot be combined with `fwmark`",
                     "list the ports for lvsmesh to mark under `ports`",
                 );
             }
             if !has_ports && map.has("protocol") {
-                map.refuse(
+                map.reject_key(
                     "protocol",
                     "a firewall mark matches all protocols",
                     "remove it, or list the `ports` for lvsmesh to mark",
@@ -57,75 +57,77 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
     }
 }
 
-fn port_range(at: At<'_>, faults: &mut Faults) -> Option<PortRange> {
+fn read_port_range(at: At<'_>, faults: &mut Faults) -> Option<PortRange> {
     let ports = 1..=u16::MAX;
-    range(at, faults, ["port", "ports"], &ports, "`80`, or `8000-8099`")
+    read_range(at, faults, ["port", "ports"], &ports, "`80`, or `8000-8099`")
         .map(|(first, last)| PortRange { first, last })
 }
 
-pub(super) fn rules(path: &str, service: &Service, found: &mut Findings) {
+pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
     match &service.listen {
         Listen::Port { port: 0, .. } if service.persistence.timeout.is_zero() => {
-            found
+            findings
                 .add(format!("{path}.port"), "0 means all ports, which requires persistence")
                 .hint("set `persistence`, or set a port")
-                .about([format!("{path}.persistence")]);
+                .depends_on([format!("{path}.persistence")]);
         }
         Listen::Port { .. } => {}
         Listen::Mark { mark, marking } => {
-            found.within(&format!("{path}.fwmark"), (*mark).into(), &MARK);
+            findings.validate_range(&format!("{path}.fwmark"), (*mark).into(), &MARK);
             let Some(marking) = marking else { return };
-            let ports = format!("{path}.ports");
-            found.count(&ports, "ports", marking.ports.len(), &MARKED_PORTS);
+            let ports_path = format!("{path}.ports");
+            findings.validate_count(&ports_path, "ports", marking.ports.len(), &MARKED_PORTS);
             let mut sorted: Vec<_> = marking.ports.iter().enumerate().collect();
             sorted.sort_by_key(|(_, range)| **range);
             for pair in sorted.windows(2) {
-                let [(_, before), (index, range)] = pair else { continue };
-                if range.first <= before.last {
-                    let message = format!("{range} overlaps {before}");
-                    found.add(format!("{ports}[{index}]"), message).about([ports.clone()]);
+                let [(_, previous), (index, range)] = pair else { continue };
+                if range.first <= previous.last {
+                    let message = format!("{range} overlaps {previous}");
+                    findings
+                        .add(format!("{ports_path}[{index}]"), message)
+                        .depends_on([ports_path.clone()]);
                 }
             }
         }
     }
 }
 
-pub(super) fn differences(old: &Listen, new: &Listen, difference: &mut Difference) {
-    let (was, is) = (keys(old), keys(new));
+pub(super) fn diff(old: &Listen, new: &Listen, difference: &mut Difference) {
+    let (old_keys, new_keys) = (format_listen_keys(old), format_listen_keys(new));
     for (name, old, new) in [
-        ("port", was.port, is.port),
-        ("protocol", was.protocol, is.protocol),
-        ("fwmark", was.mark, is.mark),
-        ("ports", was.ports, is.ports),
+        ("port", old_keys.port, new_keys.port),
+        ("protocol", old_keys.protocol, new_keys.protocol),
+        ("fwmark", old_keys.mark, new_keys.mark),
+        ("ports", old_keys.ports, new_keys.ports),
     ] {
-        difference.field(name, old, new);
+        difference.compare_field(name, old, new);
     }
 }
 
-/// The document's keys that say what a service is for; empty where one is absent.
+/// A service's listen keys, formatted for a diff. An absent key is empty.
 #[derive(Default)]
-struct Listened {
+struct ListenKeys {
     port: String,
     protocol: String,
     mark: String,
     ports: String,
 }
 
-fn keys(listen: &Listen) -> Listened {
+fn format_listen_keys(listen: &Listen) -> ListenKeys {
     match listen {
-        Listen::Port { protocol, port } => Listened {
+        Listen::Port { protocol, port } => ListenKeys {
             port: port.to_string(),
             protocol: protocol.name().to_owned(),
-            ..Listened::default()
+            ..ListenKeys::default()
         },
         Listen::Mark { mark, marking: None } => {
-            Listened { mark: mark.to_string(), ..Listened::default() }
+            ListenKeys { mark: mark.to_string(), ..ListenKeys::default() }
         }
-        Listen::Mark { mark, marking: Some(marking) } => Listened {
+        Listen::Mark { mark, marking: Some(marking) } => ListenKeys {
             mark: mark.to_string(),
             protocol: marking.protocol.name().to_owned(),
-            ports: names(&marking.ports),
-            ..Listened::default()
+            ports: format_list(&marking.ports),
+            ..ListenKeys::default()
         },
     }
 }

@@ -1,38 +1,38 @@
-//! `persistence` of a service, and what else begins with that word: how clients stay on one real server.
+//! A service's `persistence` and `persistence_*` keys, which keep a client on one real server.
 
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::document::grammar::{
-    At, Difference, Faults, Findings, Map, Value, Words, duration, number, whole,
+    At, Difference, Faults, Findings, Keywords, Map, Value, duration, is_multiple_of, number,
 };
 use crate::model::{Engine, Listen, Persistence, Protocol, Service, text};
 
-pub(crate) const ENGINE: Words<Engine> =
-    Words { noun: "persistence engine", all: &Engine::ALL, name: Engine::name, planned: &[] };
+pub(crate) const ENGINE: Keywords<Engine> =
+    Keywords { noun: "persistence engine", all: &Engine::ALL, name: Engine::name, planned: &[] };
 
-/// Persistence, in whole seconds; ipvsadm's limit (`MAX_TIMEOUT`, 31 days).
+/// Valid persistence timeouts, in whole seconds. The maximum is ipvsadm's (`MAX_TIMEOUT`, 31 days).
 pub const PERSISTENCE: RangeInclusive<Duration> =
     Duration::ZERO..=Duration::from_secs(31 * 24 * 3600);
 
-/// IPv6 prefix lengths of persistence (`ip_vs_ctl.c`, `ip_vs_add_service`).
+/// Valid IPv6 prefix lengths for persistence (`ip_vs_ctl.c`, `ip_vs_add_service`).
 pub const PERSISTENCE_PREFIX: RangeInclusive<u64> = 1..=128;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Persistence {
     let default = Persistence::default();
     Persistence {
         timeout: map.optional("persistence", duration).unwrap_or_default(),
-        netmask: map.optional("persistence_netmask", netmask).unwrap_or(default.netmask),
+        netmask: map.optional("persistence_netmask", read_netmask).unwrap_or(default.netmask),
         prefix: map
             .optional("persistence_prefix", number(&PERSISTENCE_PREFIX))
             .unwrap_or(default.prefix),
-        engine: map.word("persistence_engine", &ENGINE),
+        engine: map.keyword("persistence_engine", &ENGINE),
     }
 }
 
-fn netmask(at: At<'_>, faults: &mut Faults) -> Ipv4Addr {
-    let read = match at.value {
+fn read_netmask(at: At<'_>, faults: &mut Faults) -> Ipv4Addr {
+    let parsed = match at.value {
         Value::Text(text) => text.parse().ok(),
         Value::Null
         | Value::Bool(_)
@@ -41,7 +41,7 @@ fn netmask(at: At<'_>, faults: &mut Faults) -> Ipv4Addr {
         | Value::List(_)
         | Value::Map(_) => None,
     };
-    read.unwrap_or_else(|| {
+    parsed.unwrap_or_else(|| {
         faults.hint(
             &at.path,
             format!("{} is not an IPv4 netmask", at.value.describe()),
@@ -51,50 +51,54 @@ fn netmask(at: At<'_>, faults: &mut Faults) -> Ipv4Addr {
     })
 }
 
-pub(super) fn rules(path: &str, service: &Service, found: &mut Findings) {
+pub(super) fn validate(path: &str, service: &Service, findings: &mut Findings) {
     let persistence = &service.persistence;
-    let at = format!("{path}.persistence");
-    let span = persistence.timeout;
-    found.span(&at, span, &PERSISTENCE);
-    if !whole(span, Duration::from_secs(1)) {
-        let message = format!("{} is not in whole seconds", text::duration(span));
-        found
-            .add(at.clone(), message)
+    let timeout_path = format!("{path}.persistence");
+    let timeout = persistence.timeout;
+    findings.validate_duration(&timeout_path, timeout, &PERSISTENCE);
+    if !is_multiple_of(timeout, Duration::from_secs(1)) {
+        let message = format!("{} is not in whole seconds", text::duration(timeout));
+        findings
+            .add(timeout_path.clone(), message)
             .hint("round it: the kernel stores this timeout in whole seconds");
     }
-    let prefix = format!("{path}.persistence_prefix");
-    found.within(&prefix, persistence.prefix.into(), &PERSISTENCE_PREFIX);
+    let prefix_path = format!("{path}.persistence_prefix");
+    findings.validate_range(&prefix_path, persistence.prefix.into(), &PERSISTENCE_PREFIX);
     let default = Persistence::default();
-    let rests_on_it = [
+    let dependent_keys = [
         ("persistence_netmask", persistence.netmask != default.netmask),
         ("persistence_prefix", persistence.prefix != default.prefix),
         ("persistence_engine", persistence.engine.is_some()),
     ];
-    for (key, _) in rests_on_it.into_iter().filter(|(_, set)| *set && span.is_zero()) {
-        found
+    for (key, _) in dependent_keys.into_iter().filter(|(_, is_set)| *is_set && timeout.is_zero()) {
+        findings
             .add(format!("{path}.{key}"), "has no effect without `persistence`")
             .hint("set `persistence`, or remove it")
-            .about([at.clone()]);
+            .depends_on([timeout_path.clone()]);
     }
-    let udp = match &service.listen {
+    let may_be_udp = match &service.listen {
         Listen::Port { protocol, .. } => *protocol == Protocol::Udp,
         Listen::Mark { .. } => true,
     };
-    if let Some(engine) = persistence.engine.filter(|_| !udp) {
-        found
+    if let Some(engine) = persistence.engine.filter(|_| !may_be_udp) {
+        findings
             .add(
                 format!("{path}.persistence_engine"),
                 format!("the kernel's {} engine supports only UDP", engine.name()),
             )
             .hint("remove it, or set `protocol: udp`")
-            .about([format!("{path}.protocol")]);
+            .depends_on([format!("{path}.protocol")]);
     }
 }
 
-pub(super) fn differences(old: &Persistence, new: &Persistence, difference: &mut Difference) {
-    difference.field("persistence", text::duration(old.timeout), text::duration(new.timeout));
-    difference.field("persistence_netmask", old.netmask, new.netmask);
-    difference.field("persistence_prefix", old.prefix, new.prefix);
+pub(super) fn diff(old: &Persistence, new: &Persistence, difference: &mut Difference) {
+    difference.compare_field(
+        "persistence",
+        text::duration(old.timeout),
+        text::duration(new.timeout),
+    );
+    difference.compare_field("persistence_netmask", old.netmask, new.netmask);
+    difference.compare_field("persistence_prefix", old.prefix, new.prefix);
     let engine = |engine: Option<Engine>| engine.map_or("", Engine::name);
-    difference.field("persistence_engine", engine(old.engine), engine(new.engine));
+    difference.compare_field("persistence_engine", engine(old.engine), engine(new.engine));
 }

@@ -1,15 +1,15 @@
-//! Checks: which keys each kind has, and what they may say.
+//! Health checks: the keys and values that each kind accepts.
 
 use super::*;
 use crate::model::{CheckKind, Method};
 
-fn said(check: Value) -> String {
-    faults(&[("pools.0.check", check)])
+fn check_faults(check: Value) -> String {
+    faults_after(&[("pools.0.check", check)])
 }
 
 #[test]
-fn each_kind_has_the_keys_that_it_makes_use_of() {
-    let sound = [
+fn check_keys_are_validated_for_each_kind() {
+    let valid = [
         tree!({ kind: "tls", host: "www.example.org", verify: false }),
         tree!({ kind: "http", host: "10.0.0.3", path: "/up?x=1", status: [200, "301-302"], rise: 2 }),
         tree!({ kind: "https", verify: true, method: "head" }),
@@ -33,8 +33,8 @@ fn each_kind_has_the_keys_that_it_makes_use_of() {
         tree!({ kind: "dns", name: "_web._tcp.lab.test.", record: "aaaa" }),
         tree!({ kind: "http", body: "(?i)all (is )?well", digest: "9B3a0c85a887a256d6939da88aabd8cd" }),
     ];
-    for check in sound {
-        assert_eq!(said(check.clone()), "", "{check:?}");
+    for check in valid {
+        assert_eq!(check_faults(check.clone()), "", "{check:?}");
     }
     #[rustfmt::skip]
     let cases = [
@@ -74,45 +74,51 @@ fn each_kind_has_the_keys_that_it_makes_use_of() {
         (tree!({ kind: "http", rise: 0 }),          "rise: 0 is outside 1 to 100"),
     ];
     for (check, expected) in cases {
-        assert_eq!(said(check), format!("pools[0].check.{expected}"));
+        assert_eq!(check_faults(check), format!("pools[0].check.{expected}"));
     }
-    let expression = said(tree!({ kind: "http", body: "(up" }));
-    assert!(expression.starts_with("pools[0].check.body: invalid regular expression \"(up\": "));
+    let regex_fault = check_faults(tree!({ kind: "http", body: "(up" }));
+    assert!(regex_fault.starts_with("pools[0].check.body: invalid regular expression \"(up\": "));
 }
 
 #[test]
-fn a_page_of_real_servers_has_a_url_without_a_password() {
-    let said = |http: Value| {
-        let mut tree = small();
-        put(&mut tree, "pools.0.real_servers", None);
-        put(&mut tree, "pools.0.discovery", Some(Value::Map(vec![("http".to_owned(), http)])));
-        lines(&tree)
+fn http_discovery_requires_valid_url_without_credentials() {
+    let http_faults = |http: Value| {
+        let mut tree = minimal_tree();
+        set_path(&mut tree, "pools.0.real_servers", None);
+        set_path(&mut tree, "pools.0.discovery", Some(Value::Map(vec![("http".to_owned(), http)])));
+        fault_lines(&tree)
     };
-    assert_eq!(said(tree!({ url: "https://web.example:8443/pools?x=1", verify: false })), "");
-    assert_eq!(said(tree!({ url: "http://10.0.0.9/", token_file: "/etc/token" })), "");
-    for wrong in
+    assert_eq!(
+        http_faults(tree!({ url: "https://web.example:8443/pools?x=1", verify: false })),
+        ""
+    );
+    assert_eq!(http_faults(tree!({ url: "http://10.0.0.9/", token_file: "/etc/token" })), "");
+    for invalid_url in
         ["web.example/pools", "ftp://web.example/", "http:///pools", "http://a:b@web.example/"]
     {
-        let said = said(Value::Map(vec![("url".to_owned(), wrong.into())]));
-        assert!(said.starts_with("pools[0].discovery.http.url: invalid URL"), "{said}");
+        let http_faults = http_faults(Value::Map(vec![("url".to_owned(), invalid_url.into())]));
+        assert!(
+            http_faults.starts_with("pools[0].discovery.http.url: invalid URL"),
+            "{http_faults}"
+        );
     }
-    let said = said(tree!({ url: "http://web.example/", verify: false }));
-    assert_eq!(said, "pools[0].discovery.http.verify: only valid with `https` URLs");
+    let http_faults = http_faults(tree!({ url: "http://web.example/", verify: false }));
+    assert_eq!(http_faults, "pools[0].discovery.http.verify: only valid with `https` URLs");
 }
 
 #[test]
-fn a_real_server_that_gets_translated_packets_has_no_vip_to_probe() {
+fn check_through_vip_is_rejected_with_nat() {
     let check = tree!({ kind: "tcp", through: "vip" });
-    assert_eq!(said(check.clone()), "");
+    assert_eq!(check_faults(check.clone()), "");
     let nat = ("services.0.forwarding", "nat".into());
-    let said = faults(&[("pools.0.check", check), nat]);
-    assert!(said.starts_with("pools[0].check.through: service `web` has real servers with `forwarding: nat`, which do not have the VIP; "), "{said}");
+    let output = faults_after(&[("pools.0.check", check), nat]);
+    assert!(output.starts_with("pools[0].check.through: service `web` has real servers with `forwarding: nat`, which do not have the VIP; "), "{output}");
 }
 
 #[test]
-fn a_page_has_its_defaults() {
-    let mut tree = small();
-    put(&mut tree, "pools.0.check", Some(tree!({ kind: "https" })));
+fn https_check_gets_its_defaults() {
+    let mut tree = minimal_tree();
+    set_path(&mut tree, "pools.0.check", Some(tree!({ kind: "https" })));
     let check = decode(&tree).unwrap().pools.remove(0).checks.remove(0);
     assert_eq!((check.kind, check.verify, check.rise), (CheckKind::Https, true, 1));
     let page = check.page.unwrap();

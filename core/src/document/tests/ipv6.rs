@@ -1,24 +1,24 @@
-//! Which IPv6 addresses a document may have, and what follows for VRRP.
+//! Valid IPv6 addresses in a document, and the VRRP restrictions for IPv6.
 
 use super::*;
 
 #[test]
-fn ipv6_addresses_are_those_of_one_machine_wherever_they_are_read() {
+fn ipv6_addresses_must_be_routable_unicast_and_use_vrrp_v3() {
     let group = |addresses: Value, vrrp: Value| {
         vec![("vips.0.addresses", addresses), ("vips.0.vrrp", vrrp)]
     };
     let v3 = || tree!({ vrid: 51, version: 3 });
-    let sound = [
+    let valid = [
         group(tree!(["192.0.2.100", "2001:db8::100"]), tree!({ vrid: 51 })),
         group(tree!(["2001:db8::100"]), v3()),
         group(tree!(["fe80::100", "2001:db8::100", "fd00::100"]), v3()),
         vec![("pools.0.real_servers.0.address", tree!("2001:db8::3"))],
     ];
-    for puts in sound {
-        assert_eq!(faults(&puts), "", "{puts:?}");
+    for overrides in valid {
+        assert_eq!(faults_after(&overrides), "", "{overrides:?}");
     }
     let mut text = String::new();
-    for puts in [
+    for overrides in [
         group(tree!(["::", "ff02::1", "::1", "::ffff:192.0.2.100"]), v3()),
         group(tree!(["fe80::100"]), v3()),
         group(tree!(["2001:db8::100", "fe80::100"]), v3()),
@@ -29,7 +29,7 @@ fn ipv6_addresses_are_those_of_one_machine_wherever_they_are_read() {
         vec![("pools.0.real_servers.0.address", tree!("fe80::3"))],
         vec![("pools.0.real_servers.0.address", tree!("::ffff:10.0.0.3"))],
     ] {
-        text += &faults(&puts);
+        text += &faults_after(&overrides);
         text.push('\n');
     }
     assert_snapshot!(text, @r"
@@ -49,15 +49,19 @@ fn ipv6_addresses_are_those_of_one_machine_wherever_they_are_read() {
 }
 
 #[test]
-fn a_vrid_over_ipv6_is_another_than_over_ipv4() {
-    let both = |second: Value| {
-        let mut tree = small();
+fn ipv4_and_ipv6_groups_may_share_a_vrid() {
+    let faults_with_second_group = |second: Value| {
+        let mut tree = minimal_tree();
         let first = tree!({ name: "web", addresses: ["192.0.2.100"], interface: "eth0", vrrp: { vrid: 51 } });
-        put(&mut tree, "vips", Some(Value::List(vec![first, second])));
-        lines(&tree)
+        set_path(&mut tree, "vips", Some(Value::List(vec![first, second])));
+        fault_lines(&tree)
     };
     let v6 = tree!({ name: "six", addresses: ["2001:db8::100"], interface: "eth0", vrrp: { vrid: 51, version: 3 } });
-    assert_eq!(both(v6), "");
+    assert_eq!(faults_with_second_group(v6), "");
     let mixed = tree!({ name: "mix", addresses: ["2001:db8::100", "192.0.2.1"], interface: "eth0", vrrp: { vrid: 51 } });
-    assert!(both(mixed).starts_with("vips[1].vrrp.vrid: VRID 51 on eth0"), "{}", both(small()));
+    assert!(
+        faults_with_second_group(mixed).starts_with("vips[1].vrrp.vrid: VRID 51 on eth0"),
+        "{}",
+        faults_with_second_group(minimal_tree())
+    );
 }

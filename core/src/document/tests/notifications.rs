@@ -1,18 +1,19 @@
 use super::*;
 
-fn told(notifications: Value) -> Value {
-    let mut tree = small();
-    put(&mut tree, "fleet.notifications", Some(notifications));
+fn tree_with_notifications(notifications: Value) -> Value {
+    let mut tree = minimal_tree();
+    set_path(&mut tree, "fleet.notifications", Some(notifications));
     tree
 }
 
 #[test]
-fn mail_needs_recipients_a_sender_and_a_server() {
+fn minimal_mail_settings_decode_with_default_or_explicit_port() {
     let mail = |tree: &Value| decode(tree).unwrap().fleet.notifications.mail.unwrap();
-    let least = tree!({ to: ["ops@example.org"], from: "lvs@example.org", server: "mail" });
-    let read =
-        mail(&told(tree!({ mail: { to: ["a@b"], from: "c@d", server: "mail:26", tls: "tls" } })));
-    assert_eq!((read.server.as_str(), read.port(), read.verify), ("mail", 26, true));
+    let minimal = tree!({ to: ["ops@example.org"], from: "lvs@example.org", server: "mail" });
+    let decoded = mail(&tree_with_notifications(
+        tree!({ mail: { to: ["a@b"], from: "c@d", server: "mail:26", tls: "tls" } }),
+    ));
+    assert_eq!((decoded.server.as_str(), decoded.port(), decoded.verify), ("mail", 26, true));
     #[rustfmt::skip]
     let servers = [
         ("mail.example.org",    "mail.example.org", 25),
@@ -22,12 +23,12 @@ fn mail_needs_recipients_a_sender_and_a_server() {
         ("2001:db8::25",        "2001:db8::25",     25),
         ("[2001:db8::25]:26",   "2001:db8::25",     26),
     ];
-    for (written, server, port) in servers {
-        let mut tree = told(Value::Map(vec![("mail".into(), least.clone())]));
-        put(&mut tree, "fleet.notifications.mail.server", Some(written.into()));
+    for (input, server, port) in servers {
+        let mut tree = tree_with_notifications(Value::Map(vec![("mail".into(), minimal.clone())]));
+        set_path(&mut tree, "fleet.notifications.mail.server", Some(input.into()));
         let mail = mail(&tree);
-        assert_eq!((mail.server.as_str(), mail.port()), (server, port), "{written}");
-        assert_eq!(mail.shown_server(), written);
+        assert_eq!((mail.server.as_str(), mail.port()), (server, port), "{input}");
+        assert_eq!(mail.shown_server(), input);
     }
     assert_eq!(
         [587, 465],
@@ -36,7 +37,7 @@ fn mail_needs_recipients_a_sender_and_a_server() {
 }
 
 #[test]
-fn nobody_is_told_where_that_cannot_work() {
+fn invalid_mail_and_webhook_settings_are_rejected() {
     let mut text = String::new();
     for notifications in [
         tree!({ mail: {} }),
@@ -49,7 +50,7 @@ fn nobody_is_told_where_that_cannot_work() {
         tree!({ webhooks: [{ url: "ftp://a/b" }, { url: "http://u:p@a" }] }),
         tree!({ webhooks: [{ url: "http://a", verify: false }, { url: "http://a", token: "x" }] }),
     ] {
-        text += &lines(&told(notifications));
+        text += &fault_lines(&tree_with_notifications(notifications));
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -79,14 +80,14 @@ fn nobody_is_told_where_that_cannot_work() {
 }
 
 #[test]
-fn a_change_of_who_is_told_is_in_the_history() {
+fn notification_changes_appear_in_change_summary() {
     let documents = [
         tree!({}),
         tree!({ mail: { to: ["a@b"], from: "c@d", server: "e" }, webhooks: [{ url: "http://a/b" }] }),
         tree!({ mail: { to: ["a@b", "x@b"], from: "c@d", server: "e:26", tls: "starttls", timeout: "9s" },
             webhooks: [{ url: "https://a/b", verify: false, token_file: "/t" }] }),
     ];
-    let documents = documents.map(|tree| decode(&told(tree)).unwrap());
+    let documents = documents.map(|tree| decode(&tree_with_notifications(tree)).unwrap());
     let lines: Vec<String> =
         documents.windows(2).flat_map(|pair| changes(&pair[0], &pair[1])).collect();
     assert_snapshot!(lines.join("\n"), @r"

@@ -1,44 +1,47 @@
 use super::*;
 
-/// The document with these keys beside the name of its pool.
-fn with(keys: &[(&str, Value)]) -> Value {
-    let mut tree = small();
+/// Returns the minimal tree with `keys` set on its pool.
+fn tree_with_pool_keys(keys: &[(&str, Value)]) -> Value {
+    let mut tree = minimal_tree();
     for (key, value) in keys {
-        put(&mut tree, &format!("pools.0.{key}"), Some(value.clone()));
+        set_path(&mut tree, &format!("pools.0.{key}"), Some(value.clone()));
     }
     tree
 }
 
 #[test]
-fn one_check_stands_alone_and_several_in_a_list() {
+fn check_accepts_a_single_map_or_a_list() {
     let (tcp, http) = (tree!({ kind: "tcp" }), tree!({ kind: "http", path: "/up" }));
     let list = |checks: &[&Value]| Value::List(checks.iter().map(|&it| it.clone()).collect());
-    let read = |check: Value| {
-        let document = decode(&with(&[("check", check)])).unwrap();
+    let decode_with_check = |check: Value| {
+        let document = decode(&tree_with_pool_keys(&[("check", check)])).unwrap();
         assert_eq!(decode(&encode(&document)).as_ref(), Ok(&document));
         document
     };
-    let written = |document: &Document| format!("{:?}", encode(document));
-    assert_eq!(read(list(&[&tcp])), read(tcp.clone()));
-    assert_eq!(written(&read(list(&[&tcp]))), written(&read(tcp.clone())));
-    let both = read(list(&[&tcp, &http]));
+    let encoded = |document: &Document| format!("{:?}", encode(document));
+    assert_eq!(decode_with_check(list(&[&tcp])), decode_with_check(tcp.clone()));
+    assert_eq!(
+        encoded(&decode_with_check(list(&[&tcp]))),
+        encoded(&decode_with_check(tcp.clone()))
+    );
+    let both = decode_with_check(list(&[&tcp, &http]));
     let kinds: Vec<_> = both.pools[0].checks.iter().map(|check| check.kind.name()).collect();
     assert_eq!(kinds, ["tcp", "http"]);
 
-    let mut patient = both.clone();
-    patient.pools[0].checks[1].retries = 7;
+    let mut more_retries = both.clone();
+    more_retries.pools[0].checks[1].retries = 7;
     for (old, new, expected) in [
-        (&read(tcp.clone()), &both, "pools/web: check tcp -> tcp, http"),
-        (&both, &patient, "pools/web: check[1].retries 3 -> 7"),
+        (&decode_with_check(tcp.clone()), &both, "pools/web: check tcp -> tcp, http"),
+        (&both, &more_retries, "pools/web: check[1].retries 3 -> 7"),
     ] {
         assert_eq!(changes(old, new), [expected]);
     }
 }
 
 #[test]
-fn what_a_pool_cannot_decide_is_refused() {
+fn invalid_pool_check_settings_are_rejected() {
     let tcp = || tree!({ kind: "tcp" });
-    let many = |count: u16| {
+    let tcp_checks = |count: u16| {
         let check = |port: u16| {
             let kind = ("kind".to_owned(), "tcp".into());
             Value::Map(vec![kind, ("port".to_owned(), u32::from(port).into())])
@@ -50,13 +53,13 @@ fn what_a_pool_cannot_decide_is_refused() {
         vec![("check", Value::List(vec![tcp(), tcp()]))],
         vec![("check", Value::List(vec![tcp(), tree!({ kind: "http", port: 0, path: "up" })]))],
         vec![("check", Value::List(vec![tree!({ kind: "tcp", port: "x" })]))],
-        vec![("check", many(17))],
+        vec![("check", tcp_checks(17))],
         vec![("check", tree!("tcp"))],
         vec![("on_failure", tree!("drain"))],
         vec![("check", tcp()), ("on_failure", tree!("quiesce")), ("new_servers", tree!("unknown"))],
         vec![("check", tcp()), ("slow_start", tree!("1s"))],
     ] {
-        text += &lines(&with(&keys));
+        text += &fault_lines(&tree_with_pool_keys(&keys));
         text.push('\n');
     }
     assert_snapshot!(text, @r#"

@@ -1,30 +1,30 @@
 use super::*;
 
-fn published(publish: Value) -> Value {
-    let mut tree = small();
-    put(&mut tree, "fleet.publish", Some(publish));
+fn tree_with_publish(publish: Value) -> Value {
+    let mut tree = minimal_tree();
+    set_path(&mut tree, "fleet.publish", Some(publish));
     tree
 }
 
 #[test]
-fn a_registry_needs_no_more_than_its_place() {
-    let publish = |tree: Value| decode(&published(tree)).unwrap().fleet.publish;
-    let all = publish(tree!([
+fn minimal_registry_settings_get_their_defaults() {
+    let publish = |tree: Value| decode(&tree_with_publish(tree)).unwrap().fleet.publish;
+    let publications = publish(tree!([
         { consul: {} },
         { dns: { zone: "lab.test", server: "192.0.2.53" }, services: ["web"], ttl: "1m" },
         { etcd: { prefix: "/web/" } },
     ]));
-    let places: Vec<String> = all.iter().map(|it| it.registry.description()).collect();
-    assert_snapshot!(places.join("\n"), @r"
+    let locations: Vec<String> = publications.iter().map(|it| it.registry.description()).collect();
+    assert_snapshot!(locations.join("\n"), @r"
     consul at http://127.0.0.1:8500
     dns zone lab.test at 192.0.2.53:53
     etcd /web/ at http://127.0.0.1:2379
     ");
-    assert_eq!((all[0].ttl, all[1].ttl.as_secs()), (model::Publication::TTL, 60));
+    assert_eq!((publications[0].ttl, publications[1].ttl.as_secs()), (model::Publication::TTL, 60));
 }
 
 #[test]
-fn nothing_is_published_where_that_cannot_work() {
+fn invalid_publish_settings_are_rejected() {
     let mut text = String::new();
     for publish in [
         tree!([{}, { consul: {}, etcd: { prefix: "/" } }]),
@@ -37,7 +37,7 @@ fn nothing_is_published_where_that_cannot_work() {
         tree!([{ dns: { zone: "a", server: "192.0.2.1" } }, { dns: { zone: "A.", server: "192.0.2.1:53" } }]),
         tree!([{ etcd: { prefix: "/a" } }, { etcd: { prefix: "/a", endpoints: ["http://b", "http://127.0.0.1:2379"] } }]),
     ] {
-        text += &lines(&published(publish));
+        text += &fault_lines(&tree_with_publish(publish));
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -63,8 +63,8 @@ fn nothing_is_published_where_that_cannot_work() {
 }
 
 #[test]
-fn a_registry_that_may_be_the_same_is_not_taken_for_another() {
-    let decoded = |publish: Value| decode(&published(publish)).unwrap().fleet.publish;
+fn registries_at_different_addresses_may_be_the_same_registry() {
+    let decoded = |publish: Value| decode(&tree_with_publish(publish)).unwrap().fleet.publish;
     #[rustfmt::skip]
     let cases = [
         (tree!([{ consul: {} }, { consul: { url: "https://localhost:8501" } }]),                                    true),
@@ -75,20 +75,24 @@ fn a_registry_that_may_be_the_same_is_not_taken_for_another() {
         (tree!([{ etcd: { prefix: "/a" } }, { consul: {} }]),                                                       false),
     ];
     for (publish, expected) in cases {
-        let all = decoded(publish);
-        assert_eq!(all[0].registry.may_be_same_as(&all[1].registry), expected, "{all:?}");
+        let publications = decoded(publish);
+        assert_eq!(
+            publications[0].registry.may_be_same_as(&publications[1].registry),
+            expected,
+            "{publications:?}"
+        );
     }
 }
 
 #[test]
-fn a_change_of_where_services_are_published_is_in_the_history() {
+fn publish_changes_appear_in_change_summary() {
     let documents = [
         tree!([]),
         tree!([{ consul: { tags: ["vip"] } }, { dns: { zone: "a", server: "192.0.2.1" } }]),
         tree!([{ consul: { tags: ["vip"] }, services: ["web"] }, { etcd: { prefix: "/a" } },
             { dns: { zone: "a", server: "192.0.2.1", key_file: "/k" }, ttl: "60s" }]),
     ];
-    let documents = documents.map(|tree| decode(&published(tree)).unwrap());
+    let documents = documents.map(|tree| decode(&tree_with_publish(tree)).unwrap());
     let lines: Vec<String> =
         documents.windows(2).flat_map(|pair| changes(&pair[0], &pair[1])).collect();
     assert_snapshot!(lines.join("\n"), @r"

@@ -2,24 +2,25 @@ use super::*;
 use crate::document::feature_level::{for_client, keep_hidden, level};
 use crate::model::{Scheduler, SchedulerFlag};
 
-/// [`small`] with a routed group, after the changes.
-fn routed(changes: &[(&str, Value)]) -> Value {
-    let mut tree = small();
-    put(
+/// Returns [`minimal_tree`] with a routed VIP group and `changes` applied.
+fn routed_tree(changes: &[(&str, Value)]) -> Value {
+    let mut tree = minimal_tree();
+    set_path(
         &mut tree,
         "vips.0",
         Some(tree!({ name: "web", addresses: ["192.0.2.100"], attach: "routed" })),
     );
     for (path, value) in changes {
-        put(&mut tree, path, Some(value.clone()));
+        set_path(&mut tree, path, Some(value.clone()));
     }
     tree
 }
 
 #[test]
-fn services_hash_by_port_unless_they_are_persistent() {
+fn routed_service_defaults_to_mh_port_unless_persistent() {
     for (persistence, by_port) in [("0s", true), ("50s", false)] {
-        let document = decode(&routed(&[("services.0.persistence", persistence.into())])).unwrap();
+        let document =
+            decode(&routed_tree(&[("services.0.persistence", persistence.into())])).unwrap();
         let service = &document.services[0];
         assert_eq!(
             (service.scheduler, service.flags.contains(&SchedulerFlag::MhPort)),
@@ -31,10 +32,10 @@ fn services_hash_by_port_unless_they_are_persistent() {
 }
 
 #[test]
-fn each_refusal_names_its_key() {
+fn settings_incompatible_with_routed_group_are_rejected_at_their_key() {
     let sync = || ("fleet.ipvs.sync", tree!({ interface: "eth0" }));
     let sorry = tree!({ name: "sorry", real_servers: [{ address: "10.0.0.4", port: 80, forwarding: "nat" }] });
-    let held =
+    let non_routed =
         tree!({ name: "held", addresses: ["192.0.2.101"], interface: "eth0", vrrp: { vrid: 1 } });
     for (key, changes) in [
         ("vips[0].interface", vec![("vips.0.interface", tree!("eth0"))]),
@@ -44,7 +45,7 @@ fn each_refusal_names_its_key() {
         ("vips[0].preference", vec![("vips.0.preference", tree!(["a"]))]),
         ("vips[0].addresses[0]", vec![("vips.0.addresses.0", tree!("192.0.2.100/24"))]),
         ("vips[0].routed.directors[1]", vec![("vips.0.routed.directors", tree!(["a", "a"]))]),
-        ("vips[1].routed", vec![("vips.1", held.clone()), ("vips.1.routed", tree!({}))]),
+        ("vips[1].routed", vec![("vips.1", non_routed.clone()), ("vips.1.routed", tree!({}))]),
         ("services[0].forwarding", vec![("services.0.forwarding", tree!("nat"))]),
         (
             "pools[1].real_servers[0].forwarding",
@@ -53,7 +54,7 @@ fn each_refusal_names_its_key() {
         (
             "services[0].gateway",
             vec![
-                ("vips.1", held),
+                ("vips.1", non_routed),
                 (
                     "services.0",
                     tree!({ name: "web", vip: "held", port: 80, pool: "web", forwarding: "nat", gateway: "web" }),
@@ -73,21 +74,21 @@ fn each_refusal_names_its_key() {
             vec![sync(), ("fleet.ipvs.sysctls.values", tree!([{ name: "backup_only", value: 1 }]))],
         ),
     ] {
-        let faults = decode(&routed(&changes)).unwrap_err();
+        let faults = decode(&routed_tree(&changes)).unwrap_err();
         assert!(
             faults.len() == 1 && faults[0].to_string().starts_with(&format!("{key}: ")),
             "{key}: {faults:?}"
         );
     }
-    let counted = decode(&routed(&[sync(), ("services.0.scheduler", tree!("wlc"))])).unwrap();
-    assert!(advice(&counted)[0].contains("`wlc` uses connection counts"));
+    let with_wlc = decode(&routed_tree(&[sync(), ("services.0.scheduler", tree!("wlc"))])).unwrap();
+    assert!(advice(&with_wlc)[0].contains("`wlc` uses connection counts"));
 }
 
 #[test]
-fn an_older_client_neither_sees_nor_removes_a_routed_group() {
-    let document = decode(&routed(&[])).unwrap();
-    let mut seen = for_client(&document, 3);
-    assert_eq!((level(&document), level(&seen), crate::document::faults(&seen)), (4, 2, vec![]));
-    assert_eq!(keep_hidden(&mut seen, &document, 3), ["vips[0]", "services[0]"]);
-    assert_eq!(seen, document);
+fn routed_group_is_hidden_from_older_client_and_restored() {
+    let document = decode(&routed_tree(&[])).unwrap();
+    let mut visible = for_client(&document, 3);
+    assert_eq!((level(&document), level(&visible), faults(&visible)), (4, 2, vec![]));
+    assert_eq!(keep_hidden(&mut visible, &document, 3), ["vips[0]", "services[0]"]);
+    assert_eq!(visible, document);
 }

@@ -1,47 +1,49 @@
-//! What services, real servers and `fleet.ipvs` may say.
+//! Validation of services, real servers and `fleet.ipvs`.
 
 use insta::assert_snapshot;
 
 use super::*;
 
-/// [`small`] with these keys of its service set (a path may lead elsewhere), and `port` taken away if a mark takes its place.
-fn of_service(changes: &[(&str, Value)]) -> Value {
-    let mut tree = small();
+/// Returns [`minimal_tree`] with keys of its service set. A dotted path starts at the root instead. Setting `fwmark`
+/// removes `port`.
+fn tree_with_service_keys(changes: &[(&str, Value)]) -> Value {
+    let mut tree = minimal_tree();
     for (path, value) in changes {
         if *path == "fwmark" {
-            put(&mut tree, "services.0.port", None);
+            set_path(&mut tree, "services.0.port", None);
         }
         let path =
             if path.contains('.') { (*path).to_owned() } else { format!("services.0.{path}") };
-        put(&mut tree, &path, Some(value.clone()));
+        set_path(&mut tree, &path, Some(value.clone()));
     }
     tree
 }
 
 #[test]
-fn whatever_the_kernel_can_do_can_be_said() {
+fn ipvs_service_options_decode_and_round_trip() {
     use model::{Encapsulation, Forwarding, Listen, SchedulerFlag, TunnelChecksum};
-    let read = |changes: &[(&str, Value)]| {
-        let document = decode(&of_service(changes));
+    let decode_service = |changes: &[(&str, Value)]| {
+        let document = decode(&tree_with_service_keys(changes));
         let document = document.unwrap_or_else(|faults| panic!("{changes:?}: {faults:?}"));
         assert_eq!(decode(&encode(&document)), Ok(document.clone()), "{changes:?}");
         document.services[0].clone()
     };
-    let marked = read(&[("fwmark", tree!(7)), ("persistence", tree!("60s"))]);
+    let marked = decode_service(&[("fwmark", tree!(7)), ("persistence", tree!("60s"))]);
     assert_eq!(marked.listen, Listen::Mark { mark: 7, marking: None });
-    let every_port = read(&[
+    let all_ports = decode_service(&[
         ("port", tree!(0)),
         ("persistence", tree!("60s")),
         ("pools.0.real_servers.0.port", tree!(0)),
     ]);
-    assert_eq!(every_port.listen, Listen::Port { protocol: model::Protocol::Tcp, port: 0 });
-    let hashed = read(&[("scheduler", tree!("mh")), ("flags", tree!(["mh-port", "mh-fallback"]))]);
+    assert_eq!(all_ports.listen, Listen::Port { protocol: model::Protocol::Tcp, port: 0 });
+    let hashed =
+        decode_service(&[("scheduler", tree!("mh")), ("flags", tree!(["mh-port", "mh-fallback"]))]);
     assert_eq!(
         hashed.flags.into_iter().collect::<Vec<_>>(),
         [SchedulerFlag::MhFallback, SchedulerFlag::MhPort]
     );
-    assert!(read(&[("protocol", tree!("udp")), ("one_packet", tree!(true))]).one_packet);
-    let sip = read(&[
+    assert!(decode_service(&[("protocol", tree!("udp")), ("one_packet", tree!(true))]).one_packet);
+    let sip = decode_service(&[
         ("protocol", tree!("udp")),
         ("persistence", tree!("60s")),
         ("persistence_netmask", tree!("255.255.255.0")),
@@ -50,9 +52,11 @@ fn whatever_the_kernel_can_do_can_be_said() {
     ]);
     assert_eq!((sip.persistence.netmask.to_bits(), sip.persistence.prefix), (0xffff_ff00, 64));
     assert_eq!(sip.persistence.engine, Some(model::Engine::Sip));
-    let translated =
-        read(&[("forwarding", tree!("nat")), ("pools.0.real_servers.0.port", tree!(8080))]);
-    assert_eq!(translated.forwarding, Forwarding::Nat);
+    let nat = decode_service(&[
+        ("forwarding", tree!("nat")),
+        ("pools.0.real_servers.0.port", tree!(8080)),
+    ]);
+    assert_eq!(nat.forwarding, Forwarding::Nat);
     #[rustfmt::skip]
     let tunnels = [
         (tree!({}),                                              Encapsulation::Ipip),
@@ -61,21 +65,23 @@ fn whatever_the_kernel_can_do_can_be_said() {
         (tree!({ kind: "gre", checksum: "csum" }),               Encapsulation::Gre { checksum: TunnelChecksum::Csum }),
     ];
     for (tunnel, encapsulation) in tunnels {
-        let tunnelled = read(&[("forwarding", tree!("tunnel")), ("tunnel", tunnel)]);
+        let tunnelled = decode_service(&[("forwarding", tree!("tunnel")), ("tunnel", tunnel)]);
         assert_eq!(tunnelled.forwarding, Forwarding::Tunnel(encapsulation));
     }
-    let limited = decode(&of_service(&[
+    let with_thresholds = decode(&tree_with_service_keys(&[
         ("pools.0.real_servers.0.upper_threshold", tree!(1000)),
         ("pools.0.real_servers.0.lower_threshold", tree!(800)),
         ("pools.0.real_servers.0.forwarding", tree!("nat")),
     ]));
-    let model::PoolSource::Listed(listed) = &limited.unwrap().pools[0].source else { panic!() };
+    let model::PoolSource::Listed(listed) = &with_thresholds.unwrap().pools[0].source else {
+        panic!()
+    };
     assert_eq!((listed[0].upper_threshold, listed[0].lower_threshold), (1000, 800));
     assert_eq!(listed[0].forwarding, Some(Forwarding::Nat));
 }
 
 #[test]
-fn what_a_service_cannot_be_is_refused_with_the_reason() {
+fn invalid_service_settings_are_rejected_with_a_reason() {
     let mut text = String::new();
     for changes in [
         &[("port", tree!(0)), ("pools.0.real_servers.0.port", tree!(0))][..],
@@ -113,7 +119,7 @@ fn what_a_service_cannot_be_is_refused_with_the_reason() {
         &[("fleet.ipvs.sync", tree!({ interface: "eth0", group: "192.0.2.1" }))],
     ] {
         let keys: Vec<_> = changes.iter().map(|(path, _)| *path).collect();
-        let lines = lines(&of_service(changes));
+        let lines = fault_lines(&tree_with_service_keys(changes));
         let lines: Vec<_> =
             lines.lines().filter(|line| !line.contains("not supported yet")).collect();
         assert!(!lines.is_empty(), "{changes:?} is taken");
@@ -182,46 +188,58 @@ fn what_a_service_cannot_be_is_refused_with_the_reason() {
     "#);
 }
 
-/// [`small`] with a second address and a second service, each of them on these addresses.
-fn two(one: &[&str], other: &[&str]) -> Value {
-    let mut tree = small();
+/// Returns a tree with two services on port 80 of one VIP group, which listen on `first` and `second`.
+fn tree_with_two_services(first: &[&str], second: &[&str]) -> Value {
+    let mut tree = minimal_tree();
     let texts = |list: &[&str]| Value::List(list.iter().map(|&text| text.into()).collect());
-    put(&mut tree, "vips.0.addresses", Some(tree!(["192.0.2.100", "192.0.2.101", "2001:db8::1"])));
-    put(&mut tree, "services.1", Some(tree!({ name: "two", vip: "web", port: 80, pool: "web" })));
-    for (index, list) in [one, other].into_iter().enumerate() {
-        put(&mut tree, &format!("services.{index}.addresses"), Some(texts(list)));
+    set_path(
+        &mut tree,
+        "vips.0.addresses",
+        Some(tree!(["192.0.2.100", "192.0.2.101", "2001:db8::1"])),
+    );
+    set_path(
+        &mut tree,
+        "services.1",
+        Some(tree!({ name: "two", vip: "web", port: 80, pool: "web" })),
+    );
+    for (index, list) in [first, second].into_iter().enumerate() {
+        set_path(&mut tree, &format!("services.{index}.addresses"), Some(texts(list)));
     }
     tree
 }
 
 #[test]
-fn a_port_belongs_to_one_service_on_each_address() {
-    const ONE: &str = "192.0.2.100";
-    const OTHER: &str = "192.0.2.101";
+fn two_services_cannot_share_a_port_on_one_address() {
+    const VIP_A: &str = "192.0.2.100";
+    const VIP_B: &str = "192.0.2.101";
     #[rustfmt::skip]
     let cases: [(&[&str], &[&str], &str); 5] = [
-        (&[ONE],        &[OTHER], ""),
+        (&[VIP_A],        &[VIP_B], ""),
         (&[],           &[],      "services[1]: services[0] already uses tcp port 80 of VIP group `web`"),
-        (&[],           &[OTHER], "services[1]: services[0] already uses tcp port 80 of 192.0.2.101"),
-        (&[ONE, OTHER], &[OTHER], "services[1]: services[0] already uses tcp port 80 of 192.0.2.101"),
-        (&[ONE],        &["x"],   "services[1].addresses[0]: \"x\" is not an IP address"),
+        (&[],           &[VIP_B], "services[1]: services[0] already uses tcp port 80 of 192.0.2.101"),
+        (&[VIP_A, VIP_B], &[VIP_B], "services[1]: services[0] already uses tcp port 80 of 192.0.2.101"),
+        (&[VIP_A],        &["x"],   "services[1].addresses[0]: \"x\" is not an IP address"),
     ];
-    for (one, other, expected) in cases {
-        assert_eq!(lines(&two(one, other)), expected, "{one:?} {other:?}");
+    for (first, second, expected) in cases {
+        assert_eq!(
+            fault_lines(&tree_with_two_services(first, second)),
+            expected,
+            "{first:?} {second:?}"
+        );
     }
 }
 
 #[test]
-fn a_mark_belongs_to_one_service_of_each_ip_version() {
-    let marked = |one: &[&str], other: &[&str]| {
-        let mut tree = two(one, other);
+fn two_services_cannot_share_a_fwmark_in_one_address_family() {
+    let fwmark_faults = |first: &[&str], second: &[&str]| {
+        let mut tree = tree_with_two_services(first, second);
         for service in ["services.0", "services.1"] {
-            put(&mut tree, &format!("{service}.port"), None);
-            put(&mut tree, &format!("{service}.fwmark"), Some(tree!(7)));
+            set_path(&mut tree, &format!("{service}.port"), None);
+            set_path(&mut tree, &format!("{service}.fwmark"), Some(tree!(7)));
         }
-        lines(&tree)
+        fault_lines(&tree)
     };
-    assert_eq!(marked(&["192.0.2.100"], &["2001:db8::1"]), "");
-    let clash = "services[1]: services[0] already uses firewall mark 7";
-    assert_eq!(marked(&["192.0.2.100"], &["192.0.2.101"]), clash);
+    assert_eq!(fwmark_faults(&["192.0.2.100"], &["2001:db8::1"]), "");
+    let conflict = "services[1]: services[0] already uses firewall mark 7";
+    assert_eq!(fwmark_faults(&["192.0.2.100"], &["192.0.2.101"]), conflict);
 }

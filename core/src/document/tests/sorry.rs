@@ -1,36 +1,39 @@
 use super::*;
 
-/// Three pools; `sorry` of the first two as given.
-fn pools(first: Value, second: Value) -> Value {
-    let mut tree = small();
-    put(&mut tree, "services.0.pool", Some("a".into()));
-    let with = |name: &str, last: Value| {
-        let Value::Map(more) = last else { panic!("not a map") };
+/// Returns a tree with pools `a`, `b` and `c`. `first` and `second` are extra keys for `a` and `b`.
+fn tree_with_three_pools(first: Value, second: Value) -> Value {
+    let mut tree = minimal_tree();
+    set_path(&mut tree, "services.0.pool", Some("a".into()));
+    let pool = |name: &str, extra: Value| {
+        let Value::Map(extra_entries) = extra else { panic!("not a map") };
         let server = tree!({ address: "10.0.0.3", port: 80 });
-        let own =
+        let base_entries =
             [("name".into(), name.into()), ("real_servers".into(), Value::List(vec![server]))];
-        Value::Map(own.into_iter().chain(more).collect())
+        Value::Map(base_entries.into_iter().chain(extra_entries).collect())
     };
-    let all = vec![with("a", first), with("b", second), with("c", tree!({}))];
-    put(&mut tree, "pools", Some(Value::List(all)));
+    let all = vec![pool("a", first), pool("b", second), pool("c", tree!({}))];
+    set_path(&mut tree, "pools", Some(Value::List(all)));
     tree
 }
 
 #[test]
-fn a_pool_names_what_stands_in_for_it_and_from_when_on() {
+fn sorry_pool_quorum_and_hysteresis_are_decoded() {
     let sorry = |tree: &Value| decode(tree).unwrap().pools[0].sorry.clone();
-    assert_eq!(sorry(&pools(tree!({}), tree!({}))), None);
+    assert_eq!(sorry(&tree_with_three_pools(tree!({}), tree!({}))), None);
     let first = tree!({ sorry: "b" });
-    assert_eq!(sorry(&pools(first, tree!({ sorry: "c" }))), Some(model::Sorry::new("b")));
+    assert_eq!(
+        sorry(&tree_with_three_pools(first, tree!({ sorry: "c" }))),
+        Some(model::Sorry::new("b"))
+    );
     let first = tree!({ sorry: "b", quorum: 3, hysteresis: 2 });
     let expected = model::Sorry { quorum: 3, hysteresis: 2, ..model::Sorry::new("b") };
-    assert_eq!(sorry(&pools(first, tree!({}))), Some(expected));
-    let alone = model::Sorry { pool: None, quorum: 2, hysteresis: 0 };
-    assert_eq!(sorry(&pools(tree!({ quorum: 2 }), tree!({}))), Some(alone));
+    assert_eq!(sorry(&tree_with_three_pools(first, tree!({}))), Some(expected));
+    let quorum_only = model::Sorry { pool: None, quorum: 2, hysteresis: 0 };
+    assert_eq!(sorry(&tree_with_three_pools(tree!({ quorum: 2 }), tree!({}))), Some(quorum_only));
 }
 
 #[test]
-fn what_cannot_stand_in_is_refused() {
+fn invalid_sorry_pool_settings_are_rejected() {
     let mut text = String::new();
     for (first, second) in [
         (tree!({ sorry: "a" }), tree!({})),
@@ -41,12 +44,12 @@ fn what_cannot_stand_in_is_refused() {
         (tree!({ sorry: "b", quorum: 2, hysteresis: 2 }), tree!({})),
         (tree!({ sorry: "b", quorum: "2" }), tree!({})),
     ] {
-        text += &lines(&pools(first, second));
+        text += &fault_lines(&tree_with_three_pools(first, second));
         text.push('\n');
     }
-    let mut other = pools(tree!({ sorry: "b" }), tree!({ sorry: "c" }));
-    put(&mut other, "pools.2.real_servers.0.port", Some(tree!(81)));
-    text += &lines(&other);
+    let mut wrong_port = tree_with_three_pools(tree!({ sorry: "b" }), tree!({ sorry: "c" }));
+    set_path(&mut wrong_port, "pools.2.real_servers.0.port", Some(tree!(81)));
+    text += &fault_lines(&wrong_port);
     assert_snapshot!(text, @r#"
     pools[0].sorry: `a` would be its own sorry pool: a, a; remove `sorry` from the last pool
     pools[0].sorry: `a` would be its own sorry pool: a, b, a; remove `sorry` from the last pool
@@ -61,18 +64,21 @@ fn what_cannot_stand_in_is_refused() {
 }
 
 #[test]
-fn a_row_of_pools_has_an_end() {
-    let of = |count: usize| {
-        let mut document = decode(&small()).unwrap();
-        let name = |place: usize| if place == 0 { "web".to_owned() } else { format!("p{place}") };
+fn sorry_pool_chain_length_is_limited() {
+    let chain_faults = |count: usize| {
+        let mut document = decode(&minimal_tree()).unwrap();
+        let name = |index: usize| if index == 0 { "web".to_owned() } else { format!("p{index}") };
         document.pools = (0..count)
-            .map(|place| {
-                let sorry = (place + 1 < count).then(|| model::Sorry::new(&name(place + 1)));
-                model::Pool { sorry, ..model::Pool::new(&name(place), vec![]) }
+            .map(|index| {
+                let sorry = (index + 1 < count).then(|| model::Sorry::new(&name(index + 1)));
+                model::Pool { sorry, ..model::Pool::new(&name(index), vec![]) }
             })
             .collect();
-        crate::document::faults(&document).into_iter().map(|it| it.to_string()).collect::<Vec<_>>()
+        faults(&document).into_iter().map(|it| it.to_string()).collect::<Vec<_>>()
     };
-    assert_eq!(of(model::TIERS), [""; 0]);
-    assert_eq!(of(model::TIERS + 1), ["pools[0].sorry: the chain of sorry pools is longer than 8"]);
+    assert_eq!(chain_faults(model::TIERS), [""; 0]);
+    assert_eq!(
+        chain_faults(model::TIERS + 1),
+        ["pools[0].sorry: the chain of sorry pools is longer than 8"]
+    );
 }

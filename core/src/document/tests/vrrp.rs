@@ -1,55 +1,59 @@
-//! What a document may say about how a group is announced.
+//! Validation of a VIP group's VRRP and gratuitous ARP settings.
 
 use super::*;
 
-fn vrrp(more: &[(&str, Value)]) -> Vec<(String, Value)> {
-    more.iter().map(|(key, value)| (format!("vips.0.{key}"), value.clone())).collect()
+fn vip_changes(keys: &[(&str, Value)]) -> Vec<(String, Value)> {
+    keys.iter().map(|(key, value)| (format!("vips.0.{key}"), value.clone())).collect()
 }
 
-fn faults_of(more: &[(&str, Value)]) -> String {
-    let changes = vrrp(more);
+fn vip_faults(keys: &[(&str, Value)]) -> String {
+    let changes = vip_changes(keys);
     let changes: Vec<_> =
         changes.iter().map(|(path, value)| (path.as_str(), value.clone())).collect();
-    faults(&changes)
+    faults_after(&changes)
 }
 
 #[test]
-fn what_is_left_out_is_multicast_with_the_usual_announcements() {
-    let vip = &decode(&small()).unwrap().vips[0];
+fn vip_defaults_to_multicast_adverts_and_default_garp() {
+    let vip = &decode(&minimal_tree()).unwrap().vips[0];
     assert_eq!((vip.excluded, &vip.vrrp.peers), (0, &model::Peers::Multicast));
-    let millis = [vip.garp.refresh, vip.garp.interval].map(|span| span.as_millis());
+    let millis = [vip.garp.refresh, vip.garp.interval].map(|duration| duration.as_millis());
     assert_eq!((vip.garp.repeat, millis), (9, [30_000, 0]));
 }
 
 #[test]
-fn excluded_addresses_come_after_those_that_adverts_name() {
-    let mut tree = small();
-    put(&mut tree, "vips.0.addresses", Some(tree!(["192.0.2.100"])));
-    put(&mut tree, "vips.0.excluded", Some(tree!(["2001:db8::100", "192.0.2.101"])));
+fn excluded_addresses_follow_advertised_ones_and_are_limited() {
+    let mut tree = minimal_tree();
+    set_path(&mut tree, "vips.0.addresses", Some(tree!(["192.0.2.100"])));
+    set_path(&mut tree, "vips.0.excluded", Some(tree!(["2001:db8::100", "192.0.2.101"])));
     let vip = &decode(&tree).unwrap().vips[0];
     assert_eq!(vip.advertised(), [IpAddr::from([192, 0, 2, 100])]);
     assert_eq!(vip.addresses.len(), 3);
     assert!(!vip.is_ipv6_only());
 
-    // As many as nobody would list in one advert.
+    // Far more addresses than an advert may list.
     let many: Vec<Value> =
         (0..200).map(|last| format!("198.51.100.{last}").as_str().into()).collect();
-    put(&mut tree, "vips.0.excluded", Some(Value::List(many.clone())));
+    set_path(&mut tree, "vips.0.excluded", Some(Value::List(many.clone())));
     assert_eq!(decode(&tree).unwrap().vips[0].addresses.len(), 201);
-    put(&mut tree, "vips.0.excluded", Some(Value::List([many, vec![tree!("192.0.2.7")]].concat())));
-    assert_eq!(lines(&tree), "vips[0].excluded: 201 addresses: expected 0 to 200");
+    set_path(
+        &mut tree,
+        "vips.0.excluded",
+        Some(Value::List([many, vec![tree!("192.0.2.7")]].concat())),
+    );
+    assert_eq!(fault_lines(&tree), "vips[0].excluded: 201 addresses: expected 0 to 200");
 }
 
 #[test]
-fn what_cannot_be_announced_so_is_refused() {
+fn invalid_excluded_garp_and_peer_settings_are_rejected() {
     let unicast = |peers: Value| {
         let mut vrrp = tree!({ vrid: 51, peers: "unicast" });
-        put(&mut vrrp, "unicast_peers", Some(peers));
+        set_path(&mut vrrp, "unicast_peers", Some(peers));
         vec![("addresses", tree!(["192.0.2.100"])), ("vrrp", vrrp)]
     };
-    assert_eq!(faults_of(&unicast(tree!(["192.0.2.9", "192.0.2.10"]))), "");
+    assert_eq!(vip_faults(&unicast(tree!(["192.0.2.9", "192.0.2.10"]))), "");
     let mut text = String::new();
-    for puts in [
+    for overrides in [
         vec![("addresses", tree!([])), ("excluded", tree!(["192.0.2.100"]))],
         vec![
             ("addresses", tree!(["192.0.2.100"])),
@@ -61,7 +65,7 @@ fn what_cannot_be_announced_so_is_refused() {
         vec![("vrrp", tree!({ vrid: 51, peers: "anycast" }))],
         unicast(tree!(["192.0.2.9", "192.0.2.9", "224.0.0.18", "192.0.2.100", "2001:db8::9"])),
     ] {
-        text += &faults_of(&puts);
+        text += &vip_faults(&overrides);
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
@@ -81,6 +85,6 @@ fn what_cannot_be_announced_so_is_refused() {
     vips[0].vrrp.unicast_peers[3]: 192.0.2.100 is an address of VIP group `web`; use the router's own address
     vips[0].vrrp.unicast_peers[4]: 2001:db8::9 is IPv6, but the group's adverts use IPv4; use an address of the same family as the adverts
     "#);
-    // Zero is no announcement at all, which is possible.
-    assert_eq!(faults_of(&[("garp", tree!({ refresh: "0s" }))]), "");
+    // `refresh: 0s` is valid and disables periodic announcements.
+    assert_eq!(vip_faults(&[("garp", tree!({ refresh: "0s" }))]), "");
 }
