@@ -393,7 +393,7 @@ pub(crate) fn read_table(path: &Path) -> Result<toml::Table, ConfigError> {
 fn find_invalid_utf8(text: &Text, table: &toml::Table) -> Option<usize> {
     fn find_in_value(text: &Text, value: &toml::Value) -> Option<usize> {
         match value {
-            toml::Value::String(part) => text.damaged(part),
+            toml::Value::String(part) => text.invalid_utf8_line(part),
             toml::Value::Array(values) => {
                 values.iter().find_map(|value| find_in_value(text, value))
             }
@@ -404,7 +404,9 @@ fn find_invalid_utf8(text: &Text, table: &toml::Table) -> Option<usize> {
             | toml::Value::Datetime(_) => None,
         }
     }
-    table.iter().find_map(|(key, value)| text.damaged(key).or_else(|| find_in_value(text, value)))
+    table
+        .iter()
+        .find_map(|(key, value)| text.invalid_utf8_line(key).or_else(|| find_in_value(text, value)))
 }
 
 fn parse_roles(value: toml::Value) -> Result<BTreeSet<Role>, String> {

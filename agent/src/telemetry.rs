@@ -17,7 +17,7 @@ use std::error::Error;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use lvsmesh_common::otlp::{Endpoint, Signal, Unusable};
+use lvsmesh_common::otlp::{Endpoint, InvalidEnvVar, Signal};
 use lvsmesh_kernel::chain;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
@@ -66,7 +66,7 @@ pub enum TelemetryError {
     Directives(#[from] tracing_subscriber::filter::ParseError),
     /// The `OTEL_*` environment variables have unsupported values.
     #[error("invalid OTEL_* environment settings")]
-    Environment(#[from] Unusable),
+    Environment(#[from] InvalidEnvVar),
     /// An exporter cannot be created.
     #[error("cannot export to {endpoint}")]
     Exporter {

@@ -1,4 +1,4 @@
-//! What `lvs-agent` and `lvsctl` share beside the protocol: reading and writing text files, and the OTLP exporter set-up.
+//! Code shared by `lvs-agent` and `lvsctl`, apart from the protocol: text file I/O and OTLP exporter setup.
 //!
 //! # Stability
 //!
@@ -6,5 +6,7 @@
 //! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 pub mod otlp;
+#[doc(hidden)]
+mod released_paths;
 pub mod text;
 pub mod tree;

@@ -1,7 +1,7 @@
-//! A receiver of traces, metrics and logs: where it is, and how it is spoken to.
+//! OTLP exporters for traces, metrics and logs, over gRPC or HTTP.
 //!
-//! *In*: an address of ours, or OpenTelemetry's environment variables. *Out*: exporters, over gRPC or HTTP. What a receiver has to be told beyond that
-//! (`OTEL_EXPORTER_OTLP_HEADERS`, `…_COMPRESSION`), the exporters read themselves.
+//! The collector's address comes from lvsmesh's configuration or from OpenTelemetry's environment variables. The
+//! exporters read further settings (`OTEL_EXPORTER_OTLP_HEADERS`, `…_COMPRESSION`) themselves.
 
 mod endpoint;
 mod http_client;
@@ -14,76 +14,79 @@ use opentelemetry_otlp::{
     WithHttpConfig, WithTonicConfig,
 };
 
-pub use endpoint::{Endpoint, Signal, Unusable};
+pub use endpoint::{Endpoint, InvalidEnvVar, Signal};
 use tls::Tls;
 
 impl Endpoint {
-    /// An exporter of traces. To be called inside the tokio runtime that it will use.
+    /// Builds a trace exporter. Must be called inside the tokio runtime that the exporter will use.
     ///
     /// # Errors
     ///
-    /// If the address is none, or an environment variable cannot be used.
+    /// Fails if the address or an environment variable is invalid.
     pub fn spans(&self, timeout: Duration) -> Result<SpanExporter, ExporterBuildError> {
         let exporter = SpanExporter::builder();
         if self.http {
-            self.http(exporter.with_http(), Signal::Traces, timeout)?.build()
+            self.configure_http(exporter.with_http(), Signal::Traces, timeout)?.build()
         } else {
-            self.grpc(exporter.with_tonic(), Signal::Traces, timeout)?.build()
+            self.configure_grpc(exporter.with_tonic(), Signal::Traces, timeout)?.build()
         }
     }
 
-    /// One of metrics.
+    /// Builds a metrics exporter.
     ///
     /// # Errors
     ///
-    /// As [`spans`](Self::spans).
+    /// Same as [`spans`](Self::spans).
     pub fn metrics(&self, timeout: Duration) -> Result<MetricExporter, ExporterBuildError> {
         let exporter = MetricExporter::builder();
         if self.http {
-            self.http(exporter.with_http(), Signal::Metrics, timeout)?.build()
+            self.configure_http(exporter.with_http(), Signal::Metrics, timeout)?.build()
         } else {
-            self.grpc(exporter.with_tonic(), Signal::Metrics, timeout)?.build()
+            self.configure_grpc(exporter.with_tonic(), Signal::Metrics, timeout)?.build()
         }
     }
 
-    /// One of log lines.
+    /// Builds a log exporter.
     ///
     /// # Errors
     ///
-    /// As [`spans`](Self::spans).
+    /// Same as [`spans`](Self::spans).
     pub fn logs(&self, timeout: Duration) -> Result<LogExporter, ExporterBuildError> {
         let exporter = LogExporter::builder();
         if self.http {
-            self.http(exporter.with_http(), Signal::Logs, timeout)?.build()
+            self.configure_http(exporter.with_http(), Signal::Logs, timeout)?.build()
         } else {
-            self.grpc(exporter.with_tonic(), Signal::Logs, timeout)?.build()
+            self.configure_grpc(exporter.with_tonic(), Signal::Logs, timeout)?.build()
         }
     }
 
-    fn tls(&self, signal: Signal) -> Result<Tls, ExporterBuildError> {
+    fn load_tls(&self, signal: Signal) -> Result<Tls, ExporterBuildError> {
         Tls::read(&self.endpoint, signal, |name| std::env::var(name).ok())
             .map_err(ExporterBuildError::InternalFailure)
     }
 
-    fn grpc<B: WithExportConfig + WithTonicConfig>(
+    fn configure_grpc<B: WithExportConfig + WithTonicConfig>(
         &self,
         exporter: B,
         signal: Signal,
         timeout: Duration,
     ) -> Result<B, ExporterBuildError> {
         Ok(exporter
-            .with_tls_config(self.tls(signal)?.for_grpc())
+            .with_tls_config(self.load_tls(signal)?.into_grpc_config())
             .with_endpoint(&self.endpoint)
             .with_timeout(timeout))
     }
 
-    fn http<B: WithExportConfig + WithHttpConfig>(
+    fn configure_http<B: WithExportConfig + WithHttpConfig>(
         &self,
         exporter: B,
         signal: Signal,
         timeout: Duration,
     ) -> Result<B, ExporterBuildError> {
-        let tls = self.tls(signal)?.for_http().map_err(ExporterBuildError::InternalFailure)?;
+        let tls = self
+            .load_tls(signal)?
+            .into_http_config()
+            .map_err(ExporterBuildError::InternalFailure)?;
         Ok(exporter
             .with_http_client(http_client::Client::new(tls, timeout))
             .with_protocol(Protocol::HttpBinary)
@@ -92,6 +95,9 @@ impl Endpoint {
     }
 }
 
-// Names of earlier releases.
+// Aliases from earlier releases.
 #[doc(hidden)]
 pub use Endpoint as Way;
+
+#[doc(hidden)]
+pub use InvalidEnvVar as Unusable;

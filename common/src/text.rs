@@ -1,9 +1,10 @@
-//! Text as people and programs save it.
+//! Reads text files and normalizes their encoding and line endings.
 //!
-//! *In*: a file or standard input, with or without a byte order mark, in UTF-8 or UTF-16, with line ends of any kind. *Out*: [`Text`], the same
-//! whatever it was saved with, or why there is none. [`yaml()`] and [`json`] make core's tree of it.
+//! The input is a file or standard input in UTF-8 or UTF-16, with or without a byte order mark, and with any line
+//! endings. The result is a normalized [`Text`]. [`yaml()`] and [`json`] parse it into core's `Value` tree.
 //!
-//! Files in other encodings are read as well as they can be: most have them in comments alone. Whoever uses a value asks [`Text::damaged`].
+//! Other encodings are decoded lossily, because their non-ASCII bytes are usually only in comments. Callers check each
+//! value that they use with [`Text::invalid_utf8_line`].
 
 mod yaml;
 
@@ -11,171 +12,169 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-pub use yaml::{Syntax, json, yaml};
+pub use yaml::{SyntaxError, json, yaml};
 
-/// Longest text that is read. What `lvsctl get` prints of the largest document that agents take is shorter.
-const LONGEST: usize = 128 << 20;
+/// Maximum input size in bytes. It exceeds the output of `lvsctl get` for the largest document that agents accept.
+const MAX_TEXT_LEN: usize = 128 << 20;
 
-/// What is said of a line with a value that cannot be read.
+/// Error message for a line with a value that is not valid UTF-8.
 pub const NOT_UTF_8: &str = "not UTF-8: save the file as UTF-8";
 
-/// The byte order mark. Elsewhere it is an old character without width.
-const MARK: char = '\u{feff}';
+/// The byte order mark. After the start of a file, it is the deprecated zero-width no-break space.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// Looks like a space.
-const NO_BREAK: char = '\u{a0}';
+const NO_BREAK_SPACE: char = '\u{a0}';
 
-/// Stands for bytes that are not UTF-8.
-const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
+/// Replaces bytes that are not valid UTF-8.
+const REPLACEMENT_CHAR: char = char::REPLACEMENT_CHARACTER;
 
-/// Clean text: no byte order mark, and `\n` after each line.
+/// Normalized text: no byte order marks, and `\n` as the line ending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Text {
     text: String,
-    /// Lines with bytes that are not UTF-8, from 1.
-    damaged: Vec<usize>,
+    /// The 1-based numbers of the lines that contain invalid UTF-8.
+    invalid_lines: Vec<usize>,
 }
 
-/// Why there is no text.
+/// An error reading or decoding text.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreadable {
-    /// The system's reason.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Not a file.
     #[error("it is a directory")]
     Directory,
-    /// Too long.
-    #[error("it is larger than {} MiB", LONGEST >> 20)]
+    /// The input exceeds the size limit.
+    #[error("it is larger than {} MiB", MAX_TEXT_LEN >> 20)]
     Long,
-    /// Nothing came.
+    /// Standard input was empty or blank.
     #[error("it is empty")]
     Empty,
-    /// Cut off, or not UTF-16 after all.
+    /// The input looks like UTF-16, but is truncated or invalid.
     #[error("it is invalid UTF-16: save it as UTF-8")]
     Utf16,
-    /// Compressed, encrypted, or the end of a file that a crash left without its contents.
+    /// This line has a NUL byte: the file is compressed or encrypted, or a crash left its end zero-filled.
     #[error("line {0} has a NUL byte: this is not a text file")]
     Binary(usize),
 }
 
 impl Unreadable {
-    /// Whether there is no such file.
+    /// Whether the file does not exist.
     #[must_use]
     pub fn is_missing(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::NotFound)
     }
 }
 
-/// Reads a file.
+/// Reads and decodes a text file.
 ///
 /// # Errors
 ///
-/// If it cannot be read, or is no text.
+/// Fails if the file cannot be read or is not text.
 pub fn file(path: &Path) -> Result<Text, Unreadable> {
     let file = File::open(path)?;
     if file.metadata()?.is_dir() {
         return Err(Unreadable::Directory);
     }
-    read(file)
+    read_text(file)
 }
 
 /// Reads standard input to its end.
 ///
 /// # Errors
 ///
-/// As [`file()`], and if nothing comes: then the program before the pipe has failed.
+/// Same as [`file()`]. Also fails on blank input, which indicates that the previous command in the pipeline failed.
 pub fn standard_input() -> Result<Text, Unreadable> {
-    let text = read(io::stdin().lock())?;
+    let text = read_text(io::stdin().lock())?;
     if text.is_blank() { Err(Unreadable::Empty) } else { Ok(text) }
 }
 
-fn read(from: impl Read) -> Result<Text, Unreadable> {
+fn read_text(reader: impl Read) -> Result<Text, Unreadable> {
     let mut bytes = Vec::new();
-    from.take(LONGEST as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > LONGEST {
+    reader.take(MAX_TEXT_LEN as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_TEXT_LEN {
         return Err(Unreadable::Long);
     }
     Text::decode(bytes)
 }
 
 impl Text {
-    /// Makes text of a file's bytes.
+    /// Decodes and normalizes a file's bytes.
     ///
     /// # Errors
     ///
-    /// If they are no text.
+    /// Fails if the bytes are invalid UTF-16 or contain a NUL.
     pub fn decode(bytes: Vec<u8>) -> Result<Self, Unreadable> {
-        let mut bytes = match utf16(&bytes) {
+        let mut bytes = match decode_utf16(&bytes) {
             None => bytes,
             Some(text) => text.ok_or(Unreadable::Utf16)?.into_bytes(),
         };
-        one_line_end(&mut bytes);
-        if let Some(at) = bytes.iter().position(|&byte| byte == 0) {
-            return Err(Unreadable::Binary(1 + line_ends(&bytes[..at])));
+        normalize_line_endings(&mut bytes);
+        if let Some(offset) = bytes.iter().position(|&byte| byte == 0) {
+            return Err(Unreadable::Binary(1 + count_newlines(&bytes[..offset])));
         }
-        let mut read = match String::from_utf8(bytes) {
-            Ok(text) => Self { text, damaged: Vec::new() },
-            Err(error) => Self::lossy(error.as_bytes()),
+        let mut decoded = match String::from_utf8(bytes) {
+            Ok(text) => Self { text, invalid_lines: Vec::new() },
+            Err(error) => Self::decode_lossy(error.as_bytes()),
         };
-        // Files that were put together have one in the middle, too.
-        if read.text.contains(MARK) {
-            read.text = read.text.replace(MARK, "");
+        // Concatenated files can have byte order marks in the middle too.
+        if decoded.text.contains(BYTE_ORDER_MARK) {
+            decoded.text = decoded.text.replace(BYTE_ORDER_MARK, "");
         }
-        if read.text.contains(NO_BREAK) {
-            read.text = plain_spaces(&read.text);
+        if decoded.text.contains(NO_BREAK_SPACE) {
+            decoded.text = replace_no_break_spaces(&decoded.text);
         }
-        Ok(read)
+        Ok(decoded)
     }
 
-    fn lossy(bytes: &[u8]) -> Self {
-        let mut read = Self { text: String::with_capacity(bytes.len()), damaged: Vec::new() };
+    fn decode_lossy(bytes: &[u8]) -> Self {
+        let mut decoded =
+            Self { text: String::with_capacity(bytes.len()), invalid_lines: Vec::new() };
         let mut line = 1;
         for chunk in bytes.utf8_chunks() {
-            read.text.push_str(chunk.valid());
-            line += line_ends(chunk.valid().as_bytes());
+            decoded.text.push_str(chunk.valid());
+            line += count_newlines(chunk.valid().as_bytes());
             if !chunk.invalid().is_empty() {
-                read.text.push(UNREADABLE);
-                if read.damaged.last() != Some(&line) {
-                    read.damaged.push(line);
+                decoded.text.push(REPLACEMENT_CHAR);
+                if decoded.invalid_lines.last() != Some(&line) {
+                    decoded.invalid_lines.push(line);
                 }
             }
         }
-        read
+        decoded
     }
 
-    /// The text itself.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Whether there is nothing but white space.
+    /// Whether the text contains only whitespace.
     #[must_use]
     pub fn is_blank(&self) -> bool {
         self.text.trim_ascii().is_empty()
     }
 
-    /// The line on which a part of the text that is used is not UTF-8; `None` if only others have such bytes, as comments do.
+    /// Returns the number of the line on which `part` contains invalid UTF-8, or `None` if `part` is valid. Invalid
+    /// bytes elsewhere, such as in comments, are ignored.
     #[must_use]
-    pub fn damaged(&self, part: &str) -> Option<usize> {
-        if self.damaged.is_empty() {
+    pub fn invalid_utf8_line(&self, part: &str) -> Option<usize> {
+        if self.invalid_lines.is_empty() {
             return None;
         }
-        let word = part.split_whitespace().find(|word| word.contains(UNREADABLE))?;
+        let word = part.split_whitespace().find(|word| word.contains(REPLACEMENT_CHAR))?;
         let mut lines = (1..).zip(self.text.lines());
-        let on = |line: &usize| {
-            // Both are in order, so the lines are gone through once.
+        let contains_word = |line: &usize| {
+            // Both sequences are sorted, so one pass over the lines is enough.
             lines.find(|(number, _)| number == line).is_some_and(|(_, text)| text.contains(word))
         };
-        self.damaged.iter().copied().find(on)
+        self.invalid_lines.iter().copied().find(contains_word)
     }
 }
 
-/// UTF-16 by its mark, or by the zero byte beside the first character, which is ASCII in every format that is read here. `None`: it is not
-/// UTF-16; an inner `None`: it is, and broken.
-fn utf16(bytes: &[u8]) -> Option<Option<String>> {
-    let (little, text) = match bytes {
+/// Decodes UTF-16, detected by its byte order mark or by a zero byte in the first character, which is ASCII in all
+/// supported formats. Returns `None` if the input is not UTF-16, and `Some(None)` if it is invalid UTF-16.
+fn decode_utf16(bytes: &[u8]) -> Option<Option<String>> {
+    let (is_little_endian, text) = match bytes {
         [0xff, 0xfe, text @ ..] => (true, text),
         [0xfe, 0xff, text @ ..] => (false, text),
         [1..=255, 0, ..] => (true, bytes),
@@ -183,40 +182,45 @@ fn utf16(bytes: &[u8]) -> Option<Option<String>> {
         _ => return None,
     };
     let (units, rest) = text.as_chunks::<2>();
-    let unit =
-        |&pair: &[u8; 2]| if little { u16::from_le_bytes(pair) } else { u16::from_be_bytes(pair) };
+    let unit = |&pair: &[u8; 2]| {
+        if is_little_endian { u16::from_le_bytes(pair) } else { u16::from_be_bytes(pair) }
+    };
     let decoded: Result<String, _> = char::decode_utf16(units.iter().map(unit)).collect();
     Some(decoded.ok().filter(|_| rest.is_empty()))
 }
 
-/// Makes `\n` of `\r\n` and of a lone `\r`.
-fn one_line_end(bytes: &mut Vec<u8>) {
-    let mut returned = false;
+/// Converts `\r\n` and a lone `\r` to `\n`.
+fn normalize_line_endings(bytes: &mut Vec<u8>) {
+    let mut is_cr = false;
     bytes.retain_mut(|byte| {
-        let second = returned && *byte == b'\n';
-        returned = *byte == b'\r';
-        if returned {
+        let is_lf_after_cr = is_cr && *byte == b'\n';
+        is_cr = *byte == b'\r';
+        if is_cr {
             *byte = b'\n';
         }
-        !second
+        !is_lf_after_cr
     });
 }
 
-/// Web pages and word processors indent with no-break spaces, and put them after `:`, `=` and `-`. There they are spaces; within a value they
-/// stay.
-fn plain_spaces(text: &str) -> String {
-    let mut between = true;
-    let plain = |c| {
-        let plain = if between && c == NO_BREAK { ' ' } else { c };
-        between = matches!(c, '\n' | ':' | '=' | '-' | ',' | '[' | '{') || between && plain == ' ';
-        plain
+/// Replaces no-break spaces with spaces in indentation and after separators such as `:`, `=` and `-`, where web pages
+/// and word processors insert them. No-break spaces inside a value are kept.
+fn replace_no_break_spaces(text: &str) -> String {
+    let mut after_separator = true;
+    let normalized = |c| {
+        let normalized = if after_separator && c == NO_BREAK_SPACE { ' ' } else { c };
+        after_separator = matches!(c, '\n' | ':' | '=' | '-' | ',' | '[' | '{')
+            || after_separator && normalized == ' ';
+        normalized
     };
-    text.chars().map(plain).collect()
+    text.chars().map(normalized).collect()
 }
 
-fn line_ends(bytes: &[u8]) -> usize {
+fn count_newlines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|&&byte| byte == b'\n').count()
 }
+
+#[doc(hidden)]
+pub use SyntaxError as Syntax;
 
 #[cfg(test)]
 mod tests;

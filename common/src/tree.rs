@@ -1,17 +1,17 @@
-//! Core's tree of plain values, made and written as text. Core itself knows no format.
+//! Serializes core's `Value` tree. Core itself is format-independent.
 
 use lvsmesh_core::document::Value;
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-/// A tree to be written, its maps in their own order.
+/// A `Serialize` adapter for a `Value`, which preserves the order of map keys.
 #[derive(Debug)]
 pub struct Tree<'a>(pub &'a Value);
 
-/// A value as YAML, ending in a newline.
+/// Serializes a value as YAML that ends in a newline.
 ///
 /// # Errors
 ///
-/// If the serializer fails.
+/// Fails if the serializer fails.
 pub fn yaml(value: &impl Serialize) -> Result<String, serde_saphyr::ser::Error> {
     serde_saphyr::to_string(value).map(|text| if text.ends_with('\n') { text } else { text + "\n" })
 }

@@ -21,7 +21,7 @@ pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
         )
         .hint(format!("convert it with `lvsctl import {command} FILE`")));
     }
-    let tree = parsed.map_err(|fault| Failure::new(Exit::Failed, fault.of(&name)))?;
+    let tree = parsed.map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
     if tree == Value::Null {
         return Err(Failure::new(Exit::Failed, format!("{name} contains no document")));
     }

@@ -82,7 +82,7 @@ fn parse_value(key: &str, value: &str) -> Result<Targets, String> {
     let with_key = |error: String| format!("{key}: {error}");
     let value = BASE64.decode(value.as_bytes()).map_err(|error| with_key(error.to_string()))?;
     let value = Text::decode(value).map_err(|error| with_key(error.to_string()))?;
-    let tree = text::json(&value).map_err(|fault| fault.of(key).to_string())?;
+    let tree = text::json(&value).map_err(|fault| fault.format_for_file(key).to_string())?;
     let is_list = matches!(tree, Value::List(_));
     let tree = if is_list { tree } else { Value::List(vec![tree]) };
     targets(&tree).map_err(|fault| with_key(fault.to_string()))

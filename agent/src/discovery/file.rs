@@ -122,7 +122,7 @@ fn read_targets(path: &Path) -> Result<Targets, String> {
         Some(hint) => format!("{name}: {error}; {hint}"),
         None => format!("{name}: {error}"),
     })?;
-    let tree = parse(&text).map_err(|fault| fault.of(&name))?;
+    let tree = parse(&text).map_err(|fault| fault.format_for_file(&name))?;
     targets(&tree).map_err(|fault| format!("{name}: {fault}"))
 }
 

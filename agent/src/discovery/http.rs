@@ -55,7 +55,7 @@ impl Http {
             )));
         }
         let text = Text::decode(body).map_err(|error| with_url(error.to_string()))?;
-        let tree = text::json(&text).map_err(|fault| fault.of(redacted_url))?;
+        let tree = text::json(&text).map_err(|fault| fault.format_for_file(redacted_url))?;
         targets(&tree).map_err(|fault| with_url(fault.to_string()))
     }
 }

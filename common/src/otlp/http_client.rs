@@ -1,4 +1,4 @@
-//! An HTTP client for exporters, whose threads are outside the tokio runtime that it needs.
+//! An HTTP client for exporters that run on threads outside tokio. It spawns each request on the runtime.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// To be called inside the runtime.
+    /// Must be called inside the tokio runtime.
     pub(super) fn new(tls: ClientConfig, timeout: Duration) -> Self {
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();

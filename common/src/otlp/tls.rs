@@ -1,4 +1,4 @@
-//! The certificates for a collector, from `OTEL_EXPORTER_OTLP_…`.
+//! TLS settings for the collector connection, from `OTEL_EXPORTER_OTLP_…`.
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -14,7 +14,8 @@ pub(super) struct Tls {
 }
 
 impl Tls {
-    /// A variable for that signal overrides the general one. Without a CA file, the system's CAs are trusted.
+    /// Loads the certificates. A signal-specific variable overrides the general one. Without a CA file, the system's
+    /// CAs are trusted.
     pub(super) fn read(
         endpoint: &str,
         signal: Signal,
@@ -24,9 +25,9 @@ impl Tls {
         if !endpoint.trim_start().to_ascii_lowercase().starts_with("https:") {
             return Ok(tls);
         }
-        let file = |key: &str| {
+        let read_file = |key: &str| {
             let names = [
-                format!("OTEL_EXPORTER_OTLP_{}_{key}", signal.word()),
+                format!("OTEL_EXPORTER_OTLP_{}_{key}", signal.env_name()),
                 format!("OTEL_EXPORTER_OTLP_{key}"),
             ];
             let found = names
@@ -38,18 +39,18 @@ impl Tls {
                 })
                 .transpose()
         };
-        let system = || rustls_native_certs::load_native_certs().certs;
+        let system_roots = || rustls_native_certs::load_native_certs().certs;
         tls.roots.add_parsable_certificates(
-            file("CERTIFICATE")?.map_or_else(system, |pem| certificates(&pem)),
+            read_file("CERTIFICATE")?.map_or_else(system_roots, |pem| parse_certificates(&pem)),
         );
-        let (certificate, key) = (file("CLIENT_CERTIFICATE")?, file("CLIENT_KEY")?);
+        let (certificate, key) = (read_file("CLIENT_CERTIFICATE")?, read_file("CLIENT_KEY")?);
         if certificate.is_some() != key.is_some() {
             return Err("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY need each other".into());
         }
         Ok(Self { identity: certificate.zip(key), ..tls })
     }
 
-    pub(super) fn for_grpc(self) -> ClientTlsConfig {
+    pub(super) fn into_grpc_config(self) -> ClientTlsConfig {
         let config = ClientTlsConfig::new().trust_anchors(self.roots.roots);
         match self.identity {
             Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
@@ -57,19 +58,19 @@ impl Tls {
         }
     }
 
-    pub(super) fn for_http(self) -> Result<ClientConfig, String> {
+    pub(super) fn into_http_config(self) -> Result<ClientConfig, String> {
         let builder = ClientConfig::builder().with_root_certificates(self.roots);
         let Some((certificate, key)) = self.identity else {
             return Ok(builder.with_no_client_auth());
         };
         let key = PrivateKeyDer::from_pem_slice(&key)
             .map_err(|error| format!("invalid client key: {error}"))?;
-        let config = builder.with_client_auth_cert(certificates(&certificate), key);
+        let config = builder.with_client_auth_cert(parse_certificates(&certificate), key);
         config.map_err(|error| format!("invalid client certificate: {error}"))
     }
 }
 
-fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+fn parse_certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(pem).flatten().collect()
 }
 
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_variables_of_one_signal_override_the_general_ones() {
+    fn signal_specific_tls_variables_override_general_ones() {
         let environment = |name: &str| match name.strip_prefix("OTEL_EXPORTER_OTLP_")? {
             "CERTIFICATE" => Some("/missing".to_owned()),
             "METRICS_CERTIFICATE"
@@ -94,11 +95,11 @@ mod tests {
         assert!(
             read(Signal::Metrics)
                 .unwrap()
-                .for_http()
+                .into_http_config()
                 .unwrap_err()
                 .starts_with("invalid client key")
         );
-        assert!(read(Signal::Logs).is_err_and(|why| why.contains("need each other")));
-        assert!(read(Signal::Traces).is_err_and(|why| why.contains("CERTIFICATE=/missing")));
+        assert!(read(Signal::Logs).is_err_and(|error| error.contains("need each other")));
+        assert!(read(Signal::Traces).is_err_and(|error| error.contains("CERTIFICATE=/missing")));
     }
 }

@@ -1,4 +1,4 @@
-//! YAML and JSON become core's tree of plain values. Core itself knows no format.
+//! Parses YAML and JSON into core's `Value` tree. Core itself is format-independent.
 
 use std::fmt;
 
@@ -9,30 +9,30 @@ use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use super::{NOT_UTF_8, Text};
 
-/// How many values aliases (`*name`) may stand for altogether: beyond, a short text stands for a tree without end.
-const MOST_REPEATED: usize = 4_000_000;
+/// Maximum number of values that aliases (`*name`) may expand to in total. Without a limit, a short text could expand
+/// to a huge tree.
+const MAX_ALIAS_VALUES: usize = 4_000_000;
 
-/// The same for the bytes of those values.
-const MOST_REPEATED_BYTES: usize = 128 << 20;
+/// Maximum number of bytes that aliases may expand to in total.
+const MAX_ALIAS_BYTES: usize = 128 << 20;
 
-/// Why a text is no tree.
+/// A YAML or JSON syntax error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Syntax {
-    /// Line and column, from 1; the column is 0 where the whole line is meant.
+pub struct SyntaxError {
+    /// The 1-based line and column. Column 0 refers to the whole line.
     pub at: Option<(u64, u64)>,
-    /// What is wrong.
     pub message: String,
 }
 
-impl Syntax {
+impl SyntaxError {
     fn new(at: Option<(u64, u64)>, message: impl Into<String>) -> Self {
         Self { at, message: message.into() }
     }
 
-    /// As compilers say it: `web.yaml:3:7: …`.
+    /// Formats the error with a file name, as compilers do: `web.yaml:3:7: …`.
     #[must_use]
-    pub fn of(&self, name: &str) -> String {
+    pub fn format_for_file(&self, name: &str) -> String {
         let message = &self.message;
         match self.at {
             None => format!("{name}: {message}"),
@@ -42,18 +42,21 @@ impl Syntax {
     }
 }
 
-/// Reads YAML, of which JSON is a part. A key that is there twice stays in the tree, so that it is reported with all other faults.
+/// Parses YAML, which includes JSON. Duplicate keys stay in the tree, so that they are reported with all other faults.
 ///
 /// # Errors
 ///
-/// If it is no YAML, or more than one document.
-pub fn yaml(text: &Text) -> Result<Value, Syntax> {
-    repeating(text, MOST_REPEATED)
+/// Fails if the text is not valid YAML or contains more than one document.
+pub fn yaml(text: &Text) -> Result<Value, SyntaxError> {
+    yaml_with_alias_limit(text, MAX_ALIAS_VALUES)
 }
 
-/// As [`yaml`], with a limit to what aliases stand for.
-pub(super) fn repeating(text: &Text, most: usize) -> Result<Value, Syntax> {
-    // The text has a limit already. These ones count what no author does, and would refuse documents that a fleet can hold.
+/// Like [`yaml`], with a custom limit on the number of values that aliases expand to.
+pub(super) fn yaml_with_alias_limit(
+    text: &Text,
+    max_alias_values: usize,
+) -> Result<Value, SyntaxError> {
+    // Lift the parser's default budgets, which would reject valid fleet documents. The text size is already limited.
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
             max_events: usize::MAX,
@@ -61,110 +64,113 @@ pub(super) fn repeating(text: &Text, most: usize) -> Result<Value, Syntax> {
             max_aliases: usize::MAX,
             max_anchors: usize::MAX,
             max_merge_keys: usize::MAX,
-            max_total_scalar_bytes: text.as_str().len() * 2 + MOST_REPEATED_BYTES,
+            max_total_scalar_bytes: text.as_str().len() * 2 + MAX_ALIAS_BYTES,
             max_total_comment_bytes: usize::MAX,
             max_recorded_anchor_events: usize::MAX,
             max_recorded_anchor_bytes: usize::MAX,
             enforce_alias_anchor_ratio: false,
         },
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: most },
+        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: max_alias_values },
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
-        // `no` is a word, not a truth value (YAML 1.2).
+        // `no` is a string, not a boolean (YAML 1.2).
         strict_booleans: true,
-        // `080` is a number to some and text to others.
+        // Parsers disagree on whether `080` is a number or a string.
         leading_zero_numbers_as_strings: true,
         with_snippet: false,
     };
     let parsed: Vec<Parsed> = serde_saphyr::from_multiple_with_options(text.as_str(), options)
-        .map_err(|error| in_our_words(text, &error))?;
+        .map_err(|error| convert_yaml_error(text, &error))?;
     let mut documents = parsed.into_iter();
     let Parsed(tree) = documents.next().unwrap_or(Parsed(Value::Null));
     if documents.next().is_some() {
         let message = "a second YAML document begins here (`---`): merge them, or remove one";
-        return Err(Syntax::new(second_document(text).map(|line| (line, 0)), message));
+        return Err(SyntaxError::new(second_document_line(text).map(|line| (line, 0)), message));
     }
-    whole(text, tree)
+    reject_invalid_utf8(text, tree)
 }
 
-/// The line of the first `---` that follows something.
-fn second_document(text: &Text) -> Option<u64> {
-    let mark = |line: &str| line.starts_with("---");
-    let empty = |line: &str| {
+/// Returns the line number of the first `---` that follows content.
+fn second_document_line(text: &Text) -> Option<u64> {
+    let is_separator = |line: &str| line.starts_with("---");
+    let has_no_content = |line: &str| {
         let line = line.trim_start();
-        line.is_empty() || line.starts_with(['#', '%']) || mark(line)
+        line.is_empty() || line.starts_with(['#', '%']) || is_separator(line)
     };
-    let mut lines = (1..).zip(text.as_str().lines()).skip_while(|(_, line)| empty(line));
-    lines.find(|(_, line)| mark(line)).map(|(number, _)| number)
+    let mut lines = (1..).zip(text.as_str().lines()).skip_while(|(_, line)| has_no_content(line));
+    lines.find(|(_, line)| is_separator(line)).map(|(number, _)| number)
 }
 
-/// Reads JSON.
+/// Parses JSON.
 ///
 /// # Errors
 ///
-/// If it is none.
-pub fn json(text: &Text) -> Result<Value, Syntax> {
+/// Fails if the text is not valid JSON.
+pub fn json(text: &Text) -> Result<Value, SyntaxError> {
     let Parsed(tree) = serde_json::from_str(text.as_str()).map_err(|error| {
         let (line, column) = (error.line() as u64, error.column() as u64);
-        let told = error.to_string();
-        // It says the place again.
-        let message = told.split(" at line ").next().unwrap_or_default();
-        Syntax::new(Some((line, column)), format!("not valid JSON: {message}"))
+        let error_text = error.to_string();
+        // Strip the location, which is reported separately.
+        let message = error_text.split(" at line ").next().unwrap_or_default();
+        SyntaxError::new(Some((line, column)), format!("not valid JSON: {message}"))
     })?;
-    whole(text, tree)
+    reject_invalid_utf8(text, tree)
 }
 
-fn in_our_words(text: &Text, error: &Error) -> Syntax {
-    let at = error.location().map(|at| (at.line(), at.column()));
+fn convert_yaml_error(text: &Text, error: &Error) -> SyntaxError {
+    let location = error.location().map(|location| (location.line(), location.column()));
     if text.as_str().trim_start().starts_with("```") {
-        return Syntax::new(at, "the text is in a Markdown code fence: remove both ``` lines");
+        return SyntaxError::new(
+            location,
+            "the text is in a Markdown code fence: remove both ``` lines",
+        );
     }
     let mut cause = error.without_snippet();
     while let Error::AliasError { error, .. } = cause {
         cause = error;
     }
-    if let Error::AliasReplayLimitExceeded { max_total_replayed_events: most, .. } = cause {
-        let message = format!("aliases (`*name`) expand to more than {most} values");
-        return Syntax::new(at, message);
+    if let Error::AliasReplayLimitExceeded { max_total_replayed_events: limit, .. } = cause {
+        let message = format!("aliases (`*name`) expand to more than {limit} values");
+        return SyntaxError::new(location, message);
     }
     if let Error::Budget { breach: BudgetBreach::ScalarBytes { .. }, .. } = cause {
         let message =
-            format!("aliases (`*name`) expand to more than {} MiB", MOST_REPEATED_BYTES >> 20);
-        return Syntax::new(at, message);
+            format!("aliases (`*name`) expand to more than {} MiB", MAX_ALIAS_BYTES >> 20);
+        return SyntaxError::new(location, message);
     }
-    let told = cause.to_string();
-    let first = told.lines().next().unwrap_or_default();
-    // It says the place again.
-    let message = first.split(" at line ").next().unwrap_or_default();
-    Syntax::new(at, format!("not valid YAML: {message}"))
+    let error_text = cause.to_string();
+    let first_line = error_text.lines().next().unwrap_or_default();
+    // Strip the location, which is reported separately.
+    let message = first_line.split(" at line ").next().unwrap_or_default();
+    SyntaxError::new(location, format!("not valid YAML: {message}"))
 }
 
-/// Gives the tree if everything in it could be read.
-fn whole(text: &Text, tree: Value) -> Result<Value, Syntax> {
-    match damaged(text, &tree) {
+/// Returns the tree, unless a key or value in it contains invalid UTF-8.
+fn reject_invalid_utf8(text: &Text, tree: Value) -> Result<Value, SyntaxError> {
+    match find_invalid_utf8_line(text, &tree) {
         None => Ok(tree),
-        Some(line) => Err(Syntax::new(Some((line as u64, 0)), NOT_UTF_8)),
+        Some(line) => Err(SyntaxError::new(Some((line as u64, 0)), NOT_UTF_8)),
     }
 }
 
-fn damaged(text: &Text, tree: &Value) -> Option<usize> {
+fn find_invalid_utf8_line(text: &Text, tree: &Value) -> Option<usize> {
     match tree {
-        Value::Text(part) => text.damaged(part),
-        Value::List(items) => items.iter().find_map(|item| damaged(text, item)),
-        Value::Map(entries) => entries
-            .iter()
-            .find_map(|(key, value)| text.damaged(key).or_else(|| damaged(text, value))),
+        Value::Text(part) => text.invalid_utf8_line(part),
+        Value::List(items) => items.iter().find_map(|item| find_invalid_utf8_line(text, item)),
+        Value::Map(entries) => entries.iter().find_map(|(key, value)| {
+            text.invalid_utf8_line(key).or_else(|| find_invalid_utf8_line(text, value))
+        }),
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Float(_) => None,
     }
 }
 
-/// A tree that was read, a key that is there twice kept twice.
+/// A deserialized tree that keeps duplicate keys.
 struct Parsed(Value);
 
 impl<'de> Deserialize<'de> for Parsed {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Any;
+        struct ValueVisitor;
 
-        impl<'de> Visitor<'de> for Any {
+        impl<'de> Visitor<'de> for ValueVisitor {
             type Value = Value;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -224,6 +230,6 @@ impl<'de> Deserialize<'de> for Parsed {
             }
         }
 
-        deserializer.deserialize_any(Any).map(Self)
+        deserializer.deserialize_any(ValueVisitor).map(Self)
     }
 }

@@ -93,7 +93,7 @@ pub(super) fn setting(given: &str) -> Result<Setting, String> {
         value => {
             let text =
                 Text::decode(value.as_bytes().to_vec()).map_err(|error| error.to_string())?;
-            Some(text::yaml(&text).map_err(|fault| fault.of(key))?)
+            Some(text::yaml(&text).map_err(|fault| fault.format_for_file(key))?)
         }
     };
     Ok(Setting { given: given.to_owned(), path, value })
@@ -157,7 +157,8 @@ pub(super) async fn merge_file(
     options: &Options,
 ) -> Result<Done, Failure> {
     let (name, text) = manifest::text(path)?;
-    let tree = text::yaml(&text).map_err(|fault| Failure::new(Exit::Failed, fault.of(&name)))?;
+    let tree = text::yaml(&text)
+        .map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
     let what = format!("services of {name}");
     submit(options, consent, &what, |document| merge(document, &tree, &name)).await
 }

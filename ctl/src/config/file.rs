@@ -54,7 +54,8 @@ impl File {
     }
 
     pub(crate) fn parse(name: &str, text: &Text) -> Result<Self, Failure> {
-        let mut tree = text::yaml(text).map_err(|fault| Failure::usage(fault.of(name)))?;
+        let mut tree =
+            text::yaml(text).map_err(|fault| Failure::usage(fault.format_for_file(name)))?;
         match &mut tree {
             Value::Null => return Ok(Self::default()),
             // A key without a value is one that is not used at the moment.

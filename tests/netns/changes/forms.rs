@@ -97,7 +97,7 @@ fn found(file: &Path) -> String {
     let json = file.extension().is_some_and(|extension| extension == "json");
     let tree = read.and_then(|text| {
         let tree = if json { text::json(&text) } else { text::yaml(&text) };
-        tree.map_err(|fault| fault.of("it"))
+        tree.map_err(|fault| fault.format_for_file("it"))
     });
     format!("{:?}", tree.map(|tree| targets(&tree)))
 }

@@ -19,7 +19,8 @@ pub(super) fn read(path: &Path) -> Result<Text, Failure> {
 
 /// What is not UTF-8 is replaced. Old files have such bytes in comments, which are nobody's loss.
 fn named(path: &Path, text: &text::Text) -> Text {
-    let damaged = text.as_str().lines().find_map(|line| text.damaged(without_comment(line)));
+    let damaged =
+        text.as_str().lines().find_map(|line| text.invalid_utf8_line(without_comment(line)));
     Text {
         name: path.display().to_string(),
         path: path.to_owned(),
