@@ -1,6 +1,6 @@
-//! Log entries, decoded and applied. Input: a snapshot file with the initial state, then entries, each after its length as a varint.
+//! Decodes and applies log entries. Input: a snapshot file with the initial state, then varint-length-prefixed entries.
 //!
-//! Only the entries are mutated, so every state here is reachable from one that a release wrote.
+//! Only the entries are mutated, so every fuzzed state is reachable from a state that a release wrote.
 
 #![no_main]
 

@@ -20,7 +20,8 @@ fuzz_target!(|data: &[u8]| {
     if import::check(&imported) {
         let exported = export_ipvsadm(&imported.document);
         assert!(is_restorable(&exported), "{exported}");
-        // Rules cannot name a VIP without a service, and a firewall mark needs one of its IP version.
+        // ipvsadm rules cannot express a VIP without a service, but a firewall mark service needs a VIP of its IP
+        // version.
         let again = import_ipvsadm(&exported);
         let reported = again.report.contains("a firewall mark's service belongs to a VIP group");
         assert!(reported || export_ipvsadm(&again.document) == exported, "{exported}");

@@ -1,7 +1,7 @@
 //! keepalived configurations, from text to document.
 //!
-//! Input: the files of the directors, separated by a vertical tab, then files for `include`, each after a form feed. The two low bits of the
-//! last byte choose the options.
+//! Input: the files of the directors, separated by a vertical tab, then files for `include`, each after a form feed.
+//! The two low bits of the last byte choose the options.
 
 #![no_main]
 

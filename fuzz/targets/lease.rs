@@ -1,4 +1,4 @@
-//! Lease datagrams. Input: a datagram. The authenticator is verified by the caller of the parser, so any value passes here.
+//! Lease datagrams. Input: a datagram. The parser's caller verifies the HMAC, so any HMAC is accepted here.
 
 #![no_main]
 
@@ -7,7 +7,7 @@ use lvsmesh_core::lease::wire::{MAX_LEN, decode, encode, split};
 
 fuzz_target!(|datagram: &[u8]| {
     let Ok((header, message)) = decode(datagram) else { return };
-    // Every accepted datagram is the only encoding of its message.
+    // The encoding is canonical: an accepted datagram re-encodes to the same bytes.
     let mut buffer = [0; MAX_LEN];
     let length = encode(&header, &message, &mut buffer);
     let signed = |bytes| split(bytes).expect("a datagram has an authenticator").0;

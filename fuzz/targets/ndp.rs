@@ -1,4 +1,5 @@
-//! Neighbour solicitations and advertisements. Input: an Ethernet frame, which is decoded as it is and with a correct checksum.
+//! Neighbour solicitations and advertisements. Input: an Ethernet frame, which is decoded as it is and with a correct
+//! checksum.
 
 #![no_main]
 
@@ -7,7 +8,10 @@ mod checksum;
 
 use libfuzzer_sys::fuzz_target;
 use lvsmesh_core::packet::arp::Mac;
-use lvsmesh_core::packet::ndp::{ALL_NODES, Advertisement, DecodeError, Solicitation, SolicitationError, solicitation, solicited_node};
+use lvsmesh_core::packet::ndp::{
+    ALL_NODES, Advertisement, DecodeError, Solicitation, SolicitationError, solicitation,
+    solicited_node,
+};
 
 const OWN: Mac = [2, 0, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;

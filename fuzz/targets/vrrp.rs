@@ -53,7 +53,7 @@ fn check(Received { advert, checksum, .. }: &Received, source: IpAddr, destinati
     assert!(advert.addresses.iter().all(|address| address.is_ipv4() == source.is_ipv4()));
     assert_eq!(advert.mismatch(advert), None);
 
-    // lvsmesh receives these but never sends them, so they have no round trip.
+    // lvsmesh accepts such adverts but never sends them, so they do not round-trip.
     let v2_over_ipv6 = advert.version == VrrpVersion::V2 && source.is_ipv6();
     let lossy = matches!(&advert.auth, Some(Auth::Pass(text)) if text.contains('\u{fffd}'));
     if v2_over_ipv6 || lossy || advert.interval == Duration::ZERO {

@@ -1,8 +1,8 @@
-//! Properties of every import.
+//! Properties that every keepalived or ipvsadm import must satisfy.
 
+use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document;
 use lvsmesh_interop::fuzzing::Imported;
-use lvsmesh_common::text::{self, Text};
 
 /// Decodes a file as `lvsctl` does.
 pub fn text(data: &[u8]) -> Option<Text> {
@@ -17,7 +17,7 @@ pub fn check(imported: &Imported) -> bool {
 
     let faults = document::faults(document);
     assert!(faults.is_empty() || report.contains("has a fault"), "unreported: {faults:?}");
-    // `lvsctl import` prints no document that has no VIP group.
+    // `lvsctl import` does not print a document without a VIP group.
     if !faults.is_empty() || document.vips.is_empty() {
         return false;
     }

@@ -1,13 +1,14 @@
 //! A mutator for the project's protobuf messages, driven by their descriptors.
 //!
-//! Byte mutations rarely keep the lengths of nested messages consistent, so they mostly test prost. These keep the encoding valid.
+//! Byte mutations rarely keep nested message lengths consistent, so they mostly test prost. This mutator keeps the
+//! encoding valid.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzzer_mutate;
-use lvsmesh_core::document;
 use lvsmesh_common::text::{self, Text};
+use lvsmesh_core::document;
 use lvsmesh_proto::{DESCRIPTORS, v1};
 use prost::Message as _;
 use prost::encoding::{decode_varint, encode_varint};
@@ -31,7 +32,7 @@ static SCHEMA: LazyLock<BTreeMap<String, Vec<FieldDescriptorProto>>> = LazyLock:
     schema
 });
 
-/// Valid documents, which random fields would hardly ever add up to.
+/// Encoded example documents, because random fields would almost never form a valid document.
 static DOCUMENTS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples");
     let files = std::fs::read_dir(directory).expect("the examples can be listed");
@@ -61,7 +62,8 @@ type Field = (u64, Value);
 
 pub struct Mutator {
     random: u64,
-    /// Strings of the input, by the name of their field. Reusing them makes references to nodes, pools and real servers resolve.
+    /// Strings from the input, with their field names. Reusing them makes references to nodes, pools and real servers
+    /// resolve.
     strings: Vec<(&'static str, Vec<u8>)>,
 }
 
@@ -70,7 +72,7 @@ impl Mutator {
         Self { random: seed.into(), strings: Vec::new() }
     }
 
-    /// A pseudo-random number below `limit`.
+    /// Returns a pseudo-random number below `limit`.
     pub fn below(&mut self, limit: usize) -> usize {
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (self.random >> 33) as usize % limit
@@ -123,7 +125,7 @@ impl Mutator {
         write(&fields)
     }
 
-    /// A new message of type `name` with most fields set, and one field of each `oneof`.
+    /// Generates a message of type `name` with most fields set, and one field of each `oneof`.
     pub fn message(&mut self, name: &str, depth: usize) -> Vec<u8> {
         if name == ".lvsmesh.v1.Document" {
             return DOCUMENTS[self.below(DOCUMENTS.len())].clone();
@@ -135,7 +137,7 @@ impl Mutator {
         let mut fields = Vec::new();
         for group in groups.values() {
             let field = group[self.below(group.len())];
-            // A random feature level would only get the message refused.
+            // Skip `level`, because a random feature level would only get the message rejected.
             if field.name() != "level" && self.below(8) != 0 {
                 fields.extend(self.generate(field, depth));
             }
@@ -173,7 +175,7 @@ fn describe(message: &str, number: u64) -> Option<&'static FieldDescriptorProto>
     SCHEMA[message].iter().find(|field| field.number() as u64 == number)
 }
 
-/// The fields of a message up to the first that is malformed or has a fixed width.
+/// Parses a message's fields, stopping at the first malformed or fixed-width field.
 fn parse(mut bytes: &[u8]) -> Vec<Field> {
     let next = || {
         let (key, number) = (decode_varint(&mut bytes).ok()?, decode_varint(&mut bytes).ok()?);
@@ -205,7 +207,8 @@ fn write(fields: &[Field]) -> Vec<u8> {
     out
 }
 
-/// Stores a mutated input in libFuzzer's buffer and returns its size; keeps the old input of `size` bytes if the new one is too long.
+/// Stores a mutated input in libFuzzer's buffer and returns its size; keeps the old input of `size` bytes if the new
+/// one is too long.
 pub fn store(new: &[u8], data: &mut [u8], size: usize, max_size: usize) -> usize {
     if new.len() > max_size {
         return size.min(max_size);

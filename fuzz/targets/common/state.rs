@@ -1,9 +1,10 @@
-//! Snapshot files and the property that every state has.
+//! Helpers to split snapshot files and to check that a state round-trips.
 
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert::{decode_snapshot, encode_snapshot};
 
-/// Splits a snapshot file (see `proto/src/backup.rs`) into header, state and whatever follows the checksum. Nothing is verified.
+/// Splits a snapshot file (see `proto/src/backup.rs`) into header, state and the bytes after the checksum. Verifies
+/// nothing.
 pub fn split(file: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (fixed, rest) = file.split_at_checked(32)?;
     let length = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
