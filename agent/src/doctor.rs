@@ -23,7 +23,7 @@ use lvsmesh_core::doctor::Machine;
 use lvsmesh_core::doctor::modules::{IPVS, Presence};
 use lvsmesh_core::doctor::network::{Interface, Program};
 use lvsmesh_kernel::address::{Addresses, Link};
-use lvsmesh_kernel::gateway::{Way, ways};
+use lvsmesh_kernel::gateway::{RouteSummary, route_summaries};
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::{KernelError, modules, socket_listing, sysctl};
 
@@ -60,7 +60,7 @@ pub async fn read(
     };
     let (data_dir, run_dir) = (config.data_dir.clone(), config.run_dir.clone());
     let disk = tokio::task::spawn_blocking(move || disk::read(&data_dir, &run_dir)).await;
-    let routes = ways();
+    let routes = route_summaries();
     let interfaces: Vec<Interface> = links
         .into_values()
         .map(|link| to_interface(&link, routes.get(&link.name).copied().unwrap_or_default()))
@@ -83,7 +83,7 @@ pub async fn read(
     }
 }
 
-fn to_interface(link: &Link, routes: Way) -> Interface {
+fn to_interface(link: &Link, routes: RouteSummary) -> Interface {
     Interface {
         name: link.name.clone(),
         usable: link.usable(),

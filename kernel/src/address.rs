@@ -26,50 +26,50 @@ use tokio::time::timeout;
 use crate::error::{Errno, KernelError};
 use crate::{PROTOCOL_MARK, TIMEOUT};
 
-/// `NLM_F_DUMP_INTR`, <linux/netlink.h>: the set changed while it was listed, so the listing may lack entries.
+/// <linux/netlink.h>: the set changed during the dump, so the dump may lack entries.
 const NLM_F_DUMP_INTR: u16 = 0x10;
 
-/// How often an interrupted listing is tried before that is an error.
-const ATTEMPTS: u32 = 8;
+/// Maximum number of attempts at a dump that keeps being interrupted.
+const MAX_DUMP_ATTEMPTS: u32 = 8;
 
 /// One network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Interface index: given anew if the interface is deleted and made again.
+    /// Interface index. It changes if the interface is deleted and recreated.
     pub index: u32,
     /// Name, 1 to 15 bytes.
     pub name: String,
-    /// Hardware address, if it has one of six bytes.
+    /// Hardware address, if the interface has a six-byte one.
     pub mac: Option<[u8; 6]>,
-    /// `IFF_UP`: switched on by an administrator.
+    /// `IFF_UP`: the interface is administratively up.
     pub up: bool,
-    /// `IFF_LOWER_UP`: the driver sees a carrier.
+    /// `IFF_LOWER_UP`: the driver detects a carrier.
     pub carrier: bool,
-    /// `IFLA_OPERSTATE` is up, or unknown as many virtual interfaces have it (RFC 2863 §3.1.13): no bond, bridge or 802.1X holds it back.
+    /// Whether `IFLA_OPERSTATE` is up, or unknown as on many virtual interfaces (RFC 2863 §3.1.13). A bond, a bridge or
+    /// 802.1X can keep it down.
     pub operational: bool,
-    /// The kernel answers ARP for the addresses on it: it is neither a loopback nor `IFF_NOARP`.
+    /// Whether the kernel answers ARP for this interface's addresses, i.e. it is neither a loopback nor `IFF_NOARP`.
     pub answers: bool,
-    /// `IFLA_MTU`.
     pub mtu: u32,
 }
 
 impl Link {
-    /// Whether packets may be expected to leave by it.
+    /// Whether the interface can be expected to transmit packets.
     #[must_use]
     pub fn usable(&self) -> bool {
         self.up && self.carrier && self.operational
     }
 }
 
-/// A connection to the kernel's links and addresses, in the network namespace of the thread that opened it.
+/// An rtnetlink connection for links and addresses, in the network namespace of the thread that opened it.
 ///
-/// Must be opened inside a tokio runtime; its task ends when this is dropped.
+/// Must be opened inside a tokio runtime. Dropping the connection aborts its task.
 #[derive(Debug)]
 pub struct Addresses {
     handle: Handle,
     connection: JoinHandle<()>,
-    /// For ioctls in the same namespace.
-    socket: UnixDatagram,
+    /// Socket for ioctls in the connection's network namespace.
+    ioctl_socket: UnixDatagram,
 }
 
 impl Drop for Addresses {
@@ -86,19 +86,19 @@ impl Addresses {
     /// If the process has no file descriptors left.
     pub fn open() -> Result<Self, KernelError> {
         let (connection, handle, _) = rtnetlink::new_connection()
-            .map_err(|error| KernelError::io("open", "a route netlink socket", &error))?;
-        let socket = UnixDatagram::unbound()
-            .map_err(|error| KernelError::io("open", "a Unix socket", &error))?;
-        Ok(Self { handle, connection: tokio::spawn(connection), socket })
+            .map_err(|error| KernelError::from_io("open", "a route netlink socket", &error))?;
+        let ioctl_socket = UnixDatagram::unbound()
+            .map_err(|error| KernelError::from_io("open", "a Unix socket", &error))?;
+        Ok(Self { handle, connection: tokio::spawn(connection), ioctl_socket })
     }
 
     /// Lists the network interfaces by name.
     ///
     /// # Errors
     ///
-    /// If the request is refused or unanswered, or the list changes during each of several readings.
+    /// If the request fails or times out, or if concurrent changes interrupt every dump attempt.
     pub async fn links(&self) -> Result<BTreeMap<String, Link>, KernelError> {
-        let links = self.raw_links().await?;
+        let links = self.dump_links().await?;
         Ok(links.into_iter().map(|link| (link.name.clone(), link)).collect())
     }
 
@@ -108,18 +108,20 @@ impl Addresses {
     ///
     /// As for [`links`](Self::links).
     pub async fn addresses(&self) -> Result<BTreeSet<Address>, KernelError> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_DUMP_ATTEMPTS {
             let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
             let messages = self.dump("list", "addresses", request).await?;
             let mut addresses = BTreeSet::new();
-            let mut nameless = false;
+            let mut has_deleted_interface = false;
             let mut names: BTreeMap<u32, Option<String>> = BTreeMap::new();
             for message in messages {
                 let RouteNetlinkMessage::NewAddress(message) = message else { continue };
                 let Some(address) = local_address(&message) else { continue };
                 let name = match names.entry(message.header.index) {
-                    Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(new) => new.insert(self.name(message.header.index)?),
+                    Entry::Occupied(occupied) => occupied.into_mut(),
+                    Entry::Vacant(vacant) => {
+                        vacant.insert(self.interface_name(message.header.index)?)
+                    }
                 };
                 match name.clone() {
                     Some(interface) => {
@@ -130,32 +132,33 @@ impl Addresses {
                             marked: is_marked(&message),
                         });
                     }
-                    // Its interface was deleted after the listing.
-                    None => nameless = true,
+                    // The interface was deleted after the dump.
+                    None => has_deleted_interface = true,
                 }
             }
-            if !nameless {
+            if !has_deleted_interface {
                 return Ok(addresses);
             }
         }
         Err(KernelError::Unsteady {
             operation: "list",
             object: "addresses".into(),
-            attempts: ATTEMPTS,
+            attempts: MAX_DUMP_ATTEMPTS,
         })
     }
 
-    /// Adds an address, /32 or /128, with lvsmesh's mark: scope host on `lo` and for tunnels' dummy, global elsewhere. IPv6 without duplicate address detection,
-    /// which would leave the address dead while another machine has it.
+    /// Adds a /32 or /128 address with lvsmesh's protocol mark. The scope is host on `lo` and for the tunnels' dummy
+    /// address, and global otherwise. IPv6 skips duplicate address detection, which would disable the address while
+    /// another machine has it.
     ///
     /// # Errors
     ///
-    /// `ENODEV` without such an interface, `EEXIST` if it has the address, `EPERM` without CAP_NET_ADMIN.
+    /// `ENODEV` if there is no such interface, `EEXIST` if it has the address, `EPERM` without CAP_NET_ADMIN.
     pub async fn add(&self, interface: &str, address: IpAddr) -> Result<(), KernelError> {
         const OPERATION: &str = "add address";
 
-        let mut message = self.message(OPERATION, interface, address).await?;
-        // What is not to be chosen as the source of what this machine sends.
+        let mut message = self.address_message(OPERATION, interface, address).await?;
+        // Host scope keeps the kernel from choosing the address as the source of outgoing packets.
         if interface == "lo" || address == DUMMY {
             message.header.scope = AddressScope::Host;
         }
@@ -166,30 +169,30 @@ impl Addresses {
         message.attributes.push(AddressAttribute::Protocol(mark));
         let flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
         let request = RouteNetlinkMessage::NewAddress(message);
-        self.acknowledged(OPERATION, &format!("{address} on {interface}"), request, flags).await
+        self.request_with_ack(OPERATION, &format!("{address} on {interface}"), request, flags).await
     }
 
     /// Removes an address, /32 or /128.
     ///
     /// # Errors
     ///
-    /// `ENODEV` without such an interface, `EADDRNOTAVAIL` if it has no such address, `EPERM` without CAP_NET_ADMIN.
+    /// `ENODEV` if there is no such interface, `EADDRNOTAVAIL` if it lacks the address, `EPERM` without CAP_NET_ADMIN.
     pub async fn remove(&self, interface: &str, address: IpAddr) -> Result<(), KernelError> {
         const OPERATION: &str = "remove address";
 
-        let message = self.message(OPERATION, interface, address).await?;
+        let message = self.address_message(OPERATION, interface, address).await?;
         let request = RouteNetlinkMessage::DelAddress(message);
         let flags = NLM_F_REQUEST | NLM_F_ACK;
-        self.acknowledged(OPERATION, &format!("{address} on {interface}"), request, flags).await
+        self.request_with_ack(OPERATION, &format!("{address} on {interface}"), request, flags).await
     }
 
-    async fn message(
+    async fn address_message(
         &self,
         operation: &'static str,
         interface: &str,
         address: IpAddr,
     ) -> Result<AddressMessage, KernelError> {
-        let links = self.raw_links().await?;
+        let links = self.dump_links().await?;
         let index = links.iter().find(|link| link.name == interface).map(|link| link.index);
         let Some(index) = index else {
             let object = format!("{address} on {interface}");
@@ -205,14 +208,15 @@ impl Addresses {
         })
     }
 
-    /// The name of an interface, or `None` if it does not exist. Unlike a listing of the links, this takes no RTNL lock and reads no driver's statistics.
-    fn name(&self, index: u32) -> Result<Option<String>, KernelError> {
-        match rustix::net::netdevice::index_to_name(&self.socket, index) {
+    /// Returns an interface's name, or `None` if it does not exist. Unlike a link dump, this takes no RTNL lock and
+    /// reads no driver statistics.
+    fn interface_name(&self, index: u32) -> Result<Option<String>, KernelError> {
+        match rustix::net::netdevice::index_to_name(&self.ioctl_socket, index) {
             Ok(name) => Ok(Some(name)),
             Err(rustix::io::Errno::NODEV) => Ok(None),
             // The name is not UTF-8, so no document can refer to it.
             Err(rustix::io::Errno::ILSEQ) => Ok(Some(format!("(index {index})"))),
-            Err(errno) => Err(KernelError::io(
+            Err(errno) => Err(KernelError::from_io(
                 "read the name of",
                 format!("the interface with index {index}"),
                 &errno.into(),
@@ -220,62 +224,64 @@ impl Addresses {
         }
     }
 
-    async fn raw_links(&self) -> Result<Vec<Link>, KernelError> {
+    async fn dump_links(&self) -> Result<Vec<Link>, KernelError> {
         let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
         let messages = self.dump("list", "links", request).await?;
         Ok(messages
             .into_iter()
             .filter_map(|message| {
                 let RouteNetlinkMessage::NewLink(message) = message else { return None };
-                link(&message)
+                parse_link(&message)
             })
             .collect())
     }
 
-    /// Lists a whole set, again if it changed meanwhile.
+    /// Sends a dump request, and retries if a concurrent change interrupts the dump.
     pub(crate) async fn dump(
         &self,
         operation: &'static str,
         object: &str,
         request: RouteNetlinkMessage,
     ) -> Result<Vec<RouteNetlinkMessage>, KernelError> {
-        for _ in 0..ATTEMPTS {
-            let answers = self
+        for _ in 0..MAX_DUMP_ATTEMPTS {
+            let responses = self
                 .request(operation, object, request.clone(), NLM_F_REQUEST | NLM_F_DUMP)
                 .await?;
             let interrupted =
-                answers.iter().any(|answer| answer.header.flags & NLM_F_DUMP_INTR != 0);
+                responses.iter().any(|response| response.header.flags & NLM_F_DUMP_INTR != 0);
             if interrupted {
                 continue;
             }
-            return Ok(answers
+            return Ok(responses
                 .into_iter()
-                .filter_map(|answer| {
-                    let NetlinkPayload::InnerMessage(message) = answer.payload else { return None };
+                .filter_map(|response| {
+                    let NetlinkPayload::InnerMessage(message) = response.payload else {
+                        return None;
+                    };
                     Some(message)
                 })
                 .collect());
         }
-        Err(KernelError::Unsteady { operation, object: object.into(), attempts: ATTEMPTS })
+        Err(KernelError::Unsteady { operation, object: object.into(), attempts: MAX_DUMP_ATTEMPTS })
     }
 
-    /// Sends a question about one thing.
-    pub(crate) async fn answers(
+    /// Sends a request for a single object and returns the response messages.
+    pub(crate) async fn query(
         &self,
         operation: &'static str,
         object: &str,
         request: RouteNetlinkMessage,
     ) -> Result<Vec<RouteNetlinkMessage>, KernelError> {
-        let answers = self.request(operation, object, request, NLM_F_REQUEST | NLM_F_ACK).await?;
-        let inner = |answer: NetlinkMessage<_>| {
-            let NetlinkPayload::InnerMessage(message) = answer.payload else { return None };
+        let responses = self.request(operation, object, request, NLM_F_REQUEST | NLM_F_ACK).await?;
+        let into_inner_message = |response: NetlinkMessage<_>| {
+            let NetlinkPayload::InnerMessage(message) = response.payload else { return None };
             Some(message)
         };
-        Ok(answers.into_iter().filter_map(inner).collect())
+        Ok(responses.into_iter().filter_map(into_inner_message).collect())
     }
 
-    /// Sends a request that the kernel answers with nothing but yes or no.
-    pub(crate) async fn acknowledged(
+    /// Sends a request and waits for the kernel's ACK or error.
+    pub(crate) async fn request_with_ack(
         &self,
         operation: &'static str,
         object: &str,
@@ -294,53 +300,54 @@ impl Addresses {
     ) -> Result<Vec<NetlinkMessage<RouteNetlinkMessage>>, KernelError> {
         let mut message = NetlinkMessage::from(request);
         message.header.flags = flags;
-        let closed = || KernelError::Malformed {
+        let closed_error = || KernelError::Malformed {
             operation,
             object: object.into(),
             detail: "the netlink connection was closed".into(),
         };
-        let stream = self.handle.clone().request(message).map_err(|_| closed())?;
-        let Ok(answers) = timeout(TIMEOUT, stream.collect::<Vec<_>>()).await else {
+        let stream = self.handle.clone().request(message).map_err(|_| closed_error())?;
+        let Ok(responses) = timeout(TIMEOUT, stream.collect::<Vec<_>>()).await else {
             return Err(KernelError::TimedOut { operation, object: object.into(), after: TIMEOUT });
         };
-        for answer in &answers {
-            let errno = match &answer.payload {
+        for response in &responses {
+            let errno = match &response.payload {
                 NetlinkPayload::Error(error) => {
                     error.code.map(|code| Errno::from_raw(-code.get()))
                 }
                 NetlinkPayload::Overrun(_) => Some(Errno::ENOBUFS),
-                // A listing that fails half way says so at its end.
+                // A dump that fails midway reports the error in `NLMSG_DONE`.
                 NetlinkPayload::Done(done) if done.code < 0 => Some(Errno::from_raw(-done.code)),
                 NetlinkPayload::Done(_)
                 | NetlinkPayload::Noop
                 | NetlinkPayload::InnerMessage(_)
-                // The type is open; what it may hold one day is no refusal.
+                // The enum is non-exhaustive. Future variants do not count as errors.
                 | _ => None,
             };
             if let Some(errno) = errno {
                 return Err(KernelError::refused(operation, object, errno));
             }
         }
-        // Every request is answered by at least an acknowledgement or the end of a listing; netlink-proto keeps the latter for itself.
-        if answers.is_empty() && flags & NLM_F_ACK != 0 && self.connection.is_finished() {
-            return Err(closed());
+        // Every request gets at least an ACK or `NLMSG_DONE`, but netlink-proto does not pass on `NLMSG_DONE`.
+        if responses.is_empty() && flags & NLM_F_ACK != 0 && self.connection.is_finished() {
+            return Err(closed_error());
         }
-        Ok(answers)
+        Ok(responses)
     }
 }
 
-/// The interface's own address: `IFA_LOCAL`, which differs from `IFA_ADDRESS` on point-to-point links; IPv6 may have the latter only.
+/// Returns the interface's own address. That is `IFA_LOCAL`, which differs from `IFA_ADDRESS` on point-to-point links.
+/// IPv6 may have only `IFA_ADDRESS`.
 fn local_address(message: &AddressMessage) -> Option<IpAddr> {
-    let mut other = None;
+    let mut fallback = None;
     for attribute in &message.attributes {
         if let AddressAttribute::Local(address) = attribute {
             return Some(*address);
         }
         if let AddressAttribute::Address(address) = attribute {
-            other = Some(*address);
+            fallback = Some(*address);
         }
     }
-    other
+    fallback
 }
 
 fn is_marked(message: &AddressMessage) -> bool {
@@ -348,7 +355,7 @@ fn is_marked(message: &AddressMessage) -> bool {
     message.attributes.contains(&AddressAttribute::Protocol(mark))
 }
 
-fn link(message: &LinkMessage) -> Option<Link> {
+fn parse_link(message: &LinkMessage) -> Option<Link> {
     let mut name = None;
     let mut mac = None;
     let (mut operational, mut mtu) = (true, 0);

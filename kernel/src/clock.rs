@@ -1,4 +1,4 @@
-//! The clocks that decide who may hold a VIP, and until when; and the one that people read.
+//! The monotonic clocks for lease deadlines, and the wall clock for display.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -12,43 +12,43 @@ use nix::time::{ClockId, clock_gettime};
 /// If the kernel is older than Linux 2.6.28, which has no such clock.
 #[must_use]
 pub fn raw_now() -> Mono {
-    Mono(nanos(read(ClockId::CLOCK_MONOTONIC_RAW)))
+    Mono(nanos(read_clock(ClockId::CLOCK_MONOTONIC_RAW)))
 }
 
-/// Wall time, in milliseconds since 1970: for people, never for decisions.
+/// Returns the wall-clock time in milliseconds since the Unix epoch. For display only, never for decisions.
 #[must_use]
 pub fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Reads `CLOCK_BOOTTIME`: time since the machine was started, with what it was suspended for, slewed by NTP.
+/// Reads `CLOCK_BOOTTIME`: the time since boot, including suspension, slewed by NTP.
 ///
 /// # Panics
 ///
 /// If the kernel is older than Linux 2.6.39.
 #[must_use]
 pub fn boot_now() -> Duration {
-    read(ClockId::CLOCK_BOOTTIME)
+    read_clock(ClockId::CLOCK_BOOTTIME)
 }
 
-/// How long the machine has been suspended since it was started: `CLOCK_BOOTTIME` less `CLOCK_MONOTONIC`.
+/// Returns the total time suspended since boot: `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`.
 ///
-/// A lease clock does not see suspension; one who compares this with an earlier reading does. The two clocks are read one after the other:
-/// a difference below some milliseconds is only the time in between.
+/// The lease clock stops during suspension, so compare this value with an earlier reading to detect one. The two clocks
+/// are read in sequence, so a difference of a few milliseconds is noise.
 ///
 /// # Panics
 ///
 /// If the kernel is older than Linux 2.6.39.
 #[must_use]
 pub fn suspended_for() -> Duration {
-    // In this order, so that what passes in between makes the result smaller: it must not look like a suspension.
-    let with = read(ClockId::CLOCK_BOOTTIME);
-    let without = read(ClockId::CLOCK_MONOTONIC);
-    with.saturating_sub(without)
+    // In this order a delay between the reads makes the result smaller, so it cannot look like a suspension.
+    let boottime = read_clock(ClockId::CLOCK_BOOTTIME);
+    let monotonic = read_clock(ClockId::CLOCK_MONOTONIC);
+    boottime.saturating_sub(monotonic)
 }
 
-fn read(clock: ClockId) -> Duration {
+fn read_clock(clock: ClockId) -> Duration {
     clock_gettime(clock).expect("Linux has this clock").into()
 }
 
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_goes_forward() {
+    fn raw_clock_advances() {
         let first = raw_now();
         let mut last = first;
         while last == first {
@@ -68,10 +68,10 @@ mod tests {
     }
 
     #[test]
-    fn reading_the_clocks_is_no_suspension() {
+    fn suspended_time_is_stable_between_reads() {
         let before = suspended_for();
         let after = suspended_for();
-        let apart = after.abs_diff(before);
-        assert!(apart < Duration::from_millis(500), "{before:?} {after:?}");
+        let difference = after.abs_diff(before);
+        assert!(difference < Duration::from_millis(500), "{before:?} {after:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Datagram sockets that hear what became of the datagrams they have sent.
+//! Receiving ICMP errors on datagram sockets.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
@@ -8,12 +8,13 @@ use nix::sys::socket::{MsgFlags, recv, setsockopt};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// Has a socket hear also that a machine or a network cannot be reached: without this it hears of closed ports alone (ip(7), ipv6(7)).
+/// Sets `IP_RECVERR` or `IPV6_RECVERR`, so that the socket reports unreachable hosts and networks. By default it
+/// reports only closed ports (ip(7), ipv6(7)).
 ///
 /// # Errors
 ///
-/// `ENOPROTOOPT` if it is of the other IP version.
-pub fn hear_errors(socket: &impl AsFd, ipv6: bool) -> io::Result<()> {
+/// `ENOPROTOOPT` if the socket has the other IP version.
+pub fn enable_icmp_errors(socket: &impl AsFd, ipv6: bool) -> io::Result<()> {
     if ipv6 {
         setsockopt(socket, Ipv6RecvErr, &true)?;
     } else {
@@ -22,12 +23,16 @@ pub fn hear_errors(socket: &impl AsFd, ipv6: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for a datagram, or for an error, which does not wake [`UdpSocket::recv`]. What does not fit is cut off.
+/// Waits for a datagram or a socket error. An error alone would not wake [`UdpSocket::recv`]. Truncates a datagram that
+/// does not fit in `buffer`.
 ///
 /// # Errors
 ///
-/// What a router or the other end has said, such as `ECONNREFUSED`.
+/// The ICMP error from a router or the peer, such as `ECONNREFUSED`.
 pub async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize> {
     let receive = || recv(socket.as_raw_fd(), buffer, MsgFlags::empty()).map_err(io::Error::from);
     socket.async_io(Interest::READABLE | Interest::ERROR, receive).await
 }
+
+#[doc(hidden)]
+pub use enable_icmp_errors as hear_errors;

@@ -3,7 +3,8 @@
 //! FRR 10 ignores the metric, and selects the oldest of equal connected routes. So it gets its own layout:
 //!
 //! - [`QUIET`] is dormant, which hides it from FRR and marks this layout.
-//! - An IPv4 address on [`SPARE`] is a peer address, whose route loses although each renewal resets the other's age.
+//! - An IPv4 address on [`SPARE`] is a peer address. Its route loses even though each renewal resets the age of
+//!   the route on [`READY`].
 //! - An IPv6 address is added to [`SPARE`] again after [`READY`], whose lower index keeps that order when FRR restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,51 +22,52 @@ use rtnetlink::AddressMessageBuilder;
 
 use crate::address::Addresses;
 use crate::error::KernelError;
-use crate::macvlan::named;
+use crate::macvlan::link_message;
 use crate::{Errno, sysctl};
 
-const CHANGE: u16 = NLM_F_REQUEST | NLM_F_ACK;
-const FOREVER: u32 = u32::MAX;
+const REQUEST_FLAGS: u16 = NLM_F_REQUEST | NLM_F_ACK;
+const INFINITE_LIFETIME: u32 = u32::MAX;
 /// The local end of peer addresses (RFC 7600).
 const DUMMY_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
-/// One of the devices.
+/// A dummy device and the settings of its addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Device {
-    /// Its name.
     pub name: &'static str,
-    /// Of its addresses. FRR turns it into the MED.
+    /// Route metric of the device's addresses. FRR turns it into the MED.
     metric: u32,
-    /// Of its addresses, in seconds.
-    lifetime: u32,
+    /// Lifetime of the device's addresses.
+    lifetime_secs: u32,
 }
 
 /// Makes the addresses local, so that IPVS gets their packets. On `lo` they would keep FRR from announcing them.
-pub const QUIET: Device = Device { name: "lvs-quiet", metric: 300, lifetime: FOREVER };
+pub const QUIET: Device =
+    Device { name: "lvs-quiet", metric: 300, lifetime_secs: INFINITE_LIFETIME };
 /// Announced as a last resort.
-pub const SPARE: Device = Device { name: "lvs-spare", metric: 200, lifetime: FOREVER };
+pub const SPARE: Device =
+    Device { name: "lvs-spare", metric: 200, lifetime_secs: INFINITE_LIFETIME };
 /// Announced with the best metric. The kernel removes an address that the agent does not renew.
-pub const READY: Device = Device { name: "lvs-ready", metric: 100, lifetime: 5 };
+pub const READY: Device = Device { name: "lvs-ready", metric: 100, lifetime_secs: 5 };
 
-/// In the order in which they get an address.
+/// The devices, in the order in which an address is added to them.
 const DEVICES: [Device; 3] = [QUIET, SPARE, READY];
 
 /// The addresses of [`QUIET`], [`SPARE`] and [`READY`].
 pub type Assignment = [BTreeSet<IpAddr>; 3];
 
-/// What the devices have now.
+/// Returns the addresses that the devices currently have.
 ///
 /// # Errors
 ///
-/// The kernel's.
+/// If a netlink request fails.
 pub async fn read(kernel: &Addresses) -> Result<Assignment, KernelError> {
     let links = kernel.links().await?;
     let indexes = DEVICES.map(|device| links.get(device.name).map_or(0, |link| link.index));
-    Ok(list(kernel, indexes).await?.map(|entries| entries.into_keys().collect()))
+    Ok(list_vips(kernel, indexes).await?.map(|entries| entries.into_keys().collect()))
 }
 
-/// For each device, its VIPs with the messages that remove them.
-async fn list(
+/// Returns each device's VIPs, with the netlink message that removes each VIP.
+async fn list_vips(
     kernel: &Addresses,
     indexes: [u32; 3],
 ) -> Result<[BTreeMap<IpAddr, AddressMessage>; 3], KernelError> {
@@ -75,7 +77,7 @@ async fn list(
         .await?
     {
         let RouteNetlinkMessage::NewAddress(mut message) = message else { continue };
-        let Some(place) = indexes.iter().position(|it| *it == message.header.index) else {
+        let Some(position) = indexes.iter().position(|it| *it == message.header.index) else {
             continue;
         };
         message
@@ -85,96 +87,107 @@ async fn list(
             if let AddressAttribute::Address(address) = it { Some(*address) } else { None }
         });
         let vip = address.filter(|it| IpNet::from(*it).prefix_len() == message.header.prefix_len);
-        found[place].extend(vip.map(|vip| (vip, message)));
+        found[position].extend(vip.map(|vip| (vip, message)));
     }
     Ok(found)
 }
 
-/// Changes to the layout for FRR 10, until the devices are removed. [`assign`] must follow.
+/// Switches to the layout for FRR 10, which lasts until the devices are removed. Call [`assign`] afterwards.
 ///
 /// # Errors
 ///
-/// The kernel's.
+/// If a netlink request fails.
 pub async fn adapt_to_frr_10(kernel: &Addresses) -> Result<(), KernelError> {
-    let (indexes @ [_, spare, ready], false) = create(kernel).await? else { return Ok(()) };
-    let [_, present, _] = list(kernel, indexes).await?;
+    let (indexes @ [_, spare, ready], false) = ensure_devices(kernel).await? else { return Ok(()) };
+    let [_, present, _] = list_vips(kernel, indexes).await?;
     for (address, message) in present {
-        SPARE.delete(kernel, address, message).await?;
+        SPARE.delete_address(kernel, address, message).await?;
     }
     if spare < ready {
         kernel
-            .acknowledged(
+            .request_with_ack(
                 "remove",
                 SPARE.name,
-                RouteNetlinkMessage::DelLink(named(SPARE.name)),
-                CHANGE,
+                RouteNetlinkMessage::DelLink(link_message(SPARE.name)),
+                REQUEST_FLAGS,
             )
             .await?;
     }
-    let mut link = named(QUIET.name);
+    let mut link = link_message(QUIET.name);
     link.attributes
         .extend([LinkAttribute::Mode(1_u8.into()), LinkAttribute::OperState(State::Dormant)]);
-    kernel.acknowledged("set dormant", QUIET.name, RouteNetlinkMessage::SetLink(link), CHANGE).await
+    kernel
+        .request_with_ack(
+            "set dormant",
+            QUIET.name,
+            RouteNetlinkMessage::SetLink(link),
+            REQUEST_FLAGS,
+        )
+        .await
 }
 
-/// Gives the devices these addresses and no others, and renews those of [`READY`]. Returns the addresses that the kernel refuses, each with the error.
+/// Sets the devices' addresses to exactly `desired`, and renews the addresses of [`READY`]. Returns the addresses that
+/// the kernel rejected, each with its error.
 ///
 /// # Errors
 ///
 /// `EOPNOTSUPP` on a kernel without `dummy`.
 pub async fn assign(
     kernel: &Addresses,
-    wanted: &Assignment,
+    desired: &Assignment,
 ) -> Result<BTreeMap<IpAddr, KernelError>, KernelError> {
-    let (indexes, frr_10) = create(kernel).await?;
-    let present = list(kernel, indexes).await?;
-    let mut refused = BTreeMap::new();
-    for (place, device) in DEVICES.iter().enumerate() {
-        for address in
-            wanted[place].iter().filter(|it| *device == READY || !present[place].contains_key(it))
+    let (indexes, is_frr_10_layout) = ensure_devices(kernel).await?;
+    let present = list_vips(kernel, indexes).await?;
+    let mut rejected = BTreeMap::new();
+    for (position, device) in DEVICES.iter().enumerate() {
+        for address in desired[position]
+            .iter()
+            .filter(|it| *device == READY || !present[position].contains_key(it))
         {
-            // What is not local must not be announced.
-            if !refused.contains_key(address)
-                && let Err(error) = device.put(kernel, indexes[place], *address, frr_10).await
+            // Never announce an address that could not be made local.
+            if !rejected.contains_key(address)
+                && let Err(error) = device
+                    .add_or_renew_address(kernel, indexes[position], *address, is_frr_10_layout)
+                    .await
             {
-                refused.insert(*address, error);
+                rejected.insert(*address, error);
             }
         }
     }
-    for (place, device) in DEVICES.iter().enumerate().rev() {
+    for (position, device) in DEVICES.iter().enumerate().rev() {
         for (address, message) in
-            present[place].iter().filter(|(it, _)| !wanted[place].contains(it))
+            present[position].iter().filter(|(it, _)| !desired[position].contains(it))
         {
-            device.delete(kernel, *address, message.clone()).await?;
+            device.delete_address(kernel, *address, message.clone()).await?;
         }
     }
     let became_ready = |it: &IpAddr| {
-        frr_10 && it.is_ipv6() && wanted[2].contains(it) && !present[2].contains_key(it)
+        is_frr_10_layout && it.is_ipv6() && desired[2].contains(it) && !present[2].contains_key(it)
     };
-    if wanted[2].iter().any(became_ready) {
-        let [_, spare, _] = list(kernel, indexes).await?;
+    if desired[2].iter().any(became_ready) {
+        let [_, spare, _] = list_vips(kernel, indexes).await?;
         for (address, message) in spare.into_iter().filter(|(it, _)| became_ready(it)) {
-            SPARE.delete(kernel, address, message).await?;
-            SPARE.put(kernel, indexes[1], address, frr_10).await?;
+            SPARE.delete_address(kernel, address, message).await?;
+            SPARE.add_or_renew_address(kernel, indexes[1], address, is_frr_10_layout).await?;
         }
     }
-    Ok(refused)
+    Ok(rejected)
 }
 
-/// Removes the devices, and with them every announcement.
+/// Removes the devices, which withdraws all announcements.
 ///
 /// # Errors
 ///
-/// The kernel's.
+/// If a netlink request fails.
 pub async fn remove(kernel: &Addresses) -> Result<(), KernelError> {
     let links = kernel.links().await?;
     for Device { name, .. } in DEVICES.into_iter().rev().filter(|it| links.contains_key(it.name)) {
         kernel
-            .acknowledged(
+            .request_with_ack(
                 "remove",
                 &format!("device {name}"),
-                RouteNetlinkMessage::DelLink(named(name)),
-                CHANGE,
+                RouteNetlinkMessage::DelLink(link_message(name)),
+                REQUEST_FLAGS,
             )
             .await?;
     }
@@ -182,7 +195,7 @@ pub async fn remove(kernel: &Addresses) -> Result<(), KernelError> {
 }
 
 /// Creates missing devices and sets them up. Returns their indexes, and whether they have the layout for FRR 10.
-async fn create(kernel: &Addresses) -> Result<([u32; 3], bool), KernelError> {
+async fn ensure_devices(kernel: &Addresses) -> Result<([u32; 3], bool), KernelError> {
     let links = kernel.links().await?;
     let mut indexes = Vec::new();
     for Device { name, .. } in [QUIET, READY, SPARE] {
@@ -192,14 +205,14 @@ async fn create(kernel: &Addresses) -> Result<([u32; 3], bool), KernelError> {
         }
         let object = format!("dummy device {name}");
         if !links.contains_key(name) {
-            let mut link = named(name);
+            let mut link = link_message(name);
             link.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Dummy)]));
             kernel
-                .acknowledged(
+                .request_with_ack(
                     "add",
                     &object,
                     RouteNetlinkMessage::NewLink(link),
-                    CHANGE | NLM_F_CREATE | NLM_F_EXCL,
+                    REQUEST_FLAGS | NLM_F_CREATE | NLM_F_EXCL,
                 )
                 .await?;
         }
@@ -209,9 +222,11 @@ async fn create(kernel: &Addresses) -> Result<([u32; 3], bool), KernelError> {
                 sysctl::write(&setting, value)?;
             }
         }
-        let mut link = named(name);
+        let mut link = link_message(name);
         (link.header.flags, link.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
-        kernel.acknowledged("set up", &object, RouteNetlinkMessage::SetLink(link), CHANGE).await?;
+        kernel
+            .request_with_ack("set up", &object, RouteNetlinkMessage::SetLink(link), REQUEST_FLAGS)
+            .await?;
         indexes.push(
             nix::net::if_::if_nametoindex(name)
                 .map_err(|errno| KernelError::refused("find", object, errno))?,
@@ -222,7 +237,7 @@ async fn create(kernel: &Addresses) -> Result<([u32; 3], bool), KernelError> {
 }
 
 impl Device {
-    async fn delete(
+    async fn delete_address(
         self,
         kernel: &Addresses,
         address: IpAddr,
@@ -230,30 +245,30 @@ impl Device {
     ) -> Result<(), KernelError> {
         let (object, request) =
             (format!("{address} on {}", self.name), RouteNetlinkMessage::DelAddress(message));
-        match kernel.acknowledged("remove address", &object, request, CHANGE).await {
-            // It has just expired.
+        match kernel.request_with_ack("remove address", &object, request, REQUEST_FLAGS).await {
+            // The address has just expired.
             Err(error) if error.errno() == Some(Errno::EADDRNOTAVAIL) => Ok(()),
             outcome => outcome,
         }
     }
 
-    /// Adds an address, or renews it.
-    async fn put(
+    async fn add_or_renew_address(
         self,
         kernel: &Addresses,
         index: u32,
         address: IpAddr,
-        frr_10: bool,
+        is_frr_10_layout: bool,
     ) -> Result<(), KernelError> {
-        let mut times = CacheInfo::default();
-        (times.ifa_valid, times.ifa_preferred) = (self.lifetime, self.lifetime);
+        let mut lifetimes = CacheInfo::default();
+        (lifetimes.ifa_valid, lifetimes.ifa_preferred) = (self.lifetime_secs, self.lifetime_secs);
         let mut message = match address {
             IpAddr::V4(address) => {
                 AddressMessageBuilder::<Ipv4Addr>::new().index(index).address(address, 32).build()
             }
             IpAddr::V6(address) => {
-                // Deprecated, so that this machine's own connections do not use it as their source (RFC 6724 §5, rule 3).
-                times.ifa_preferred = 0;
+                // Deprecated, so that this machine's own connections do not use it as their source (RFC 6724 §5, rule
+                // 3).
+                lifetimes.ifa_preferred = 0;
                 let mut message = AddressMessageBuilder::<Ipv6Addr>::new()
                     .index(index)
                     .address(address, 128)
@@ -262,20 +277,25 @@ impl Device {
                 message
             }
         };
-        if frr_10 && self == SPARE && address.is_ipv4() {
+        if is_frr_10_layout && self == SPARE && address.is_ipv4() {
             message.attributes = vec![
                 AddressAttribute::Local(DUMMY_ADDRESS.into()),
                 AddressAttribute::Address(address),
             ];
         }
         message.attributes.extend([
-            AddressAttribute::CacheInfo(times),
+            AddressAttribute::CacheInfo(lifetimes),
             AddressAttribute::RoutePriority(self.metric),
         ]);
         let (object, request) =
             (format!("{address} on {}", self.name), RouteNetlinkMessage::NewAddress(message));
         kernel
-            .acknowledged("add address", &object, request, CHANGE | NLM_F_CREATE | NLM_F_REPLACE)
+            .request_with_ack(
+                "add address",
+                &object,
+                request,
+                REQUEST_FLAGS | NLM_F_CREATE | NLM_F_REPLACE,
+            )
             .await
     }
 }

@@ -1,12 +1,14 @@
-//! A deadline in the packet path: what says that this machine has an address leaves it only until then, and the kernel itself looks at the clock.
+//! An eBPF egress filter that drops this machine's claims to a VIP (ARP, NDP, VRRP adverts) after a deadline.
 //!
-//! A program behind `clsact` sees what leaves an interface. It knows which addresses and virtual routers are guarded and, for each, until when they may be
-//! claimed. The deadline is a word of memory that this process writes and the program reads, so that moving it costs no system call, and letting it pass takes
-//! nobody: it holds for an agent that is stopped, for one that was stopped between its look at the clock and the `send`, and for an address that the kernel answers for
-//! by itself. What comes in, and what is sent from the address otherwise, goes on.
+//! A program on an interface's `clsact` hook inspects outgoing packets. Each guarded address and virtual router has a
+//! deadline in memory that this process shares with the program. Extending a deadline therefore needs no system call,
+//! and expiry needs no action. The filter works even if the agent is stopped, including between its clock check and its
+//! `send`, and for addresses that the kernel itself answers for. Incoming packets and other traffic from the address
+//! pass.
 //!
-//! It stays when the process ends: an address may have stayed, too. Whoever takes that away takes the program away as well ([`Program::detach`]).
-//! Needs CAP_BPF beside CAP_NET_ADMIN, Linux 5.8 and its `cls_bpf` and `sch_ingress`.
+//! The filter stays attached when the process exits, because a VIP may have been left behind too. The code that removes
+//! that VIP must also call [`Program::detach`]. Needs CAP_BPF, CAP_NET_ADMIN, and Linux 5.8 with `cls_bpf` and
+//! `sch_ingress`.
 
 mod bpf_program;
 mod tc;
@@ -22,27 +24,29 @@ use nix::errno::Errno;
 use crate::clock::{boot_now, raw_now};
 use crate::error::KernelError;
 use crate::raw::{
-    KEY_LEN, MapKind, SLOT_LEN, bpf_map, bpf_map_delete, bpf_map_update, bpf_program, share_map,
+    KEY_LEN, MapKind, SLOT_LEN, bpf_map_create, bpf_map_delete, bpf_map_update, bpf_program_load,
+    mmap_bpf_array,
 };
 use crate::vip_netlink_socket::RouteSocket;
 
-/// So many slots there are: a page of memory.
-const SLOTS: u32 = 256;
-/// So many addresses and routers can be guarded at a time. Before Linux 5.11 each counts as locked memory from the beginning.
-const MOST_GUARDED: u32 = 4_096;
+/// Number of deadline slots. They fill one page of memory.
+const SLOT_COUNT: u32 = 256;
+/// Maximum number of guarded addresses and virtual routers. Before Linux 5.11, the full capacity counts as locked
+/// memory.
+const MAX_GUARDED: u32 = 4_096;
 
-/// What a key of the map of guarded things says it is.
+/// Type tag of a key in the `guarded` map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum KeyKind {
     Ipv4,
     Ipv6,
     Router,
     RouterV6,
 }
 
-impl Kind {
-    /// As the program sets it: eight bytes out of a positive number of four.
-    fn number(self) -> i32 {
+impl KeyKind {
+    /// Returns the tag's value. The program stores this positive `i32` as eight bytes.
+    fn tag(self) -> i32 {
         match self {
             Self::Ipv4 => 4,
             Self::Ipv6 => 6,
@@ -52,23 +56,20 @@ impl Kind {
     }
 }
 
-/// Something that a machine can claim to have.
+/// An address or virtual router that a machine can claim, and whose claims the filter can drop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guarded {
-    /// An address, on whatever interface; one of a link (`fe80::/10`), on that one.
+    /// An address on any interface. A link-local address (`fe80::/10`) is guarded only on `ifindex`.
     Address {
-        /// The address.
         address: IpAddr,
-        /// Index of the interface, which counts for a link's addresses alone: others may be on several links and are different ones there.
+        /// Interface index. Used only for link-local addresses, which are distinct on each link.
         ifindex: u32,
     },
-    /// A VRRP virtual router: adverts of it, but those that give it up.
+    /// A VRRP virtual router. All its adverts are guarded except priority-0 adverts.
     Router {
-        /// Index of the interface that they leave by.
+        /// Index of the outgoing interface.
         ifindex: u32,
-        /// VRID.
         vrid: u8,
-        /// Over IPv6.
         ipv6: bool,
     },
 }
@@ -86,16 +87,16 @@ impl std::fmt::Display for Guarded {
 }
 
 impl Guarded {
-    /// Kind and address, or kind, interface and number.
+    /// Returns the map key: the type tag, followed by the address or by the interface index and VRID.
     fn key(self) -> [u8; KEY_LEN] {
         let mut key = [0; KEY_LEN];
-        let mut put = |kind: Kind, body: &[u8]| {
-            key[..8].copy_from_slice(&i64::from(kind.number()).to_ne_bytes());
+        let mut write_key = |kind: KeyKind, body: &[u8]| {
+            key[..8].copy_from_slice(&i64::from(kind.tag()).to_ne_bytes());
             key[8..8 + body.len()].copy_from_slice(body);
         };
         match self {
             Self::Address { address: IpAddr::V4(address), .. } => {
-                put(Kind::Ipv4, &address.octets());
+                write_key(KeyKind::Ipv4, &address.octets());
             }
             Self::Address { address: IpAddr::V6(address), ifindex } => {
                 let mut body = address.octets();
@@ -103,161 +104,164 @@ impl Guarded {
                     // Bits 32 to 63, which are zero (RFC 4291 §2.5.6).
                     body[4..8].copy_from_slice(&ifindex.to_ne_bytes());
                 }
-                put(Kind::Ipv6, &body);
+                write_key(KeyKind::Ipv6, &body);
             }
             Self::Router { ifindex, vrid, ipv6 } => {
-                let kind = if ipv6 { Kind::RouterV6 } else { Kind::Router };
+                let kind = if ipv6 { KeyKind::RouterV6 } else { KeyKind::Router };
                 let (index, [a, b, c, d]) = (ifindex.to_ne_bytes(), u32::from(vrid).to_ne_bytes());
-                put(kind, &[index[0], index[1], index[2], index[3], a, b, c, d]);
+                write_key(kind, &[index[0], index[1], index[2], index[3], a, b, c, d]);
             }
         }
         key
     }
 }
 
-/// One deadline, and how much it has stopped.
+/// Handle of one deadline and its count of dropped packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot(u32);
 
-/// The program and its memory.
+/// The loaded egress filter: the eBPF program and its maps.
 #[derive(Debug)]
-pub struct Gate {
-    guarded: OwnedFd,
+pub struct EgressFilter {
+    guarded_map: OwnedFd,
     program: Arc<Program>,
-    words: &'static [AtomicU64],
-    free: Vec<u32>,
+    slot_words: &'static [AtomicU64],
+    free_slots: Vec<u32>,
 }
 
-/// The program alone: attaching it may have the kernel load modules, which takes as long as it takes.
+/// The eBPF program without its maps. It is separate because attaching can block while the kernel loads modules.
 #[derive(Debug)]
 pub struct Program(OwnedFd);
 
 impl Program {
-    /// Lets what leaves that interface through the program, in place of an earlier one.
+    /// Attaches the program to the interface's egress hook, replacing an earlier one.
     ///
     /// # Errors
     ///
-    /// `ENODEV` without such an interface, `EPERM` without CAP_NET_ADMIN, `ENOENT` where the kernel has no `clsact` or no `cls_bpf`, `EINVAL` where a
-    /// queueing discipline `ingress` is in the way, `EAGAIN` if no answer came in time.
-    pub fn attach(&self, routes: &mut RouteSocket, ifindex: u32) -> Result<(), KernelError> {
-        let refused = |errno| {
+    /// `ENODEV` if there is no such interface, `EPERM` without CAP_NET_ADMIN, `ENOENT` if the kernel lacks `clsact` or
+    /// `cls_bpf`, `EINVAL` if the interface has an `ingress` qdisc, `EAGAIN` on timeout.
+    pub fn attach(&self, socket: &mut RouteSocket, ifindex: u32) -> Result<(), KernelError> {
+        let to_error = |errno| {
             KernelError::refused(
                 "attach",
                 format!("the eBPF filter to the interface with index {ifindex}"),
                 errno,
             )
         };
-        let index = i32::try_from(ifindex).map_err(|_| refused(Errno::ENODEV))?;
-        tc::attach(routes, index, self.0.as_fd()).map_err(refused)
+        let index = i32::try_from(ifindex).map_err(|_| to_error(Errno::ENODEV))?;
+        tc::attach(socket, index, self.0.as_fd()).map_err(to_error)
     }
 
-    /// Takes the program away from that interface, whoever has put it there. One that is not there is gone.
+    /// Detaches the program from the interface, whichever process attached it. Succeeds if none is attached.
     ///
     /// # Errors
     ///
-    /// `EPERM` without CAP_NET_ADMIN, `EAGAIN` if no answer came in time.
-    pub fn detach(routes: &mut RouteSocket, ifindex: u32) -> Result<(), Errno> {
-        i32::try_from(ifindex).map_or(Ok(()), |index| tc::detach(routes, index))
+    /// `EPERM` without CAP_NET_ADMIN, `EAGAIN` on timeout.
+    pub fn detach(socket: &mut RouteSocket, ifindex: u32) -> Result<(), Errno> {
+        i32::try_from(ifindex).map_or(Ok(()), |index| tc::detach(socket, index))
     }
 }
 
-impl Gate {
-    /// Loads the program. Nothing is guarded, and it is attached nowhere.
+impl EgressFilter {
+    /// Loads the program, without attaching it or guarding anything.
     ///
     /// # Errors
     ///
-    /// `EPERM` without CAP_BPF, `EINVAL` or `ENOSYS` on a kernel that lacks what it takes.
+    /// `EPERM` without CAP_BPF, `EINVAL` or `ENOSYS` if the kernel lacks a required feature.
     pub fn load() -> Result<Self, KernelError> {
-        let refused =
+        let load_error =
             |object: &'static str| move |errno| KernelError::refused("load", object, errno);
-        let map = |kind, entries, name| {
-            bpf_map(kind, entries, name).map_err(refused("the eBPF filter's maps"))
+        let create_map = |kind, entries, name| {
+            bpf_map_create(kind, entries, name).map_err(load_error("the eBPF filter's maps"))
         };
-        let guarded = map(MapKind::Guarded, MOST_GUARDED, "lvsmesh_guarded")?;
-        let slots = map(MapKind::Slots, SLOTS, "lvsmesh_slots")?;
-        let code: Vec<[u8; 8]> = bpf_program::program(guarded.as_fd(), slots.as_fd())
+        let guarded_map = create_map(MapKind::Guarded, MAX_GUARDED, "lvsmesh_guarded")?;
+        let slots = create_map(MapKind::Slots, SLOT_COUNT, "lvsmesh_slots")?;
+        let code: Vec<[u8; 8]> = bpf_program::assemble(guarded_map.as_fd(), slots.as_fd())
             .into_iter()
-            .map(bpf_program::Instruction::bytes)
+            .map(bpf_program::Instruction::to_bytes)
             .collect();
-        let program = bpf_program(&code, "lvsmesh_gate").map_err(|(errno, message)| {
+        let program = bpf_program_load(&code, "lvsmesh_gate").map_err(|(errno, message)| {
             let verifier =
                 if message.is_empty() { message } else { format!(" (verifier: {message})") };
             KernelError::refused("load", format!("the eBPF filter's program{verifier}"), errno)
         })?;
-        let words = SLOT_LEN / 8 * usize::try_from(SLOTS).unwrap_or(0);
-        let words =
-            share_map(slots.as_fd(), words).map_err(refused("the eBPF filter's deadlines"))?;
+        let words = SLOT_LEN / 8 * usize::try_from(SLOT_COUNT).unwrap_or(0);
+        let slot_words = mmap_bpf_array(slots.as_fd(), words)
+            .map_err(load_error("the eBPF filter's deadlines"))?;
         let program = Arc::new(Program(program));
-        Ok(Self { guarded, program, words, free: (0..SLOTS).rev().collect() })
+        Ok(Self { guarded_map, program, slot_words, free_slots: (0..SLOT_COUNT).rev().collect() })
     }
 
-    /// The program, to be attached.
     #[must_use]
     pub fn program(&self) -> Arc<Program> {
         Arc::clone(&self.program)
     }
 
-    /// A deadline of one's own, which has passed; `None`: all 256 are taken.
-    pub fn take(&mut self) -> Option<Slot> {
-        let slot = Slot(self.free.pop()?);
+    /// Allocates a slot whose deadline has already expired. Returns `None` if all 256 slots are in use.
+    pub fn allocate_slot(&mut self) -> Option<Slot> {
+        let slot = Slot(self.free_slots.pop()?);
         self.close(&slot);
         Some(slot)
     }
 
-    /// Gives a deadline back. What it guards must have been [released](Self::release) before.
-    pub fn put_back(&mut self, slot: Slot) {
+    /// Frees a slot. Everything that the slot guards must be [released](Self::release) first.
+    pub fn free_slot(&mut self, slot: Slot) {
         self.close(&slot);
-        self.free.push(slot.0);
+        self.free_slots.push(slot.0);
     }
 
-    /// From here on that may be claimed until the slot's deadline and no longer.
+    /// Guards `guarded`: from now on, the filter passes its claims only until the slot's deadline.
     ///
     /// # Errors
     ///
-    /// `ENOMEM`, `E2BIG` if too much is guarded.
-    pub fn guard(&self, slot: &Slot, what: Guarded) -> Result<(), Errno> {
-        bpf_map_update(self.guarded.as_fd(), &what.key(), slot.0)
+    /// `ENOMEM`, or `E2BIG` if the map is full.
+    pub fn guard(&self, slot: &Slot, guarded: Guarded) -> Result<(), Errno> {
+        bpf_map_update(self.guarded_map.as_fd(), &guarded.key(), slot.0)
     }
 
-    /// From here on that may be claimed at any time. One that is not guarded is released.
+    /// Stops guarding `guarded`, so that its claims always pass. Succeeds if it is not guarded.
     ///
     /// # Errors
     ///
-    /// None that is known of.
-    pub fn release(&self, what: Guarded) -> Result<(), Errno> {
-        match bpf_map_delete(self.guarded.as_fd(), &what.key()) {
+    /// None are known.
+    pub fn release(&self, guarded: Guarded) -> Result<(), Errno> {
+        match bpf_map_delete(self.guarded_map.as_fd(), &guarded.key()) {
             Err(Errno::ENOENT) => Ok(()),
             outcome => outcome,
         }
     }
 
-    /// Moves the deadline.
+    /// Sets the slot's deadline.
     ///
-    /// The program has `CLOCK_BOOTTIME`, which is slewed against the clock of `until`: by up to a tenth through the length of a tick, which is what
-    /// chronyd uses, and by 500 millionths through the frequency (adjtimex(2)). That much of what is left is given away: the kernel's clock may be the slow one.
+    /// The program reads `CLOCK_BOOTTIME`, which is slewed relative to the raw clock of `until`: by up to 10 % through
+    /// the tick length, which chronyd uses, and by 500 ppm through the frequency (adjtimex(2)). The remaining time is
+    /// shortened by that much, because `CLOCK_BOOTTIME` may be the slower clock.
     pub fn open_until(&self, slot: &Slot, until: Mono) {
-        // In this order: a pause in between makes the deadline earlier.
+        // In this order a pause between the two clock reads makes the deadline earlier.
         let boot = boot_now();
-        let left = until.remaining(raw_now());
-        let left = left * 898 / 1000;
-        let deadline = if left.is_zero() { 0 } else { nanos(boot.saturating_add(left)) };
-        self.word(slot, 0).store(deadline, Ordering::Release);
+        let remaining = until.remaining(raw_now());
+        let remaining = remaining * 898 / 1000;
+        let deadline = if remaining.is_zero() { 0 } else { nanos(boot.saturating_add(remaining)) };
+        self.slot_word(slot, 0).store(deadline, Ordering::Release);
     }
 
-    /// The deadline has passed.
+    /// Expires the slot's deadline immediately.
     pub fn close(&self, slot: &Slot) {
-        self.word(slot, 0).store(0, Ordering::Release);
+        self.slot_word(slot, 0).store(0, Ordering::Release);
     }
 
-    /// How many packets the deadlines have stopped since the program was loaded.
+    /// Returns the number of packets dropped since the program was loaded.
     #[must_use]
-    pub fn stopped(&self) -> u64 {
-        let counts = self.words.iter().skip(1).step_by(2);
+    pub fn dropped_packets(&self) -> u64 {
+        let counts = self.slot_words.iter().skip(1).step_by(2);
         counts.map(|count| count.load(Ordering::Acquire)).sum()
     }
 
-    fn word(&self, slot: &Slot, which: usize) -> &AtomicU64 {
+    fn slot_word(&self, slot: &Slot, offset: usize) -> &AtomicU64 {
         let slot = usize::try_from(slot.0).unwrap_or(0);
-        &self.words[slot * 2 + which]
+        &self.slot_words[slot * 2 + offset]
     }
 }
+
+#[doc(hidden)]
+pub use EgressFilter as Gate;

@@ -1,4 +1,4 @@
-//! What can go wrong between this process and the kernel.
+//! Errors of requests to the kernel.
 
 use std::process::Command;
 use std::time::Duration;
@@ -14,65 +14,44 @@ pub use nix::errno::Errno;
 
 /// A request to the kernel that did not succeed.
 ///
-/// `Display` says what was tried, and on what; `source` says why, as the kernel has it; [`hint`](Self::hint) what an operator can do.
+/// `Display` gives the operation and its object, `source` the kernel's reason, and [`hint`](Self::hint) advice for the
+/// operator.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
-    /// The kernel refused.
+    /// The kernel returned an error.
     #[error("cannot {operation} {object}")]
     Refused {
-        /// What was tried: `add service`, `read`, `open`.
+        /// The attempted operation, such as `add service`, `read` or `open`.
         operation: &'static str,
-        /// On what: `TCP 192.0.2.1:80`, `192.0.2.1/32 on lo`.
+        /// The operation's object, such as `TCP 192.0.2.1:80` or `192.0.2.1/32 on lo`.
         object: String,
-        /// The kernel's reason.
         #[source]
         errno: Errno,
     },
-    /// The kernel has no IPVS.
     #[error("this kernel has no IPVS: the generic netlink family `IPVS` is not registered")]
     IpvsMissing,
-    /// No answer.
     #[error("cannot {operation} {object}: no response from the kernel within {after:?}")]
     TimedOut {
-        /// What was tried.
         operation: &'static str,
-        /// On what.
         object: String,
-        /// How long was waited.
+        /// The timeout that elapsed.
         after: Duration,
     },
-    /// The answer changed under every attempt to read it whole.
+    /// Concurrent changes interrupted every attempt to read a consistent result.
     #[error("cannot {operation} {object}: it kept changing while being read ({attempts} attempts)")]
-    Unsteady {
-        /// What was tried.
-        operation: &'static str,
-        /// On what.
-        object: String,
-        /// How many times.
-        attempts: u32,
-    },
-    /// A program that talks to the kernel for us failed; nothing was done.
+    Unsteady { operation: &'static str, object: String, attempts: u32 },
+    /// An external program that makes the request failed. Nothing was changed.
     #[error("cannot {operation} {object}: {program}: {said}")]
     Program {
-        /// What was tried.
         operation: &'static str,
-        /// On what.
         object: String,
-        /// The program's name.
         program: &'static str,
-        /// The first line of its complaint.
+        /// The first line of the program's error output.
         said: String,
     },
-    /// An answer that makes no sense.
+    /// The kernel's response is invalid.
     #[error("cannot {operation} {object}: invalid response from the kernel: {detail}")]
-    Malformed {
-        /// What was tried.
-        operation: &'static str,
-        /// On what.
-        object: String,
-        /// What is wrong with it.
-        detail: String,
-    },
+    Malformed { operation: &'static str, object: String, detail: String },
 }
 
 impl KernelError {
@@ -84,8 +63,8 @@ impl KernelError {
         Self::Refused { operation, object: object.into(), errno }
     }
 
-    /// For errors of the standard library, which carry an errno whenever they come from a system call.
-    pub(crate) fn io(
+    /// Converts an I/O error, which has an errno if it comes from a system call.
+    pub(crate) fn from_io(
         operation: &'static str,
         object: impl Into<String>,
         error: &std::io::Error,
@@ -109,7 +88,8 @@ impl KernelError {
         }
     }
 
-    /// Whether the kernel may have done what was asked: its answer was lost, late or not understood. Otherwise it did nothing.
+    /// Whether the operation may have taken effect, because the response was lost, late or invalid. If not, the kernel
+    /// changed nothing.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
         match self {
@@ -119,7 +99,7 @@ impl KernelError {
         }
     }
 
-    /// What an operator can do about it, where that is known.
+    /// Returns advice for the operator, if there is any for this error.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -135,7 +115,7 @@ impl KernelError {
 }
 
 fn refusal_hint(operation: &str, object: &str, errno: Errno) -> Option<String> {
-    // Errno has a hundred more values; each is its own message and needs no advice.
+    // The other error numbers are self-explanatory.
     #[expect(clippy::wildcard_enum_match_arm, reason = "an open set: the kernel's error numbers")]
     match errno {
         Errno::EPERM | Errno::EACCES => Some(PRIVILEGES.into()),
@@ -173,19 +153,20 @@ const ADD_TUNNEL: &str = "add tunnel";
 const ADD_PORT: &str = "add GUE port";
 const ADD_ROUTE: &str = "add route";
 
-/// The error for a kernel without IPVS, for those who found [`Observed::table`](lvsmesh_core::plan::Observed::table) empty and need it.
+/// Returns the error for a kernel without IPVS, for callers that need
+/// [`Observed::table`](lvsmesh_core::plan::Observed::table) and found none.
 #[must_use]
 pub fn ipvs_missing() -> KernelError {
     KernelError::IpvsMissing
 }
 
-/// Runs `modprobe ip_vs` and waits for it: for callers that want IPVS and may load modules (it needs CAP_SYS_MODULE).
+/// Runs `modprobe ip_vs` and waits for it. Needs CAP_SYS_MODULE.
 ///
-/// Returning `Ok` does not promise IPVS: observe again.
+/// `Ok` does not guarantee that IPVS is available, so observe the kernel again.
 ///
 /// # Errors
 ///
-/// What `modprobe` wrote, or why it did not start, in one line.
+/// The error output of `modprobe`, or the reason it did not start, as one line.
 pub fn load_ipvs() -> Result<(), String> {
     load_module("ip_vs")
 }
@@ -210,7 +191,7 @@ pub fn chain(error: &dyn std::error::Error) -> String {
         .fold(error.to_string(), |text, source| format!("{text}: {source}"))
 }
 
-/// An action in the words of [`KernelError`]: operation and object.
+/// Returns the operation and object that describe `action` in a [`KernelError`].
 pub(crate) fn describe(action: &Action) -> (&'static str, String) {
     match action {
         Action::Table(action) => describe_table(action),
@@ -237,7 +218,7 @@ pub(crate) fn describe(action: &Action) -> (&'static str, String) {
 }
 
 fn describe_table(action: &TableAction) -> (&'static str, String) {
-    let service = Named(*action.service());
+    let service = ServiceLabel(*action.service());
     match action {
         TableAction::AddService(_, spec) => {
             ("add service", format!("{service} {}", spec.scheduler))
@@ -258,7 +239,7 @@ fn describe_table(action: &TableAction) -> (&'static str, String) {
     }
 }
 
-/// As [`describe`].
+/// Like [`describe`], for tunnel, GUE port, rule and route actions.
 pub(crate) fn describe_path(action: &PathAction) -> (&'static str, String) {
     match action {
         PathAction::AddTunnel(tunnel) => (ADD_TUNNEL, tunnel.to_string()),
@@ -273,10 +254,10 @@ pub(crate) fn describe_path(action: &PathAction) -> (&'static str, String) {
     }
 }
 
-/// A service as ipvsadm names it: `TCP 192.0.2.1:80`, `FWM 7`, `FWM 8 IPv6`.
-pub(crate) struct Named(pub(crate) ServiceKey);
+/// Displays a service key in ipvsadm's format: `TCP 192.0.2.1:80`, `FWM 7`, `FWM 8 IPv6`.
+pub(crate) struct ServiceLabel(pub(crate) ServiceKey);
 
-impl std::fmt::Display for Named {
+impl std::fmt::Display for ServiceLabel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         use lvsmesh_core::model::Protocol;
 
@@ -302,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_names_operation_object_and_reason() {
+    fn error_message_has_operation_object_and_errno() {
         let key = ServiceKey::Address {
             protocol: lvsmesh_core::model::Protocol::Tcp,
             address: "192.0.2.1".parse().unwrap(),
@@ -315,24 +296,24 @@ mod tests {
     }
 
     #[test]
-    fn a_kernel_without_ipvs_is_told_apart_and_says_what_gives_it() {
+    fn missing_ipvs_hint_names_config_option_module_and_package() {
         let error = ipvs_missing();
         let hint = error.hint().unwrap();
-        for word in ["CONFIG_IP_VS", "modprobe ip_vs", "linux-image-amd64"] {
-            assert!(hint.contains(word), "{word}: {hint}");
+        for expected in ["CONFIG_IP_VS", "modprobe ip_vs", "linux-image-amd64"] {
+            assert!(hint.contains(expected), "{expected}: {hint}");
         }
     }
 
     #[test]
-    fn a_missing_scheduler_or_engine_is_told_with_the_names_of_modules() {
+    fn missing_scheduler_or_engine_hint_names_the_modules() {
         let refused = KernelError::refused("add service", "UDP 192.0.2.1:5060 rr", Errno::ENOENT);
         let hint = refused.hint().unwrap();
         assert!(hint.contains("ip_vs_SCHEDULER or ip_vs_pe_ENGINE"), "{hint}");
     }
 
     #[test]
-    fn a_missing_kind_of_tunnel_is_named_with_what_gives_it() {
-        for (kind, word) in [
+    fn missing_tunnel_kind_hint_names_module_or_config_option() {
+        for (kind, expected) in [
             (TunnelKind::Ipip, "modprobe ipip"),
             (TunnelKind::Sit, "CONFIG_IPV6_SIT"),
             (TunnelKind::Gre, "modprobe ip_gre"),
@@ -349,7 +330,10 @@ mod tests {
             };
             let (operation, object) = describe_path(&PathAction::AddTunnel(tunnel));
             let hint = KernelError::refused(operation, object, Errno::EOPNOTSUPP).hint();
-            assert!(hint.as_ref().is_some_and(|hint| hint.contains(word)), "{kind:?}: {hint:?}");
+            assert!(
+                hint.as_ref().is_some_and(|hint| hint.contains(expected)),
+                "{kind:?}: {hint:?}"
+            );
         }
         let port = GuePort { ipv6: false, port: 6080 };
         let (operation, object) = describe_path(&PathAction::AddPort(port));
@@ -358,8 +342,11 @@ mod tests {
     }
 
     #[test]
-    fn marks_are_named_as_ipvsadm_names_them() {
-        assert_eq!(Named(ServiceKey::Mark { ipv6: false, mark: 7 }).to_string(), "FWM 7");
-        assert_eq!(Named(ServiceKey::Mark { ipv6: true, mark: 8 }).to_string(), "FWM 8 IPv6");
+    fn fwmark_services_display_in_ipvsadm_format() {
+        assert_eq!(ServiceLabel(ServiceKey::Mark { ipv6: false, mark: 7 }).to_string(), "FWM 7");
+        assert_eq!(
+            ServiceLabel(ServiceKey::Mark { ipv6: true, mark: 8 }).to_string(),
+            "FWM 8 IPv6"
+        );
     }
 }

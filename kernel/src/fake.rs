@@ -1,4 +1,4 @@
-//! A kernel in memory: it keeps what is put into it and refuses what Linux refuses, with the same error numbers.
+//! An in-memory kernel for tests. It rejects the same requests as Linux, with the same error numbers.
 
 mod tunnels_and_routes;
 
@@ -17,63 +17,63 @@ use lvsmesh_core::plan::{firewall_marks, forwarding};
 use crate::error::{Errno, KernelError, describe};
 use crate::{Kernel, Scope};
 
-/// A kernel in memory. Clones share it: a test keeps one, to change things behind the agent's back and to see what the agent did.
+/// An in-memory kernel. Clones share state, so a test can keep one to inject drift and to inspect the agent's changes.
 #[derive(Clone, Debug)]
 pub struct FakeKernel {
     state: Arc<Mutex<FakeState>>,
 }
 
-/// What a [`FakeKernel`] holds; tests may change all of it.
+/// The state of a [`FakeKernel`]. Tests may change any field.
 #[derive(Clone, Debug)]
 pub struct FakeState {
-    /// The IPVS table; `None`: a kernel without IPVS.
+    /// The IPVS table, or `None` for a kernel without IPVS.
     pub table: Option<Table>,
-    /// Timeouts and daemons of IPVS.
+    /// IPVS timeouts and sync daemons.
     pub globals: Globals,
-    /// Network interfaces.
     pub interfaces: BTreeSet<String>,
-    /// Their addresses.
     pub addresses: BTreeSet<Address>,
-    /// Sysctls that exist.
     pub sysctls: BTreeMap<Sysctl, i64>,
-    /// Tunnels' ends and ways back.
+    /// Tunnel endpoints and return routes.
     pub paths: forwarding::ObservedPaths,
-    /// Firewall marks; absent at first.
+    /// Firewall mark rules, initially absent.
     pub marks: firewall_marks::ObservedMarks,
     /// Operations that succeeded, in order.
     pub performed: Vec<Action>,
-    /// Operations to come before one fails (0: the next), and with which error; then it is `None` again.
+    /// Injected failure: how many operations to let through first (0 fails the next one), and the error. Resets to
+    /// `None` when it fires.
     pub fail_after: Option<(usize, Errno)>,
-    /// Schedulers of which this kernel has no module: whatever names one is refused.
+    /// Schedulers whose module is missing. A service that uses one is rejected.
     pub missing_schedulers: BTreeSet<String>,
-    /// The next observation, of whatever part, fails with this; then it is `None` again.
+    /// Error for the next read of any kernel state. Resets to `None` when it fires.
     pub fail_observation: Option<Errno>,
-    /// Operations from here on of which the answers are lost: they are performed, and reported as uncertain (`ENOBUFS`).
+    /// Number of upcoming operations whose response is lost. They take effect but fail with `ENOBUFS`.
     pub lose_answers: usize,
-    /// Operations to come before the process dies: from then on nothing is performed and nothing answered. `None`: it lives.
+    /// Number of operations until a simulated crash, after which every request times out and has no effect. `None`
+    /// disables the crash.
     pub dies_after: Option<usize>,
     /// While this is set, operations block without a response.
     pub stalled: bool,
-    /// What was read of the table, for tests of how little that is.
+    /// Reads of the IPVS table, for tests that check how little the agent reads.
     pub reads: Reads,
-    /// How many times everything else was read.
+    /// Number of reads of the state outside the IPVS table.
     pub host_reads: usize,
 }
 
-/// What was read of the table since this was last set to its default.
+/// A record of IPVS table reads since the last reset to the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reads {
-    /// The whole table, this many times.
+    /// Number of full table dumps.
     pub whole: usize,
-    /// The list of services, this many times.
+    /// Number of dumps of the service list.
     pub lists: usize,
-    /// Single services, in order.
+    /// The services that were read individually, in order.
     pub services: Vec<ServiceKey>,
 }
 
 impl FakeKernel {
-    /// A kernel with IPVS, `lo` with its own addresses, the other `interfaces`, and for each of them, `all` and `default` the sysctls
-    /// `arp_ignore` and `arp_announce` at 0 and `send_redirects` at 1; it does not route; and the settings of IPVS at their defaults.
+    /// Creates a kernel with IPVS at its default settings, forwarding off, `lo` with the loopback addresses, and
+    /// `interfaces`. Every interface, `all` and `default` have `arp_ignore` and `arp_announce` at 0 and
+    /// `send_redirects` at 1.
     #[must_use]
     pub fn new(interfaces: &[&str]) -> Self {
         let mut state = FakeState {
@@ -120,7 +120,7 @@ impl FakeKernel {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// The same kernel, without IPVS.
+    /// Removes the IPVS table and the IPVS sysctls.
     #[must_use]
     pub fn without_ipvs(self) -> Self {
         let mut state = self.state();
@@ -130,13 +130,13 @@ impl FakeKernel {
         self
     }
 
-    /// What it holds, locked while the guard lives: drop it before the next `await`.
+    /// Locks and returns the state. Drop the guard before the next `await`.
     pub fn state(&self) -> MutexGuard<'_, FakeState> {
-        // A test that panicked while it held the lock has failed already; the others may go on.
+        // Ignore poisoning: the test that panicked has already failed.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the `nth` operation from here on fail with `errno`; 1 is the next one. It changes nothing then.
+    /// Makes the `nth` operation from now fail with `errno` and have no effect. 1 is the next operation.
     ///
     /// # Panics
     ///
@@ -150,28 +150,28 @@ impl FakeKernel {
 const LOOPBACK6: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 
 impl Kernel for FakeKernel {
-    async fn observe(&mut self, what: &Scope) -> Result<Observed, KernelError> {
+    async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {
         let mut state = self.state();
-        state.readable("addresses")?;
-        state.reads.whole += usize::from(what.ipvs);
+        state.check_readable("addresses")?;
+        state.reads.whole += usize::from(scope.ipvs);
         state.host_reads += 1;
         Ok(Observed {
-            table: if what.ipvs { state.table.clone() } else { None },
+            table: if scope.ipvs { state.table.clone() } else { None },
             addresses: state.addresses.clone(),
-            globals: state.table.as_ref().filter(|_| what.globals).map(|_| state.globals.clone()),
-            sysctls: what
-                .sysctls_with(&state.addresses)
+            globals: state.table.as_ref().filter(|_| scope.globals).map(|_| state.globals.clone()),
+            sysctls: scope
+                .sysctls_to_read(&state.addresses)
                 .iter()
                 .filter_map(|name| Some((name.clone(), *state.sysctls.get(name)?)))
                 .collect(),
-            marks: if what.marks {
+            marks: if scope.marks {
                 state.marks.clone()
             } else {
                 firewall_marks::ObservedMarks::Unasked
             },
             paths: forwarding::ObservedPaths {
-                ports: state.paths.ports.clone().filter(|_| what.gue),
-                ..if what.paths {
+                ports: state.paths.ports.clone().filter(|_| scope.gue),
+                ..if scope.paths {
                     state.paths.clone()
                 } else {
                     forwarding::ObservedPaths::default()
@@ -186,14 +186,14 @@ impl Kernel for FakeKernel {
         }
         let mut state = self.state();
         match &mut state.dies_after {
-            Some(0) => return Err(silence(action)),
-            Some(left) => *left -= 1,
+            Some(0) => return Err(timeout_error(action)),
+            Some(remaining) => *remaining -= 1,
             None => {}
         }
         let outcome = match state.fail_after.take() {
             Some((0, errno)) => Err(Refusal::Errno(errno)),
-            later => {
-                state.fail_after = later.map(|(left, errno)| (left - 1, errno));
+            pending_failure => {
+                state.fail_after = pending_failure.map(|(remaining, errno)| (remaining - 1, errno));
                 state.apply(action)
             }
         };
@@ -225,7 +225,7 @@ impl Kernel for FakeKernel {
 
     async fn services(&mut self) -> Result<Option<BTreeMap<ServiceKey, ServiceSpec>>, KernelError> {
         let mut state = self.state();
-        state.readable("IPVS services")?;
+        state.check_readable("IPVS services")?;
         state.reads.lists += 1;
         let table = state.table.as_ref();
         Ok(table
@@ -237,17 +237,17 @@ impl Kernel for FakeKernel {
         keys: &BTreeSet<ServiceKey>,
     ) -> Result<Option<Table>, KernelError> {
         let mut state = self.state();
-        state.readable("IPVS services")?;
+        state.check_readable("IPVS services")?;
         state.reads.services.extend(keys);
         let table = state.table.as_ref();
         Ok(table.map(|table| {
-            let named = keys.iter().filter_map(|key| Some((*key, table.get(key)?.clone())));
-            named.collect()
+            let selected = keys.iter().filter_map(|key| Some((*key, table.get(key)?.clone())));
+            selected.collect()
         }))
     }
 }
 
-fn silence(action: &Action) -> KernelError {
+fn timeout_error(action: &Action) -> KernelError {
     let (operation, object) = describe(action);
     KernelError::TimedOut { operation, object, after: crate::TIMEOUT }
 }
@@ -264,7 +264,7 @@ impl From<Errno> for Refusal {
 }
 
 impl FakeState {
-    fn readable(&mut self, object: &str) -> Result<(), KernelError> {
+    fn check_readable(&mut self, object: &str) -> Result<(), KernelError> {
         match self.fail_observation.take() {
             Some(errno) => Err(KernelError::refused("list", object, errno)),
             None if self.dies_after == Some(0) => Err(KernelError::TimedOut {
@@ -295,7 +295,7 @@ impl FakeState {
                     None => Err(Errno::ENOENT.into()),
                 },
             },
-            Action::Path(action) => self.path(action),
+            Action::Path(action) => self.apply_path_action(action),
             Action::Marks(MarksAction::Set(rules)) => {
                 self.marks = firewall_marks::ObservedMarks::Present { rules: Some(rules.clone()) };
                 Ok(())
@@ -315,19 +315,19 @@ impl FakeState {
         match action {
             TableAction::AddService(key, spec) => self.add_service(*key, spec),
             TableAction::SetService(key, spec) => {
-                self.service(*key)?;
-                self.valid_spec(*key, spec)?;
-                self.service(*key)?.spec = spec.clone();
+                self.service_mut(*key)?;
+                self.validate_spec_and_scheduler(*key, spec)?;
+                self.service_mut(*key)?.spec = spec.clone();
                 Ok(())
             }
             TableAction::RemoveService(key) => {
-                self.service(*key)?;
-                self.table()?.remove(key);
+                self.service_mut(*key)?;
+                self.table_mut()?.remove(key);
                 Ok(())
             }
             TableAction::AddDestination(key, real, settings) => {
-                let service = self.service(*key)?;
-                valid_destination(*key, *real, settings)?;
+                let service = self.service_mut(*key)?;
+                validate_destination(*key, *real, settings)?;
                 if service.destinations.contains_key(real) {
                     return Err(Errno::EEXIST.into());
                 }
@@ -335,8 +335,8 @@ impl FakeState {
                 Ok(())
             }
             TableAction::SetDestination(key, real, settings) => {
-                let service = self.service(*key)?;
-                valid_destination(*key, *real, settings)?;
+                let service = self.service_mut(*key)?;
+                validate_destination(*key, *real, settings)?;
                 match service.destinations.get_mut(real) {
                     Some(destination) => *destination = *settings,
                     None => return Err(Errno::ENOENT.into()),
@@ -344,14 +344,14 @@ impl FakeState {
                 Ok(())
             }
             TableAction::RemoveDestination(key, real) => {
-                let removed = self.service(*key)?.destinations.remove(real);
+                let removed = self.service_mut(*key)?.destinations.remove(real);
                 removed.map(|_| ()).ok_or(Errno::ENOENT.into())
             }
         }
     }
 
     fn change_globals(&mut self, action: &GlobalsAction) -> Result<(), Refusal> {
-        self.table()?;
+        self.table_mut()?;
         match action {
             GlobalsAction::SetTimeout { which, seconds } => {
                 // 0 leaves it as it is (`ip_vs_set_timeout`).
@@ -369,12 +369,12 @@ impl FakeState {
         }
     }
 
-    /// `start_sync_thread` (ip_vs_sync.c): a second one of a role is refused, the length is fitted.
+    /// Mimics `start_sync_thread` (ip_vs_sync.c): rejects a second daemon with the same role, and caps the length.
     fn start_daemon(&mut self, daemon: &SyncDaemon) -> Result<(), Refusal> {
-        let mixed = self.table()?.iter().any(|(key, service)| {
+        let has_mixed_families = self.table_mut()?.iter().any(|(key, service)| {
             service.destinations.keys().any(|real| real.is_ipv6() != is_ipv6(*key))
         });
-        if mixed {
+        if has_mixed_families {
             return Err(Errno::EINVAL.into());
         }
         if !self.interfaces.contains(&daemon.interface) {
@@ -393,47 +393,51 @@ impl FakeState {
         Ok(())
     }
 
-    fn table(&mut self) -> Result<&mut Table, Refusal> {
+    fn table_mut(&mut self) -> Result<&mut Table, Refusal> {
         self.table.as_mut().ok_or(Refusal::NoIpvs)
     }
 
-    fn service(&mut self, key: ServiceKey) -> Result<&mut VirtualService, Refusal> {
-        self.table()?.get_mut(&key).ok_or(Errno::ESRCH.into())
+    fn service_mut(&mut self, key: ServiceKey) -> Result<&mut VirtualService, Refusal> {
+        self.table_mut()?.get_mut(&key).ok_or(Errno::ESRCH.into())
     }
 
     fn add_service(&mut self, key: ServiceKey, spec: &ServiceSpec) -> Result<(), Refusal> {
-        if self.table()?.contains_key(&key) {
+        if self.table_mut()?.contains_key(&key) {
             return Err(Errno::EEXIST.into());
         }
-        self.valid_spec(key, spec)?;
+        self.validate_spec_and_scheduler(key, spec)?;
         let service = VirtualService {
             spec: spec.clone(),
             destinations: BTreeMap::new(),
             resting: [].into(),
         };
-        self.table()?.insert(key, service);
+        self.table_mut()?.insert(key, service);
         Ok(())
     }
 
-    fn valid_spec(&self, key: ServiceKey, spec: &ServiceSpec) -> Result<(), Errno> {
+    fn validate_spec_and_scheduler(
+        &self,
+        key: ServiceKey,
+        spec: &ServiceSpec,
+    ) -> Result<(), Errno> {
         if self.missing_schedulers.contains(&spec.scheduler) {
             return Err(Errno::ENOENT);
         }
-        valid_spec(key, spec)
+        validate_spec(key, spec)
     }
 
     fn add_address(&mut self, interface: &str, address: IpAddr) -> Result<(), Refusal> {
         if !self.interfaces.contains(interface) {
             return Err(Errno::ENODEV.into());
         }
-        // IPv4 tells addresses of different prefix lengths apart, IPv6 does not (inet_insert_ifa, ipv6_add_addr).
+        // IPv4 distinguishes addresses by prefix length, IPv6 does not (inet_insert_ifa, ipv6_add_addr).
         let prefix = if address.is_ipv4() { 32 } else { 128 };
-        let taken = self.addresses.iter().any(|other| {
+        let exists = self.addresses.iter().any(|other| {
             other.interface == interface
                 && other.address == address
                 && (other.prefix == prefix || address.is_ipv6())
         });
-        if taken {
+        if exists {
             return Err(Errno::EEXIST.into());
         }
         let interface = interface.into();
@@ -454,8 +458,8 @@ impl FakeState {
     }
 }
 
-/// What `ip_vs_add_service` and `ip_vs_edit_service` refuse (net/netfilter/ipvs/ip_vs_ctl.c).
-fn valid_spec(key: ServiceKey, spec: &ServiceSpec) -> Result<(), Errno> {
+/// Mimics the checks in `ip_vs_add_service` and `ip_vs_edit_service` (net/netfilter/ipvs/ip_vs_ctl.c).
+fn validate_spec(key: ServiceKey, spec: &ServiceSpec) -> Result<(), Errno> {
     if !Scheduler::ALL.iter().any(|scheduler| scheduler.name() == spec.scheduler) {
         return Err(Errno::ENOENT);
     }
@@ -468,8 +472,8 @@ fn valid_spec(key: ServiceKey, spec: &ServiceSpec) -> Result<(), Errno> {
     Ok(())
 }
 
-/// What `ip_vs_genl_set_cmd`, `ip_vs_add_dest` and `ip_vs_edit_dest` refuse.
-fn valid_destination(
+/// Mimics the checks in `ip_vs_genl_set_cmd`, `ip_vs_add_dest` and `ip_vs_edit_dest`.
+fn validate_destination(
     key: ServiceKey,
     real: SocketAddr,
     settings: &Destination,

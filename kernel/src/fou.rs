@@ -1,4 +1,5 @@
-//! UDP ports on which the kernel takes packets out of GUE, over the generic netlink family `fou` (net/ipv4/fou.c, <linux/fou.h>).
+//! UDP ports on which the kernel decapsulates GUE, managed over the generic netlink family `fou` (net/ipv4/fou.c,
+//! <linux/fou.h>).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use neli::types::Buffer;
 use nix::errno::Errno;
 
 use crate::error::{KernelError, describe_path, load_module};
-use crate::genl::{Family, RequestKind, attribute, values};
+use crate::genl::{Family, RequestKind, attribute, attribute_values};
 
 // <linux/fou.h>
 const FAMILY: &str = "fou";
@@ -25,33 +26,38 @@ const FOU_ENCAP_GUE: u8 = 2;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 
-/// Lists the ports, each with whether it takes GUE; `None` if the kernel has no Foo-over-UDP, or has not loaded it.
+/// Lists the Foo-over-UDP ports, each with whether it uses GUE. Returns `None` if the kernel lacks the `fou` module or
+/// has not loaded it.
 pub(crate) async fn list() -> Result<Option<BTreeMap<GuePort, bool>>, KernelError> {
-    let error = |errno| KernelError::refused("list", "GUE ports", errno);
+    let to_error = |errno| KernelError::refused("list", "GUE ports", errno);
     let mut family = match Family::open(FAMILY, VERSION).await {
         Ok(family) => family,
         Err(Errno::ENOENT) => return Ok(None),
-        Err(errno) => return Err(error(errno)),
+        Err(errno) => return Err(to_error(errno)),
     };
-    let answers = family.ask(RequestKind::List, FOU_CMD_GET, vec![]).await.map_err(error)?;
-    Ok(Some(answers.iter().filter_map(|answer| port(values(answer))).collect()))
+    let responses =
+        family.request(RequestKind::Dump, FOU_CMD_GET, vec![]).await.map_err(to_error)?;
+    Ok(Some(
+        responses.iter().filter_map(|response| decode_port(attribute_values(response))).collect(),
+    ))
 }
 
-/// Receives GUE on a port. Where the kernel's module is not loaded, this tries to load it, once: the module has no alias by which the kernel
-/// would find it by itself (Linux 6.1).
+/// Starts receiving GUE on a port. Tries once per process to load the `fou` module, because it has no alias that would
+/// let the kernel load it automatically (Linux 6.1).
 ///
 /// # Errors
 ///
-/// `ENOENT` if the kernel has no Foo-over-UDP, `EADDRINUSE` if something else has the port.
+/// `ENOENT` if the kernel has no Foo-over-UDP, `EADDRINUSE` if the port is in use.
 pub(crate) async fn add(port: GuePort) -> Result<(), KernelError> {
-    static TRIED: AtomicBool = AtomicBool::new(false);
+    static MODPROBE_TRIED: AtomicBool = AtomicBool::new(false);
 
     let kind = attribute(FOU_ATTR_TYPE, &[FOU_ENCAP_GUE]);
-    let attributes: Vec<_> = address(port).into_iter().chain([kind]).collect();
+    let attributes: Vec<_> = encode_port(port).into_iter().chain([kind]).collect();
     let action = PathAction::AddPort(port);
     let outcome = perform(&action, FOU_CMD_ADD, attributes.clone()).await;
-    let missing = outcome.as_ref().is_err_and(|error| error.errno() == Some(Errno::ENOENT));
-    if !missing || TRIED.swap(true, Ordering::Relaxed) {
+    let is_module_missing =
+        outcome.as_ref().is_err_and(|error| error.errno() == Some(Errno::ENOENT));
+    if !is_module_missing || MODPROBE_TRIED.swap(true, Ordering::Relaxed) {
         return outcome;
     }
     if let Err(error) = load_module("fou") {
@@ -60,13 +66,13 @@ pub(crate) async fn add(port: GuePort) -> Result<(), KernelError> {
     perform(&action, FOU_CMD_ADD, attributes).await
 }
 
-/// Stops that.
+/// Stops receiving GUE on a port.
 ///
 /// # Errors
 ///
 /// `ENOENT` if there is no such port.
 pub(crate) async fn remove(port: GuePort) -> Result<(), KernelError> {
-    perform(&PathAction::RemovePort(port), FOU_CMD_DEL, address(port).into()).await
+    perform(&PathAction::RemovePort(port), FOU_CMD_DEL, encode_port(port).into()).await
 }
 
 async fn perform(
@@ -75,21 +81,21 @@ async fn perform(
     attributes: Vec<Nlattr<u16, Buffer>>,
 ) -> Result<(), KernelError> {
     let (operation, object) = describe_path(action);
-    let done = async {
+    let exchange = async {
         let mut family = Family::open(FAMILY, VERSION).await?;
-        family.ask(RequestKind::Once, command, attributes).await
+        family.request(RequestKind::Single, command, attributes).await
     };
-    done.await.map(drop).map_err(|errno| KernelError::refused(operation, object, errno))
+    exchange.await.map(drop).map_err(|errno| KernelError::refused(operation, object, errno))
 }
 
-fn address(port: GuePort) -> [Nlattr<u16, Buffer>; 2] {
+fn encode_port(port: GuePort) -> [Nlattr<u16, Buffer>; 2] {
     let family = if port.ipv6 { AF_INET6 } else { AF_INET };
     [attribute(FOU_ATTR_PORT, &port.port.to_be_bytes()), attribute(FOU_ATTR_AF, &[family])]
 }
 
-fn port<'a>(answer: impl Iterator<Item = (u16, &'a [u8])>) -> Option<(GuePort, bool)> {
+fn decode_port<'a>(attributes: impl Iterator<Item = (u16, &'a [u8])>) -> Option<(GuePort, bool)> {
     let mut found = (None, None, false);
-    for (kind, value) in answer {
+    for (kind, value) in attributes {
         match (kind, value) {
             (FOU_ATTR_PORT, &[high, low]) => found.0 = Some(u16::from_be_bytes([high, low])),
             (FOU_ATTR_AF, &[family]) => found.1 = Some(family == AF_INET6),
@@ -105,22 +111,24 @@ mod tests {
     use super::*;
     use crate::genl::Attributes;
 
-    fn read(attributes: impl IntoIterator<Item = Nlattr<u16, Buffer>>) -> Option<(GuePort, bool)> {
-        let answer: Attributes = attributes.into_iter().collect();
-        port(values(&answer))
+    fn decode_attributes(
+        attributes: impl IntoIterator<Item = Nlattr<u16, Buffer>>,
+    ) -> Option<(GuePort, bool)> {
+        let response: Attributes = attributes.into_iter().collect();
+        decode_port(attribute_values(&response))
     }
 
     #[test]
-    fn a_port_is_read_as_it_is_written() {
+    fn port_encoding_round_trips() {
         for ipv6 in [false, true] {
-            let wanted = GuePort { ipv6, port: 6080 };
+            let port = GuePort { ipv6, port: 6080 };
             let kind = |kind| attribute(FOU_ATTR_TYPE, &[kind]);
-            let gue = address(wanted).into_iter().chain([kind(FOU_ENCAP_GUE)]);
-            assert_eq!(read(gue), Some((wanted, true)));
-            let direct = address(wanted).into_iter().chain([kind(1)]);
-            assert_eq!(read(direct), Some((wanted, false)));
+            let gue = encode_port(port).into_iter().chain([kind(FOU_ENCAP_GUE)]);
+            assert_eq!(decode_attributes(gue), Some((port, true)));
+            let direct = encode_port(port).into_iter().chain([kind(1)]);
+            assert_eq!(decode_attributes(direct), Some((port, false)));
         }
-        assert_eq!(read([attribute(FOU_ATTR_AF, &[AF_INET])]), None, "no port");
-        assert_eq!(read([attribute(FOU_ATTR_PORT, &[1])]), None, "half a port");
+        assert_eq!(decode_attributes([attribute(FOU_ATTR_AF, &[AF_INET])]), None, "no port");
+        assert_eq!(decode_attributes([attribute(FOU_ATTR_PORT, &[1])]), None, "half a port");
     }
 }

@@ -1,21 +1,21 @@
-//! The default gateways of an interface, and where its routes lead.
+//! Default gateways and route summaries of interfaces.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// `RTF_GATEWAY`, <linux/route.h>.
-const THROUGH_A_GATEWAY: u32 = 2;
+/// From <linux/route.h>.
+const RTF_GATEWAY: u32 = 2;
 
-/// The gateways of the default routes of the calling thread's network namespace that leave through that interface, IPv4 first, each once;
-/// none where the kernel does not say. Without any in the main table, policy routing is consulted.
+/// Returns the distinct default gateways on `interface` in the calling thread's network namespace, IPv4 first. Falls
+/// back to policy routing if the main table has none. Returns an empty list if the routes cannot be read.
 #[must_use]
 pub fn gateways(interface: &str) -> Vec<IpAddr> {
     let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
     let v4 = read("route").unwrap_or_default();
     let v6 = read("ipv6_route").unwrap_or_default();
-    let lines = v4.lines().filter_map(|line| ipv4(line, interface));
+    let lines = v4.lines().filter_map(|line| parse_ipv4_gateway(line, interface));
     let mut found: Vec<IpAddr> = Vec::new();
-    for gateway in lines.chain(v6.lines().filter_map(|line| ipv6(line, interface))) {
+    for gateway in lines.chain(v6.lines().filter_map(|line| parse_ipv6_gateway(line, interface))) {
         if !found.contains(&gateway) {
             found.push(gateway);
         }
@@ -27,60 +27,71 @@ pub fn gateways(interface: &str) -> Vec<IpAddr> {
     }
 }
 
-/// Where an interface leads by IPv4.
+/// Summary of an interface's IPv4 routes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Way {
-    /// To other networks, through a gateway.
+pub struct RouteSummary {
+    /// Whether any route on the interface goes through a gateway.
     pub on: bool,
-    /// Wherever no other route leads; with the longest packet that the route has others send (`advmss` and headers), if it says that.
+    /// `Some` if the interface has a default route. The inner value is the maximum packet size that the route
+    /// advertises (`advmss` plus headers), if set.
     pub default: Option<Option<u32>>,
 }
 
-/// Where the routes of the calling thread's network namespace lead, by interface. Other tables than the main one are not looked at.
+/// Summarises the main routing table of the calling thread's network namespace by interface.
 #[must_use]
-pub fn ways() -> BTreeMap<String, Way> {
+pub fn route_summaries() -> BTreeMap<String, RouteSummary> {
     let table = std::fs::read_to_string("/proc/thread-self/net/route").unwrap_or_default();
-    let mut ways = BTreeMap::<String, Way>::new();
-    for (name, way) in table.lines().filter_map(way) {
-        let known = ways.entry(name).or_default();
-        *known = Way { on: known.on || way.on, default: known.default.or(way.default) };
+    let mut summaries = BTreeMap::<String, RouteSummary>::new();
+    for (name, summary) in table.lines().filter_map(parse_route_summary) {
+        let merged = summaries.entry(name).or_default();
+        *merged = RouteSummary {
+            on: merged.on || summary.on,
+            default: merged.default.or(summary.default),
+        };
     }
-    ways
+    summaries
 }
 
-/// A line as [`ipv4`] reads it. What it has as `MTU` is `advmss` and 40 more, or 0 (`fib_route_seq_show`).
-fn way(line: &str) -> Option<(String, Way)> {
+/// Parses a line of `/proc/net/route`. Its `MTU` column is `advmss` plus 40, or 0 (`fib_route_seq_show`).
+fn parse_route_summary(line: &str) -> Option<(String, RouteSummary)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
-    let [name, destination, _, flags, _, _, _, mask, longest, ..] = fields.as_slice() else {
+    let [name, destination, _, flags, _, _, _, mask, max_packet_len, ..] = fields.as_slice() else {
         return None;
     };
-    let on = u32::from_str_radix(flags, 16).ok()? & THROUGH_A_GATEWAY != 0;
-    let longest = longest.parse().ok().filter(|longest| *longest != 0);
-    let default = (*destination == "00000000" && *mask == "00000000").then_some(longest);
-    Some(((*name).to_owned(), Way { on, default }))
+    let has_gateway = u32::from_str_radix(flags, 16).ok()? & RTF_GATEWAY != 0;
+    let max_packet_len = max_packet_len.parse().ok().filter(|max_packet_len| *max_packet_len != 0);
+    let default = (*destination == "00000000" && *mask == "00000000").then_some(max_packet_len);
+    Some(((*name).to_owned(), RouteSummary { on: has_gateway, default }))
 }
 
-/// A line of `/proc/net/route` (`fib_route_seq_show`, net/ipv4/fib_trie.c): addresses as the numbers that their bytes are in memory.
-fn ipv4(line: &str, interface: &str) -> Option<IpAddr> {
+/// Parses a line of `/proc/net/route` (`fib_route_seq_show`, net/ipv4/fib_trie.c), which prints each address's bytes as
+/// a native-endian integer.
+fn parse_ipv4_gateway(line: &str, interface: &str) -> Option<IpAddr> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [name, destination, gateway, flags, _, _, _, mask, ..] = fields.as_slice() else {
         return None;
     };
-    let number = |text: &str| u32::from_str_radix(text, 16).ok();
-    let default = number(destination)? == 0 && number(mask)? == 0;
-    let through = number(flags)? & THROUGH_A_GATEWAY != 0;
-    (*name == interface && default && through)
-        .then(|| number(gateway).map(|bytes| Ipv4Addr::from(bytes.to_ne_bytes()).into()))?
+    let parse_hex = |text: &str| u32::from_str_radix(text, 16).ok();
+    let is_default = parse_hex(destination)? == 0 && parse_hex(mask)? == 0;
+    let has_gateway = parse_hex(flags)? & RTF_GATEWAY != 0;
+    (*name == interface && is_default && has_gateway)
+        .then(|| parse_hex(gateway).map(|bytes| Ipv4Addr::from(bytes.to_ne_bytes()).into()))?
 }
 
-/// A line of `/proc/net/ipv6_route` (`rt6_info_route`, net/ipv6/route.c).
-fn ipv6(line: &str, interface: &str) -> Option<IpAddr> {
+/// Parses a line of `/proc/net/ipv6_route` (`rt6_info_route`, net/ipv6/route.c).
+fn parse_ipv6_gateway(line: &str, interface: &str) -> Option<IpAddr> {
     let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, length, _, _, gateway, _, _, _, flags, name] = fields.as_slice() else { return None };
-    let through = u32::from_str_radix(flags, 16).ok()? & THROUGH_A_GATEWAY != 0;
+    let [_, prefix_len, _, _, gateway, _, _, _, flags, name] = fields.as_slice() else {
+        return None;
+    };
+    let has_gateway = u32::from_str_radix(flags, 16).ok()? & RTF_GATEWAY != 0;
     let gateway = u128::from_str_radix(gateway, 16).ok()?;
-    (*name == interface && *length == "00" && through).then(|| Ipv6Addr::from(gateway).into())
+    (*name == interface && *prefix_len == "00" && has_gateway)
+        .then(|| Ipv6Addr::from(gateway).into())
 }
+
+#[doc(hidden)]
+pub use {RouteSummary as Way, route_summaries as ways};
 
 #[cfg(test)]
 mod tests {
@@ -88,7 +99,7 @@ mod tests {
 
     #[cfg(target_endian = "little")]
     #[test]
-    fn only_default_routes_through_that_interface_count() {
+    fn ipv4_gateway_comes_only_from_default_route_on_the_interface() {
         #[rustfmt::skip]
         let cases = [
             ("eth0 00000000 0103A8C0 0003 0 0 0 00000000 0 0 0",   Some("192.168.3.1")),
@@ -99,26 +110,30 @@ mod tests {
             ("", None),
         ];
         for (line, gateway) in cases {
-            assert_eq!(ipv4(line, "eth0"), gateway.map(|text| text.parse().unwrap()), "{line:?}");
+            assert_eq!(
+                parse_ipv4_gateway(line, "eth0"),
+                gateway.map(|text| text.parse().unwrap()),
+                "{line:?}"
+            );
         }
     }
 
     #[test]
-    fn a_route_tells_where_it_leads_and_how_long_packets_may_be() {
+    fn route_summary_has_gateway_flag_default_route_and_packet_size() {
         #[rustfmt::skip]
         let cases = [
-            ("eth0 00000000 0103A8C0 0003 0 0 0 00000000 0 0 0",    Some(Way { on: true,  default: Some(None) })),
-            ("eth0 00000000 0103A8C0 0003 0 0 0 00000000 1480 0 0", Some(Way { on: true,  default: Some(Some(1480)) })),
-            ("eth0 0003A8C0 00000000 0001 0 0 0 00FFFFFF 0 0 0",    Some(Way { on: false, default: None })),
+            ("eth0 00000000 0103A8C0 0003 0 0 0 00000000 0 0 0",    Some(RouteSummary { on: true,  default: Some(None) })),
+            ("eth0 00000000 0103A8C0 0003 0 0 0 00000000 1480 0 0", Some(RouteSummary { on: true,  default: Some(Some(1480)) })),
+            ("eth0 0003A8C0 00000000 0001 0 0 0 00FFFFFF 0 0 0",    Some(RouteSummary { on: false, default: None })),
             ("Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT", None),
         ];
         for (line, expected) in cases {
-            assert_eq!(way(line).map(|(_, way)| way), expected, "{line}");
+            assert_eq!(parse_route_summary(line).map(|(_, summary)| summary), expected, "{line}");
         }
     }
 
     #[test]
-    fn ipv6_default_routes_count_too() {
+    fn ipv6_gateway_comes_only_from_default_route_on_the_interface() {
         let zero = "00000000000000000000000000000000";
         let line = |length: &str, flags: &str| {
             format!(
@@ -126,9 +141,9 @@ mod tests {
             )
         };
         let gateway = Some("fe80::1".parse().unwrap());
-        assert_eq!(ipv6(&line("00", "00000003"), "eth0"), gateway);
-        assert_eq!(ipv6(&line("00", "00000003"), "eth1"), None);
-        assert_eq!(ipv6(&line("40", "00000003"), "eth0"), None);
-        assert_eq!(ipv6(&line("00", "00200200"), "eth0"), None, "the null route");
+        assert_eq!(parse_ipv6_gateway(&line("00", "00000003"), "eth0"), gateway);
+        assert_eq!(parse_ipv6_gateway(&line("00", "00000003"), "eth1"), None);
+        assert_eq!(parse_ipv6_gateway(&line("40", "00000003"), "eth0"), None);
+        assert_eq!(parse_ipv6_gateway(&line("00", "00200200"), "eth0"), None, "the null route");
     }
 }

@@ -1,7 +1,7 @@
-//! Generic netlink families that are asked seldom: which number a family has, and Foo-over-UDP's few ports.
+//! Infrequent generic netlink requests: family ID lookup and Foo-over-UDP ports.
 //!
-//! The IPVS table has a socket of its own ([`crate::ipvs`]): there many operations are on their way at a time. Here it is one question after
-//! another, and neli does what is to be done.
+//! Requests are sent one at a time, using neli. The IPVS table has its own socket ([`crate::ipvs`]), which keeps many
+//! requests in flight.
 
 use std::io::Cursor;
 
@@ -21,16 +21,16 @@ use tokio::time::timeout;
 
 use crate::TIMEOUT;
 
-/// Attributes of one level.
+/// The netlink attributes of one nesting level.
 pub(crate) type Attributes = GenlBuffer<u16, Buffer>;
 
 /// Whether a request is for one object or for a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
-    /// It is acknowledged.
-    Once,
-    /// Everything that there is (`NLM_F_DUMP`).
-    List,
+    /// A single request, which the kernel acknowledges.
+    Single,
+    /// A request for all objects (`NLM_F_DUMP`).
+    Dump,
 }
 
 // <linux/genetlink.h>
@@ -49,36 +49,36 @@ pub(crate) struct Family {
 }
 
 impl Family {
-    /// Opens a connection. Must be called inside a tokio runtime. The kernel may load the family's module for it.
+    /// Opens a connection, which may make the kernel load the family's module. Must be called inside a tokio runtime.
     ///
     /// # Errors
     ///
-    /// `ENOENT` if the kernel has no family of that name, `ETIMEDOUT` without an answer, `EBADMSG` for one that cannot be read.
+    /// `ENOENT` if the kernel has no such family, `ETIMEDOUT` on timeout, `EBADMSG` for an invalid response.
     pub(crate) async fn open(name: &str, version: u8) -> Result<Self, Errno> {
         let handle =
-            NlSocketHandle::connect(NlFamily::Generic, None, Groups::empty()).map_err(errno)?;
+            NlSocketHandle::connect(NlFamily::Generic, None, Groups::empty()).map_err(to_errno)?;
         let mut family = Self { handle, id: GENL_ID_CTRL, version: CTRL_VERSION, sequence: 0 };
         let name = attribute(CTRL_ATTR_FAMILY_NAME, &[name.as_bytes(), &[0]].concat());
-        let answers = family.ask(RequestKind::Once, CTRL_CMD_GETFAMILY, vec![name]).await?;
-        let ids = answers.iter().flat_map(values);
+        let responses = family.request(RequestKind::Single, CTRL_CMD_GETFAMILY, vec![name]).await?;
+        let ids = responses.iter().flat_map(attribute_values);
         let mut ids = ids.filter(|(kind, _)| *kind == CTRL_ATTR_FAMILY_ID);
         let id = ids.find_map(|(_, value)| value.try_into().ok()).ok_or(Errno::EBADMSG)?;
         Ok(Self { id: u16::from_ne_bytes(id), version, ..family })
     }
 
-    /// The family's number, which is given anew whenever its module is loaded.
+    /// Returns the family ID, which is reassigned each time the module is loaded.
     pub(crate) const fn id(&self) -> u16 {
         self.id
     }
 
-    /// Sends a question and returns its answers, of which there may be none besides the acknowledgement.
+    /// Sends a request and returns the responses. The list is empty if the kernel sends only an ACK.
     ///
     /// # Errors
     ///
-    /// The kernel's; `ETIMEDOUT` without an answer within [`TIMEOUT`], `EBADMSG` for one that cannot be read.
-    pub(crate) async fn ask(
+    /// The kernel's error, `ETIMEDOUT` after [`TIMEOUT`], or `EBADMSG` for an invalid response.
+    pub(crate) async fn request(
         &mut self,
-        ask: RequestKind,
+        kind: RequestKind,
         command: u8,
         attributes: Vec<Nlattr<u16, Buffer>>,
     ) -> Result<Vec<Attributes>, Errno> {
@@ -89,9 +89,9 @@ impl Family {
             .attrs(attributes.into_iter().collect())
             .build()
             .expect("command and version are set");
-        let flags = match ask {
-            RequestKind::Once => NlmF::REQUEST | NlmF::ACK,
-            RequestKind::List => NlmF::REQUEST | NlmF::DUMP,
+        let flags = match kind {
+            RequestKind::Single => NlmF::REQUEST | NlmF::ACK,
+            RequestKind::Dump => NlmF::REQUEST | NlmF::DUMP,
         };
         let message: Nlmsghdr<u16, Genlmsghdr<u8, u16>> = NlmsghdrBuilder::default()
             .nl_type(self.id)
@@ -100,32 +100,32 @@ impl Family {
             .nl_payload(NlPayload::Payload(payload))
             .build()
             .expect("type, flags and payload are set");
-        let conversation = async {
-            self.handle.send(&message).await.map_err(errno)?;
-            self.collect().await
+        let exchange = async {
+            self.handle.send(&message).await.map_err(to_errno)?;
+            self.read_responses().await
         };
-        timeout(TIMEOUT, conversation).await.unwrap_or(Err(Errno::ETIMEDOUT))
+        timeout(TIMEOUT, exchange).await.unwrap_or(Err(Errno::ETIMEDOUT))
     }
 
-    /// Reads until the question with the current sequence number is answered; answers to one that was given up on are passed over.
-    async fn collect(&self) -> Result<Vec<Attributes>, Errno> {
-        let mut answers = Vec::new();
+    /// Reads the responses to the current sequence number. Skips late responses to abandoned requests.
+    async fn read_responses(&self) -> Result<Vec<Attributes>, Errno> {
+        let mut responses = Vec::new();
         loop {
-            let (messages, _) = self.handle.recv::<u16, Buffer>().await.map_err(errno)?;
+            let (messages, _) = self.handle.recv::<u16, Buffer>().await.map_err(to_errno)?;
             for message in messages {
-                let message = message.map_err(errno)?;
+                let message = message.map_err(to_errno)?;
                 if *message.nl_seq() != self.sequence {
                     continue;
                 }
                 match message.nl_payload() {
-                    NlPayload::Payload(bytes) => answers.push(decode(bytes)?),
+                    NlPayload::Payload(bytes) => responses.push(decode(bytes)?),
                     NlPayload::Err(error) => return Err(Errno::from_raw(-*error.error())),
-                    // The end of a list carries a code, which is negative if it broke off.
+                    // `NLMSG_DONE` carries a negative code if the dump was aborted.
                     NlPayload::DumpExtAck(end) if *end.error() < 0 => {
                         return Err(Errno::from_raw(-*end.error()));
                     }
                     NlPayload::Ack(_) | NlPayload::DumpExtAck(_) | NlPayload::Empty => {
-                        return Ok(answers);
+                        return Ok(responses);
                     }
                 }
             }
@@ -133,7 +133,6 @@ impl Family {
     }
 }
 
-/// One attribute, for a question.
 pub(crate) fn attribute(kind: u16, value: &[u8]) -> Nlattr<u16, Buffer> {
     let kind = AttrTypeBuilder::default().nla_type(kind).build().expect("the type is set");
     NlattrBuilder::default()
@@ -143,9 +142,9 @@ pub(crate) fn attribute(kind: u16, value: &[u8]) -> Nlattr<u16, Buffer> {
         .expect("type and payload are set, and bytes encode as themselves")
 }
 
-/// Types and values of an answer's attributes.
-pub(crate) fn values(answer: &Attributes) -> impl Iterator<Item = (u16, &[u8])> {
-    answer
+/// Iterates over the type and value of each attribute in a response.
+pub(crate) fn attribute_values(response: &Attributes) -> impl Iterator<Item = (u16, &[u8])> {
+    response
         .iter()
         .map(|attribute| (*attribute.nla_type().nla_type(), attribute.nla_payload().as_ref()))
 }
@@ -157,7 +156,7 @@ fn decode(bytes: &Buffer) -> Result<Attributes, Errno> {
     message.map(|message| message.attrs().clone()).map_err(|_| Errno::EBADMSG)
 }
 
-fn errno(error: SocketError) -> Errno {
+fn to_errno(error: SocketError) -> Errno {
     match error {
         SocketError::Io(io) => io.raw_os_error().map_or(Errno::EIO, Errno::from_raw),
         SocketError::Msg(_) | SocketError::Ser(_) | SocketError::De(_) => Errno::EBADMSG,

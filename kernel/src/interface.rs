@@ -1,4 +1,5 @@
-//! Looks one interface up, blocking. Unlike getifaddrs(3), the cost does not grow with the machine's other interfaces and their addresses.
+//! Blocking lookup of a single interface. Unlike with getifaddrs(3), the cost does not grow with the number of other
+//! interfaces and addresses.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,19 +18,18 @@ use nix::net::if_::{if_indextoname, if_nametoindex};
 /// An interface with its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface {
-    /// Its index.
     pub index: u32,
-    /// Its hardware address, if that has six bytes.
+    /// Hardware address, if the interface has a six-byte one.
     pub mac: Option<[u8; 6]>,
-    /// In the kernel's order, whatever their labels.
+    /// All addresses regardless of label, in the kernel's order.
     pub addresses: Vec<IpNet>,
 }
 
-/// The interface of that name in the calling thread's network namespace.
+/// Looks up an interface by name in the calling thread's network namespace.
 ///
 /// # Errors
 ///
-/// `ENODEV` if there is none.
+/// `ENODEV` if there is no such interface.
 pub fn look_up(name: &str) -> io::Result<Interface> {
     let index = if_nametoindex(name)?;
     let socket = Socket::new(NETLINK_ROUTE)?;
@@ -39,8 +39,8 @@ pub fn look_up(name: &str) -> io::Result<Interface> {
     let (mut link, mut address) = (LinkMessage::default(), AddressMessage::default());
     (link.header.index, address.header.index) = (index, index);
     let mut interface = Interface { index, mac: None, addresses: Vec::new() };
-    let link = ask(&socket, RouteNetlinkMessage::GetLink(link), 0)?;
-    let addresses = ask(&socket, RouteNetlinkMessage::GetAddress(address), NLM_F_DUMP)?;
+    let link = send_request(&socket, RouteNetlinkMessage::GetLink(link), 0)?;
+    let addresses = send_request(&socket, RouteNetlinkMessage::GetAddress(address), NLM_F_DUMP)?;
     for message in link.into_iter().chain(addresses) {
         if let RouteNetlinkMessage::NewLink(link) = message {
             interface.mac = hardware_address(&link);
@@ -53,44 +53,53 @@ pub fn look_up(name: &str) -> io::Result<Interface> {
     Ok(interface)
 }
 
-/// The gateways on that interface through which packets from its own addresses leave for other networks.
+/// Returns the gateways on the interface that a route lookup selects for traffic from its own addresses.
 pub(crate) fn policy_gateways(name: &str) -> io::Result<Vec<IpAddr>> {
     // Reserved addresses, which only a default route covers. Nothing is sent to them.
-    const REMOTE: (Ipv4Addr, Ipv6Addr) =
+    const REMOTE_ADDRESSES: (Ipv4Addr, Ipv6Addr) =
         (Ipv4Addr::new(240, 0, 0, 1), Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1));
     let (Interface { index, addresses, .. }, socket) =
         (look_up(name)?, Socket::new(NETLINK_ROUTE)?);
-    let gateway = |own: &IpNet| {
-        let remote: IpAddr = if own.addr().is_ipv4() { REMOTE.0.into() } else { REMOTE.1.into() };
-        route(&socket, Some(own.addr()), remote).filter(|(interface, _)| *interface == index)?.1
+    let gateway_for = |source: &IpNet| {
+        let remote: IpAddr = if source.addr().is_ipv4() {
+            REMOTE_ADDRESSES.0.into()
+        } else {
+            REMOTE_ADDRESSES.1.into()
+        };
+        look_up_route(&socket, Some(source.addr()), remote)
+            .filter(|(interface, _)| *interface == index)?
+            .1
     };
-    // VIPs are host addresses.
-    let first = |ipv6: bool| {
+    // Skip host addresses, because VIPs are host addresses.
+    let first_subnet_address = |ipv6: bool| {
         addresses
             .iter()
             .find(|it| it.addr().is_ipv6() == ipv6 && it.prefix_len() < it.max_prefix_len())
     };
-    Ok([false, true].into_iter().filter_map(first).filter_map(gateway).collect())
+    Ok([false, true].into_iter().filter_map(first_subnet_address).filter_map(gateway_for).collect())
 }
 
-/// Where the kernel sends a packet.
+/// The outgoing interface and gateway for a destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextHop {
-    /// Its name.
     pub interface: String,
-    /// `None` if the destination is on that link.
+    /// `None` if the destination is on-link.
     pub gateway: Option<IpAddr>,
 }
 
-/// `None` without a route.
+/// Looks up the next hop for `destination`. Returns `None` if there is no route.
 #[must_use]
-pub fn next_hop(to: IpAddr) -> Option<NextHop> {
-    let (index, gateway) = route(&Socket::new(NETLINK_ROUTE).ok()?, None, to)?;
+pub fn next_hop(destination: IpAddr) -> Option<NextHop> {
+    let (index, gateway) = look_up_route(&Socket::new(NETLINK_ROUTE).ok()?, None, destination)?;
     Some(NextHop { interface: if_indextoname(index).ok()?.into_string().ok()?, gateway })
 }
 
-/// The outgoing interface's index, and the gateway.
-fn route(socket: &Socket, from: Option<IpAddr>, to: IpAddr) -> Option<(u32, Option<IpAddr>)> {
+/// Returns the outgoing interface's index and the gateway.
+fn look_up_route(
+    socket: &Socket,
+    from: Option<IpAddr>,
+    to: IpAddr,
+) -> Option<(u32, Option<IpAddr>)> {
     let mut request = RouteMessage::default();
     request.header.address_family =
         if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
@@ -98,8 +107,8 @@ fn route(socket: &Socket, from: Option<IpAddr>, to: IpAddr) -> Option<(u32, Opti
     request.header.source_prefix_length = from.map_or(0, |it| IpNet::from(it).prefix_len());
     request.attributes.push(RouteAttribute::Destination(to.into()));
     request.attributes.extend(from.map(|it| RouteAttribute::Source(it.into())));
-    let answer = ask(socket, RouteNetlinkMessage::GetRoute(request), 0).ok()?.pop()?;
-    let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
+    let response = send_request(socket, RouteNetlinkMessage::GetRoute(request), 0).ok()?.pop()?;
+    let RouteNetlinkMessage::NewRoute(route) = response else { return None };
     let (mut index, mut gateway) = (None, None);
     for attribute in route.attributes {
         if let RouteAttribute::Gateway(RouteAddress::Inet(hop)) = attribute {
@@ -113,17 +122,20 @@ fn route(socket: &Socket, from: Option<IpAddr>, to: IpAddr) -> Option<(u32, Opti
     Some((index?, gateway))
 }
 
-/// How many packets each interface has received. This does not wait for the kernel's RTNL lock.
+/// Returns each interface's count of received packets, without waiting for the kernel's RTNL lock.
 ///
 /// # Errors
 ///
 /// If `/proc` cannot be read.
 pub fn received_packets() -> io::Result<BTreeMap<String, u64>> {
-    let counter = |line: &str| {
+    let parse_line = |line: &str| {
         let (name, counters) = line.split_once(':')?;
         Some((name.trim().to_owned(), counters.split_whitespace().nth(1)?.parse().ok()?))
     };
-    Ok(std::fs::read_to_string("/proc/thread-self/net/dev")?.lines().filter_map(counter).collect())
+    Ok(std::fs::read_to_string("/proc/thread-self/net/dev")?
+        .lines()
+        .filter_map(parse_line)
+        .collect())
 }
 
 fn hardware_address(link: &LinkMessage) -> Option<[u8; 6]> {
@@ -133,7 +145,7 @@ fn hardware_address(link: &LinkMessage) -> Option<[u8; 6]> {
     })
 }
 
-/// On a point-to-point link `IFA_ADDRESS` is the peer's.
+/// Prefers `IFA_LOCAL`, because `IFA_ADDRESS` is the peer's address on a point-to-point link.
 fn local_address(message: &AddressMessage) -> Option<IpNet> {
     let (mut local, mut address) = (None, None);
     for attribute in &message.attributes {
@@ -146,20 +158,20 @@ fn local_address(message: &AddressMessage) -> Option<IpNet> {
     IpNet::new(local.or(address)?, message.header.prefix_len).ok()
 }
 
-/// The one answer to a request, or all answers to a dump.
-fn ask(
+/// Sends a request and returns its response, or all responses if `dump_flag` is `NLM_F_DUMP`.
+fn send_request(
     socket: &Socket,
     request: RouteNetlinkMessage,
-    dump: u16,
+    dump_flag: u16,
 ) -> io::Result<Vec<RouteNetlinkMessage>> {
     let mut request = NetlinkMessage::from(request);
-    request.header.flags = NLM_F_REQUEST | dump;
+    request.header.flags = NLM_F_REQUEST | dump_flag;
     request.finalize();
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
     socket.send(&bytes, 0)?;
 
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     loop {
         let (datagram, _) = socket.recv_from_full()?;
         let mut rest = datagram.as_slice();
@@ -170,11 +182,13 @@ fn ask(
             if let NetlinkPayload::Error(error) = message.payload {
                 return Err(error.to_io());
             }
-            let NetlinkPayload::InnerMessage(answer) = message.payload else { return Ok(answers) };
-            answers.push(answer);
+            let NetlinkPayload::InnerMessage(response) = message.payload else {
+                return Ok(responses);
+            };
+            responses.push(response);
         }
-        if dump == 0 {
-            return Ok(answers);
+        if dump_flag == 0 {
+            return Ok(responses);
         }
     }
 }
@@ -186,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interface_has_its_own_addresses_and_an_unknown_one_is_an_error() {
+    fn look_up_returns_loopback_addresses_and_enodev_for_unknown_name() {
         let loopback = look_up("lo").unwrap();
         assert_eq!((loopback.index, loopback.mac), (1, Some([0; 6])));
         assert!(loopback.addresses.contains(&"127.0.0.1/8".parse().unwrap()), "{loopback:?}");

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 
 use codec::{Attributes, Malformed};
 pub use connections::{Connection, Connections};
-use consistent_dump::steady;
+use consistent_dump::dump_consistently;
 pub use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{
     Action, Counters, Destination, GlobalsAction, ServiceKey, ServiceSpec, Table, TableAction,
@@ -20,11 +20,11 @@ use lvsmesh_core::plan::{
 };
 pub use lvsmesh_core::plan::{SyncDaemon, SyncRole};
 use nix::errno::Errno;
-use socket::{ATTEMPTS, Failure, IN_FLIGHT, Request, Socket};
+use socket::{Failure, MAX_BATCH_LEN, MAX_DUMP_ATTEMPTS, Request, Socket};
 pub use statistics::Statistics;
 
 use crate::TIMEOUT;
-use crate::error::{KernelError, Named, describe};
+use crate::error::{KernelError, ServiceLabel, describe};
 use crate::genl::Family;
 
 /// `IPVS_GENL_VERSION`, <linux/ip_vs.h>.
@@ -52,21 +52,21 @@ enum Command {
     Zero = 16,
 }
 
-/// The kernel's IPVS as a whole.
+/// Global information about the kernel's IPVS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Info {
     /// Version of IPVS itself: major, minor, patch. 1.2.1 since 2005.
     pub version: (u8, u8, u8),
-    /// Buckets of the connection table.
+    /// Number of buckets in the connection table.
     pub connection_table_size: u32,
 }
 
-/// The table, with what the kernel counts.
+/// The IPVS table with its counters and statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
     /// Services and destinations.
     pub table: Table,
-    /// Counters of each destination. Up to two seconds old: the kernel's estimator brings them up to date.
+    /// Counters of each destination. They may be up to two seconds old, because the kernel's estimator updates them.
     pub counters: BTreeMap<(ServiceKey, SocketAddr), Counters>,
     /// Statistics of each service.
     pub services: BTreeMap<ServiceKey, Statistics>,
@@ -74,11 +74,12 @@ pub struct Listing {
     pub destinations: BTreeMap<(ServiceKey, SocketAddr), Statistics>,
 }
 
-/// A connection to the IPVS of the network namespace of the thread that opened it. Every request needs CAP_NET_ADMIN, reading too.
+/// A connection to IPVS in the network namespace of the thread that opened it. Every request needs CAP_NET_ADMIN, even
+/// a read.
 #[derive(Debug)]
 pub struct Ipvs {
     socket: Socket,
-    family: u16,
+    family_id: u16,
 }
 
 impl Ipvs {
@@ -86,49 +87,51 @@ impl Ipvs {
     ///
     /// # Errors
     ///
-    /// [`KernelError::IpvsMissing`] if the kernel has no IPVS: the look-up of its family gives `ENOENT`.
+    /// [`KernelError::IpvsMissing`] if the lookup of the `IPVS` family fails with `ENOENT`.
     pub async fn open() -> Result<Self, KernelError> {
         const OPERATION: &str = "open";
         const OBJECT: &str = "the generic netlink family `IPVS`";
 
-        let socket = Socket::open().map_err(|failure| error(OPERATION, OBJECT, failure))?;
+        let socket =
+            Socket::open().map_err(|failure| to_kernel_error(OPERATION, OBJECT, failure))?;
         match Family::open("IPVS", VERSION).await {
-            Ok(family) => Ok(Self { socket, family: family.id() }),
+            Ok(family) => Ok(Self { socket, family_id: family.id() }),
             Err(Errno::ENOENT) => Err(KernelError::IpvsMissing),
-            Err(Errno::ETIMEDOUT) => Err(error(OPERATION, OBJECT, Failure::TimedOut)),
-            Err(errno) => Err(error(OPERATION, OBJECT, Failure::Errno(errno))),
+            Err(Errno::ETIMEDOUT) => Err(to_kernel_error(OPERATION, OBJECT, Failure::TimedOut)),
+            Err(errno) => Err(to_kernel_error(OPERATION, OBJECT, Failure::Errno(errno))),
         }
     }
 
-    /// Asks for version and size of the connection table.
+    /// Reads the IPVS version and the size of the connection table.
     ///
     /// # Errors
     ///
-    /// If the request is refused or unanswered. `ENOENT`: the module was unloaded since; open anew.
+    /// If the request fails or times out. After `ENOENT` the module has been unloaded, so open a new connection.
     pub async fn info(&mut self) -> Result<Info, KernelError> {
         const OPERATION: &str = "read";
         const OBJECT: &str = "IPVS information";
 
-        let request = self.request(Command::GetInfo, Attributes::new());
-        let answers = self.socket.ask(&request).await.map_err(|f| error(OPERATION, OBJECT, f))?;
-        match answers.first() {
-            Some(answer) => {
-                codec::decode_info(answer).map_err(|f| error(OPERATION, OBJECT, f.into()))
-            }
+        let request = self.build_request(Command::GetInfo, Attributes::new());
+        let responses =
+            self.socket.query(&request).await.map_err(|f| to_kernel_error(OPERATION, OBJECT, f))?;
+        match responses.first() {
+            Some(response) => codec::decode_info(response)
+                .map_err(|f| to_kernel_error(OPERATION, OBJECT, f.into())),
             None => {
                 let detail = Failure::Malformed("it is empty".into());
-                Err(error(OPERATION, OBJECT, detail))
+                Err(to_kernel_error(OPERATION, OBJECT, detail))
             }
         }
     }
 
-    /// Lists all services with their destinations and counters: one listing of the services, then one of each service's destinations.
+    /// Lists all services with their destinations and counters. Dumps the services, then each service's destinations.
     ///
     /// A service that is removed between the two appears without destinations.
     ///
     /// # Errors
     ///
-    /// If a request is refused or unanswered, or the list changes during each of several readings. `ENOENT`: the module was unloaded since.
+    /// If a request fails or times out, or if concurrent changes disturb every dump attempt. `ENOENT` if the module has
+    /// been unloaded.
     pub async fn list(&mut self) -> Result<Listing, KernelError> {
         let mut listing = Listing::default();
         let services = self.services_with_statistics().await?;
@@ -140,7 +143,7 @@ impl Ipvs {
         Ok(listing)
     }
 
-    /// Lists all services without their destinations: one listing, however many there are.
+    /// Lists all services without their destinations, in a single dump.
     ///
     /// # Errors
     ///
@@ -150,7 +153,7 @@ impl Ipvs {
         Ok(services.into_iter().map(|(key, (spec, _))| (key, spec)).collect())
     }
 
-    /// As [`services`](Self::services), with what each has counted.
+    /// Like [`services`](Self::services), with each service's statistics.
     ///
     /// # Errors
     ///
@@ -160,18 +163,20 @@ impl Ipvs {
     ) -> Result<BTreeMap<ServiceKey, (ServiceSpec, Statistics)>, KernelError> {
         const OBJECT: &str = "IPVS services";
 
-        let request = self.request(Command::GetService, Attributes::new());
-        let read = |entry: &Attributes| {
+        let request = self.build_request(Command::GetService, Attributes::new());
+        let decode_entry = |entry: &Attributes| {
             let service = codec::decode_service(entry)?;
             if service.is_none() {
                 tracing::debug!("ignoring an IPVS service whose protocol is not TCP, UDP or SCTP");
             }
             Ok(service.map(|(key, spec, statistics)| (key, (spec, statistics))))
         };
-        steady(&mut self.socket, &request, read).await.map_err(|f| error(LIST, OBJECT, f))
+        dump_consistently(&mut self.socket, &request, decode_entry)
+            .await
+            .map_err(|f| to_kernel_error(LIST, OBJECT, f))
     }
 
-    /// Reads those of the named services that there are, with their destinations.
+    /// Reads the given services with their destinations. Skips services that do not exist.
     ///
     /// # Errors
     ///
@@ -179,42 +184,50 @@ impl Ipvs {
     pub async fn read(&mut self, keys: &BTreeSet<ServiceKey>) -> Result<Table, KernelError> {
         let mut table = Table::new();
         for &key in keys {
-            let request = self.request(Command::GetService, codec::encode_service(key, None));
-            let object = Named(key).to_string();
-            let answers = match self.socket.ask(&request).await {
-                Ok(answers) => answers,
+            let request = self.build_request(Command::GetService, codec::encode_service(key, None));
+            let object = ServiceLabel(key).to_string();
+            let responses = match self.socket.query(&request).await {
+                Ok(responses) => responses,
                 Err(Failure::Errno(Errno::ESRCH)) => continue,
-                Err(failure) => return Err(error("read", &object, failure)),
+                Err(failure) => return Err(to_kernel_error("read", &object, failure)),
             };
-            let service = answers.first().map(codec::decode_service).transpose();
-            match service.map_err(|malformed| error("read", &object, malformed.into()))?.flatten() {
+            let service = responses.first().map(codec::decode_service).transpose();
+            match service
+                .map_err(|malformed| to_kernel_error("read", &object, malformed.into()))?
+                .flatten()
+            {
                 Some((_, spec, _)) => {
-                    let mut uncounted = Listing::default();
-                    let destinations = self.list_destinations(key, &mut uncounted).await?;
+                    let mut unused_counters = Listing::default();
+                    let destinations = self.list_destinations(key, &mut unused_counters).await?;
                     table.insert(key, VirtualService { spec, destinations, resting: [].into() });
                 }
                 None => {
                     let detail = Failure::Malformed("the response contains no service".into());
-                    return Err(error("read", &object, detail));
+                    return Err(to_kernel_error("read", &object, detail));
                 }
             }
         }
         Ok(table)
     }
 
-    /// Lists where a service's destinations are, in the order in which the kernel goes through them: the newest first. None if there is no such service.
+    /// Lists a service's destination addresses in the kernel's iteration order, newest first. The list is empty if
+    /// there is no such service.
     ///
     /// # Errors
     ///
-    /// If the request is refused or unanswered.
-    pub async fn order(&mut self, key: ServiceKey) -> Result<Vec<SocketAddr>, KernelError> {
+    /// If the request fails or times out.
+    pub async fn destination_order(
+        &mut self,
+        key: ServiceKey,
+    ) -> Result<Vec<SocketAddr>, KernelError> {
         const OBJECT: &str = "IPVS destinations";
 
-        let request = self.request(Command::GetDest, codec::encode_service(key, None));
-        let listed = self.socket.list(&request).await.map_err(|f| error(LIST, OBJECT, f))?;
-        let address = |entry| codec::decode_destination(key, entry).map(|(real, ..)| real);
-        let order = listed.entries.iter().map(address).collect::<Result<_, Malformed>>();
-        order.map_err(|malformed| error(LIST, OBJECT, malformed.into()))
+        let request = self.build_request(Command::GetDest, codec::encode_service(key, None));
+        let dump =
+            self.socket.dump(&request).await.map_err(|f| to_kernel_error(LIST, OBJECT, f))?;
+        let decode_address = |entry| codec::decode_destination(key, entry).map(|(real, ..)| real);
+        let order = dump.entries.iter().map(decode_address).collect::<Result<_, Malformed>>();
+        order.map_err(|malformed| to_kernel_error(LIST, OBJECT, malformed.into()))
     }
 
     async fn list_destinations(
@@ -224,14 +237,16 @@ impl Ipvs {
     ) -> Result<BTreeMap<SocketAddr, Destination>, KernelError> {
         const OBJECT: &str = "IPVS destinations";
 
-        let request = self.request(Command::GetDest, codec::encode_service(key, None));
-        let read = |entry: &Attributes| {
+        let request = self.build_request(Command::GetDest, codec::encode_service(key, None));
+        let decode_entry = |entry: &Attributes| {
             let (real, settings, counters, statistics) = codec::decode_destination(key, entry)?;
             Ok(Some((real, (settings, counters, statistics))))
         };
-        let found = steady(&mut self.socket, &request, read).await;
+        let dumped = dump_consistently(&mut self.socket, &request, decode_entry).await;
         let mut destinations = BTreeMap::new();
-        for (real, (settings, counters, statistics)) in found.map_err(|f| error(LIST, OBJECT, f))? {
+        for (real, (settings, counters, statistics)) in
+            dumped.map_err(|f| to_kernel_error(LIST, OBJECT, f))?
+        {
             destinations.insert(real, settings);
             listing.counters.insert((key, real), counters);
             listing.destinations.insert((key, real), statistics);
@@ -243,8 +258,8 @@ impl Ipvs {
     ///
     /// # Errors
     ///
-    /// `EEXIST` if there is one with that key, `ENOENT` if the kernel has no such scheduler or persistence engine, `EINVAL` for an IPv6
-    /// prefix length outside 1 to 128.
+    /// `EEXIST` if the service exists, `ENOENT` if the kernel has no such scheduler or persistence engine, `EINVAL` for
+    /// an IPv6 prefix length outside 1 to 128.
     pub async fn add_service(
         &mut self,
         key: ServiceKey,
@@ -253,11 +268,11 @@ impl Ipvs {
         self.perform(&TableAction::AddService(key, spec.clone()).into()).await
     }
 
-    /// Changes a service's settings, all of them; connections stay.
+    /// Replaces all of a service's settings. Existing connections are kept.
     ///
     /// # Errors
     ///
-    /// `ESRCH` if there is none; otherwise as for [`add_service`](Self::add_service).
+    /// `ESRCH` if there is no such service, otherwise as for [`add_service`](Self::add_service).
     pub async fn set_service(
         &mut self,
         key: ServiceKey,
@@ -270,50 +285,50 @@ impl Ipvs {
     ///
     /// # Errors
     ///
-    /// `ESRCH` if there is none.
+    /// `ESRCH` if there is no such service.
     pub async fn remove_service(&mut self, key: ServiceKey) -> Result<(), KernelError> {
         self.perform(&TableAction::RemoveService(key).into()).await
     }
 
-    /// Performs any of the actions on services and destinations.
+    /// Performs one IPVS action.
     ///
     /// # Errors
     ///
-    /// As [`Kernel::perform`](crate::Kernel::perform) says; `EOPNOTSUPP` for an action that is not about IPVS.
+    /// As for [`Kernel::perform`](crate::Kernel::perform). `EOPNOTSUPP` for a non-IPVS action.
     pub async fn perform(&mut self, action: &Action) -> Result<(), KernelError> {
         let outcome = self.perform_all(&[action]).await.pop();
         outcome.expect("there is one outcome for each action")
     }
 
-    /// Performs actions on services and destinations in order, many on their way at a time. There is one outcome for each; a refusal does
-    /// not stop those that come after it.
+    /// Performs IPVS actions in order, with many requests in flight. Returns one result per action. A rejected action
+    /// does not stop later ones.
     ///
-    /// Refusals are those of [`perform`](Self::perform). When answers were lost or late, every action that they may have been about has that
-    /// failure ([`KernelError::is_uncertain`]): it may have been performed.
+    /// Errors are as for [`perform`](Self::perform). If responses are lost or late, every action that may be affected
+    /// fails with an uncertain error ([`KernelError::is_uncertain`]), because it may have taken effect.
     pub async fn perform_all(&mut self, actions: &[&Action]) -> Vec<Result<(), KernelError>> {
         let mut outcomes = Vec::with_capacity(actions.len());
-        for some in actions.chunks(IN_FLIGHT) {
-            let mut requests = Vec::with_capacity(some.len());
-            let sent: Vec<_> = some
+        for batch in actions.chunks(MAX_BATCH_LEN) {
+            let mut requests = Vec::with_capacity(batch.len());
+            let is_sent: Vec<_> = batch
                 .iter()
                 .map(|action| self.encode(action).map(|request| requests.push(request)).is_some())
                 .collect();
-            let mut answers = self.socket.submit(&requests).await.into_iter();
-            outcomes.extend(some.iter().zip(sent).map(|(action, sent)| {
-                let outcome = match sent {
-                    true => answers.next().expect("there is one for each request"),
+            let mut results = self.socket.submit(&requests).await.into_iter();
+            outcomes.extend(batch.iter().zip(is_sent).map(|(action, is_sent)| {
+                let outcome = match is_sent {
+                    true => results.next().expect("there is one for each request"),
                     false => Err(Failure::Errno(Errno::EOPNOTSUPP)),
                 };
                 outcome.map_err(|failure| {
                     let (operation, object) = describe(action);
-                    error(operation, &object, failure)
+                    to_kernel_error(operation, &object, failure)
                 })
             }));
         }
         outcomes
     }
 
-    /// `None`: not about IPVS.
+    /// Encodes an action as a request. Returns `None` for a non-IPVS action.
     fn encode(&self, action: &Action) -> Option<Request> {
         use codec::{encode_destination, encode_service};
 
@@ -353,11 +368,11 @@ impl Ipvs {
             },
             Action::Host(_) | Action::Path(_) | Action::Marks(_) => return None,
         };
-        Some(self.request(command, attributes))
+        Some(self.build_request(command, attributes))
     }
 
-    fn request(&self, command: Command, attributes: Attributes) -> Request {
-        Request { family: self.family, command: command as u8, version: VERSION, attributes }
+    fn build_request(&self, command: Command, attributes: Attributes) -> Request {
+        Request { family_id: self.family_id, command: command as u8, version: VERSION, attributes }
     }
 }
 
@@ -367,14 +382,14 @@ impl From<Malformed> for Failure {
     }
 }
 
-fn error(operation: &'static str, object: &str, failure: Failure) -> KernelError {
+fn to_kernel_error(operation: &'static str, object: &str, failure: Failure) -> KernelError {
     match failure {
         Failure::Errno(errno) => KernelError::refused(operation, object, errno),
         Failure::TimedOut => {
             KernelError::TimedOut { operation, object: object.into(), after: TIMEOUT }
         }
-        Failure::Unsteady => {
-            KernelError::Unsteady { operation, object: object.into(), attempts: ATTEMPTS }
+        Failure::InconsistentDump => {
+            KernelError::Unsteady { operation, object: object.into(), attempts: MAX_DUMP_ATTEMPTS }
         }
         Failure::Malformed(detail) => {
             KernelError::Malformed { operation, object: object.into(), detail }

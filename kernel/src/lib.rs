@@ -1,11 +1,13 @@
-//! The lower half of lvsmesh: reads one machine's kernel and performs operations on it, over netlink, raw sockets and sysctls.
+//! The kernel interface of lvsmesh: reads and changes one machine's kernel state through netlink, raw sockets and
+//! sysctls.
 //!
-//! Nothing here decides: [`lvsmesh_core::plan`] has said what to do, an [`Action`] at a time. Two things use
-//! the crate in different ways:
+//! This crate makes no decisions. It performs each [`Action`] that [`lvsmesh_core::plan`] produces. It has two main
+//! users:
 //!
-//! - the reconciler, through the trait [`Kernel`]: [`Linux`] is the real one, [`fake::FakeKernel`] keeps everything in memory and refuses
-//!   what the real one refuses, with the same error numbers; one suite of tests runs against both;
-//! - the lease thread, through [`vip_netlink_socket`], [`egress_filter`] and [`raw`]: blocking, pre-encoded, without allocation on the way out.
+//! - The reconciler uses the [`Kernel`] trait. [`Linux`] is the real implementation. [`fake::FakeKernel`] is an
+//!   in-memory one that returns the same errors. One test suite runs against both.
+//! - The lease thread uses [`vip_netlink_socket`], [`egress_filter`] and [`raw`]. These calls are blocking, use
+//!   pre-encoded messages and do not allocate when sending.
 //!
 //! Network namespaces: every socket, and `/proc/sys/net`, belongs to the namespace of the *thread* that opened it.
 //!
@@ -34,6 +36,8 @@ mod netlink_backend;
 mod nft;
 pub mod poll;
 pub mod raw;
+#[doc(hidden)]
+mod released_paths;
 pub mod routing;
 pub mod runtime_state_file;
 pub mod socket_listing;
@@ -71,45 +75,51 @@ pub use {
     crate::runtime_state_file as record, crate::vip_probe as through,
 };
 
-/// lvsmesh's mark on the addresses that it adds: `IFA_PROTO` 0x4C, the letter L (Linux 5.18 and later keep and show it; older kernels
-/// ignore it). `rt_addrprotos(5)` gives 0 to 3 to the kernel; the rest is free.
+/// Protocol mark (`IFA_PROTO`) on the addresses that lvsmesh adds: ASCII `L`. Linux 5.18 and later store and report it,
+/// and older kernels ignore it. `rt_addrprotos(5)` reserves only 0 to 3 for the kernel.
 pub const PROTOCOL_MARK: u8 = 0x4C;
 
-/// How long the kernel may take over one answer. It answers in microseconds unless something holds its network lock.
+/// Timeout for one kernel response. The kernel responds within microseconds unless its network lock is held.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What an observation has to read.
+/// Selects the kernel state that [`Kernel::observe`] reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// The IPVS table; without it [`Observed::table`] is `None`.
+    /// Whether to read the IPVS table. If not, [`Observed::table`] is `None`.
     pub ipvs: bool,
-    /// What belongs to IPVS as a whole; without it [`Observed::globals`] is `None`.
+    /// Whether to read the IPVS timeouts and sync daemons. If not, [`Observed::globals`] is `None`.
     pub globals: bool,
-    /// These sysctls; one that does not exist is absent from [`Observed::sysctls`].
+    /// Sysctls to read. Any that do not exist are absent from [`Observed::sysctls`].
     pub sysctls: BTreeSet<Sysctl>,
-    /// Also `accept_redirects` of the interfaces that lead to these: see [`redirect_sysctls`].
+    /// Also reads `accept_redirects` of the interfaces whose subnet contains one of these addresses. See
+    /// [`redirect_sysctls`].
     pub redirects: BTreeSet<IpAddr>,
-    /// Tunnel devices, policy rules and routes.
+    /// Whether to read tunnel devices, policy rules and routes.
     pub paths: bool,
-    /// GUE ports.
+    /// Whether to read GUE ports.
     pub gue: bool,
-    /// The nftables table of marks.
+    /// Whether to read the nftables table that sets firewall marks.
     pub marks: bool,
 }
 
 impl Scope {
-    /// What has to be read in order to carry out a plan, and to undo what is recorded. `ipvs`: whether the table is asked for at all.
+    /// Returns the scope needed to apply `plan` and to undo the changes recorded in `owned`. `ipvs` selects whether to
+    /// read the IPVS table.
     #[must_use]
-    pub fn of(ipvs: bool, plan: &NodePlan, owned: &Owned) -> Self {
+    pub fn for_plan(ipvs: bool, plan: &NodePlan, owned: &Owned) -> Self {
         let paths = &plan.real_server.paths;
-        let tunnels = paths.tunnels.values().flat_map(link_sysctls).map(|(name, _)| name);
-        let wanted = plan.real_server.sysctls.keys().chain(plan.director.sysctls.keys());
+        let tunnel_sysctls = paths.tunnels.values().flat_map(link_sysctls).map(|(name, _)| name);
+        let desired_sysctls = plan.real_server.sysctls.keys().chain(plan.director.sysctls.keys());
         Self {
             ipvs,
             globals: plan.director.globals != WantedGlobals::default()
                 || !owned.timeouts.is_empty()
                 || !owned.daemons.is_empty(),
-            sysctls: wanted.chain(owned.sysctls.keys()).cloned().chain(tunnels).collect(),
+            sysctls: desired_sysctls
+                .chain(owned.sysctls.keys())
+                .cloned()
+                .chain(tunnel_sysctls)
+                .collect(),
             redirects: paths.ipv6_ends(),
             paths: !paths.is_empty() || !owned.paths.is_empty(),
             gue: !paths.ports.is_empty() || !owned.paths.ports.is_empty(),
@@ -118,52 +128,59 @@ impl Scope {
     }
 
     /// All sysctls to read on a machine with these addresses.
-    fn sysctls_with(&self, addresses: &BTreeSet<Address>) -> BTreeSet<Sysctl> {
+    fn sysctls_to_read(&self, addresses: &BTreeSet<Address>) -> BTreeSet<Sysctl> {
         &self.sysctls | &redirect_sysctls(&self.redirects, addresses)
     }
 }
 
 /// One machine's kernel, as the reconciler uses it.
 pub trait Kernel: Send {
-    /// Reads the addresses of all interfaces, and what `what` asks for.
+    /// Reads the addresses of all interfaces, and the state that `scope` selects.
     ///
-    /// [`Observed::table`] is `None` if the kernel has no IPVS, which is no error: a realserver needs none. [`ipvs_missing`] says what to
-    /// tell an operator whose node does. The parts are read one after another, not at one instant.
+    /// [`Observed::table`] is `None` if the kernel has no IPVS. That is not an error, because a real server does not
+    /// need IPVS. Use [`ipvs_missing`] for a node that does. The parts are read in sequence, not atomically.
     ///
     /// # Errors
     ///
-    /// If a request is refused, or unanswered for [`TIMEOUT`].
+    /// If a request fails, or gets no response within [`TIMEOUT`].
     fn observe(
         &mut self,
-        what: &Scope,
+        scope: &Scope,
     ) -> impl Future<Output = Result<Observed, KernelError>> + Send;
 
     /// Performs one operation, once, and returns when the kernel has acknowledged it.
     ///
     /// # Errors
     ///
-    /// The kernel's, as it gives it. Adding what exists: `EEXIST`. Services: `ESRCH` if there is none, also for its destinations;
-    /// `ENOENT` for a scheduler or persistence engine that the kernel does not have. Destinations: `ENOENT` if there is none, `ERANGE` for
-    /// a lower threshold above the upper. Addresses: `ENODEV` without such an interface, `EADDRNOTAVAIL` on removing one that is not
-    /// there. Sysctls: `ENOENT`. Tunnels: `EOPNOTSUPP` for a kind that the kernel does not have, `EEXIST` beside another one for the same
-    /// packets. Routes: `ENETUNREACH` if the gateway is not on a network of this machine. [`KernelError::IpvsMissing`] for any IPVS operation on a kernel without IPVS.
+    /// Returns the kernel's error unchanged:
     ///
-    /// Cancelling the future leaves open whether the operation was performed; the next observation tells.
+    /// - Adding an object that exists: `EEXIST`.
+    /// - Services: `ESRCH` if the service does not exist, also in operations on its destinations. `ENOENT` for an
+    ///   unavailable scheduler or persistence engine.
+    /// - Destinations: `ENOENT` if it does not exist, `ERANGE` if the lower threshold exceeds the upper.
+    /// - Addresses: `ENODEV` for an unknown interface, `EADDRNOTAVAIL` when removing a missing address.
+    /// - Sysctls: `ENOENT`.
+    /// - Tunnels: `EOPNOTSUPP` for an unsupported kind, `EEXIST` if another tunnel receives the same packets.
+    /// - Routes: `ENETUNREACH` if the gateway is not on a connected network.
+    /// - Any IPVS operation on a kernel without IPVS: [`KernelError::IpvsMissing`].
+    ///
+    /// If the future is cancelled, the operation may or may not have taken effect. The next observation shows which.
     fn perform(&mut self, action: &Action) -> impl Future<Output = Result<(), KernelError>> + Send;
 
-    /// Performs several operations, one after another in their order, without waiting for one before the next is sent where the kernel's
-    /// interface allows it. There is one outcome for each, in their order; a refusal stops none of the others.
+    /// Performs operations in order, pipelined where the kernel interface allows it. Returns one result per operation,
+    /// in order. A rejected operation does not stop the others.
     ///
-    /// Refusals are those of [`perform`](Self::perform). Where [`KernelError::is_uncertain`], the operation may have been performed.
+    /// Errors are as for [`perform`](Self::perform). If [`KernelError::is_uncertain`], the operation may have taken
+    /// effect.
     ///
-    /// Cancelling the future leaves open which of them were performed.
+    /// If the future is cancelled, it is unknown which operations took effect.
     fn perform_all(
         &mut self,
         actions: &[&Action],
     ) -> impl Future<Output = Vec<Result<(), KernelError>>> + Send;
 
-    /// Lists the services of the IPVS table without their destinations; `None` if the kernel has no IPVS. What it costs does not depend on
-    /// how many destinations there are.
+    /// Lists the IPVS services without their destinations, or returns `None` if the kernel has no IPVS. The cost does
+    /// not depend on the number of destinations.
     ///
     /// # Errors
     ///
@@ -172,8 +189,8 @@ pub trait Kernel: Send {
         &mut self,
     ) -> impl Future<Output = Result<Option<BTreeMap<ServiceKey, ServiceSpec>>, KernelError>> + Send;
 
-    /// Reads the named services of the IPVS table, whole. One that does not exist is not in the answer, which is `None` if the kernel has
-    /// no IPVS.
+    /// Reads the given IPVS services with their destinations, and skips any that do not exist. Returns `None` if the
+    /// kernel has no IPVS.
     ///
     /// # Errors
     ///

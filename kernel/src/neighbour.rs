@@ -1,4 +1,4 @@
-//! Under which hardware address another machine of the same link is reached, as the kernel knows it or finds out.
+//! Resolves an IPv6 next hop's MAC address through the kernel's neighbour table.
 
 use std::net::Ipv6Addr;
 use std::time::Duration;
@@ -14,78 +14,78 @@ use tokio::time::sleep;
 use crate::address::Addresses;
 use crate::error::{Errno, KernelError};
 
-/// Between two looks at what the kernel has found out.
-const AGAIN: Duration = Duration::from_millis(20);
+/// Interval between reads of the neighbour entry during resolution.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A machine on a link.
+/// A resolved next hop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Neighbour {
-    /// Index of the interface that leads to it.
+    /// Index of the outgoing interface.
     pub ifindex: u32,
-    /// Its hardware address.
     pub mac: [u8; 6],
 }
 
 impl Neighbour {
-    /// Waits until the kernel has found that machine, or the gateway that leads to it.
+    /// Resolves `destination`, or the gateway to it, and waits for the result.
     ///
     /// # Errors
     ///
-    /// `EHOSTUNREACH` if it does not answer, `ENETUNREACH` without a route, `EPERM` without CAP_NET_ADMIN.
-    pub async fn find(addresses: &Addresses, machine: Ipv6Addr) -> Result<Self, KernelError> {
+    /// `EHOSTUNREACH` if the next hop does not respond, `ENETUNREACH` without a route, `EPERM` without CAP_NET_ADMIN.
+    pub async fn find(addresses: &Addresses, destination: Ipv6Addr) -> Result<Self, KernelError> {
         const OPERATION: &str = "find the neighbour";
 
-        let object = machine.to_string();
+        let object = destination.to_string();
         let unreachable = || KernelError::refused(OPERATION, object.clone(), Errno::EHOSTUNREACH);
-        let (ifindex, hop) = route(addresses, OPERATION, machine).await?.ok_or_else(unreachable)?;
-        let mut asked = NeighbourMessage::default();
-        asked.header.family = AddressFamily::Inet6;
-        asked.header.ifindex = ifindex;
-        asked.attributes.push(NeighbourAttribute::Destination(NeighbourAddress::Inet6(hop)));
-        // As if a packet were sent there: the kernel asks for it unless it knows.
-        let mut used = asked.clone();
-        used.header.flags = NeighbourFlags::Use;
-        let used = RouteNetlinkMessage::NewNeighbour(used);
+        let (ifindex, hop) =
+            look_up_route(addresses, OPERATION, destination).await?.ok_or_else(unreachable)?;
+        let mut query = NeighbourMessage::default();
+        query.header.family = AddressFamily::Inet6;
+        query.header.ifindex = ifindex;
+        query.attributes.push(NeighbourAttribute::Destination(NeighbourAddress::Inet6(hop)));
+        // `NTF_USE` acts like an outgoing packet: the kernel starts resolution unless it has a valid entry.
+        let mut use_request = query.clone();
+        use_request.header.flags = NeighbourFlags::Use;
+        let use_request = RouteNetlinkMessage::NewNeighbour(use_request);
         let flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE;
-        addresses.acknowledged(OPERATION, &object, used, flags).await?;
+        addresses.request_with_ack(OPERATION, &object, use_request, flags).await?;
         loop {
-            let request = RouteNetlinkMessage::GetNeighbour(asked.clone());
-            let answers = addresses.answers(OPERATION, &object, request).await?;
-            let found = answers.iter().find_map(|answer| {
-                let RouteNetlinkMessage::NewNeighbour(found) = answer else { return None };
-                Some(found)
+            let request = RouteNetlinkMessage::GetNeighbour(query.clone());
+            let responses = addresses.query(OPERATION, &object, request).await?;
+            let entry = responses.iter().find_map(|response| {
+                let RouteNetlinkMessage::NewNeighbour(entry) = response else { return None };
+                Some(entry)
             });
-            let found = found.ok_or_else(unreachable)?;
-            if found.header.state == NeighbourState::Failed {
+            let entry = entry.ok_or_else(unreachable)?;
+            if entry.header.state == NeighbourState::Failed {
                 return Err(unreachable());
             }
-            let mac = found.attributes.iter().find_map(|attribute| {
+            let mac = entry.attributes.iter().find_map(|attribute| {
                 let NeighbourAttribute::LinkLayerAddress(bytes) = attribute else { return None };
                 bytes.as_slice().try_into().ok()
             });
-            let known = found.header.state != NeighbourState::Incomplete;
-            if let Some(mac) = mac.filter(|_| known) {
+            let is_resolved = entry.header.state != NeighbourState::Incomplete;
+            if let Some(mac) = mac.filter(|_| is_resolved) {
                 return Ok(Self { ifindex, mac });
             }
-            sleep(AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// The interface and the next machine on the way.
-async fn route(
+/// Returns the outgoing interface's index and the next hop.
+async fn look_up_route(
     addresses: &Addresses,
     operation: &'static str,
-    machine: Ipv6Addr,
+    destination: Ipv6Addr,
 ) -> Result<Option<(u32, Ipv6Addr)>, KernelError> {
     let mut request = RouteMessage::default();
     request.header.address_family = AddressFamily::Inet6;
     request.header.destination_prefix_length = 128;
-    request.attributes.push(RouteAttribute::Destination(RouteAddress::Inet6(machine)));
+    request.attributes.push(RouteAttribute::Destination(RouteAddress::Inet6(destination)));
     let request = RouteNetlinkMessage::GetRoute(request);
-    let answers = addresses.answers(operation, &machine.to_string(), request).await?;
-    Ok(answers.iter().find_map(|answer| {
-        let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
+    let responses = addresses.query(operation, &destination.to_string(), request).await?;
+    Ok(responses.iter().find_map(|response| {
+        let RouteNetlinkMessage::NewRoute(route) = response else { return None };
         let interface = route.attributes.iter().find_map(|attribute| {
             let RouteAttribute::Oif(index) = attribute else { return None };
             Some(*index)
@@ -94,6 +94,6 @@ async fn route(
             let RouteAttribute::Gateway(RouteAddress::Inet6(hop)) = attribute else { return None };
             Some(*hop)
         });
-        Some((interface?, gateway.unwrap_or(machine)))
+        Some((interface?, gateway.unwrap_or(destination)))
     }))
 }

@@ -1,4 +1,4 @@
-//! The real kernel.
+//! The [`Kernel`] implementation for Linux.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,12 @@ use crate::{Kernel, Scope, fou, nft, sysctl, tunnels_and_routes};
 #[derive(Debug)]
 pub struct Linux {
     addresses: Addresses,
-    /// Opened when it is first needed, and again when the module was unloaded and loaded meanwhile.
+    /// Opened on first use, and reopened after the module has been reloaded.
     ipvs: Option<Ipvs>,
 }
 
 impl Linux {
-    /// Opens the connection to links and addresses; IPVS is opened when it is first asked for. Must be called inside a tokio runtime.
+    /// Opens the rtnetlink connection. IPVS is opened on first use. Must be called inside a tokio runtime.
     ///
     /// # Errors
     ///
@@ -29,17 +29,17 @@ impl Linux {
         Ok(Self { addresses: Addresses::open()?, ipvs: None })
     }
 
-    /// Links and addresses.
+    /// Returns the rtnetlink connection for links and addresses.
     #[must_use]
     pub fn addresses(&self) -> &Addresses {
         &self.addresses
     }
 
-    /// IPVS, opened if it is not.
+    /// Returns the IPVS connection, opening it if necessary.
     ///
     /// # Errors
     ///
-    /// [`KernelError::IpvsMissing`] if the kernel has none.
+    /// [`KernelError::IpvsMissing`] if the kernel has no IPVS.
     pub async fn ipvs(&mut self) -> Result<&mut Ipvs, KernelError> {
         if self.ipvs.is_none() {
             self.ipvs = Some(Ipvs::open().await?);
@@ -47,11 +47,11 @@ impl Linux {
         Ok(self.ipvs.as_mut().expect("it was opened above"))
     }
 
-    /// IPVS, opened again if the module was unloaded and loaded since; `None` if the kernel has none.
-    async fn present(&mut self) -> Result<Option<&mut Ipvs>, KernelError> {
+    /// Returns the IPVS connection, reopened if the module has been reloaded, or `None` if the kernel has no IPVS.
+    async fn ipvs_if_present(&mut self) -> Result<Option<&mut Ipvs>, KernelError> {
         if let Some(ipvs) = &mut self.ipvs
             && let Err(error) = ipvs.info().await
-            // The family that was opened is gone. A module that was loaded again has another.
+            // The family ID is stale: a reloaded module gets a new ID.
             && error.errno() == Some(Errno::ENOENT)
         {
             self.ipvs = None;
@@ -65,14 +65,14 @@ impl Linux {
 }
 
 impl Kernel for Linux {
-    async fn observe(&mut self, what: &Scope) -> Result<Observed, KernelError> {
-        let ipvs = if what.ipvs { self.present().await? } else { None };
+    async fn observe(&mut self, scope: &Scope) -> Result<Observed, KernelError> {
+        let ipvs = if scope.ipvs { self.ipvs_if_present().await? } else { None };
         let table = match ipvs {
             Some(ipvs) => Some(ipvs.list().await?.table),
             None => None,
         };
-        let globals = if what.globals {
-            match self.present().await? {
+        let globals = if scope.globals {
+            match self.ipvs_if_present().await? {
                 Some(ipvs) => Some(Globals {
                     timeouts: ipvs.timeouts().await?,
                     daemons: ipvs.daemons().await?,
@@ -84,16 +84,16 @@ impl Kernel for Linux {
         };
         let addresses = self.addresses.addresses().await?;
         let mut observed = Observed { table, addresses, globals, ..Observed::default() };
-        if what.paths {
+        if scope.paths {
             observed.paths = tunnels_and_routes::observe(&self.addresses).await?;
         }
-        if what.gue {
+        if scope.gue {
             observed.paths.ports = fou::list().await?;
         }
-        if what.marks {
+        if scope.marks {
             observed.marks = nft::observe().await?;
         }
-        for name in &what.sysctls_with(&observed.addresses) {
+        for name in &scope.sysctls_to_read(&observed.addresses) {
             if let Some(value) = sysctl::read(name)? {
                 observed.sysctls.insert(name.clone(), value);
             }
@@ -121,15 +121,17 @@ impl Kernel for Linux {
 
     async fn perform_all(&mut self, actions: &[&Action]) -> Vec<Result<(), KernelError>> {
         let mut outcomes = Vec::with_capacity(actions.len());
-        for run in actions.chunk_by(|one, other| one.is_about_ipvs() == other.is_about_ipvs()) {
-            match run {
+        for batch in
+            actions.chunk_by(|previous, next| previous.is_about_ipvs() == next.is_about_ipvs())
+        {
+            match batch {
                 [first, ..] if first.is_about_ipvs() && self.ipvs().await.is_ok() => {
                     let ipvs = self.ipvs.as_mut().expect("it was opened above");
-                    outcomes.extend(ipvs.perform_all(run).await);
+                    outcomes.extend(ipvs.perform_all(batch).await);
                 }
-                // Without IPVS each says so.
+                // Non-IPVS actions, and IPVS actions on a kernel without IPVS, which then fail individually.
                 _ => {
-                    for action in run {
+                    for action in batch {
                         outcomes.push(self.perform(action).await);
                     }
                 }
@@ -139,7 +141,7 @@ impl Kernel for Linux {
     }
 
     async fn services(&mut self) -> Result<Option<BTreeMap<ServiceKey, ServiceSpec>>, KernelError> {
-        match self.present().await? {
+        match self.ipvs_if_present().await? {
             Some(ipvs) => ipvs.services().await.map(Some),
             None => Ok(None),
         }
@@ -149,7 +151,7 @@ impl Kernel for Linux {
         &mut self,
         keys: &BTreeSet<ServiceKey>,
     ) -> Result<Option<Table>, KernelError> {
-        match self.present().await? {
+        match self.ipvs_if_present().await? {
             Some(ipvs) => ipvs.read(keys).await.map(Some),
             None => Ok(None),
         }

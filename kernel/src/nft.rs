@@ -1,8 +1,8 @@
-//! Firewall marks, through the `nft` program (Debian: `nftables`): one table of our own, read as JSON (libnftables-json(5)) and replaced in one
-//! transaction (nft(8), "Atomic rule replacement").
+//! Sets firewall marks with the `nft` program (Debian: `nftables`). lvsmesh owns one table, which it reads as JSON
+//! (libnftables-json(5)) and replaces in one transaction (nft(8), "Atomic rule replacement").
 //!
-//! The program and not netlink, because what a rule looks like in the kernel is a little program for its virtual machine, which `nft` puts
-//! together and takes apart; and marks change rarely. The program runs in the network namespace of the thread that starts it.
+//! `nft` is used instead of netlink because the kernel stores rules as bytecode, which `nft` compiles and decompiles,
+//! and because marks change rarely. It runs in the network namespace of the thread that starts it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -28,52 +28,54 @@ const PRIORITY: i64 = -150;
 pub(crate) async fn observe() -> Result<ObservedMarks, KernelError> {
     const OPERATION: &str = "read nftables table";
 
-    let answer = run(OPERATION, &["--json", "list", "table", "inet", TABLE], "").await?;
-    let Some(output) = answer else { return Ok(ObservedMarks::Unable(missing())) };
+    let maybe_output = run_nft(OPERATION, &["--json", "list", "table", "inet", TABLE], "").await?;
+    let Some(output) = maybe_output else {
+        return Ok(ObservedMarks::Unable(not_installed_message()));
+    };
     if !output.status.success() {
-        let said = said(&output);
-        // ENOENT, as the program words it.
-        return Ok(match said.contains("No such file or directory") {
+        let message = first_error_line(&output);
+        // The message that `nft` prints for ENOENT.
+        return Ok(match message.contains("No such file or directory") {
             true => ObservedMarks::Absent,
-            false => ObservedMarks::Unable(format!("nft: {said}")),
+            false => ObservedMarks::Unable(format!("nft: {message}")),
         });
     }
-    let list: Value = serde_json::from_slice(&output.stdout).map_err(|error| {
+    let json: Value = serde_json::from_slice(&output.stdout).map_err(|error| {
         let (object, detail) = (format!("inet {TABLE}"), error.to_string());
         KernelError::Malformed { operation: OPERATION, object, detail }
     })?;
-    Ok(ObservedMarks::Present { rules: rules(&list) })
+    Ok(ObservedMarks::Present { rules: parse_rules(&json) })
 }
 
 /// Replaces the table.
 pub(crate) async fn set(marks: &Marks) -> Result<(), KernelError> {
-    change("set nftables table", &script(marks)).await
+    apply_script("set nftables table", &render_script(marks)).await
 }
 
 /// Deletes the table.
 pub(crate) async fn clear() -> Result<(), KernelError> {
-    change("remove nftables table", &format!("delete table inet {TABLE}\n")).await
+    apply_script("remove nftables table", &format!("delete table inet {TABLE}\n")).await
 }
 
-async fn change(operation: &'static str, script: &str) -> Result<(), KernelError> {
+async fn apply_script(operation: &'static str, script: &str) -> Result<(), KernelError> {
     let object = format!("inet {TABLE}");
-    let failed = |said| KernelError::Program { operation, object, program: PROGRAM, said };
-    match run(operation, &["--file", "-"], script).await? {
+    let program_error = |said| KernelError::Program { operation, object, program: PROGRAM, said };
+    match run_nft(operation, &["--file", "-"], script).await? {
         Some(output) if output.status.success() => Ok(()),
-        Some(output) => Err(failed(said(&output))),
-        None => Err(failed(missing())),
+        Some(output) => Err(program_error(first_error_line(&output))),
+        None => Err(program_error(not_installed_message())),
     }
 }
 
-/// Runs the program; `None` if there is none.
-async fn run(
+/// Runs `nft`. Returns `None` if it is not installed.
+async fn run_nft(
     operation: &'static str,
     arguments: &[&str],
     input: &str,
 ) -> Result<Option<Output>, KernelError> {
     let object = || format!("inet {TABLE}");
-    let failed = |error: &std::io::Error| KernelError::io(operation, object(), error);
-    let started = Command::new(PROGRAM)
+    let io_error = |error: &std::io::Error| KernelError::from_io(operation, object(), error);
+    let spawned = Command::new(PROGRAM)
         .args(arguments)
         .env("LC_ALL", "C")
         .stdin(Stdio::piped())
@@ -81,38 +83,38 @@ async fn run(
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn();
-    let mut child = match started {
+    let mut child = match spawned {
         Ok(child) => child,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed(&error)),
+        Err(error) => return Err(io_error(&error)),
     };
     let pipe = child.stdin.take();
-    let work = async {
+    let exchange = async {
         if let Some(mut pipe) = pipe {
             pipe.write_all(input.as_bytes()).await?;
         }
         child.wait_with_output().await
     };
-    match tokio::time::timeout(TIMEOUT, work).await {
+    match tokio::time::timeout(TIMEOUT, exchange).await {
         Ok(Ok(output)) => Ok(Some(output)),
-        Ok(Err(error)) => Err(failed(&error)),
+        Ok(Err(error)) => Err(io_error(&error)),
         Err(_) => Err(KernelError::TimedOut { operation, object: object(), after: TIMEOUT }),
     }
 }
 
-fn missing() -> String {
+fn not_installed_message() -> String {
     "`nft` not found in PATH (Debian: install nftables)".to_owned()
 }
 
-/// The first line of what the program complained about.
-fn said(output: &Output) -> String {
+/// Returns the first non-empty line of the program's stderr.
+fn first_error_line(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr);
     let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or("nothing");
     line.trim().trim_start_matches("Error: ").to_owned()
 }
 
-/// A script that leaves nothing else in the table, whether there was one or not.
-fn script(marks: &Marks) -> String {
+/// Renders a script that replaces the whole table, whether or not it exists.
+fn render_script(marks: &Marks) -> String {
     let mut text =
         format!("add table inet {TABLE}\ndelete table inet {TABLE}\ntable inet {TABLE} {{\n");
     text.push_str(
@@ -135,24 +137,25 @@ fn script(marks: &Marks) -> String {
     text
 }
 
-/// The rules of a listed table, if they and their chain are of our form and there is nothing else.
-fn rules(list: &Value) -> Option<Marks> {
+/// Parses the table's JSON listing. Returns `None` unless it has only a chain and rules in the form that lvsmesh
+/// writes.
+fn parse_rules(json: &Value) -> Option<Marks> {
     let mut marks = Marks::new();
-    for item in list["nftables"].as_array()? {
+    for item in json["nftables"].as_array()? {
         let (kind, object) = item.as_object()?.iter().next()?;
         match kind.as_str() {
             "metainfo" => {}
             "table" if object["flags"].is_null() => {}
             "chain" => {
-                let same = object["name"] == CHAIN
+                let is_expected_chain = object["name"] == CHAIN
                     && object["type"] == "filter"
                     && object["hook"] == "prerouting"
                     && object["prio"] == PRIORITY
                     && object["policy"] == "accept";
-                same.then_some(())?;
+                is_expected_chain.then_some(())?;
             }
             "rule" if object["chain"] == CHAIN && object["comment"].is_null() => {
-                marks.insert(rule(object["expr"].as_array()?)?);
+                marks.insert(parse_rule(object["expr"].as_array()?)?);
             }
             _ => return None,
         }
@@ -160,20 +163,20 @@ fn rules(list: &Value) -> Option<Marks> {
     Some(marks)
 }
 
-fn rule(expressions: &[Value]) -> Option<MarkRule> {
+fn parse_rule(expressions: &[Value]) -> Option<MarkRule> {
     let [addresses, ports, mark] = expressions else { return None };
-    let (version, field, addresses) = matched(addresses)?;
+    let (version, field, addresses) = parse_match(addresses)?;
     if !matches!(version, "ip" | "ip6") || field != "daddr" {
         return None;
     }
     let addresses: Option<BTreeSet<IpAddr>> =
         addresses.iter().map(|address| address.as_str()?.parse().ok()).collect();
-    let (protocol, field, ports) = matched(ports)?;
+    let (protocol, field, ports) = parse_match(ports)?;
     let protocol = Protocol::ALL.into_iter().find(|known| known.name() == protocol)?;
     if field != "dport" {
         return None;
     }
-    let ports: Option<BTreeSet<PortRange>> = ports.into_iter().map(port_range).collect();
+    let ports: Option<BTreeSet<PortRange>> = ports.into_iter().map(parse_port_range).collect();
     let mark = &mark["mangle"];
     if mark["key"]["meta"]["key"] != "mark" {
         return None;
@@ -182,8 +185,8 @@ fn rule(expressions: &[Value]) -> Option<MarkRule> {
     Some(MarkRule { mark, addresses: addresses?, protocol, ports: ports? })
 }
 
-/// What is compared, as protocol and field, and with which values.
-fn matched(expression: &Value) -> Option<(&str, &str, Vec<&Value>)> {
+/// Parses a match expression into its protocol, field and values.
+fn parse_match(expression: &Value) -> Option<(&str, &str, Vec<&Value>)> {
     let expression = &expression["match"];
     if !matches!(expression["op"].as_str()?, "==" | "in") {
         return None;
@@ -197,7 +200,7 @@ fn matched(expression: &Value) -> Option<(&str, &str, Vec<&Value>)> {
     Some((payload["protocol"].as_str()?, payload["field"].as_str()?, values))
 }
 
-fn port_range(value: &Value) -> Option<PortRange> {
+fn parse_port_range(value: &Value) -> Option<PortRange> {
     let port = |value: &Value| u16::try_from(value.as_u64()?).ok();
     match value["range"].as_array() {
         Some(range) => match range.as_slice() {
@@ -212,7 +215,7 @@ fn port_range(value: &Value) -> Option<PortRange> {
 mod tests {
     use super::*;
 
-    fn marks() -> Marks {
+    fn sample_marks() -> Marks {
         let range = |first, last| PortRange { first, last };
         let rule = |mark, address: &str, protocol, ports: &[PortRange]| MarkRule {
             mark,
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_replaces_the_whole_table() {
+    fn script_replaces_the_whole_table() {
         let expected = "\
 add table inet lvsmesh
 delete table inet lvsmesh
@@ -239,20 +242,20 @@ table inet lvsmesh {
   }
 }
 ";
-        assert_eq!(script(&marks()), expected);
+        assert_eq!(render_script(&sample_marks()), expected);
     }
 
-    /// As nft 1.0.6 lists what the script above makes.
-    const LISTED: &str = include_str!("nft/listed.json");
+    /// The JSON that nft 1.0.6 prints for the table that `sample_marks` creates.
+    const LISTING_JSON: &str = include_str!("nft/listed.json");
 
     #[test]
-    fn a_listing_is_read_as_what_was_written() {
-        let list: Value = serde_json::from_str(LISTED).unwrap();
-        assert_eq!(rules(&list), Some(marks()));
+    fn json_listing_parses_to_the_written_rules() {
+        let list: Value = serde_json::from_str(LISTING_JSON).unwrap();
+        assert_eq!(parse_rules(&list), Some(sample_marks()));
     }
 
     #[test]
-    fn what_others_changed_is_not_taken_for_ours() {
+    fn externally_modified_table_is_not_recognised() {
         for (from, to) in [
             ("\"prio\": -150", "\"prio\": -100"),
             ("\"policy\": \"accept\"", "\"policy\": \"drop\""),
@@ -263,9 +266,9 @@ table inet lvsmesh {
             ("{\"mangle\"", "{\"counter\": null}, {\"mangle\""),
             ("{\"rule\"", "{\"set\": {}}, {\"rule\""),
         ] {
-            assert!(LISTED.contains(from), "{from}");
-            let list: Value = serde_json::from_str(&LISTED.replacen(from, to, 1)).unwrap();
-            assert_eq!(rules(&list), None, "{to}");
+            assert!(LISTING_JSON.contains(from), "{from}");
+            let list: Value = serde_json::from_str(&LISTING_JSON.replacen(from, to, 1)).unwrap();
+            assert_eq!(parse_rules(&list), None, "{to}");
         }
     }
 }

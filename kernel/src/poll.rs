@@ -1,4 +1,4 @@
-//! Waiting for descriptors and a moment of the lease's clock at once.
+//! Polls file descriptors with a deadline on the lease clock.
 
 use lvsmesh_core::time::Mono;
 use nix::errno::Errno;
@@ -8,14 +8,15 @@ use nix::sys::time::TimeSpec;
 
 use crate::clock::raw_now;
 
-/// Waits until one of `fds` is ready or `deadline` has come, and returns how many are ready: `PollFd::any` says which. Allocates nothing.
+/// Waits until one of `fds` is ready or `deadline` passes, and returns the number of ready descriptors. `PollFd::any`
+/// shows which are ready. Does not allocate.
 ///
-/// Never returns 0 before the deadline by [`raw_now`]: the kernel's timers run on `CLOCK_MONOTONIC`, which NTP slews by up to 0.05 %, so
-/// the remainder is waited for again. Without a deadline it waits for as long as it takes.
+/// Never returns 0 before the deadline as measured by [`raw_now`]. Kernel timers use `CLOCK_MONOTONIC`, which NTP slews
+/// by up to 0.05 %, so an early wake-up waits again. Without a deadline, waits indefinitely.
 ///
 /// # Errors
 ///
-/// `ENOMEM` if the kernel is out of memory. Signals do not end it.
+/// `ENOMEM` if the kernel is out of memory. Signals do not end the wait.
 pub fn until(fds: &mut [PollFd<'_>], deadline: Option<Mono>) -> Result<usize, Errno> {
     loop {
         let remaining = deadline.map(|deadline| deadline.remaining(raw_now()));
@@ -42,11 +43,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_ready_comes_before_the_deadline() {
+    fn ready_descriptor_takes_precedence_over_deadline() {
         let (read, mut write) = std::io::pipe().unwrap();
-        let (quiet, _kept) = std::io::pipe().unwrap();
+        let (idle, _idle_writer) = std::io::pipe().unwrap();
         write.write_all(b"x").unwrap();
-        let mut fds = [quiet.as_fd(), read.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+        let mut fds = [idle.as_fd(), read.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
 
         assert_eq!(until(&mut fds, Some(raw_now().after(Duration::from_secs(60)))), Ok(1));
         assert_eq!(fds.each_ref().map(PollFd::any), [Some(false), Some(true)]);
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_never_comes_early() {
+    fn never_times_out_before_the_deadline() {
         for micros in [0, 1, 50, 500, 5_000, 20_000] {
             let deadline = raw_now().after(Duration::from_micros(micros));
             assert_eq!(until(&mut [], Some(deadline)), Ok(0));

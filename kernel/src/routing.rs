@@ -1,6 +1,6 @@
 //! The routes and policy rules of held VIP groups.
 //!
-//! They carry a protocol number of their own, so the kernel is the record of what is ours: any process can remove them.
+//! They have a dedicated protocol number, so any process can find and remove them without a separate record.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -18,15 +18,16 @@ use crate::address::{Addresses, Link};
 use crate::error::{KernelError, chain};
 
 /// `proto 77` in `ip route` and `ip rule`: one above [`crate::PROTOCOL_MARK`].
-const MARK: u8 = 0x4D;
+const ROUTE_PROTOCOL: u8 = 0x4D;
 
-/// What the kernel gives an IPv6 route without a metric.
-const IPV6_METRIC: u32 = 1024;
+/// The metric that the kernel assigns to an IPv6 route without one.
+const IPV6_DEFAULT_METRIC: u32 = 1024;
 
-const REMOVE: u16 = NLM_F_REQUEST | NLM_F_ACK;
-const ADD: u16 = REMOVE | NLM_F_CREATE;
+const REQUEST_FLAGS: u16 = NLM_F_REQUEST | NLM_F_ACK;
+const CREATE_FLAGS: u16 = REQUEST_FLAGS | NLM_F_CREATE;
 
-/// Makes these the only routes and rules with our mark. Returns what the kernel refused, one line each.
+/// Makes `routes` and `rules` the only ones with the VIP groups' protocol number. Returns one message per rejected
+/// change.
 ///
 /// # Errors
 ///
@@ -42,78 +43,84 @@ pub async fn sync(
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         let (mut route, mut rule) = (RouteMessage::default(), RuleMessage::default());
         (route.header.address_family, rule.header.family) = (family, family);
-        let listed =
+        let rule_dump =
             kernel.dump("list", "policy rules", RouteNetlinkMessage::GetRule(rule)).await?;
-        let more = kernel.dump("list", "routes", RouteNetlinkMessage::GetRoute(route)).await?;
-        for message in listed.into_iter().chain(more) {
+        let route_dump =
+            kernel.dump("list", "routes", RouteNetlinkMessage::GetRoute(route)).await?;
+        for message in rule_dump.into_iter().chain(route_dump) {
             if let RouteNetlinkMessage::NewRule(message) = message {
-                let Some(seen) = seen_rule(&message) else { continue };
-                missing_rules.retain(|wanted| !is_rule(wanted, &seen));
-                if !rules.iter().any(|wanted| is_rule(wanted, &seen)) {
-                    let request = RouteNetlinkMessage::DelRule(rule_message(&seen));
-                    requests.push(("remove", format!("rule {seen}"), request, REMOVE));
+                let Some(observed) = parse_marked_rule(&message) else { continue };
+                missing_rules.retain(|desired| !rule_matches(desired, &observed));
+                if !rules.iter().any(|desired| rule_matches(desired, &observed)) {
+                    let request = RouteNetlinkMessage::DelRule(rule_message(&observed));
+                    requests.push(("remove", format!("rule {observed}"), request, REQUEST_FLAGS));
                 }
             } else if let RouteNetlinkMessage::NewRoute(message) = message {
-                let Some(seen) = seen_route(&message, &links) else { continue };
-                missing_routes.retain(|wanted| !is_route(wanted, &seen));
-                if !routes.iter().any(|wanted| is_route(wanted, &seen)) {
-                    let request = RouteNetlinkMessage::DelRoute(route_message(&seen, &links));
-                    requests.push(("remove", format!("route {seen}"), request, REMOVE));
+                let Some(observed) = parse_marked_route(&message, &links) else { continue };
+                missing_routes.retain(|desired| !route_matches(desired, &observed));
+                if !routes.iter().any(|desired| route_matches(desired, &observed)) {
+                    let request = RouteNetlinkMessage::DelRoute(route_message(&observed, &links));
+                    requests.push(("remove", format!("route {observed}"), request, REQUEST_FLAGS));
                 }
             }
         }
     }
-    let mut refused = Vec::new();
+    let mut errors = Vec::new();
     for route in &missing_routes {
         if let Some(name) = route.interface.as_ref().filter(|name| !links.contains_key(*name)) {
-            refused.push(format!("cannot add route {route}: this machine has no interface {name}"));
+            errors.push(format!("cannot add route {route}: this machine has no interface {name}"));
             continue;
         }
         // An IPv4 route goes before another program's with the same metric. IPv6 would merge the two.
-        let flags = if route.to.addr().is_ipv6() { ADD | NLM_F_EXCL } else { ADD };
+        let flags =
+            if route.to.addr().is_ipv6() { CREATE_FLAGS | NLM_F_EXCL } else { CREATE_FLAGS };
         let request = RouteNetlinkMessage::NewRoute(route_message(route, &links));
         requests.push(("add", format!("route {route}"), request, flags));
     }
     for rule in &missing_rules {
         let request = RouteNetlinkMessage::NewRule(rule_message(rule));
-        requests.push(("add", format!("rule {rule}"), request, ADD | NLM_F_EXCL));
+        requests.push(("add", format!("rule {rule}"), request, CREATE_FLAGS | NLM_F_EXCL));
     }
     for (operation, object, request, flags) in requests {
-        let outcome = kernel.acknowledged(operation, &object, request, flags).await;
-        // A route goes by itself with its source address.
+        let outcome = kernel.request_with_ack(operation, &object, request, flags).await;
+        // The kernel removes a route by itself when its source address is removed.
         let failure = outcome.err().filter(|error| error.errno() != Some(crate::Errno::ESRCH));
-        refused.extend(failure.map(|error| chain(&error)));
+        errors.extend(failure.map(|error| chain(&error)));
     }
-    Ok(refused)
+    Ok(errors)
 }
 
-/// The kernel fills in the interface and the metric.
-fn is_route(wanted: &VipRoute, seen: &VipRoute) -> bool {
-    let default = wanted.metric == 0 && wanted.to.addr().is_ipv6();
-    let metric = if default { IPV6_METRIC } else { wanted.metric };
-    let interface = wanted.interface.clone().or_else(|| seen.interface.clone());
-    VipRoute { metric, interface, ..wanted.clone() } == *seen
+/// Whether `observed` matches `desired`, ignoring the interface and metric that the kernel fills in.
+fn route_matches(desired: &VipRoute, observed: &VipRoute) -> bool {
+    let uses_default_metric = desired.metric == 0 && desired.to.addr().is_ipv6();
+    let metric = if uses_default_metric { IPV6_DEFAULT_METRIC } else { desired.metric };
+    let interface = desired.interface.clone().or_else(|| observed.interface.clone());
+    VipRoute { metric, interface, ..desired.clone() } == *observed
 }
 
-/// The kernel keeps no destination that matches everything.
-fn is_rule(wanted: &VipRule, seen: &VipRule) -> bool {
-    VipRule { to: wanted.to.filter(|to| to.prefix_len() > 0), ..wanted.clone() } == *seen
+/// Whether `observed` matches `desired`. The kernel does not store a /0 destination.
+fn rule_matches(desired: &VipRule, observed: &VipRule) -> bool {
+    VipRule { to: desired.to.filter(|to| to.prefix_len() > 0), ..desired.clone() } == *observed
 }
 
-const fn family(network: IpNet) -> AddressFamily {
+const fn address_family(network: IpNet) -> AddressFamily {
     if matches!(network, IpNet::V6(_)) { AddressFamily::Inet6 } else { AddressFamily::Inet }
 }
 
-fn network(family: AddressFamily, address: Option<IpAddr>, length: u8) -> Option<IpNet> {
+fn network_or_unspecified(
+    family: AddressFamily,
+    address: Option<IpAddr>,
+    prefix_len: u8,
+) -> Option<IpNet> {
     let any: IpAddr = if family == AddressFamily::Inet6 {
         Ipv6Addr::UNSPECIFIED.into()
     } else {
         Ipv4Addr::UNSPECIFIED.into()
     };
-    IpNet::new(address.unwrap_or(any), length).ok()
+    IpNet::new(address.unwrap_or(any), prefix_len).ok()
 }
 
-fn ip(address: &RouteAddress) -> Option<IpAddr> {
+fn to_ip_addr(address: &RouteAddress) -> Option<IpAddr> {
     if let RouteAddress::Inet(address) = address {
         return Some((*address).into());
     }
@@ -123,9 +130,9 @@ fn ip(address: &RouteAddress) -> Option<IpAddr> {
 fn route_message(route: &VipRoute, links: &BTreeMap<String, Link>) -> RouteMessage {
     let mut message = RouteMessage::default();
     let header = &mut message.header;
-    header.address_family = family(route.to);
+    header.address_family = address_family(route.to);
     header.destination_prefix_length = route.to.prefix_len();
-    header.protocol = RouteProtocol::Other(MARK);
+    header.protocol = RouteProtocol::Other(ROUTE_PROTOCOL);
     header.kind = if route.blackhole { RouteType::BlackHole } else { RouteType::Unicast };
     let direct = route.via.is_none() && !route.blackhole;
     header.scope = if direct { RouteScope::Link } else { RouteScope::Universe };
@@ -142,21 +149,23 @@ fn route_message(route: &VipRoute, links: &BTreeMap<String, Link>) -> RouteMessa
     message
 }
 
-fn seen_route(message: &RouteMessage, links: &BTreeMap<String, Link>) -> Option<VipRoute> {
+fn parse_marked_route(message: &RouteMessage, links: &BTreeMap<String, Link>) -> Option<VipRoute> {
     let header = &message.header;
-    if u8::from(header.protocol) != MARK {
+    if u8::from(header.protocol) != ROUTE_PROTOCOL {
         return None;
     }
-    let to = |address| network(header.address_family, address, header.destination_prefix_length);
-    let mut route = VipRoute::new(to(None)?);
+    let to_network = |address| {
+        network_or_unspecified(header.address_family, address, header.destination_prefix_length)
+    };
+    let mut route = VipRoute::new(to_network(None)?);
     route.blackhole = header.kind == RouteType::BlackHole;
     for attribute in &message.attributes {
         if let RouteAttribute::Destination(address) = attribute {
-            route.to = to(ip(address))?;
+            route.to = to_network(to_ip_addr(address))?;
         } else if let RouteAttribute::Gateway(address) = attribute {
-            route.via = ip(address);
+            route.via = to_ip_addr(address);
         } else if let RouteAttribute::PrefSource(address) = attribute {
-            route.source = ip(address);
+            route.source = to_ip_addr(address);
         } else if let RouteAttribute::Oif(index) = attribute {
             route.interface =
                 links.values().find(|link| link.index == *index).map(|link| link.name.clone());
@@ -171,17 +180,17 @@ fn seen_route(message: &RouteMessage, links: &BTreeMap<String, Link>) -> Option<
 
 fn rule_message(rule: &VipRule) -> RuleMessage {
     let mut message = RuleMessage::default();
-    message.header.family = family(rule.from);
+    message.header.family = address_family(rule.from);
     message.header.src_len = rule.from.prefix_len();
     message.header.dst_len = rule.to.map_or(0, |to| to.prefix_len());
     message.header.action = RuleAction::ToTable;
-    let narrows = |network: &IpNet| network.prefix_len() > 0;
+    let has_prefix = |network: &IpNet| network.prefix_len() > 0;
     let attributes = [
         Some(RuleAttribute::Priority(rule.priority)),
         Some(RuleAttribute::Table(rule.table)),
-        Some(RuleAttribute::Protocol(RouteProtocol::Other(MARK))),
-        Some(rule.from).filter(narrows).map(|from| RuleAttribute::Source(from.addr())),
-        rule.to.filter(narrows).map(|to| RuleAttribute::Destination(to.addr())),
+        Some(RuleAttribute::Protocol(RouteProtocol::Other(ROUTE_PROTOCOL))),
+        Some(rule.from).filter(has_prefix).map(|from| RuleAttribute::Source(from.addr())),
+        rule.to.filter(has_prefix).map(|to| RuleAttribute::Destination(to.addr())),
         rule.fwmark.map(RuleAttribute::FwMark),
         rule.interface.clone().map(RuleAttribute::Iifname),
     ];
@@ -189,9 +198,9 @@ fn rule_message(rule: &VipRule) -> RuleMessage {
     message
 }
 
-fn seen_rule(message: &RuleMessage) -> Option<VipRule> {
+fn parse_marked_rule(message: &RuleMessage) -> Option<VipRule> {
     let header = &message.header;
-    let from = network(header.family, None, 0)?;
+    let from = network_or_unspecified(header.family, None, 0)?;
     let mut rule = VipRule { priority: 0, from, to: None, fwmark: None, interface: None, table: 0 };
     let mut marked = false;
     for attribute in &message.attributes {
@@ -208,13 +217,13 @@ fn seen_rule(message: &RuleMessage) -> Option<VipRule> {
         } else if let RuleAttribute::Iifname(name) = attribute {
             rule.interface = Some(name.clone());
         } else if let RuleAttribute::Protocol(protocol) = attribute {
-            marked = u8::from(*protocol) == MARK;
+            marked = u8::from(*protocol) == ROUTE_PROTOCOL;
         }
     }
     marked.then_some(rule)
 }
 
-/// Removes every marked route and rule, and every device for a virtual MAC. Returns what is left, one line each.
+/// Removes all marked routes and rules, and all virtual MAC devices. Returns one message per failure.
 pub async fn withdraw() -> Vec<String> {
     let removed = async {
         let kernel = Addresses::open()?;

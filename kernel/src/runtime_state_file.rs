@@ -1,31 +1,30 @@
-//! A small record that outlives the process but not the machine's uptime, and the id of that uptime.
+//! A small state file that survives a process restart but not a reboot, and the boot ID.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// `N` bytes in a file below `/run`: what a voter has promised, for the process that is started after it.
+/// `N` bytes in a file under `/run`. A voter stores its promise there for the next process after a restart.
 ///
-/// Written with one plain `pwrite`, without `fsync`. What it holds must survive the death of this process, and the page cache does; it need
-/// not survive that of the machine, because promises of an earlier uptime have run out, and on tmpfs it could not. So writing is a copy
-/// of some bytes in memory and never waits for a disk. A reader sees a write whole or not at all: `N` is below the size of a page, which
-/// the kernel fills in one go (`generic_perform_write`).
+/// The record is written with one `pwrite` and no `fsync`, so a write never waits for a disk. The page cache survives a
+/// process crash. The record need not survive a reboot, because earlier promises have expired by then. Writes are
+/// atomic for readers, because `N` fits in a page, which the kernel fills in one step (`generic_perform_write`).
 #[derive(Debug)]
 pub struct Record<const N: usize> {
     file: File,
 }
 
 impl<const N: usize> Record<N> {
-    const FITS: () = assert!(0 < N && N <= 4096, "a record fits into a page");
+    const FITS_IN_PAGE: () = assert!(0 < N && N <= 4096, "a record fits into a page");
 
-    /// Opens the record, and makes it, of zeroes and readable by its owner alone, if it does not exist.
+    /// Opens the record. If it does not exist, creates it zero-filled and readable only by its owner.
     ///
     /// # Errors
     ///
-    /// The file system's. `InvalidData` if the file exists and has another size.
+    /// An I/O error, or `InvalidData` if the file exists with a different size.
     pub fn open(path: &Path) -> io::Result<Self> {
-        const { Self::FITS };
+        const { Self::FITS_IN_PAGE };
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -35,7 +34,7 @@ impl<const N: usize> Record<N> {
             .open(path)?;
         let expected = u64::try_from(N).unwrap_or(u64::MAX);
         match file.metadata()?.len() {
-            // The space is taken now: a full /run must not show itself in the middle of a promise.
+            // Allocate the space now, so that a full /run cannot make a later promise fail.
             0 => file.write_all_at(&[0; N], 0)?,
             length if length == expected => {}
             length => {
@@ -52,7 +51,7 @@ impl<const N: usize> Record<N> {
     ///
     /// # Errors
     ///
-    /// The file system's.
+    /// If the file cannot be read.
     pub fn read(&self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.file.read_exact_at(&mut bytes, 0)?;
@@ -63,17 +62,17 @@ impl<const N: usize> Record<N> {
     ///
     /// # Errors
     ///
-    /// The file system's.
+    /// If the file cannot be written.
     pub fn write(&self, bytes: &[u8; N]) -> io::Result<()> {
         self.file.write_all_at(bytes, 0)
     }
 }
 
-/// The id that the kernel gave to this uptime: 16 random bytes, another at every boot (random(4)). Namespaces share it.
+/// Returns the kernel's boot ID: 16 random bytes that change at every boot (random(4)). All namespaces share it.
 ///
 /// # Errors
 ///
-/// If `/proc` is not mounted, or what stands there is no UUID.
+/// If `/proc` is not mounted, or the file does not contain a UUID.
 pub fn boot_id() -> io::Result<[u8; 16]> {
     const PATH: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -86,15 +85,17 @@ pub fn boot_id() -> io::Result<[u8; 16]> {
     })
 }
 
-/// 32 hexadecimal digits, with hyphens anywhere.
+/// Parses 32 hexadecimal digits, ignoring hyphens.
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     let digits: Vec<u8> = text
         .chars()
         .filter(|c| *c != '-')
         .map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok()))
         .collect::<Option<_>>()?;
-    let bytes: Vec<u8> =
-        digits.chunks_exact(2).map(|pair| pair.iter().fold(0, |all, one| all << 4 | one)).collect();
+    let bytes: Vec<u8> = digits
+        .chunks_exact(2)
+        .map(|pair| pair.iter().fold(0, |byte, nibble| byte << 4 | nibble))
+        .collect();
     if digits.len() == 32 { bytes.try_into().ok() } else { None }
 }
 
@@ -105,26 +106,26 @@ mod tests {
 
     use super::*;
 
-    /// A path that no other test has; the file is removed when this goes.
-    struct Scratch(PathBuf);
+    /// A unique temporary path. The file is removed on drop.
+    struct TempPath(PathBuf);
 
-    impl Scratch {
+    impl TempPath {
         fn new(name: &str) -> Self {
             let name = format!("lvsmesh-record-{}-{name}", std::process::id());
             Self(std::env::temp_dir().join(name))
         }
     }
 
-    impl Drop for Scratch {
+    impl Drop for TempPath {
         fn drop(&mut self) {
-            // It may never have been made.
+            // The file may not exist.
             drop(fs::remove_file(&self.0));
         }
     }
 
     #[test]
-    fn a_record_is_zero_first_and_then_what_was_written_last() {
-        let path = Scratch::new("rewrite");
+    fn record_starts_zeroed_and_keeps_the_last_write() {
+        let path = TempPath::new("rewrite");
         let record = Record::<4>::open(&path.0).unwrap();
         assert_eq!(record.read().unwrap(), [0; 4]);
         record.write(b"abcd").unwrap();
@@ -136,8 +137,8 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_another_size_is_refused_and_kept() {
-        let path = Scratch::new("size");
+    fn file_of_wrong_size_is_rejected_and_left_intact() {
+        let path = TempPath::new("size");
         fs::write(&path.0, b"abcdef").unwrap();
         let error = Record::<4>::open(&path.0).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
@@ -145,14 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn the_boot_id_is_read_and_stays() {
+    fn boot_id_is_nonzero_and_stable() {
         let id = boot_id().unwrap();
         assert_ne!(id, [0; 16]);
         assert_eq!(boot_id().unwrap(), id);
     }
 
     #[test]
-    fn only_sixteen_bytes_are_a_uuid() {
+    fn uuid_must_have_32_hex_digits() {
         let id = parse_uuid("00010203-0405-0607-0809-0a0b0c0d0eff").unwrap();
         assert_eq!(id, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 255]);
         for text in

@@ -23,85 +23,92 @@ use crate::address::Addresses;
 use crate::error::{KernelError, describe_path};
 use crate::{PROTOCOL_MARK, fou};
 
-/// lvsmesh's mark on devices that it makes: their alias (`IFLA_IFALIAS`).
+/// The alias (`IFLA_IFALIAS`) that marks the devices that lvsmesh creates.
 const ALIAS: &str = "lvsmesh";
 
-/// Reads tunnels' devices, and rules and routes of our form.
+/// Reads the tunnel devices, rules and routes that have the form that lvsmesh creates.
 pub(crate) async fn observe(addresses: &Addresses) -> Result<ObservedPaths, KernelError> {
     Ok(ObservedPaths {
-        tunnels: tunnels(addresses).await?,
+        tunnels: list_tunnels(addresses).await?,
         ports: None,
-        rules: rules(addresses).await?,
-        routes: routes(addresses).await?,
+        rules: list_rules(addresses).await?,
+        routes: list_routes(addresses).await?,
     })
 }
 
-/// Performs one action.
 pub(crate) async fn perform(addresses: &Addresses, action: &PathAction) -> Result<(), KernelError> {
     let (operation, object) = describe_path(action);
-    let adding = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-    let plain = NLM_F_REQUEST | NLM_F_ACK;
+    let create_flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
+    let request_flags = NLM_F_REQUEST | NLM_F_ACK;
     let (request, flags) = match action {
         PathAction::AddPort(port) => return fou::add(*port).await,
         PathAction::RemovePort(port) => return fou::remove(*port).await,
         PathAction::AddTunnel(tunnel) => {
-            let request = RouteNetlinkMessage::NewLink(new_link(tunnel));
-            addresses.acknowledged(operation, &object, request, adding).await?;
-            // An alias is taken only by a device that is there (`do_setlink`, net/core/rtnetlink.c).
-            (RouteNetlinkMessage::SetLink(up(&tunnel.name())), plain)
+            let request = RouteNetlinkMessage::NewLink(new_tunnel_message(tunnel));
+            addresses.request_with_ack(operation, &object, request, create_flags).await?;
+            // The alias can only be set on an existing device (`do_setlink`, net/core/rtnetlink.c).
+            (RouteNetlinkMessage::SetLink(mark_and_set_up_message(&tunnel.name())), request_flags)
         }
-        PathAction::RaiseTunnel(name) => (RouteNetlinkMessage::SetLink(up(name)), plain),
-        PathAction::RemoveTunnel(name) => (RouteNetlinkMessage::DelLink(named(name)), plain),
+        PathAction::RaiseTunnel(name) => {
+            (RouteNetlinkMessage::SetLink(mark_and_set_up_message(name)), request_flags)
+        }
+        PathAction::RemoveTunnel(name) => {
+            (RouteNetlinkMessage::DelLink(link_message(name)), request_flags)
+        }
         PathAction::AddRule(rule) => {
             let mut message = rule_message(rule);
             let mark = RouteProtocol::Other(PROTOCOL_MARK);
             message.attributes.push(RuleAttribute::Protocol(mark));
-            (RouteNetlinkMessage::NewRule(message), adding)
+            (RouteNetlinkMessage::NewRule(message), create_flags)
         }
-        PathAction::RemoveRule(rule) => (RouteNetlinkMessage::DelRule(rule_message(rule)), plain),
+        PathAction::RemoveRule(rule) => {
+            (RouteNetlinkMessage::DelRule(rule_message(rule)), request_flags)
+        }
         PathAction::AddRoute(route) => {
             let mut message = route_message(route);
             message.header.protocol = RouteProtocol::Other(PROTOCOL_MARK);
             message.header.scope = RouteScope::Universe;
-            (RouteNetlinkMessage::NewRoute(message), adding)
+            (RouteNetlinkMessage::NewRoute(message), create_flags)
         }
         PathAction::RemoveRoute(route) => {
             let mut message = route_message(route);
-            // Whatever protocol and scope it has.
+            // Match the route regardless of its protocol and scope.
             message.header.scope = RouteScope::NoWhere;
-            (RouteNetlinkMessage::DelRoute(message), plain)
+            (RouteNetlinkMessage::DelRoute(message), request_flags)
         }
     };
-    addresses.acknowledged(operation, &object, request, flags).await
+    addresses.request_with_ack(operation, &object, request, flags).await
 }
 
-fn named(name: &str) -> LinkMessage {
+fn link_message(name: &str) -> LinkMessage {
     let mut message = LinkMessage::default();
     message.attributes.push(LinkAttribute::IfName(name.to_owned()));
     message
 }
 
-fn up(name: &str) -> LinkMessage {
-    let mut message = named(name);
+fn mark_and_set_up_message(name: &str) -> LinkMessage {
+    let mut message = link_message(name);
     message.attributes.push(LinkAttribute::IfAlias(ALIAS.to_owned()));
     message.header.flags = LinkFlags::Up;
     message.header.change_mask = LinkFlags::Up;
     message
 }
 
-fn new_link(tunnel: &Tunnel) -> LinkMessage {
-    let gre = if tunnel.checksum { GreIOFlags::Checksum } else { GreIOFlags::empty() };
+fn new_tunnel_message(tunnel: &Tunnel) -> LinkMessage {
+    let gre_flags = if tunnel.checksum { GreIOFlags::Checksum } else { GreIOFlags::empty() };
     let local = tunnel.local;
     let (kind, data) = match (tunnel.kind, local) {
-        (TunnelKind::Gre, IpAddr::V4(local)) => {
-            (InfoKind::GreTun, InfoData::GreTun(vec![InfoGre::Local(local), InfoGre::IFlags(gre)]))
-        }
+        (TunnelKind::Gre, IpAddr::V4(local)) => (
+            InfoKind::GreTun,
+            InfoData::GreTun(vec![InfoGre::Local(local), InfoGre::IFlags(gre_flags)]),
+        ),
         (TunnelKind::Ip6gre, IpAddr::V6(local)) => (
             InfoKind::GreTun6,
-            InfoData::GreTun6(vec![InfoGre6::Local(local), InfoGre6::IFlags(gre)]),
+            InfoData::GreTun6(vec![InfoGre6::Local(local), InfoGre6::IFlags(gre_flags)]),
         ),
-        // Protocol 0 takes both IPv4 and IPv6 out. A director may send with a VIP as the outer source, which the real server has on its `lo`:
-        // without this flag such packets are dropped without a trace (`ip6_tnl_rcv_ctl`, net/ipv6/ip6_tunnel.c).
+        // Protocol 0 decapsulates both IPv4 and IPv6. A director may use a VIP as the outer source, which the real
+        // server has on `lo`. Without `AllowLocalRemote` such packets are silently dropped (`ip6_tnl_rcv_ctl`,
+        // net/ipv6/ip6_tunnel.c).
         (TunnelKind::Ip6tnl, _) => (
             InfoKind::Ip6Tnl,
             InfoData::IpTunnel(vec![
@@ -113,31 +120,31 @@ fn new_link(tunnel: &Tunnel) -> LinkMessage {
         (TunnelKind::Sit, _) => {
             (InfoKind::SitTun, InfoData::IpTunnel(vec![InfoIpTunnel::Local(local)]))
         }
-        // A GRE device whose address is of the other IP version is never planned; the kernel would refuse it.
+        // The planner never gives a GRE device an address of the other IP version. The kernel would reject it.
         (TunnelKind::Ipip | TunnelKind::Gre | TunnelKind::Ip6gre, _) => {
             (InfoKind::IpIp, InfoData::IpTunnel(vec![InfoIpTunnel::Local(local)]))
         }
     };
-    let mut message = named(&tunnel.name());
+    let mut message = link_message(&tunnel.name());
     message
         .attributes
         .push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]));
     message
 }
 
-async fn tunnels(addresses: &Addresses) -> Result<BTreeMap<String, SeenTunnel>, KernelError> {
+async fn list_tunnels(addresses: &Addresses) -> Result<BTreeMap<String, SeenTunnel>, KernelError> {
     let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
     let messages = addresses.dump("list", "links", request).await?;
     Ok(messages
         .into_iter()
         .filter_map(|message| {
             let RouteNetlinkMessage::NewLink(message) = message else { return None };
-            seen_tunnel(&message)
+            parse_tunnel(&message)
         })
         .collect())
 }
 
-fn seen_tunnel(message: &LinkMessage) -> Option<(String, SeenTunnel)> {
+fn parse_tunnel(message: &LinkMessage) -> Option<(String, SeenTunnel)> {
     let mut name = None;
     let mut marked = false;
     let mut tunnel = None;
@@ -147,27 +154,28 @@ fn seen_tunnel(message: &LinkMessage) -> Option<(String, SeenTunnel)> {
         } else if let LinkAttribute::IfAlias(value) = attribute {
             marked = value == ALIAS;
         } else if let LinkAttribute::LinkInfo(info) = attribute {
-            tunnel = plain_tunnel(info);
+            tunnel = parse_plain_tunnel(info);
         }
     }
     let name = name.filter(|name| name.starts_with(Tunnel::PREFIX))?;
     Some((name, SeenTunnel { tunnel, up: message.header.flags.contains(LinkFlags::Up), marked }))
 }
 
-/// Kind, local address and checksum of a tunnel that has nothing else: no remote, no key, no encapsulation.
-fn plain_tunnel(info: &[LinkInfo]) -> Option<(TunnelKind, IpAddr, bool)> {
+/// Returns a tunnel's kind, local address and checksum flag, or `None` if it has other settings such as a remote or a
+/// key.
+fn parse_plain_tunnel(info: &[LinkInfo]) -> Option<(TunnelKind, IpAddr, bool)> {
     let mut kind = None;
-    let mut found = Found { plain: true, ..Found::default() };
+    let mut settings = TunnelSettings { is_plain: true, ..TunnelSettings::default() };
     for part in info {
-        if let LinkInfo::Kind(seen) = part {
-            let name = seen.to_string();
+        if let LinkInfo::Kind(link_kind) = part {
+            let name = link_kind.to_string();
             kind = TunnelKind::ALL.into_iter().find(|kind| kind.name() == name);
         } else if let LinkInfo::Data(InfoData::IpTunnel(parts)) = part {
-            parts.iter().for_each(|part| found.ip(part));
+            parts.iter().for_each(|part| settings.read_ip_attribute(part));
         } else if let LinkInfo::Data(InfoData::GreTun(parts)) = part {
-            parts.iter().for_each(|part| found.gre(part));
+            parts.iter().for_each(|part| settings.read_gre_attribute(part));
         } else if let LinkInfo::Data(InfoData::GreTun6(parts)) = part {
-            parts.iter().for_each(|part| found.gre6(part));
+            parts.iter().for_each(|part| settings.read_gre6_attribute(part));
         }
     }
     let protocol = match kind? {
@@ -175,76 +183,76 @@ fn plain_tunnel(info: &[LinkInfo]) -> Option<(TunnelKind, IpAddr, bool)> {
         TunnelKind::Sit => 41,
         TunnelKind::Ip6tnl | TunnelKind::Gre | TunnelKind::Ip6gre => 0,
     };
-    let same = found.plain && found.protocol.unwrap_or(protocol) == protocol;
-    if same { Some((kind?, found.local?, found.checksum)) } else { None }
+    let is_plain = settings.is_plain && settings.protocol.unwrap_or(protocol) == protocol;
+    if is_plain { Some((kind?, settings.local?, settings.checksum)) } else { None }
 }
 
 #[derive(Default)]
-struct Found {
+struct TunnelSettings {
     local: Option<IpAddr>,
     protocol: Option<u8>,
     checksum: bool,
-    plain: bool,
+    is_plain: bool,
 }
 
-impl Found {
-    fn ip(&mut self, part: &InfoIpTunnel) {
-        if let InfoIpTunnel::Local(local) = part {
+impl TunnelSettings {
+    fn read_ip_attribute(&mut self, attribute: &InfoIpTunnel) {
+        if let InfoIpTunnel::Local(local) = attribute {
             self.local = Some(*local);
-        } else if let InfoIpTunnel::Remote(remote) = part {
-            self.plain &= remote.is_unspecified();
-        } else if let InfoIpTunnel::Protocol(protocol) = part {
+        } else if let InfoIpTunnel::Remote(remote) = attribute {
+            self.is_plain &= remote.is_unspecified();
+        } else if let InfoIpTunnel::Protocol(protocol) = attribute {
             self.protocol = Some(u8::from(*protocol));
-        } else if let InfoIpTunnel::Ipv6Flags(flags) = part {
-            self.plain &= flags.contains(Ip6TunnelFlags::AllowLocalRemote);
-        } else if let InfoIpTunnel::Link(link) = part {
-            self.plain &= *link == 0;
-        } else if let InfoIpTunnel::CollectMetadata = part {
-            self.plain = false;
+        } else if let InfoIpTunnel::Ipv6Flags(flags) = attribute {
+            self.is_plain &= flags.contains(Ip6TunnelFlags::AllowLocalRemote);
+        } else if let InfoIpTunnel::Link(link) = attribute {
+            self.is_plain &= *link == 0;
+        } else if let InfoIpTunnel::CollectMetadata = attribute {
+            self.is_plain = false;
         }
     }
 
-    fn gre(&mut self, part: &InfoGre) {
-        if let InfoGre::Local(local) = part {
+    fn read_gre_attribute(&mut self, attribute: &InfoGre) {
+        if let InfoGre::Local(local) = attribute {
             self.local = Some((*local).into());
-        } else if let InfoGre::Remote(remote) = part {
-            self.plain &= remote.is_unspecified();
-        } else if let InfoGre::IFlags(flags) = part {
-            self.flags(*flags);
-        } else if let InfoGre::Link(link) = part {
-            self.plain &= *link == 0;
-        } else if let InfoGre::CollectMetadata = part {
-            self.plain = false;
+        } else if let InfoGre::Remote(remote) = attribute {
+            self.is_plain &= remote.is_unspecified();
+        } else if let InfoGre::IFlags(flags) = attribute {
+            self.read_gre_flags(*flags);
+        } else if let InfoGre::Link(link) = attribute {
+            self.is_plain &= *link == 0;
+        } else if let InfoGre::CollectMetadata = attribute {
+            self.is_plain = false;
         }
     }
 
-    fn gre6(&mut self, part: &InfoGre6) {
-        if let InfoGre6::Local(local) = part {
+    fn read_gre6_attribute(&mut self, attribute: &InfoGre6) {
+        if let InfoGre6::Local(local) = attribute {
             self.local = Some((*local).into());
-        } else if let InfoGre6::Remote(remote) = part {
-            self.plain &= remote.is_unspecified();
-        } else if let InfoGre6::IFlags(flags) = part {
-            self.flags(*flags);
-        } else if let InfoGre6::Link(link) = part {
-            self.plain &= *link == 0;
-        } else if let InfoGre6::CollectMetadata = part {
-            self.plain = false;
+        } else if let InfoGre6::Remote(remote) = attribute {
+            self.is_plain &= remote.is_unspecified();
+        } else if let InfoGre6::IFlags(flags) = attribute {
+            self.read_gre_flags(*flags);
+        } else if let InfoGre6::Link(link) = attribute {
+            self.is_plain &= *link == 0;
+        } else if let InfoGre6::CollectMetadata = attribute {
+            self.is_plain = false;
         }
     }
 
-    fn flags(&mut self, flags: GreIOFlags) {
+    fn read_gre_flags(&mut self, flags: GreIOFlags) {
         self.checksum = flags.contains(GreIOFlags::Checksum);
-        self.plain &= !flags.intersects(GreIOFlags::Key | GreIOFlags::Seq);
+        self.is_plain &= !flags.intersects(GreIOFlags::Key | GreIOFlags::Seq);
     }
 }
 
-const fn family(ipv6: bool) -> AddressFamily {
+const fn address_family(ipv6: bool) -> AddressFamily {
     if ipv6 { AddressFamily::Inet6 } else { AddressFamily::Inet }
 }
 
 fn rule_message(rule: &Rule) -> RuleMessage {
     let mut message = RuleMessage::default();
-    message.header.family = family(rule.source.is_ipv6());
+    message.header.family = address_family(rule.source.is_ipv6());
     message.header.src_len = if rule.source.is_ipv6() { 128 } else { 32 };
     message.header.action = RuleAction::ToTable;
     message.attributes = vec![
@@ -257,22 +265,22 @@ fn rule_message(rule: &Rule) -> RuleMessage {
     message
 }
 
-async fn rules(addresses: &Addresses) -> Result<BTreeMap<Rule, bool>, KernelError> {
+async fn list_rules(addresses: &Addresses) -> Result<BTreeMap<Rule, bool>, KernelError> {
     let mut rules = BTreeMap::new();
     for ipv6 in [false, true] {
         let mut message = RuleMessage::default();
-        message.header.family = family(ipv6);
+        message.header.family = address_family(ipv6);
         let request = RouteNetlinkMessage::GetRule(message);
         for message in addresses.dump("list", "policy rules", request).await? {
             let RouteNetlinkMessage::NewRule(message) = message else { continue };
-            rules.extend(seen_rule(&message));
+            rules.extend(parse_rule(&message));
         }
     }
     Ok(rules)
 }
 
-/// A rule of our form at our priority, with whether it is marked.
-fn seen_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
+/// Parses a rule that has lvsmesh's form and priority. The flag is whether it has lvsmesh's protocol mark.
+fn parse_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
     let mut rule = Rule {
         source: IpAddr::from([0, 0, 0, 0]),
         protocol: Protocol::Tcp,
@@ -281,12 +289,12 @@ fn seen_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
         table: message.header.table.into(),
     };
     let mut priority = 0;
-    let mut found = (false, false, false);
+    let mut has_selectors = (false, false, false);
     let mut marked = false;
     for attribute in &message.attributes {
         if let RuleAttribute::Source(source) = attribute {
             rule.source = *source;
-            found.0 = message.header.src_len == if source.is_ipv6() { 128 } else { 32 };
+            has_selectors.0 = message.header.src_len == if source.is_ipv6() { 128 } else { 32 };
         } else if let RuleAttribute::Priority(value) = attribute {
             priority = *value;
         } else if let RuleAttribute::Table(table) = attribute {
@@ -294,27 +302,27 @@ fn seen_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
         } else if let RuleAttribute::IpProtocol(number) = attribute {
             let number = u8::from(*number);
             rule.protocol = Protocol::ALL.into_iter().find(|known| known.number() == number)?;
-            found.1 = true;
+            has_selectors.1 = true;
         } else if let RuleAttribute::SourcePortRange(range) = attribute {
             (rule.first, rule.last) = (range.start, range.end);
-            found.2 = true;
+            has_selectors.2 = true;
         } else if let RuleAttribute::Protocol(protocol) = attribute {
             marked = u8::from(*protocol) == PROTOCOL_MARK;
-        } else if narrows(attribute) {
+        } else if is_foreign_selector(attribute) {
             return None;
         }
     }
-    let ours = priority == PRIORITY
-        && found == (true, true, true)
+    let has_expected_form = priority == PRIORITY
+        && has_selectors == (true, true, true)
         && message.header.action == RuleAction::ToTable
         && message.header.dst_len == 0
         && message.header.tos == 0
         && TABLES.contains(&rule.table);
-    ours.then_some((rule, marked))
+    has_expected_form.then_some((rule, marked))
 }
 
-/// Whether the attribute makes a rule that ours is not.
-fn narrows(attribute: &RuleAttribute) -> bool {
+/// Whether the attribute is a selector that lvsmesh's return-route rules never use.
+fn is_foreign_selector(attribute: &RuleAttribute) -> bool {
     matches!(
         attribute,
         RuleAttribute::Destination(_)
@@ -329,7 +337,7 @@ fn narrows(attribute: &RuleAttribute) -> bool {
 fn route_message(route: &Route) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header = RouteHeader {
-        address_family: family(route.gateway.is_ipv6()),
+        address_family: address_family(route.gateway.is_ipv6()),
         table: RouteHeader::RT_TABLE_UNSPEC,
         kind: RouteType::Unicast,
         ..RouteHeader::default()
@@ -341,22 +349,23 @@ fn route_message(route: &Route) -> RouteMessage {
     message
 }
 
-async fn routes(addresses: &Addresses) -> Result<BTreeMap<Route, bool>, KernelError> {
+async fn list_routes(addresses: &Addresses) -> Result<BTreeMap<Route, bool>, KernelError> {
     let mut routes = BTreeMap::new();
     for ipv6 in [false, true] {
         let mut message = RouteMessage::default();
-        message.header.address_family = family(ipv6);
+        message.header.address_family = address_family(ipv6);
         let request = RouteNetlinkMessage::GetRoute(message);
         for message in addresses.dump("list", "routes", request).await? {
             let RouteNetlinkMessage::NewRoute(message) = message else { continue };
-            routes.extend(seen_route(&message));
+            routes.extend(parse_route(&message));
         }
     }
     Ok(routes)
 }
 
-/// A default route through a gateway in a table of ours, with whether it is marked.
-fn seen_route(message: &RouteMessage) -> Option<(Route, bool)> {
+/// Parses a default route through a gateway in one of lvsmesh's tables. The flag is whether it has lvsmesh's protocol
+/// mark.
+fn parse_route(message: &RouteMessage) -> Option<(Route, bool)> {
     let mut gateway = None;
     let mut table = u32::from(message.header.table);
     for attribute in &message.attributes {
@@ -368,9 +377,9 @@ fn seen_route(message: &RouteMessage) -> Option<(Route, bool)> {
             table = *value;
         }
     }
-    let ours = message.header.destination_prefix_length == 0
+    let has_expected_form = message.header.destination_prefix_length == 0
         && message.header.kind == RouteType::Unicast
         && TABLES.contains(&table);
     let marked = u8::from(message.header.protocol) == PROTOCOL_MARK;
-    ours.then_some((Route { table, gateway: gateway? }, marked))
+    has_expected_form.then_some((Route { table, gateway: gateway? }, marked))
 }

@@ -1,8 +1,8 @@
-//! A blocking route-netlink socket for the lease thread: it adds, refreshes and deletes VIPs in the moment that the lease clock allows it.
+//! A blocking rtnetlink socket with which the lease thread adds, refreshes and deletes VIPs.
 //!
-//! Messages are encoded beforehand and only their sequence number is written on the way out, so nothing is allocated between the look at
-//! the clock and the `send`. The kernel does the work inside `send` and queues its acknowledgement before that returns; what can take time
-//! is the kernel's own lock over network settings (RTNL), which another process may hold.
+//! Messages are encoded in advance and only the sequence number is filled in, so nothing is allocated between the lease
+//! clock check and the `send`. The kernel does the work and queues its ACK before `send` returns. The only delay is the
+//! RTNL lock, which another process may hold.
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -32,19 +32,19 @@ const IFA_PROTO: u16 = 11;
 const IFA_F_NODAD: u32 = 0x02;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 
-const HEADER: usize = 16;
-/// With room for IPv6.
-const CLAIM: usize = HEADER + 8 + 20 + 20 + 20 + 8 + 8;
-const RELEASE: usize = HEADER + 8 + 20 + 20;
+const HEADER_LEN: usize = 16;
+/// Message sizes for IPv6, the larger case.
+const MAX_CLAIM_LEN: usize = HEADER_LEN + 8 + 20 + 20 + 20 + 8 + 8;
+const MAX_RELEASE_LEN: usize = HEADER_LEN + 8 + 20 + 20;
 
-/// How long an answer may take. The kernel answers before `send` returns, so this only bounds what should not happen.
-const PATIENCE: Duration = Duration::from_millis(200);
+/// Only a safeguard, because the kernel queues its ACK before `send` returns.
+const ACK_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// One address on one interface, ready to be claimed and released.
+/// Pre-encoded requests to claim and release one address on one interface.
 #[derive(Clone, Debug)]
 pub struct PreparedAddress {
-    claim: Message<CLAIM>,
-    release: Message<RELEASE>,
+    claim: Message<MAX_CLAIM_LEN>,
+    release: Message<MAX_RELEASE_LEN>,
     address: IpAddr,
     ifindex: u32,
 }
@@ -63,59 +63,58 @@ impl<const N: usize> Message<N> {
 }
 
 impl PreparedAddress {
-    /// Encodes the requests for `address`, /32 or /128, scope global, on the interface with index `ifindex`, with lvsmesh's protocol mark.
+    /// Encodes the requests for `address`, /32 or /128, scope global, on the interface with index `ifindex`, with
+    /// lvsmesh's protocol mark.
     ///
-    /// Unless it is claimed again, the kernel itself deletes the address `lifetime` after a claim: whole seconds, rounded up, at least 1.
-    /// It checks lifetimes about once a second (`check_lifetime`, net/ipv4/devinet.c; `addrconf_verify_rtnl`, net/ipv6/addrconf.c), so
-    /// that may be up to a second late.
+    /// The kernel deletes the address `lifetime` after the last claim. The lifetime is rounded up to whole seconds, and
+    /// is at least 1 s. The kernel checks lifetimes about once a second (`check_lifetime`, net/ipv4/devinet.c;
+    /// `addrconf_verify_rtnl`, net/ipv6/addrconf.c), so deletion may be up to a second late.
     ///
-    /// IPv6 comes without duplicate address detection, which would leave the address dead while the last holder still has it; without a
-    /// route of its own to a network of one address; and with a preferred lifetime of zero, so that the kernel never takes it as the source
-    /// of a connection from this machine (RFC 6724 §5, rule 3): an answer to that would go to whoever holds the VIP by then.
+    /// An IPv6 address skips duplicate address detection, which would disable it while the previous holder still has
+    /// it, and gets no prefix route. Its preferred lifetime is zero, so that local connections never use it as their
+    /// source (RFC 6724 §5, rule 3), because replies could reach a later holder.
     #[must_use]
     pub fn new(ifindex: u32, address: impl Into<IpAddr>, lifetime: Duration) -> Self {
         let address = address.into();
         let round_up = u64::from(lifetime.subsec_nanos() > 0);
         let seconds = u32::try_from(lifetime.as_secs().saturating_add(round_up))
-            // The greatest value means "forever".
+            // `u32::MAX` is an infinite lifetime.
             .map_or(u32::MAX - 1, |seconds| seconds.clamp(1, u32::MAX - 1));
 
-        let mut claim = Encoder::<CLAIM>::new(
+        let mut claim = Encoder::<MAX_CLAIM_LEN>::new(
             RTM_NEWADDR,
             NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE,
         );
-        claim.subject(ifindex, address);
-        // struct ifa_cacheinfo: preferred and valid lifetime, then two stamps that only the kernel fills in.
+        claim.put_address(ifindex, address);
+        // struct ifa_cacheinfo: preferred and valid lifetime, then two timestamps that only the kernel sets.
         let mut cacheinfo = [0; 16];
         let preferred = if address.is_ipv4() { seconds } else { 0 };
         cacheinfo[..4].copy_from_slice(&preferred.to_ne_bytes());
         cacheinfo[4..8].copy_from_slice(&seconds.to_ne_bytes());
-        claim.attribute(IFA_CACHEINFO, &cacheinfo);
-        claim.attribute(IFA_PROTO, &[PROTOCOL_MARK]);
+        claim.put_attribute(IFA_CACHEINFO, &cacheinfo);
+        claim.put_attribute(IFA_PROTO, &[PROTOCOL_MARK]);
         if address.is_ipv6() {
-            claim.attribute(IFA_FLAGS, &(IFA_F_NODAD | IFA_F_NOPREFIXROUTE).to_ne_bytes());
+            claim.put_attribute(IFA_FLAGS, &(IFA_F_NODAD | IFA_F_NOPREFIXROUTE).to_ne_bytes());
         }
 
-        let mut release = Encoder::<RELEASE>::new(RTM_DELADDR, NLM_F_REQUEST | NLM_F_ACK);
-        release.subject(ifindex, address);
+        let mut release = Encoder::<MAX_RELEASE_LEN>::new(RTM_DELADDR, NLM_F_REQUEST | NLM_F_ACK);
+        release.put_address(ifindex, address);
 
         Self { claim: claim.finish(), release: release.finish(), address, ifindex }
     }
 
-    /// The address.
     #[must_use]
     pub fn address(&self) -> IpAddr {
         self.address
     }
 
-    /// The interface.
     #[must_use]
     pub fn ifindex(&self) -> u32 {
         self.ifindex
     }
 }
 
-/// A blocking socket to the kernel's network settings, in the network namespace of the thread that opened it.
+/// A blocking rtnetlink socket, in the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub struct RouteSocket {
     socket: OwnedFd,
@@ -135,58 +134,57 @@ impl RouteSocket {
             SockFlag::SOCK_CLOEXEC,
             SockProtocol::NetlinkRoute,
         )?;
-        // Port 0 on both sides: ours is chosen by the kernel, the peer is the kernel itself. A connected socket takes nothing else.
+        // Binding to port 0 lets the kernel assign a port. Connecting to port 0 accepts messages only from the kernel.
         socket::bind(socket.as_raw_fd(), &NetlinkAddr::new(0, 0))?;
         socket::connect(socket.as_raw_fd(), &NetlinkAddr::new(0, 0))?;
-        let patience = TimeVal::new(0, 1000 * i64::from(PATIENCE.subsec_millis()));
-        socket::setsockopt(&socket, sockopt::ReceiveTimeout, &patience)?;
+        let timeout = TimeVal::new(0, 1000 * i64::from(ACK_TIMEOUT.subsec_millis()));
+        socket::setsockopt(&socket, sockopt::ReceiveTimeout, &timeout)?;
         Ok(Self { socket, sequence: 0 })
     }
 
-    /// Adds the address, or renews the lifetime of one that is there.
+    /// Adds the address, or renews its lifetime if it exists.
     ///
     /// # Errors
     ///
-    /// The kernel's: `ENODEV` without such an interface, `EPERM` without CAP_NET_ADMIN, `EACCES` for
-    /// an IPv6 address where IPv6 is switched off (`disable_ipv6`). `EAGAIN` if no answer came within 200 ms.
+    /// `ENODEV` if there is no such interface, `EPERM` without CAP_NET_ADMIN, `EACCES` for an IPv6 address if IPv6 is
+    /// disabled (`disable_ipv6`), `EAGAIN` if there is no response within 200 ms.
     pub fn claim(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
-        self.perform(address.claim.as_mut_slice())
+        self.send_and_wait_for_ack(address.claim.as_mut_slice())
     }
 
-    /// Deletes the address; one that is not there, or whose interface is not, is deleted.
+    /// Deletes the address. Succeeds if the address or its interface is already gone.
     ///
     /// # Errors
     ///
     /// As for [`claim`](Self::claim), except `EADDRNOTAVAIL` and `ENODEV`.
     pub fn release(&mut self, address: &mut PreparedAddress) -> Result<(), Errno> {
-        match self.perform(address.release.as_mut_slice()) {
+        match self.send_and_wait_for_ack(address.release.as_mut_slice()) {
             Err(Errno::EADDRNOTAVAIL | Errno::ENODEV) => Ok(()),
             outcome => outcome,
         }
     }
 
-    /// Sends an encoded request that asks for an acknowledgement, with a sequence number of its own, and waits for it.
-    pub(crate) fn perform(&mut self, message: &mut [u8]) -> Result<(), Errno> {
+    /// Sends an encoded `NLM_F_ACK` request with a new sequence number, and waits for the ACK.
+    pub(crate) fn send_and_wait_for_ack(&mut self, message: &mut [u8]) -> Result<(), Errno> {
         self.sequence = self.sequence.wrapping_add(1);
         message[8..12].copy_from_slice(&self.sequence.to_ne_bytes());
-        restarting(|| socket::send(self.socket.as_raw_fd(), message, MsgFlags::empty()))?;
+        retry_on_eintr(|| socket::send(self.socket.as_raw_fd(), message, MsgFlags::empty()))?;
 
-        // Room for the acknowledgement, which repeats the request after its own 20 bytes.
-        let mut answer = [0_u8; 512];
+        // The ACK has 20 bytes, followed by a copy of the request.
+        let mut response = [0_u8; 512];
         loop {
-            let length = restarting(|| {
-                socket::recv(self.socket.as_raw_fd(), &mut answer, MsgFlags::empty())
+            let length = retry_on_eintr(|| {
+                socket::recv(self.socket.as_raw_fd(), &mut response, MsgFlags::empty())
             })?;
-            // What answers an earlier request that was given up on is passed over.
-            if let Some(code) = acknowledgement(&answer[..length], self.sequence) {
+            // Skip late responses to abandoned requests.
+            if let Some(code) = parse_ack(&response[..length], self.sequence) {
                 return if code == 0 { Ok(()) } else { Err(Errno::from_raw(-code)) };
             }
         }
     }
 }
 
-/// Repeats a system call that a signal interrupted.
-fn restarting(mut call: impl FnMut() -> nix::Result<usize>) -> nix::Result<usize> {
+fn retry_on_eintr(mut call: impl FnMut() -> nix::Result<usize>) -> nix::Result<usize> {
     loop {
         match call() {
             Err(Errno::EINTR) => {}
@@ -195,22 +193,22 @@ fn restarting(mut call: impl FnMut() -> nix::Result<usize>) -> nix::Result<usize
     }
 }
 
-/// The code in an `NLMSG_ERROR` for that sequence number: 0 or a negative errno.
-fn acknowledgement(message: &[u8], sequence: u32) -> Option<i32> {
+/// Returns the code of an `NLMSG_ERROR` message with this sequence number: 0 or a negative errno.
+fn parse_ack(message: &[u8], sequence: u32) -> Option<i32> {
     let kind = u16::from_ne_bytes(message.get(4..6)?.try_into().ok()?);
-    let answered = u32::from_ne_bytes(message.get(8..12)?.try_into().ok()?);
+    let acked_sequence = u32::from_ne_bytes(message.get(8..12)?.try_into().ok()?);
     let code = i32::from_ne_bytes(message.get(16..20)?.try_into().ok()?);
-    (kind == NLMSG_ERROR && answered == sequence).then_some(code)
+    (kind == NLMSG_ERROR && acked_sequence == sequence).then_some(code)
 }
 
-/// Writes a message of a greatest length known beforehand. Attributes are aligned to 4 bytes (`NLA_ALIGNTO`).
+/// Encodes a netlink message of at most `N` bytes. Attributes are aligned to 4 bytes (`NLA_ALIGNTO`).
 struct Encoder<const N: usize> {
     bytes: [u8; N],
     filled: usize,
 }
 
 impl<const N: usize> Encoder<N> {
-    /// Starts with the `nlmsghdr`: type and flags; the length is filled in at the end, sequence and port stay 0.
+    /// Writes the `nlmsghdr` type and flags. `finish` fills in the length. The sequence number and port stay 0.
     fn new(kind: u16, flags: u16) -> Self {
         let mut encoder = Self { bytes: [0; N], filled: 0 };
         encoder.put(&[0; 4]);
@@ -220,8 +218,9 @@ impl<const N: usize> Encoder<N> {
         encoder
     }
 
-    /// `struct ifaddrmsg` (a host address, no flags, scope global; IPv6 takes its scope from the address) and the address.
-    fn subject(&mut self, ifindex: u32, address: IpAddr) {
+    /// Writes `struct ifaddrmsg` (host prefix, no flags, global scope) and the address attributes. For IPv6 the kernel
+    /// derives the scope from the address.
+    fn put_address(&mut self, ifindex: u32, address: IpAddr) {
         const AF_INET: u8 = 2;
         const AF_INET6: u8 = 10;
         const RT_SCOPE_UNIVERSE: u8 = 0;
@@ -230,13 +229,13 @@ impl<const N: usize> Encoder<N> {
         self.put(&ifindex.to_ne_bytes());
         for kind in [IFA_LOCAL, IFA_ADDRESS] {
             match address {
-                IpAddr::V4(address) => self.attribute(kind, &address.octets()),
-                IpAddr::V6(address) => self.attribute(kind, &address.octets()),
+                IpAddr::V4(address) => self.put_attribute(kind, &address.octets()),
+                IpAddr::V6(address) => self.put_attribute(kind, &address.octets()),
             }
         }
     }
 
-    fn attribute(&mut self, kind: u16, value: &[u8]) {
+    fn put_attribute(&mut self, kind: u16, value: &[u8]) {
         let length = u16::try_from(4 + value.len()).expect("an attribute has some ten bytes");
         self.put(&length.to_ne_bytes());
         self.put(&kind.to_ne_bytes());
@@ -271,7 +270,7 @@ mod tests {
     const V4: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100));
     const V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100));
 
-    fn claim_of(address: IpAddr, lifetime: Duration) -> AddressMessage {
+    fn decoded_claim(address: IpAddr, lifetime: Duration) -> AddressMessage {
         let mut prepared = PreparedAddress::new(7, address, lifetime);
         let bytes = prepared.claim.as_mut_slice();
         let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(bytes).unwrap();
@@ -292,11 +291,11 @@ mod tests {
     }
 
     #[test]
-    fn another_codec_reads_what_is_claimed() {
+    fn claim_message_decodes_with_netlink_packet_route() {
         for (address, family, prefix) in
             [(V4, AddressFamily::Inet, 32), (V6, AddressFamily::Inet6, 128)]
         {
-            let message = claim_of(address, Duration::from_secs(2));
+            let message = decoded_claim(address, Duration::from_secs(2));
             assert_eq!((message.header.index, message.header.family), (7, family));
             assert_eq!(message.header.prefix_len, prefix);
             assert_eq!(message.header.scope, AddressScope::Universe);
@@ -311,15 +310,15 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_is_not_probed_for_duplicates_and_never_a_source() {
-        let message = claim_of(V6, Duration::from_secs(2));
+    fn ipv6_claim_skips_dad_and_has_zero_preferred_lifetime() {
+        let message = decoded_claim(V6, Duration::from_secs(2));
         let flags = AddressFlags::Nodad | AddressFlags::Noprefixroute;
         assert!(message.attributes.contains(&AddressAttribute::Flags(flags)), "{message:?}");
         assert_eq!(lifetimes(&message), (0, 2));
     }
 
     #[test]
-    fn lifetimes_are_rounded_up_to_seconds_and_never_forever() {
+    fn lifetime_is_rounded_up_to_seconds_and_never_infinite() {
         #[rustfmt::skip]
         let cases = [
             (Duration::ZERO,                   1),
@@ -329,21 +328,21 @@ mod tests {
             (Duration::from_secs(u64::MAX),    u32::MAX - 1),
         ];
         for (lifetime, seconds) in cases {
-            assert_eq!(lifetimes(&claim_of(V4, lifetime)), (seconds, seconds), "{lifetime:?}");
-            assert_eq!(lifetimes(&claim_of(V6, lifetime)), (0, seconds), "{lifetime:?}");
+            assert_eq!(lifetimes(&decoded_claim(V4, lifetime)), (seconds, seconds), "{lifetime:?}");
+            assert_eq!(lifetimes(&decoded_claim(V6, lifetime)), (0, seconds), "{lifetime:?}");
         }
     }
 
     #[test]
-    fn only_the_answer_to_this_request_counts() {
-        let mut answer = [0; 36];
-        answer[4..6].copy_from_slice(&NLMSG_ERROR.to_ne_bytes());
-        answer[8..12].copy_from_slice(&5_u32.to_ne_bytes());
-        answer[16..20].copy_from_slice(&(-19_i32).to_ne_bytes());
-        assert_eq!(acknowledgement(&answer, 5), Some(-19));
-        assert_eq!(acknowledgement(&answer, 6), None, "of another request");
-        assert_eq!(acknowledgement(&answer[..19], 5), None, "cut off");
-        answer[4] = 20;
-        assert_eq!(acknowledgement(&answer, 5), None, "no acknowledgement");
+    fn ack_must_match_sequence_number_and_type() {
+        let mut response = [0; 36];
+        response[4..6].copy_from_slice(&NLMSG_ERROR.to_ne_bytes());
+        response[8..12].copy_from_slice(&5_u32.to_ne_bytes());
+        response[16..20].copy_from_slice(&(-19_i32).to_ne_bytes());
+        assert_eq!(parse_ack(&response, 5), Some(-19));
+        assert_eq!(parse_ack(&response, 6), None, "of another request");
+        assert_eq!(parse_ack(&response[..19], 5), None, "cut off");
+        response[4] = 20;
+        assert_eq!(parse_ack(&response, 5), None, "no acknowledgement");
     }
 }

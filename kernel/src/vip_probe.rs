@@ -1,7 +1,8 @@
-//! Connections to a VIP on one chosen real server, which travel as a client's packets do behind a director.
+//! Probe connections to a VIP on one chosen real server, forwarded the same way as a client's packets.
 //!
-//! An ordinary socket cannot make them: this machine has the VIP, too, so that the kernel keeps what goes there, and drops what comes from there. So packets
-//! are built here and leave by an [`Outlet`], and answers are heard by an [`AnswerSocket`] for each own address, however many connections there are.
+//! An ordinary socket cannot do this, because the VIP is also local: the kernel delivers packets for it locally and
+//! drops packets from it. So packets are built here and sent by a [`PacketSender`]. One [`ProbeReplySocket`] per local
+//! address receives the replies for all connections.
 
 mod tcp;
 
@@ -25,181 +26,196 @@ use tokio::time::sleep;
 use crate::address::Addresses;
 use crate::error::KernelError;
 use crate::neighbour::Neighbour;
-use crate::raw::{AnswerSocket, Outlet};
+use crate::raw::{PacketSender, ProbeReplySocket};
 
-/// Packets that wait for one connection. More are lost, as in a network, and sent again.
-const QUEUE: usize = 64;
+/// Maximum number of queued packets per connection. Further packets are dropped, and TCP retransmits them.
+const MAX_QUEUED_PACKETS: usize = 64;
 
-/// After an answer that could not be read.
-const REST: Duration = Duration::from_millis(100);
+const RECEIVE_ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Connections by their port on this machine.
-type Waiting = Arc<Mutex<BTreeMap<u16, mpsc::Sender<Vec<u8>>>>>;
+/// The reply queue of each connection, by local port.
+type ReplyQueues = Arc<Mutex<BTreeMap<u16, mpsc::Sender<Vec<u8>>>>>;
 
-/// What all connections share; opened when the first needs it.
+/// Opens [`ProbeChannel`]s, and owns the sockets that they share. The sockets are opened on first use.
 #[derive(Debug, Default)]
-pub struct Passages(Mutex<Sockets>);
+pub struct ProbeChannels(Mutex<SharedSockets>);
 
 #[derive(Debug, Default)]
-struct Sockets {
-    outlet: Option<Arc<Outlet>>,
-    links: Option<Arc<Addresses>>,
-    ears: BTreeMap<IpAddr, ReplyListener>,
+struct SharedSockets {
+    packet_sender: Option<Arc<PacketSender>>,
+    rtnetlink: Option<Arc<Addresses>>,
+    listeners: BTreeMap<IpAddr, ReplyListener>,
 }
 
 /// Receives packets for one of this machine's addresses, until it is dropped.
 #[derive(Debug)]
 struct ReplyListener {
-    socket: Arc<AnswerSocket>,
-    from: BTreeSet<IpAddr>,
-    waiting: Waiting,
+    socket: Arc<ProbeReplySocket>,
+    vips: BTreeSet<IpAddr>,
+    reply_queues: ReplyQueues,
     _reader: JoinSet<()>,
 }
 
-/// Sends a packet on its way, or says why not.
-type Send = Box<dyn Fn(&[u8]) -> io::Result<()> + std::marker::Send + Sync>;
+/// Sends one IP packet to the real server.
+type SendPacket = Box<dyn Fn(&[u8]) -> io::Result<()> + std::marker::Send + Sync>;
 
-/// A port of this machine, and the way from there to a VIP on a real server.
-pub struct Passage {
-    own: SocketAddr,
-    send: Send,
-    answers: mpsc::Receiver<Vec<u8>>,
-    _place: Option<Place>,
+/// A packet channel from a local port to a VIP on one real server.
+pub struct ProbeChannel {
+    local_address: SocketAddr,
+    send: SendPacket,
+    replies: mpsc::Receiver<Vec<u8>>,
+    _reservation: Option<PortReservation>,
 }
 
-impl std::fmt::Debug for Passage {
+impl std::fmt::Debug for ProbeChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Passage").field("own", &self.own).finish_non_exhaustive()
+        f.debug_struct("Passage").field("own", &self.local_address).finish_non_exhaustive()
     }
 }
 
-/// Keeps a port from others, and its connection among those that wait.
-struct Place {
+/// Reserves a local port, and unregisters the port's reply queue on drop.
+struct PortReservation {
     port: u16,
-    waiting: Waiting,
+    reply_queues: ReplyQueues,
     _socket: Socket,
 }
 
-impl Drop for Place {
+impl Drop for PortReservation {
     fn drop(&mut self) {
-        lock(&self.waiting).remove(&self.port);
+        lock(&self.reply_queues).remove(&self.port);
     }
 }
 
-impl Passages {
-    /// Opens a way to that real server; `None` if it is this machine, to which no packet travels. Has to be called inside a tokio runtime.
+impl ProbeChannels {
+    /// Opens a channel to `real_server`. Returns `None` if the real server is this machine, because no forwarding is
+    /// involved. Must be called inside a tokio runtime.
     ///
     /// # Errors
     ///
-    /// `EPERM` without CAP_NET_RAW, `EMFILE` and the like; `ENETUNREACH` without a route, `EHOSTUNREACH` if no machine answers under an IPv6 address;
-    /// `EADDRNOTAVAIL` if this machine has no other address than the VIP from which it could ask.
+    /// `EPERM` without CAP_NET_RAW, or a resource error such as `EMFILE`. `ENETUNREACH` without a route, `EHOSTUNREACH`
+    /// if IPv6 neighbour resolution fails, `EADDRNOTAVAIL` if the VIP is the only usable source address.
     pub async fn open(
         &self,
-        way: ForwardingPath,
+        path: ForwardingPath,
         real_server: IpAddr,
-    ) -> io::Result<Option<Passage>> {
-        let own = source(real_server)?;
-        if own == real_server {
+    ) -> io::Result<Option<ProbeChannel>> {
+        let local_address = source_address_for(real_server)?;
+        if local_address == real_server {
             return Ok(None);
         }
-        // With IPv6 the kernel prefers the address that came last, which may be the VIP.
-        let own = if own == way.vip { beside(own, real_server)? } else { own };
-        // Nobody listens there. It gives this connection a port that no other has.
-        let socket =
-            Socket::new(Domain::for_address((own, 0).into()), Type::STREAM.cloexec(), None)?;
-        socket.bind(&SocketAddr::new(own, 0).into())?;
+        // With IPv6 the kernel prefers the most recently added address, which may be the VIP.
+        let local_address = if local_address == path.vip {
+            non_vip_source_address(local_address, real_server)?
+        } else {
+            local_address
+        };
+        // This socket never listens. It only reserves a unique port for the connection.
+        let socket = Socket::new(
+            Domain::for_address((local_address, 0).into()),
+            Type::STREAM.cloexec(),
+            None,
+        )?;
+        socket.bind(&SocketAddr::new(local_address, 0).into())?;
         let port = socket.local_addr()?.as_socket().ok_or(Errno::EAFNOSUPPORT)?.port();
-        let (sender, answers) = mpsc::channel(QUEUE);
-        let outlet = self.outlet()?;
-        let waiting = self.hear(own, way.vip)?;
-        lock(&waiting).insert(port, sender);
-        let place = Place { port, waiting, _socket: socket };
-        let neighbour = match (way.forwarding, real_server) {
-            (Forwarding::Dr, IpAddr::V6(machine)) => {
-                let found = Neighbour::find(&*self.links()?, machine).await;
-                Some(found.map_err(|error| errno(&error))?)
+        let (sender, replies) = mpsc::channel(MAX_QUEUED_PACKETS);
+        let packet_sender = self.packet_sender()?;
+        let reply_queues = self.listen_for_replies(local_address, path.vip)?;
+        lock(&reply_queues).insert(port, sender);
+        let reservation = PortReservation { port, reply_queues, _socket: socket };
+        let neighbour = match (path.forwarding, real_server) {
+            (Forwarding::Dr, IpAddr::V6(destination)) => {
+                let found = Neighbour::find(&*self.rtnetlink()?, destination).await;
+                Some(found.map_err(|error| to_io_error(&error))?)
             }
             (Forwarding::Dr | Forwarding::Nat | Forwarding::Tunnel(_), _) => None,
         };
-        let send = move |packet: &[u8]| match (way.forwarding, &neighbour) {
+        let send = move |packet: &[u8]| match (path.forwarding, &neighbour) {
             (Forwarding::Tunnel(encapsulation), _) => {
-                let packet = wrap(encapsulation, own, real_server, packet);
-                outlet.send(real_server, &packet.ok_or(Errno::EMSGSIZE)?)
+                let packet = wrap(encapsulation, local_address, real_server, packet);
+                packet_sender.send(real_server, &packet.ok_or(Errno::EMSGSIZE)?)
             }
             (Forwarding::Dr | Forwarding::Nat, Some(neighbour)) => {
-                outlet.send_frame(neighbour, packet)
+                packet_sender.send_frame(neighbour, packet)
             }
-            (Forwarding::Dr | Forwarding::Nat, None) => outlet.send(real_server, packet),
+            (Forwarding::Dr | Forwarding::Nat, None) => packet_sender.send(real_server, packet),
         };
-        let own = SocketAddr::new(own, port);
-        Ok(Some(Passage { own, send: Box::new(send), answers, _place: Some(place) }))
+        let local_address = SocketAddr::new(local_address, port);
+        Ok(Some(ProbeChannel {
+            local_address,
+            send: Box::new(send),
+            replies,
+            _reservation: Some(reservation),
+        }))
     }
 
-    fn outlet(&self) -> io::Result<Arc<Outlet>> {
+    fn packet_sender(&self) -> io::Result<Arc<PacketSender>> {
         let mut sockets = lock(&self.0);
-        if sockets.outlet.is_none() {
-            sockets.outlet = Some(Arc::new(Outlet::open()?));
+        if sockets.packet_sender.is_none() {
+            sockets.packet_sender = Some(Arc::new(PacketSender::open()?));
         }
-        sockets.outlet.clone().ok_or_else(|| Errno::EBADF.into())
+        sockets.packet_sender.clone().ok_or_else(|| Errno::EBADF.into())
     }
 
-    fn links(&self) -> io::Result<Arc<Addresses>> {
+    fn rtnetlink(&self) -> io::Result<Arc<Addresses>> {
         let mut sockets = lock(&self.0);
-        if sockets.links.is_none() {
-            sockets.links = Some(Arc::new(Addresses::open().map_err(|error| errno(&error))?));
+        if sockets.rtnetlink.is_none() {
+            sockets.rtnetlink =
+                Some(Arc::new(Addresses::open().map_err(|error| to_io_error(&error))?));
         }
-        sockets.links.clone().ok_or_else(|| Errno::EBADF.into())
+        sockets.rtnetlink.clone().ok_or_else(|| Errno::EBADF.into())
     }
 
-    /// Hears what the VIP says to that address of this machine.
-    fn hear(&self, own: IpAddr, vip: IpAddr) -> io::Result<Waiting> {
+    /// Starts receiving packets from `vip` to `local_address`, and returns that address's reply queues.
+    fn listen_for_replies(&self, local_address: IpAddr, vip: IpAddr) -> io::Result<ReplyQueues> {
         let mut sockets = lock(&self.0);
-        if let Some(ear) = sockets.ears.get_mut(&own) {
-            if ear.from.insert(vip) {
-                let from: Vec<IpAddr> = ear.from.iter().copied().collect();
-                if let Err(error) = ear.socket.hear(&from) {
-                    ear.from.remove(&vip);
+        if let Some(listener) = sockets.listeners.get_mut(&local_address) {
+            if listener.vips.insert(vip) {
+                let vips: Vec<IpAddr> = listener.vips.iter().copied().collect();
+                if let Err(error) = listener.socket.set_sources(&vips) {
+                    listener.vips.remove(&vip);
                     return Err(error);
                 }
             }
-            return Ok(Arc::clone(&ear.waiting));
+            return Ok(Arc::clone(&listener.reply_queues));
         }
-        let (socket, waiting) = (Arc::new(AnswerSocket::open(own, &[vip])?), Waiting::default());
+        let (socket, reply_queues) =
+            (Arc::new(ProbeReplySocket::open(local_address, &[vip])?), ReplyQueues::default());
         let mut reader = JoinSet::new();
-        reader.spawn(read(Arc::clone(&socket), Arc::clone(&waiting)));
-        let ear = ReplyListener {
+        reader.spawn(dispatch_replies(Arc::clone(&socket), Arc::clone(&reply_queues)));
+        let listener = ReplyListener {
             socket,
-            from: [vip].into(),
-            waiting: Arc::clone(&waiting),
+            vips: [vip].into(),
+            reply_queues: Arc::clone(&reply_queues),
             _reader: reader,
         };
-        sockets.ears.insert(own, ear);
-        Ok(waiting)
+        sockets.listeners.insert(local_address, listener);
+        Ok(reply_queues)
     }
 }
 
-/// Gives each packet to whoever waits for it.
-async fn read(socket: Arc<AnswerSocket>, waiting: Waiting) {
-    /// Network cards and drivers put segments together to so much.
-    const MOST: usize = 1 << 16;
+/// Dispatches each received packet to the queue of its destination port.
+async fn dispatch_replies(socket: Arc<ProbeReplySocket>, reply_queues: ReplyQueues) {
+    /// NICs and drivers coalesce segments up to this size.
+    const MAX_PACKET_LEN: usize = 1 << 16;
 
-    let mut buffer = vec![0; MOST];
+    let mut buffer = vec![0; MAX_PACKET_LEN];
     loop {
         let Ok(length) = socket.receive(&mut buffer).await else {
-            sleep(REST).await;
+            sleep(RECEIVE_ERROR_BACKOFF).await;
             continue;
         };
         let packet = buffer.get(..length).unwrap_or_default();
-        let receiver = port(packet).and_then(|port| lock(&waiting).get(&port).cloned());
-        if let Some(receiver) = receiver {
-            // What does not fit is lost, as it would be in a network.
-            let _lost = receiver.try_send(packet.to_vec());
+        let queue =
+            tcp_destination_port(packet).and_then(|port| lock(&reply_queues).get(&port).cloned());
+        if let Some(queue) = queue {
+            // Drop the packet if the queue is full, as a network would.
+            let _lost = queue.try_send(packet.to_vec());
         }
     }
 }
 
-/// To which port a packet with a TCP segment goes.
-fn port(packet: &[u8]) -> Option<u16> {
+/// Returns the destination port of an IP packet that carries TCP.
+fn tcp_destination_port(packet: &[u8]) -> Option<u16> {
     const TCP: u8 = 6;
 
     let segment = match packet.first()? >> 4 {
@@ -210,66 +226,73 @@ fn port(packet: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([*segment.get(2)?, *segment.get(3)?]))
 }
 
-/// The address from which this machine speaks to another. Nothing is sent.
-fn source(machine: IpAddr) -> io::Result<IpAddr> {
-    let any: IpAddr = match machine {
+/// Returns the source address that the kernel selects for `destination`. Sends nothing.
+fn source_address_for(destination: IpAddr) -> io::Result<IpAddr> {
+    let any: IpAddr = match destination {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, 0))?;
-    // Of UDP any port has the same route.
-    socket.connect((machine, 9))?;
+    // The port does not affect the route.
+    socket.connect((destination, 9))?;
     Ok(socket.local_addr()?.ip())
 }
 
-/// Another address from which this machine can speak to that one: on the same interface, and of a network. VIPs are single addresses.
-fn beside(vip: IpAddr, machine: IpAddr) -> io::Result<IpAddr> {
-    let ip = |address: Option<SockaddrStorage>| -> Option<IpAddr> {
+/// Returns a source address for `destination` on the VIP's interface. Skips host addresses, because VIPs are host
+/// addresses.
+fn non_vip_source_address(vip: IpAddr, destination: IpAddr) -> io::Result<IpAddr> {
+    let to_ip = |address: Option<SockaddrStorage>| -> Option<IpAddr> {
         let address = address?;
         let v4 = address.as_sockaddr_in().map(|it| it.ip().into());
         v4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
     };
-    let mut all = Vec::new();
-    for found in getifaddrs()? {
-        if let (Some(address), Some(mask)) = (ip(found.address), ip(found.netmask)) {
-            all.push((found.interface_name, address, mask));
+    let mut candidates = Vec::new();
+    for entry in getifaddrs()? {
+        if let (Some(address), Some(mask)) = (to_ip(entry.address), to_ip(entry.netmask)) {
+            candidates.push((entry.interface_name, address, mask));
         }
     }
-    let interface = all.iter().find(|(_, address, _)| *address == vip).map(|(name, ..)| name);
-    let other = choose(vip, machine, all.iter().filter(|(name, ..)| Some(name) == interface));
-    other.ok_or_else(|| Errno::EADDRNOTAVAIL.into())
+    let interface =
+        candidates.iter().find(|(_, address, _)| *address == vip).map(|(name, ..)| name);
+    let chosen = choose_source_address(
+        vip,
+        destination,
+        candidates.iter().filter(|(name, ..)| Some(name) == interface),
+    );
+    chosen.ok_or_else(|| Errno::EADDRNOTAVAIL.into())
 }
 
-/// The one whose network the machine is in, or else any.
-fn choose<'a>(
+/// Chooses a non-VIP source address, preferably one whose subnet contains `destination`.
+fn choose_source_address<'a>(
     vip: IpAddr,
-    machine: IpAddr,
-    all: impl Iterator<Item = &'a (String, IpAddr, IpAddr)>,
+    destination: IpAddr,
+    candidates: impl Iterator<Item = &'a (String, IpAddr, IpAddr)>,
 ) -> Option<IpAddr> {
     let bits = |address: IpAddr| match address {
         IpAddr::V4(address) => u128::from(address.to_bits()),
         IpAddr::V6(address) => address.to_bits(),
     };
-    let single = |mask: IpAddr| match mask {
+    let is_host_mask = |mask: IpAddr| match mask {
         IpAddr::V4(mask) => mask == Ipv4Addr::BROADCAST,
         IpAddr::V6(mask) => mask.to_bits() == u128::MAX,
     };
-    let local = |address: IpAddr| matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
-    let fits = |(_, address, mask): &&(String, IpAddr, IpAddr)| {
+    let is_link_local =
+        |address: IpAddr| matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
+    let is_usable = |(_, address, mask): &&(String, IpAddr, IpAddr)| {
         *address != vip
-            && address.is_ipv6() == machine.is_ipv6()
-            && !single(*mask)
-            && local(*address) == local(machine)
+            && address.is_ipv6() == destination.is_ipv6()
+            && !is_host_mask(*mask)
+            && is_link_local(*address) == is_link_local(destination)
     };
-    let near = |(_, address, mask): &&(String, IpAddr, IpAddr)| {
-        bits(*address) & bits(*mask) == bits(machine) & bits(*mask)
+    let is_on_link = |(_, address, mask): &&(String, IpAddr, IpAddr)| {
+        bits(*address) & bits(*mask) == bits(destination) & bits(*mask)
     };
-    let fitting: Vec<_> = all.filter(fits).collect();
-    let best = fitting.iter().copied().find(near).or_else(|| fitting.first().copied());
+    let usable: Vec<_> = candidates.filter(is_usable).collect();
+    let best = usable.iter().copied().find(is_on_link).or_else(|| usable.first().copied());
     best.map(|(_, address, _)| *address)
 }
 
-fn errno(error: &KernelError) -> io::Error {
+fn to_io_error(error: &KernelError) -> io::Error {
     error.errno().map_or_else(|| io::Error::other(crate::chain(error)), io::Error::from)
 }
 
@@ -277,15 +300,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+#[doc(hidden)]
+pub use {ProbeChannel as Passage, ProbeChannels as Passages};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_holder_speaks_from_an_address_that_is_no_vip() {
+    fn chosen_source_address_is_never_a_vip() {
         let mask = |bits: u32| Ipv6Addr::from_bits(u128::MAX << (128 - bits)).into();
         let ip = |text: &str| -> IpAddr { text.parse().unwrap() };
-        let all = [
+        let candidates = [
             ("fe80::1", 64),
             ("2001:db8:1::1", 64),
             ("2001:db8::100", 128),
@@ -293,17 +319,21 @@ mod tests {
             ("2001:db8::1", 64),
         ]
         .map(|(address, bits)| ("eth0".to_owned(), ip(address), mask(bits)));
-        for (machine, expected) in
+        for (destination, expected) in
             [("2001:db8::3", "2001:db8::1"), ("2001:db8:9::3", "2001:db8:1::1")]
         {
-            let chosen = choose(ip("2001:db8::100"), ip(machine), all.iter());
-            assert_eq!(chosen, Some(ip(expected)), "{machine}");
+            let chosen =
+                choose_source_address(ip("2001:db8::100"), ip(destination), candidates.iter());
+            assert_eq!(chosen, Some(ip(expected)), "{destination}");
         }
-        assert_eq!(choose(ip("2001:db8::100"), ip("192.0.2.3"), all.iter()), None);
+        assert_eq!(
+            choose_source_address(ip("2001:db8::100"), ip("192.0.2.3"), candidates.iter()),
+            None
+        );
     }
 
     #[test]
-    fn a_packet_goes_to_its_port_or_nowhere() {
+    fn destination_port_is_parsed_only_from_valid_tcp_packets() {
         let v4 = |first: u8, protocol: u8| {
             let mut packet = vec![0; 24];
             (packet[0], packet[9], packet[22], packet[23]) = (first, protocol, 0x12, 0x34);
@@ -321,7 +351,7 @@ mod tests {
             (&[], None),
         ];
         for (packet, expected) in cases {
-            assert_eq!(port(packet), expected, "{packet:?}");
+            assert_eq!(tcp_destination_port(packet), expected, "{packet:?}");
         }
     }
 }

@@ -14,7 +14,7 @@
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Instant;
 
-use lvsmesh_kernel::egress_filter::Gate;
+use lvsmesh_kernel::egress_filter::EgressFilter;
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_tests::Lab;
 use nix::net::if_::if_nametoindex;
@@ -44,7 +44,7 @@ fn main() -> anyhow::Result<()> {
     lab.on("sender", "ip route add 10.2.0.0/24 via 192.168.3.2; ip neighbour add 192.168.3.9 lladdr 02:00:00:00:00:09 dev eth0; ip route add 10.2.0.1 via 192.168.3.9");
     lab.at_switch("bridge fdb add 02:00:00:00:00:09 dev port1 master static");
 
-    let gate = Gate::load()?;
+    let gate = EgressFilter::load()?;
     let (mut routes, index) = lab
         .node("middle")
         .namespace

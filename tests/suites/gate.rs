@@ -10,7 +10,7 @@ use lvsmesh_core::packet::ndp;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::egress_filter::{Gate, Guarded, Program, Slot};
+use lvsmesh_kernel::egress_filter::{EgressFilter, Guarded, Program, Slot};
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{FrameSender, LinkTarget, VrrpSocket, VrrpSocketV6};
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
@@ -30,7 +30,7 @@ const FOR_EVER: Mono = Mono(u64::MAX / 2);
 struct Scene {
     pair: Pair,
     interface: &'static str,
-    gate: Gate,
+    gate: EgressFilter,
     slot: Slot,
     ears: Socket,
     frames: FrameSender,
@@ -44,8 +44,8 @@ impl Scene {
     }
 
     fn on(pair: Pair, interface: &'static str) -> Self {
-        let mut gate = Gate::load().unwrap();
-        let slot = gate.take().unwrap();
+        let mut gate = EgressFilter::load().unwrap();
+        let slot = gate.allocate_slot().unwrap();
         let (frames, arp, ipv6) = pair.here.inside(|| {
             let index = index_of(interface);
             gate.program().attach(&mut RouteSocket::open().unwrap(), index).unwrap();
@@ -100,22 +100,22 @@ impl Scene {
 
     /// What is sent in these ways is passed until the deadline and stopped after it.
     fn obeys(&self, what: &str, passes: impl Fn() -> bool) {
-        let stopped = self.gate.stopped();
+        let stopped = self.gate.dropped_packets();
         self.gate.close(&self.slot);
         assert!(!passes(), "{what} is stopped");
-        assert_eq!(self.gate.stopped(), stopped + 1, "{what} is counted");
+        assert_eq!(self.gate.dropped_packets(), stopped + 1, "{what} is counted");
         self.gate.open_until(&self.slot, FOR_EVER);
         assert!(passes(), "{what} passes");
         self.gate.open_until(&self.slot, raw_now());
         assert!(!passes(), "{what} is stopped when its time is over");
-        assert_eq!(self.gate.stopped(), stopped + 2);
+        assert_eq!(self.gate.dropped_packets(), stopped + 2);
     }
 
     fn ignores(&self, what: &str, passes: impl Fn() -> bool) {
         self.gate.close(&self.slot);
-        let stopped = self.gate.stopped();
+        let stopped = self.gate.dropped_packets();
         assert!(passes(), "{what} passes");
-        assert_eq!(self.gate.stopped(), stopped, "{what}");
+        assert_eq!(self.gate.dropped_packets(), stopped, "{what}");
     }
 }
 
@@ -258,7 +258,7 @@ fn linux_the_kernel_stops_answering_by_itself() {
     };
     // The kernel answers in any case; the answer either comes or is counted.
     let answers = || {
-        let stopped = scene.gate.stopped();
+        let stopped = scene.gate.dropped_packets();
         sender.send(&target, &question.encode(arp::BROADCAST)).unwrap();
         eventually("an answer, or none", Duration::from_secs(20), || {
             let mut buffer = [0; 2048];
@@ -268,11 +268,11 @@ fn linux_the_kernel_stops_answering_by_itself() {
                     return Some(true);
                 }
             }
-            (scene.gate.stopped() > stopped).then_some(false)
+            (scene.gate.dropped_packets() > stopped).then_some(false)
         })
     };
     assert!(!answers(), "closed");
-    let stopped = scene.gate.stopped();
+    let stopped = scene.gate.dropped_packets();
     assert!(stopped > 0);
     scene.gate.open_until(&scene.slot, FOR_EVER);
     assert!(answers(), "open");
@@ -280,12 +280,12 @@ fn linux_the_kernel_stops_answering_by_itself() {
     scene.gate.open_until(&scene.slot, raw_now().after(Duration::from_millis(300)));
     std::thread::sleep(Duration::from_millis(300));
     assert!(!answers(), "it is silent by its deadline");
-    assert!(scene.gate.stopped() > stopped);
+    assert!(scene.gate.dropped_packets() > stopped);
 
     // Another process's gate takes the place of this one, which then has no say any more; and without any there is none.
     scene.pair.here.inside(|| {
         let mut routes = RouteSocket::open().unwrap();
-        Gate::load().unwrap().program().attach(&mut routes, index_of("eth0")).unwrap();
+        EgressFilter::load().unwrap().program().attach(&mut routes, index_of("eth0")).unwrap();
         assert!(answers(), "nothing is guarded by the new one");
         scene.gate.program().attach(&mut routes, index_of("eth0")).unwrap();
         assert!(!answers(), "and by this one it is");
@@ -309,7 +309,7 @@ fn linux_an_ingress_queue_is_no_place_for_it() {
             assert!(status.success());
         };
         tc("qdisc add dev eth0 ingress");
-        let (gate, mut routes) = (Gate::load().unwrap(), RouteSocket::open().unwrap());
+        let (gate, mut routes) = (EgressFilter::load().unwrap(), RouteSocket::open().unwrap());
         let error = gate.program().attach(&mut routes, index_of("eth0")).unwrap_err();
         assert_eq!(error.errno(), Some(Errno::EINVAL), "{error}");
         tc("qdisc del dev eth0 ingress");
@@ -323,21 +323,21 @@ fn linux_an_ingress_queue_is_no_place_for_it() {
 
 #[test]
 fn linux_there_are_256_deadlines_and_each_starts_closed() {
-    let mut gate = Gate::load().unwrap();
-    let mut slots: Vec<Slot> = std::iter::from_fn(|| gate.take()).collect();
+    let mut gate = EgressFilter::load().unwrap();
+    let mut slots: Vec<Slot> = std::iter::from_fn(|| gate.allocate_slot()).collect();
     assert_eq!(slots.len(), 256);
     let slot = slots.pop().unwrap();
     gate.open_until(&slot, FOR_EVER);
-    gate.put_back(slot);
-    assert!(gate.take().is_some());
-    assert!(gate.take().is_none());
+    gate.free_slot(slot);
+    assert!(gate.allocate_slot().is_some());
+    assert!(gate.allocate_slot().is_none());
 }
 
 /// Without `CAP_PERFMON` the verifier is stricter. Runs `test` again with only the packaged unit's capabilities.
 fn load_with_the_units_capabilities(test: &str) {
     const RESTRICTED: &str = "LVSMESH_TEST_RESTRICTED";
     if std::env::var_os(RESTRICTED).is_some() {
-        return drop(Gate::load().unwrap());
+        return drop(EgressFilter::load().unwrap());
     }
     let unit = include_str!("../../deploy/systemd/lvs-agent.service");
     let set = unit.lines().find_map(|line| line.strip_prefix("CapabilityBoundingSet=")).unwrap();

@@ -8,7 +8,7 @@ use lvsmesh_core::packet::arp::{BROADCAST, Mac, Operation, Packet};
 use lvsmesh_core::packet::ndp::{solicitation, solicited_node};
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
-use lvsmesh_kernel::raw::{FrameSender, LinkTarget, QuestionSocket};
+use lvsmesh_kernel::raw::{FrameSender, LinkTarget, NeighbourRequestSocket};
 use lvsmesh_tests::{eventually, link};
 use std::os::fd::AsFd as _;
 
@@ -28,7 +28,7 @@ fn request(target: Ipv4Addr, operation: Operation) -> Packet {
 }
 
 /// The frames that come in until nothing comes for a while.
-fn heard(socket: &QuestionSocket) -> Vec<Vec<u8>> {
+fn heard(socket: &NeighbourRequestSocket) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     let mut buffer = [0; 256];
     loop {
@@ -46,7 +46,7 @@ fn heard(socket: &QuestionSocket) -> Vec<Vec<u8>> {
 #[test]
 fn linux_the_kernel_passes_requests_for_these_addresses_alone() {
     let pair = Pair::new();
-    let socket = pair.here.inside(|| QuestionSocket::arp(index_of("eth0"), &VIPS).unwrap());
+    let socket = pair.here.inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &VIPS).unwrap());
     let mac = link::mac(&pair.here);
     let (sender, target) = pair
         .there
@@ -94,7 +94,7 @@ fn linux_of_more_addresses_than_a_filter_takes_none_is_overheard() {
     // Three instructions each; 4096 are allowed.
     let many: Vec<Ipv4Addr> =
         (1..=1500).map(|n: u16| Ipv4Addr::from(0x0a00_0000 + u32::from(n))).collect();
-    let socket = pair.here.inside(|| QuestionSocket::arp(index_of("eth0"), &many).unwrap());
+    let socket = pair.here.inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &many).unwrap());
     let (sender, target) = pair
         .there
         .inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
@@ -117,7 +117,7 @@ fn linux_the_kernel_passes_solicitations_for_these_addresses_alone() {
     let vips = [v6(0x100), v6(0x101)];
     let groups: BTreeSet<Ipv6Addr> = vips.iter().copied().map(solicited_node).collect();
     let socket =
-        pair.here.inside(|| QuestionSocket::ndp(index_of("eth0"), &vips, &groups).unwrap());
+        pair.here.inside(|| NeighbourRequestSocket::ndp(index_of("eth0"), &vips, &groups).unwrap());
     socket.listen().unwrap();
     let (sender, target) = pair
         .there
@@ -135,7 +135,7 @@ fn linux_the_kernel_passes_solicitations_for_these_addresses_alone() {
 #[test]
 fn linux_the_hardware_address_is_the_one_of_this_moment() {
     let pair = Pair::new();
-    let socket = pair.here.inside(|| QuestionSocket::arp(index_of("eth0"), &VIPS).unwrap());
+    let socket = pair.here.inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &VIPS).unwrap());
     assert_eq!(socket.hardware_address().unwrap(), Some(link::mac(&pair.here)));
     let new = [2, 0, 0, 0, 0, 0x42];
     link::set_mac(&pair.here, "eth0", new);
@@ -146,9 +146,9 @@ fn linux_the_hardware_address_is_the_one_of_this_moment() {
 fn linux_questions_on_an_interface_that_is_not_there_are_refused() {
     let node = lvsmesh_tests::netns::Namespace::new().unwrap();
     node.inside(|| {
-        let refused = QuestionSocket::arp(9999, &VIPS).unwrap_err();
+        let refused = NeighbourRequestSocket::arp(9999, &VIPS).unwrap_err();
         assert_eq!(refused.errno(), Some(Errno::ENODEV), "{refused}");
-        let refused = QuestionSocket::ndp(9999, &[v6(1)], &[solicited_node(v6(1))].into());
+        let refused = NeighbourRequestSocket::ndp(9999, &[v6(1)], &[solicited_node(v6(1))].into());
         assert_eq!(refused.unwrap_err().errno(), Some(Errno::ENODEV));
     });
 }

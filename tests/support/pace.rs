@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::lease::Profile;
-use lvsmesh_kernel::raw::real_time;
+use lvsmesh_kernel::raw::set_real_time_priority;
 
 /// Whether those who ask, answer and watch come before everybody else.
 static URGENT: AtomicBool = AtomicBool::new(false);
@@ -31,8 +31,8 @@ pub(crate) fn hasten() {
     const LIMIT: Duration = Duration::from_secs(5);
 
     if URGENT.load(Ordering::Relaxed) {
-        let _this_thread =
-            real_time(PRIORITY, LIMIT, LIMIT).expect("root may have real-time priority");
+        let _this_thread = set_real_time_priority(PRIORITY, LIMIT, LIMIT)
+            .expect("root may have real-time priority");
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) async fn preview_command(
     let (current_plan, plans) = plans?;
 
     let owned = kernel.owner_record.load().map_err(|error| internal_error(chain(&error)))?;
-    let scope = Scope::of(is_director || !owned.services.is_empty(), &plans[0], &owned);
+    let scope = Scope::for_plan(is_director || !owned.services.is_empty(), &plans[0], &owned);
     let kernel_error = |error| map_kernel_error(&kernel.fleet, ERROR_CONTEXT, error);
     let observed =
         Linux::open().map_err(kernel_error)?.observe(&scope).await.map_err(kernel_error)?;

@@ -226,7 +226,7 @@ async fn read_kernel_orders(
     }
     let mut ipvs = Ipvs::open().await?;
     for key in keys {
-        orders.insert(key, ipvs.order(key).await?);
+        orders.insert(key, ipvs.destination_order(key).await?);
     }
     Ok(orders)
 }

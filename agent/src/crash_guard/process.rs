@@ -18,7 +18,8 @@ use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::egress_filter::Program;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{
-    ProcessHandle, VrrpSocket, VrrpSocketV6, favour, lock_memory, real_time,
+    ProcessHandle, VrrpSocket, VrrpSocketV6, lock_memory, set_highest_nice_priority,
+    set_real_time_priority,
 };
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, chain};
@@ -77,7 +78,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
         tracing::debug!(%error, "the guard cannot protect itself from the OOM killer");
     }
     // The guard must run promptly when the agent dies.
-    if let Err(error) = favour() {
+    if let Err(error) = set_highest_nice_priority() {
         tracing::debug!(%error, "cannot raise the CPU priority of the guard process");
     }
     // Hold the lock until the process exits, not only until this function returns, because the next agent waits for it.
@@ -402,7 +403,7 @@ fn request_realtime() {
     /// Higher than the lease thread's limit, because removing a large IPVS table takes more CPU time.
     const CPU_LIMIT: Duration = Duration::from_secs(5);
 
-    if let Err(error) = real_time(REALTIME_PRIORITY, CPU_LIMIT, CPU_LIMIT) {
+    if let Err(error) = set_real_time_priority(REALTIME_PRIORITY, CPU_LIMIT, CPU_LIMIT) {
         tracing::warn!(%error, "cannot set real-time priority for the guard process");
     }
     if let Err(error) = lock_memory() {

@@ -12,7 +12,7 @@ use lvsmesh_core::health_probes::ForwardingPath;
 use lvsmesh_core::model::Forwarding;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::next_hop;
-use lvsmesh_kernel::vip_probe::{Passages, Stream};
+use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
 use lvsmesh_proto::v1;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
@@ -57,7 +57,7 @@ impl DataPath {
                 pairs.len()
             ));
         }
-        let vip_sockets = Passages::default();
+        let vip_sockets = ProbeChannels::default();
         let tests: Vec<_> = pairs
             .iter()
             .map(|&(_, listener, server)| test_directly(&vip_sockets, listener, server))
@@ -142,7 +142,11 @@ fn matches_filter(server: &Server, name: &str) -> bool {
         || server.node.as_deref() == Some(name)
 }
 
-async fn test_directly(vip_sockets: &Passages, listener: &Listener, server: &Server) -> Evidence {
+async fn test_directly(
+    vip_sockets: &ProbeChannels,
+    listener: &Listener,
+    server: &Server,
+) -> Evidence {
     let host = server.address.ip();
     let gateway = spawn_blocking(move || next_hop(host)?.gateway).await.unwrap_or_default();
     let port = listener.port().filter(|_| host.is_ipv6() == listener.vip.is_ipv6());
@@ -160,7 +164,7 @@ async fn test_directly(vip_sockets: &Passages, listener: &Listener, server: &Ser
 }
 
 /// Connects to `to` on `server` and returns the reply to the SYN, or `None` if the connection cannot be attempted.
-async fn connect(vip_sockets: &Passages, server: &Server, to: SocketAddr) -> Option<Reply> {
+async fn connect(vip_sockets: &ProbeChannels, server: &Server, to: SocketAddr) -> Option<Reply> {
     let attempt = async {
         if server.forwarding == Forwarding::Nat {
             return TcpStream::connect(to).await.map(drop);

@@ -197,7 +197,7 @@ impl Doctor {
         let probe_timeout = self.fleet.timeouts.answer;
         let check = |Member { name, grpc, lease, .. }: Member| async move {
             let (socket, nonce) = (EchoSocket::open(grpc.is_ipv6()).ok()?, getrandom::u32().ok()?);
-            let ping = timeout(probe_timeout, socket.ask(grpc.ip(), nonce));
+            let ping = timeout(probe_timeout, socket.ping(grpc.ip(), nonce));
             let (ping, connection) =
                 tokio::join!(ping, timeout(probe_timeout, TcpStream::connect(grpc)));
             ping.ok()?.ok()?;

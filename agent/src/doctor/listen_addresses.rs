@@ -34,7 +34,7 @@ fn classify_bind_error(
 ) -> Option<Port> {
     let error = outcome.err()?;
     let obstacle = if error.kind() == ErrorKind::AddrInUse {
-        Obstacle::Taken(socket_listing::holder(tcp, address.port()))
+        Obstacle::Taken(socket_listing::port_owner(tcp, address.port()))
     } else if error.kind() == ErrorKind::AddrNotAvailable {
         Obstacle::NoAddress
     } else {

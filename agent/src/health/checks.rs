@@ -10,7 +10,7 @@ use lvsmesh_core::health_probes::{Change, ProbeScheduler, Query};
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_kernel::vip_probe::Passages;
+use lvsmesh_kernel::vip_probe::ProbeChannels;
 use tokio::time::Instant;
 
 use super::command::AllowedPrograms;
@@ -56,7 +56,7 @@ pub(super) struct Checks {
     started_at: Instant,
     pub(super) scheduler: ProbeScheduler,
     /// Shared sockets for probes through a VIP.
-    vip_sockets: Arc<Passages>,
+    vip_sockets: Arc<ProbeChannels>,
     /// The prepared probe for each check's settings.
     pub(super) probe_kinds: BTreeMap<Arc<model::Check>, ProbeKind>,
     /// The reason why the last probe could not run, by prober: an agent's address, or `None` for this machine.

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use lvsmesh_core::health_probes::ForwardingPath;
-use lvsmesh_kernel::datagram_error_queue::hear_errors;
-use lvsmesh_kernel::vip_probe::{Passages, Stream};
+use lvsmesh_kernel::datagram_error_queue::enable_icmp_errors;
+use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
 use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -41,7 +41,7 @@ pub(super) struct Target {
 /// The path that client packets take from a VIP to one real server.
 #[derive(Clone, Debug)]
 pub(super) struct VipPath {
-    pub(super) vip_sockets: Arc<Passages>,
+    pub(super) vip_sockets: Arc<ProbeChannels>,
     pub(super) forwarding_path: ForwardingPath,
     pub(super) real_server: IpAddr,
 }
@@ -65,7 +65,7 @@ impl Connection for TcpStream {
 
 impl Connection for Stream {
     fn local_ip(&self) -> io::Result<IpAddr> {
-        Ok(Self::own(self))
+        Ok(Self::local_ip(self))
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) async fn connect_udp(target: &Target) -> Result<UdpSocket, ProbeResul
         let domain = Domain::for_address(target.address);
         let socket = Socket::new(domain, Type::DGRAM.nonblocking().cloexec(), None)?;
         target.source.apply_to(&socket)?;
-        hear_errors(&socket, target.address.is_ipv6())?;
+        enable_icmp_errors(&socket, target.address.is_ipv6())?;
         UdpSocket::from_std(socket.into())
     };
     let socket = open_socket().map_err(|error| ProbeResult::NotRun(error_text(&error)))?;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use lvsmesh_core::health_probes::Query;
 use lvsmesh_core::model::{Check, CheckKind};
-use lvsmesh_kernel::vip_probe::Passages;
+use lvsmesh_kernel::vip_probe::ProbeChannels;
 use tokio::time::{Instant, timeout};
 
 use super::command::AllowedPrograms;
@@ -146,7 +146,7 @@ impl Probe {
     pub(super) fn from_query(
         query: &Query,
         kind: ProbeKind,
-        vip_sockets: &Arc<Passages>,
+        vip_sockets: &Arc<ProbeChannels>,
         local_addresses: &[IpAddr],
     ) -> Self {
         let real_server = query.target.ip();

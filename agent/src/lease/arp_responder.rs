@@ -12,7 +12,7 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::packet::{arp, ndp};
 use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
-use lvsmesh_kernel::raw::QuestionSocket;
+use lvsmesh_kernel::raw::NeighbourRequestSocket;
 use lvsmesh_kernel::{Errno, KernelError};
 
 use super::interface::Interface;
@@ -29,8 +29,8 @@ pub(super) enum Reply {
 /// The ARP and NDP request sockets of one group, one for each address family of its VIPs.
 #[derive(Debug)]
 pub(super) struct Responder {
-    arp: Option<QuestionSocket>,
-    ndp: Option<QuestionSocket>,
+    arp: Option<NeighbourRequestSocket>,
+    ndp: Option<NeighbourRequestSocket>,
     /// Whether the interface forwards IPv6, which sets the router flag in neighbour advertisements.
     is_router: bool,
     /// The group's VIPs. The socket filter may also pass requests for other addresses.
@@ -54,9 +54,9 @@ impl Responder {
             }
         }
         let multicast_groups = v6.iter().copied().map(ndp::solicited_node).collect();
-        let arp = (!v4.is_empty()).then(|| QuestionSocket::arp(interface.index, &v4));
-        let ndp =
-            (!v6.is_empty()).then(|| QuestionSocket::ndp(interface.index, &v6, &multicast_groups));
+        let arp = (!v4.is_empty()).then(|| NeighbourRequestSocket::arp(interface.index, &v4));
+        let ndp = (!v6.is_empty())
+            .then(|| NeighbourRequestSocket::ndp(interface.index, &v6, &multicast_groups));
         let (arp, ndp) = (arp.transpose()?, ndp.transpose()?);
         let vips = vip.addresses.iter().copied().collect();
         Ok(Some(Self {
@@ -68,21 +68,21 @@ impl Responder {
         }))
     }
 
-    fn request_sockets(&self) -> impl Iterator<Item = &QuestionSocket> {
+    fn request_sockets(&self) -> impl Iterator<Item = &NeighbourRequestSocket> {
         self.arp.iter().chain(&self.ndp)
     }
 
     pub(super) fn socket_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.request_sockets().map(QuestionSocket::as_fd)
+        self.request_sockets().map(NeighbourRequestSocket::as_fd)
     }
 
     pub(super) fn start_receiving(&self) -> Result<(), Errno> {
-        self.request_sockets().try_for_each(QuestionSocket::listen)
+        self.request_sockets().try_for_each(NeighbourRequestSocket::listen)
     }
 
     /// Stops receiving requests and discards the queued ones. An error on one socket does not skip the other.
     pub(super) fn stop_receiving(&self) -> Result<(), Errno> {
-        self.request_sockets().map(QuestionSocket::ignore).fold(Ok(()), Result::and)
+        self.request_sockets().map(NeighbourRequestSocket::ignore).fold(Ok(()), Result::and)
     }
 
     /// Returns the reply to the next request for a served VIP, or `None` if none is queued or `budget` is used up.

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 
 use lvsmesh_core::doctor::process_privileges::GATE;
 use lvsmesh_core::time::Mono;
-use lvsmesh_kernel::egress_filter::{Gate, Guarded, Program, Slot};
+use lvsmesh_kernel::egress_filter::{EgressFilter, Guarded, Program, Slot};
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_kernel::{Errno, chain};
 
@@ -44,7 +44,7 @@ enum FilterJob {
 #[derive(Debug)]
 pub(super) struct FilterManager {
     /// The loaded filter, or why there is none.
-    filter: Result<Gate, FilterFault>,
+    filter: Result<EgressFilter, FilterFault>,
     worker: Option<(Sender<FilterJob>, JoinHandle<()>)>,
     /// Indexes of the interfaces that should have the filter.
     desired: BTreeSet<u32>,
@@ -63,12 +63,12 @@ impl FilterManager {
     /// The result of attaching it to each interface arrives as [`LeaseCommand::Gate`].
     pub(super) fn load(enabled: bool, inputs: &LeaseInputs) -> Self {
         let mut filter = if enabled {
-            Gate::load().map_err(|error| FilterFault::Failed(chain(&error)))
+            EgressFilter::load().map_err(|error| FilterFault::Failed(chain(&error)))
         } else {
             Err(FilterFault::Disabled)
         };
         // The worker is needed even without a filter: an earlier run may have left one that drops all announcements.
-        let program = filter.as_ref().ok().map(Gate::program);
+        let program = filter.as_ref().ok().map(EgressFilter::program);
         let worker = match spawn_worker(program, inputs.clone()) {
             Ok(worker) => Some(worker),
             Err(error) => {
@@ -243,7 +243,7 @@ impl FilterManager {
         let filter = self.filter.as_mut().ok()?;
         let mut armed = match previous {
             Some(previous) => previous,
-            None => match filter.take() {
+            None => match filter.allocate_slot() {
                 Some(slot) => ArmedFilter { slot, entries: BTreeSet::new() },
                 None => {
                     self.record_arm_error(
@@ -324,12 +324,12 @@ impl FilterManager {
     pub(super) fn disarm(&mut self, armed: ArmedFilter) {
         self.remove_entries(armed.slot, armed.entries);
         if let Ok(filter) = &mut self.filter {
-            filter.put_back(armed.slot);
+            filter.free_slot(armed.slot);
         }
     }
 
     pub(super) fn dropped_packets(&self) -> u64 {
-        self.filter.as_ref().map_or(0, Gate::stopped)
+        self.filter.as_ref().map_or(0, EgressFilter::dropped_packets)
     }
 }
 

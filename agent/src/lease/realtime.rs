@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lvsmesh_core::doctor::process_privileges::PRIORITY as PRIORITY_REMEDY;
-use lvsmesh_kernel::raw::{RealTimeThread, favour, lock_memory, real_time};
+use lvsmesh_kernel::raw::{
+    RealTimeThread, lock_memory, set_highest_nice_priority, set_real_time_priority,
+};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -29,14 +31,14 @@ pub type RealTimeHandle = Arc<OnceLock<RealTimeThread>>;
 /// Raises the calling thread to nice -20, which also remains after real-time priority is lost. Without permission the
 /// priority stays normal, and the timing profile must allow for that.
 pub(super) fn raise_thread_priority() {
-    if let Err(error) = favour() {
+    if let Err(error) = set_highest_nice_priority() {
         tracing::warn!(%error, thread = std::thread::current().name().unwrap_or_default(), "cannot raise the CPU priority of this thread; {PRIORITY_REMEDY}");
     }
 }
 
 /// Requests real-time priority for the calling thread, and locks the process's memory against swapping.
 pub(super) fn request_realtime(handle: &RealTimeHandle) {
-    match real_time(REALTIME_PRIORITY, SOFT_CPU_LIMIT, HARD_CPU_LIMIT) {
+    match set_real_time_priority(REALTIME_PRIORITY, SOFT_CPU_LIMIT, HARD_CPU_LIMIT) {
         // Cannot fail: only this thread sets the handle, and only once.
         Ok(thread) => drop(handle.set(thread)),
         Err(error) => {

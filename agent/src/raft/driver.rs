@@ -20,7 +20,7 @@ use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::sole_voter::LogPosition;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::raw::favour;
+use lvsmesh_kernel::raw::set_highest_nice_priority;
 use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
 
@@ -201,7 +201,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 // Raise the thread's priority, or a busy machine delays elections. The lease thread reports if that is
                 // not permitted.
                 if !std::mem::replace(&mut priority_raised, true) {
-                    let _allowed = favour().is_ok();
+                    let _allowed = set_highest_nice_priority().is_ok();
                 }
                 if ticks > 1 {
                     (next_tick, ticks) = (Instant::now() + TICK_INTERVAL, 1);

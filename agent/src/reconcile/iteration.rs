@@ -490,7 +490,7 @@ impl<K: Kernel> RoundRunner<K> {
 
     fn observation_scope(&self, member: &Member, plan: &NodePlan) -> Scope {
         let ipvs = member.is_director() || !self.owned.services.is_empty();
-        Scope::of(ipvs, plan, &self.owned)
+        Scope::for_plan(ipvs, plan, &self.owned)
     }
 
     /// Writes the ownership record to disk if it changed.

@@ -177,7 +177,7 @@ async fn sync_devices(
         }
         created.extend(outcome.is_ok().then_some(device));
         if outcome.is_ok() && link.is_some_and(|link| link.up) != *claimed {
-            outcome = device.set(kernel, *claimed).await;
+            outcome = device.set_link_state(kernel, *claimed).await;
         }
         let Err(error) = outcome else { continue };
         let fault = format!("vips/{}: {}", vip.name, chain(&error));

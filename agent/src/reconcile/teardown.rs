@@ -17,7 +17,7 @@ pub async fn teardown<K: Kernel>(
     record: &OwnerRecord,
 ) -> Result<Vec<String>, TeardownError> {
     let owned = record.load()?;
-    let scope = Scope::of(!owned.services.is_empty(), &NodePlan::default(), &owned);
+    let scope = Scope::for_plan(!owned.services.is_empty(), &NodePlan::default(), &owned);
     let observed = kernel.observe(&scope).await?;
     let Plan { ops, record: before, settled, .. } = undo(&observed, &owned);
     record.store(&before)?;

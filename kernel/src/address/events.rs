@@ -1,4 +1,4 @@
-//! News of changes to links and addresses.
+//! Netlink notifications of link and address changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::{Link, link, local_address};
+use super::{Link, local_address, parse_link};
 use crate::error::{Errno, KernelError};
 
 // RTMGRP_*, <linux/rtnetlink.h>
@@ -17,43 +17,31 @@ const RTMGRP_LINK: u32 = 0x1;
 const RTMGRP_IPV4_IFADDR: u32 = 0x10;
 const RTMGRP_IPV6_IFADDR: u32 = 0x100;
 
-/// Enough for some thousand messages: when the kernel has no room for one it says so once, and what is missed has to be read again.
-const RECEIVE_BUFFER: usize = 1 << 20;
+/// Socket buffer size in bytes, enough for a few thousand messages. The kernel reports an overrun once, and the
+/// subscriber must then re-read the full state.
+const RECEIVE_BUFFER_SIZE: usize = 1 << 20;
 
 /// A change that the kernel reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A link was made or changed; the state that it has after it.
+    /// A link was created or changed. Holds the new state.
     Link(Link),
     /// A link was deleted.
-    LinkGone {
-        /// Its name.
-        interface: String,
-    },
-    /// An address was added or changed, its lifetime included.
-    Address {
-        /// On this interface.
-        interface: String,
-        /// Which.
-        address: IpAddr,
-    },
-    /// An address was removed, or its lifetime ended.
-    AddressGone {
-        /// From this interface.
-        interface: String,
-        /// Which.
-        address: IpAddr,
-    },
-    /// Changes were missed, because they came faster than they were read (`ENOBUFS`): everything has to be read again.
+    LinkGone { interface: String },
+    /// An address was added or changed, including a change of its lifetime.
+    Address { interface: String, address: IpAddr },
+    /// An address was removed or has expired.
+    AddressGone { interface: String, address: IpAddr },
+    /// Events were lost because they arrived faster than they were read (`ENOBUFS`). Re-read the full state.
     Resync,
 }
 
 /// A subscription to changes of links and addresses, in the network namespace of the thread that opened it.
 ///
-/// What is not read is kept by the kernel up to the size of the socket's buffer; beyond it [`Event::Resync`] takes its place.
+/// The kernel queues unread events up to the socket buffer size. After an overrun, [`Event::Resync`] replaces them.
 pub struct Events {
     socket: TokioSocket,
-    names: BTreeMap<u32, String>,
+    names_by_index: BTreeMap<u32, String>,
     pending: VecDeque<Event>,
 }
 
@@ -64,7 +52,7 @@ impl std::fmt::Debug for Events {
 }
 
 impl Events {
-    /// Subscribes. What changes from here on is reported; what is there has to be listed after this, so that nothing falls in between.
+    /// Subscribes to future changes. List the current state after this call, so that no change is missed.
     ///
     /// Must be called inside a tokio runtime.
     ///
@@ -72,59 +60,67 @@ impl Events {
     ///
     /// If the process has no file descriptors left.
     pub fn subscribe() -> Result<Self, KernelError> {
-        let failed = |error: std::io::Error| {
-            KernelError::io("subscribe to", "changes of links and addresses", &error)
+        let to_error = |error: std::io::Error| {
+            KernelError::from_io("subscribe to", "changes of links and addresses", &error)
         };
-        let mut socket = TokioSocket::new(NETLINK_ROUTE).map_err(failed)?;
-        // Beyond net.core.rmem_max only with CAP_NET_ADMIN; without it the kernel cuts the wish down to what it allows.
-        if setsockopt(socket.socket_ref(), sockopt::RcvBufForce, &RECEIVE_BUFFER).is_err() {
-            setsockopt(socket.socket_ref(), sockopt::RcvBuf, &RECEIVE_BUFFER)
-                .map_err(|errno| failed(errno.into()))?;
+        let mut socket = TokioSocket::new(NETLINK_ROUTE).map_err(to_error)?;
+        // Exceeding net.core.rmem_max needs CAP_NET_ADMIN. Without it, the kernel caps the requested size.
+        if setsockopt(socket.socket_ref(), sockopt::RcvBufForce, &RECEIVE_BUFFER_SIZE).is_err() {
+            setsockopt(socket.socket_ref(), sockopt::RcvBuf, &RECEIVE_BUFFER_SIZE)
+                .map_err(|errno| to_error(errno.into()))?;
         }
         let groups = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR;
-        socket.socket_mut().bind(&SocketAddr::new(0, groups)).map_err(failed)?;
+        socket.socket_mut().bind(&SocketAddr::new(0, groups)).map_err(to_error)?;
 
         let names = nix::net::if_::if_nameindex()
             .map_err(|errno| KernelError::refused("list", "interfaces", errno))?;
-        let names = names
+        let names_by_index = names
             .iter()
             .map(|interface| (interface.index(), interface.name().to_string_lossy().into_owned()))
             .collect();
-        Ok(Self { socket, names, pending: VecDeque::new() })
+        Ok(Self { socket, names_by_index, pending: VecDeque::new() })
     }
 
     /// Waits for the next change. Cancel safe.
     ///
     /// # Errors
     ///
-    /// If the socket fails; subscribe anew then.
+    /// If the socket fails. The caller must then subscribe again.
     pub async fn next(&mut self) -> Result<Event, KernelError> {
         loop {
             if let Some(event) = self.pending.pop_front() {
                 return Ok(event);
             }
             match self.socket.recv_from_full().await {
-                // Only the kernel has port 0; other processes may send here too.
-                Ok((datagram, sender)) if sender.port_number() == 0 => self.take(&datagram),
+                // Other processes can send to this socket too. Only the kernel has port 0.
+                Ok((datagram, sender)) if sender.port_number() == 0 => {
+                    self.handle_datagram(&datagram)
+                }
                 Ok(_) => {}
-                Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => self.drain(),
+                Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => {
+                    self.recover_from_overrun()
+                }
                 Err(error) => {
-                    return Err(KernelError::io("read", "changes of links and addresses", &error));
+                    return Err(KernelError::from_io(
+                        "read",
+                        "changes of links and addresses",
+                        &error,
+                    ));
                 }
             }
         }
     }
 
-    /// Throws away what is queued after an overrun, and says only then that everything has to be read again.
+    /// Empties the socket's queue after an overrun, and only then emits [`Event::Resync`].
     ///
-    /// Until its queue is empty the kernel delivers nothing more to a socket that was overrun, and does not say so again
-    /// (`netlink_broadcast_deliver`, `netlink_rcv_wake`, net/netlink/af_netlink.c): who read everything again before that would miss what
-    /// changed in between.
-    fn drain(&mut self) {
+    /// After an overrun, the kernel delivers nothing until the queue is empty and reports no further overrun
+    /// (`netlink_broadcast_deliver`, `netlink_rcv_wake`, net/netlink/af_netlink.c). An earlier resync would miss the
+    /// changes in between.
+    fn recover_from_overrun(&mut self) {
         loop {
             match self.socket.socket_ref().recv_from_full() {
-                // For the names of interfaces; the events themselves are covered by the one below.
-                Ok((datagram, _)) => self.take(&datagram),
+                // Parsed only to keep the interface names current. The resync below replaces the events.
+                Ok((datagram, _)) => self.handle_datagram(&datagram),
                 Err(error) if error.raw_os_error() == Some(Errno::ENOBUFS as i32) => {}
                 Err(_) => break,
             }
@@ -133,17 +129,17 @@ impl Events {
         self.pending.push_back(Event::Resync);
     }
 
-    /// Takes in a datagram, which may hold several messages.
-    fn take(&mut self, mut datagram: &[u8]) {
+    /// Queues the events of a datagram, which may hold several messages.
+    fn handle_datagram(&mut self, mut datagram: &[u8]) {
         while !datagram.is_empty() {
-            // A message that cannot be read may have been about anything.
+            // An unparsable message could have reported any change.
             let Ok(message) = NetlinkMessage::<RouteNetlinkMessage>::deserialize(datagram) else {
                 self.pending.push_back(Event::Resync);
                 return;
             };
             let length = usize::try_from(message.header.length).unwrap_or(usize::MAX);
             if let NetlinkPayload::InnerMessage(inner) = message.payload {
-                self.translate(inner);
+                self.handle_message(inner);
             }
             // Messages are aligned to 4 bytes (NLMSG_ALIGNTO).
             let Some(rest) = datagram.get(length.max(4).next_multiple_of(4)..) else { return };
@@ -151,32 +147,32 @@ impl Events {
         }
     }
 
-    fn translate(&mut self, message: RouteNetlinkMessage) {
+    fn handle_message(&mut self, message: RouteNetlinkMessage) {
         #[expect(clippy::wildcard_enum_match_arm, reason = "the groups bring no other messages")]
         let event = match message {
-            RouteNetlinkMessage::NewLink(message) => link(&message).map(|link| {
-                self.names.insert(link.index, link.name.clone());
+            RouteNetlinkMessage::NewLink(message) => parse_link(&message).map(|link| {
+                self.names_by_index.insert(link.index, link.name.clone());
                 Event::Link(link)
             }),
             RouteNetlinkMessage::DelLink(message) => {
-                let interface = self.names.remove(&message.header.index);
+                let interface = self.names_by_index.remove(&message.header.index);
                 interface.map(|interface| Event::LinkGone { interface })
             }
             RouteNetlinkMessage::NewAddress(message) => {
-                let interface = self.names.get(&message.header.index).cloned();
+                let interface = self.names_by_index.get(&message.header.index).cloned();
                 interface
                     .zip(local_address(&message))
                     .map(|(interface, address)| Event::Address { interface, address })
             }
             RouteNetlinkMessage::DelAddress(message) => {
-                let interface = self.names.get(&message.header.index).cloned();
+                let interface = self.names_by_index.get(&message.header.index).cloned();
                 interface
                     .zip(local_address(&message))
                     .map(|(interface, address)| Event::AddressGone { interface, address })
             }
             _ => return,
         };
-        // Half-understood news is no news, but something did change.
+        // An incomplete message still shows that something changed.
         self.pending.push_back(event.unwrap_or(Event::Resync));
     }
 }

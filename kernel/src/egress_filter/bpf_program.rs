@@ -1,79 +1,79 @@
-//! The gate's program: what may leave an interface, decided by the kernel at the moment at which it would.
+//! The egress filter's eBPF program, which passes or drops each packet as it leaves an interface.
 //!
-//! Extended BPF (<linux/bpf.h>), written instruction by instruction: it is some hundred of them, and a compiler for them would be one more thing that a
-//! machine needs that builds lvsmesh. The kernel verifies it when it is loaded.
+//! The program (<linux/bpf.h>) is assembled here instruction by instruction. It is short, and an eBPF compiler would be
+//! one more build dependency. The kernel verifies the program on load.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use super::Kind;
+use super::KeyKind;
 use crate::raw::KEY_LEN;
 
 /// `struct bpf_insn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Instruction {
     code: u8,
-    to: u8,
-    from: u8,
+    dst: u8,
+    src: u8,
     offset: i16,
-    value: i32,
+    imm: i32,
 }
 
 impl Instruction {
-    /// As the kernel reads it.
-    pub(super) fn bytes(self) -> [u8; 8] {
+    /// Encodes the instruction in the kernel's format.
+    pub(super) fn to_bytes(self) -> [u8; 8] {
         let registers = if cfg!(target_endian = "little") {
-            self.to | self.from << 4
+            self.dst | self.src << 4
         } else {
-            self.to << 4 | self.from
+            self.dst << 4 | self.src
         };
-        let (offset, value) = (self.offset.to_ne_bytes(), self.value.to_ne_bytes());
+        let (offset, value) = (self.offset.to_ne_bytes(), self.imm.to_ne_bytes());
         let [a, b, c, d] = value;
         [self.code, registers, offset[0], offset[1], a, b, c, d]
     }
 }
 
-// Registers: 0 has results, 1 to 5 are arguments and lost in a call, 6 to 9 stay, 10 points behind the stack.
+// Registers: r0 holds results, r1 to r5 are arguments that calls clobber, r6 to r9 are preserved, and r10 is the frame
+// pointer.
 const STACK: u8 = 10;
 /// The packet: `struct __sk_buff`.
 const PACKET: u8 = 6;
-/// Something that outlives a call.
-const KEPT: u8 = 7;
-/// Where the packet's network header begins, counted from [`START`].
+/// Scratch register that is preserved across calls.
+const SAVED: u8 = 7;
+/// Offset of the packet's network header, relative to [`START`].
 const BASE: u8 = 8;
-/// What offsets are counted from: `FROM_LINK_HEADER` or `FROM_NETWORK_HEADER`.
+/// Origin of packet offsets: `FROM_LINK_HEADER` or `FROM_NETWORK_HEADER`.
 const START: u8 = 9;
 
-// Operations: classes, sizes and sources as in <linux/bpf.h> and <linux/bpf_common.h>.
+// Opcodes: classes, sizes and sources as in <linux/bpf.h> and <linux/bpf_common.h>.
 const LOAD_BYTE: u8 = 0x71;
 const LOAD_HALF: u8 = 0x69;
 const LOAD_WORD: u8 = 0x61;
 const LOAD_DOUBLE: u8 = 0x79;
 const STORE_WORD: u8 = 0x63;
-const SET_WORD: u8 = 0x62;
-const SET_DOUBLE: u8 = 0x7a;
+const STORE_IMM_WORD: u8 = 0x62;
+const STORE_IMM_DOUBLE: u8 = 0x7a;
 const ADD_ATOMIC: u8 = 0xdb;
 const LOAD_FD: u8 = 0x18;
-const COPY: u8 = 0xbf;
-const SET: u8 = 0xb7;
-const ADD: u8 = 0x07;
-const ADD_REGISTER: u8 = 0x0f;
+const MOV_REG: u8 = 0xbf;
+const MOV_IMM: u8 = 0xb7;
+const ADD_IMM: u8 = 0x07;
+const ADD_REG: u8 = 0x0f;
 const AND: u8 = 0x57;
 const SHIFT_LEFT: u8 = 0x67;
 const JUMP: u8 = 0x05;
-const IF_EQUAL: u8 = 0x15;
-const IF_OTHER: u8 = 0x55;
-const IF_DIFFERENT: u8 = 0x5d;
-const IF_BELOW: u8 = 0xad;
+const JEQ_IMM: u8 = 0x15;
+const JNE_IMM: u8 = 0x55;
+const JNE_REG: u8 = 0x5d;
+const JLT_REG: u8 = 0xad;
 const CALL: u8 = 0x85;
 const EXIT: u8 = 0x95;
-/// `BPF_PSEUDO_MAP_FD`.
-const OF_A_MAP: u8 = 1;
+const BPF_PSEUDO_MAP_FD: u8 = 1;
 
-// Functions of the kernel, `enum bpf_func_id`.
+// Kernel helper functions, `enum bpf_func_id`.
 const MAP_LOOKUP: i32 = 1;
 const LOAD_BYTES_RELATIVE: i32 = 68;
-const BOOT_TIME: i32 = 125;
+const KTIME_GET_BOOT_NS: i32 = 125;
 /// `BPF_HDR_START_MAC`.
 const FROM_LINK_HEADER: i32 = 0;
 /// `BPF_HDR_START_NET`.
@@ -84,36 +84,37 @@ const SKB_PROTOCOL: i16 = 16;
 const SKB_INGRESS_IFINDEX: i16 = 36;
 const SKB_IFINDEX: i16 = 40;
 
-// What becomes of the packet, <linux/pkt_cls.h>: `TC_ACT_UNSPEC` leaves it to the filters that follow.
+// Verdicts, <linux/pkt_cls.h>. `PASS` is `TC_ACT_UNSPEC`, which leaves the packet to the following filters.
 const PASS: i32 = -1;
 const DROP: i32 = 2;
 
-// The stack, from its end: the key, and beneath it what was read. Some kernels (6.9 to 6.12, without CAP_PERFMON) refuse a store to a part of eight bytes in which they have seen
-// a number being stored, by whatever function: each eight bytes are written once and whole, or in parts of which the one at their beginning comes last.
+// Stack layout: the map key, and the read buffer below it. Some kernels (6.9 to 6.12, without CAP_PERFMON) reject a
+// partial store to an eight-byte slot in which the verifier tracks a scalar, whichever function stores. So each slot is
+// written either once and whole, or in parts with its first part last.
 const KEY: i16 = -24;
 const KEY_BODY: i16 = KEY + 8;
-/// The only four bytes that a kernel function writes to. Without CAP_PERFMON, Linux 7.3 needs them initialised first.
-/// They are not aligned to eight, so the verifier does not track that store as a number.
-const READ: i16 = -28;
+/// Stack offset of the only four bytes that a kernel helper writes to. Without CAP_PERFMON, Linux 7.3 needs them
+/// initialised first. They are not eight-byte aligned, so the verifier does not track that store as a scalar.
+const READ_BUFFER: i16 = -28;
 const _: () = assert!(KEY_LEN == 24, "the stack is laid out for it");
 
-/// Where a jump goes.
+/// A jump target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Label {
-    Bare,
-    Tagged,
+    NoEthernet,
+    VlanTagged,
     Network,
     Arp,
     Ipv4,
     Ipv6,
     Neighbour,
-    Target,
-    Source,
+    TargetAddress,
+    SourceAddress,
     Address,
     FirstWord,
     VrrpV6,
     Vrrp,
-    Look,
+    Lookup,
     Pass,
 }
 
@@ -125,12 +126,12 @@ struct Assembler {
 }
 
 impl Assembler {
-    fn push(&mut self, code: u8, to: u8, from: u8, offset: i16, value: i32) {
-        self.code.push(Instruction { code, to, from, offset, value });
+    fn push(&mut self, code: u8, dst: u8, src: u8, offset: i16, imm: i32) {
+        self.code.push(Instruction { code, dst, src, offset, imm });
     }
 
     fn set(&mut self, register: u8, value: i32) {
-        self.push(SET, register, 0, 0, value);
+        self.push(MOV_IMM, register, 0, 0, value);
     }
 
     fn jump(&mut self, code: u8, (left, right): (u8, u8), value: i32, label: Label) {
@@ -138,21 +139,21 @@ impl Assembler {
         self.push(code, left, right, 0, value);
     }
 
-    fn here(&mut self, label: Label) {
+    fn bind_label(&mut self, label: Label) {
         self.labels.insert(label, self.code.len());
     }
 
-    /// Reads `length` bytes from [`BASE`] on to [`READ`], at the offset in register 2. What is too short passes: it
-    /// says nothing.
+    /// Emits a read of `length` bytes into [`READ_BUFFER`], from [`BASE`] plus the offset in r2. A packet that is too
+    /// short passes, because it claims nothing.
     fn read_at(&mut self, length: i32) {
-        self.push(COPY, 1, PACKET, 0, 0);
-        self.push(ADD_REGISTER, 2, BASE, 0, 0);
-        self.push(COPY, 3, STACK, 0, 0);
-        self.push(ADD, 3, 0, 0, READ.into());
+        self.push(MOV_REG, 1, PACKET, 0, 0);
+        self.push(ADD_REG, 2, BASE, 0, 0);
+        self.push(MOV_REG, 3, STACK, 0, 0);
+        self.push(ADD_IMM, 3, 0, 0, READ_BUFFER.into());
         self.set(4, length);
-        self.push(COPY, 5, START, 0, 0);
+        self.push(MOV_REG, 5, START, 0, 0);
         self.push(CALL, 0, 0, 0, LOAD_BYTES_RELATIVE);
-        self.jump(IF_OTHER, (0, 0), 0, Label::Pass);
+        self.jump(JNE_IMM, (0, 0), 0, Label::Pass);
     }
 
     fn read(&mut self, offset: i32, length: i32) {
@@ -160,172 +161,175 @@ impl Assembler {
         self.read_at(length);
     }
 
-    /// Copies what was read to that offset of the key's body.
+    /// Emits a copy of the read buffer to `offset` in the key's body.
     fn store_in_key(&mut self, offset: i16) {
-        self.push(LOAD_WORD, 1, STACK, READ, 0);
+        self.push(LOAD_WORD, 1, STACK, READ_BUFFER, 0);
         self.push(STORE_WORD, STACK, 1, KEY_BODY + offset, 0);
     }
 
-    fn kind(&mut self, kind: Kind) {
-        self.push(SET_DOUBLE, STACK, 0, KEY, kind.number());
+    fn store_key_kind(&mut self, kind: KeyKind) {
+        self.push(STORE_IMM_DOUBLE, STACK, 0, KEY, kind.tag());
     }
 
-    /// Finds the stack's `key` in a map; what is not there passes. Register 0 has the value's address.
-    fn find(&mut self, map: BorrowedFd<'_>, key: i16) {
-        self.push(LOAD_FD, 1, OF_A_MAP, 0, map.as_raw_fd());
+    /// Emits a lookup of the key at stack offset `key_offset`. On a miss the packet passes. On a hit r0 points to the
+    /// value.
+    fn lookup(&mut self, map: BorrowedFd<'_>, key_offset: i16) {
+        self.push(LOAD_FD, 1, BPF_PSEUDO_MAP_FD, 0, map.as_raw_fd());
         self.push(0, 0, 0, 0, 0);
-        self.push(COPY, 2, STACK, 0, 0);
-        self.push(ADD, 2, 0, 0, key.into());
+        self.push(MOV_REG, 2, STACK, 0, 0);
+        self.push(ADD_IMM, 2, 0, 0, key_offset.into());
         self.push(CALL, 0, 0, 0, MAP_LOOKUP);
-        self.jump(IF_EQUAL, (0, 0), 0, Label::Pass);
+        self.jump(JEQ_IMM, (0, 0), 0, Label::Pass);
     }
 
     fn finish(mut self) -> Vec<Instruction> {
-        for (at, label) in self.jumps {
+        for (jump_index, label) in self.jumps {
             let target = self.labels[&label];
-            // Counted from the next instruction; the program is far shorter than a jump may be.
-            let distance = i64::try_from(target).unwrap_or(0) - i64::try_from(at).unwrap_or(0) - 1;
-            self.code[at].offset = i16::try_from(distance).unwrap_or(0);
+            // Jumps are relative to the next instruction. The program is far shorter than the maximum jump.
+            let distance =
+                i64::try_from(target).unwrap_or(0) - i64::try_from(jump_index).unwrap_or(0) - 1;
+            self.code[jump_index].offset = i16::try_from(distance).unwrap_or(0);
         }
         self.code
     }
 }
 
-/// `ETH_P_*` as `__sk_buff.protocol` has it: in network order.
-fn protocol(number: u16) -> i32 {
-    i32::from(number.to_be())
+/// Converts an `ETH_P_*` value to network byte order, as in `__sk_buff.protocol`.
+fn skb_protocol(ethertype: u16) -> i32 {
+    i32::from(ethertype.to_be())
 }
 
-/// The program, for two maps: `guarded`, from [`key`](super::Guarded::key) to the number of a slot, and `slots`, an array of deadline (`CLOCK_BOOTTIME` in nanoseconds) and
-/// count.
+/// Assembles the program for two maps. `guarded` maps a [`key`](super::Guarded::key) to a slot index. `slots` is an
+/// array of deadlines (`CLOCK_BOOTTIME` in nanoseconds), each with a drop count.
 ///
-/// Stopped are, of what is guarded by a slot whose deadline has passed: ARP of either kind whose sender has the address (RFC 826), neighbour advertisements for
-/// it and solicitations from it (RFC 4861 §4.3, §4.4), VRRP adverts of a router of that number (RFC 9568 §5) but those with priority 0, which give it up.
-pub(super) fn program(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Instruction> {
-    let mut to = Assembler::default();
-    to.push(COPY, PACKET, 1, 0, 0);
-    // A forwarded packet is no claim of this machine's. Nearly all packets are such, and pass without a call.
-    to.push(LOAD_WORD, 1, PACKET, SKB_INGRESS_IFINDEX, 0);
-    to.jump(IF_OTHER, (1, 0), 0, Label::Pass);
-    to.push(LOAD_WORD, KEPT, PACKET, SKB_PROTOCOL, 0);
+/// After a slot's deadline, the program drops ARP requests and replies from a guarded address (RFC 826), neighbour
+/// advertisements for it and solicitations from it (RFC 4861 §4.3, §4.4), and a guarded VRID's adverts (RFC 9568 §5)
+/// except priority-0 adverts.
+pub(super) fn assemble(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Instruction> {
+    let mut asm = Assembler::default();
+    asm.push(MOV_REG, PACKET, 1, 0, 0);
+    // A forwarded packet is not a claim by this machine. Nearly all packets are forwarded, and pass without a call.
+    asm.push(LOAD_WORD, 1, PACKET, SKB_INGRESS_IFINDEX, 0);
+    asm.jump(JNE_IMM, (1, 0), 0, Label::Pass);
+    asm.push(LOAD_WORD, SAVED, PACKET, SKB_PROTOCOL, 0);
 
-    // In a frame from a packet socket the kernel takes the network header to begin after `hard_header_len` (`packet_snd`), which is 18 on a VLAN interface whose
-    // card does not tag by itself (`vlan_dev_init`), while the frame has 14 and gets its tag below. So Ethernet headers are read here.
-    to.set(BASE, 0);
-    to.push(SET_WORD, STACK, 0, READ, -1);
-    to.set(START, FROM_LINK_HEADER);
-    to.read(12, 2);
-    to.push(LOAD_HALF, 1, STACK, READ, 0);
-    to.jump(IF_DIFFERENT, (1, KEPT), 0, Label::Bare);
-    to.set(BASE, 14);
-    // The interface was told not to leave the tag to what is below (`reorder_hdr off`).
-    to.jump(IF_EQUAL, (KEPT, 0), protocol(0x8100), Label::Tagged);
-    to.jump(IF_EQUAL, (KEPT, 0), protocol(0x88a8), Label::Tagged);
-    to.jump(JUMP, (0, 0), 0, Label::Network);
-    to.here(Label::Tagged);
-    to.read(2, 2);
-    to.push(LOAD_HALF, KEPT, STACK, READ, 0);
-    to.set(BASE, 18);
-    to.jump(JUMP, (0, 0), 0, Label::Network);
-    // No Ethernet.
-    to.here(Label::Bare);
-    to.set(START, FROM_NETWORK_HEADER);
+    // Parse the Ethernet header here. For a frame from a packet socket, the kernel assumes that the network header
+    // starts after `hard_header_len` (`packet_snd`). That is 18 on a VLAN interface without tag offload
+    // (`vlan_dev_init`), but the frame has a 14-byte header and is tagged later.
+    asm.set(BASE, 0);
+    asm.push(STORE_IMM_WORD, STACK, 0, READ_BUFFER, -1);
+    asm.set(START, FROM_LINK_HEADER);
+    asm.read(12, 2);
+    asm.push(LOAD_HALF, 1, STACK, READ_BUFFER, 0);
+    asm.jump(JNE_REG, (1, SAVED), 0, Label::NoEthernet);
+    asm.set(BASE, 14);
+    // With `reorder_hdr off`, the frame already has its VLAN tag.
+    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x8100), Label::VlanTagged);
+    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x88a8), Label::VlanTagged);
+    asm.jump(JUMP, (0, 0), 0, Label::Network);
+    asm.bind_label(Label::VlanTagged);
+    asm.read(2, 2);
+    asm.push(LOAD_HALF, SAVED, STACK, READ_BUFFER, 0);
+    asm.set(BASE, 18);
+    asm.jump(JUMP, (0, 0), 0, Label::Network);
+    asm.bind_label(Label::NoEthernet);
+    asm.set(START, FROM_NETWORK_HEADER);
 
-    to.here(Label::Network);
-    to.jump(IF_EQUAL, (KEPT, 0), protocol(0x0806), Label::Arp);
-    to.jump(IF_EQUAL, (KEPT, 0), protocol(0x0800), Label::Ipv4);
-    to.jump(IF_EQUAL, (KEPT, 0), protocol(0x86dd), Label::Ipv6);
-    to.jump(JUMP, (0, 0), 0, Label::Pass);
+    asm.bind_label(Label::Network);
+    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x0806), Label::Arp);
+    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x0800), Label::Ipv4);
+    asm.jump(JEQ_IMM, (SAVED, 0), skb_protocol(0x86dd), Label::Ipv6);
+    asm.jump(JUMP, (0, 0), 0, Label::Pass);
 
     // The sender's protocol address, of an ARP packet for Ethernet and IPv4.
-    to.here(Label::Arp);
-    to.kind(Kind::Ipv4);
-    to.push(SET_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
-    to.push(SET_WORD, STACK, 0, KEY_BODY + 4, 0);
-    to.read(14, 4);
-    to.jump(JUMP, (0, 0), 0, Label::FirstWord);
+    asm.bind_label(Label::Arp);
+    asm.store_key_kind(KeyKind::Ipv4);
+    asm.push(STORE_IMM_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
+    asm.push(STORE_IMM_WORD, STACK, 0, KEY_BODY + 4, 0);
+    asm.read(14, 4);
+    asm.jump(JUMP, (0, 0), 0, Label::FirstWord);
 
-    to.here(Label::Ipv6);
-    to.read(6, 1);
-    to.push(LOAD_BYTE, 1, STACK, READ, 0);
-    to.jump(IF_EQUAL, (1, 0), 58, Label::Neighbour);
-    to.jump(IF_EQUAL, (1, 0), 112, Label::VrrpV6);
-    to.jump(JUMP, (0, 0), 0, Label::Pass);
+    asm.bind_label(Label::Ipv6);
+    asm.read(6, 1);
+    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.jump(JEQ_IMM, (1, 0), 58, Label::Neighbour);
+    asm.jump(JEQ_IMM, (1, 0), 112, Label::VrrpV6);
+    asm.jump(JUMP, (0, 0), 0, Label::Pass);
 
-    // Linux puts no extension header before ICMPv6 of neighbour discovery, and the agent none at all.
-    to.here(Label::Neighbour);
-    to.kind(Kind::Ipv6);
-    to.read(40, 1);
-    to.push(LOAD_BYTE, 1, STACK, READ, 0);
-    to.jump(IF_EQUAL, (1, 0), 136, Label::Target);
-    to.jump(IF_EQUAL, (1, 0), 135, Label::Source);
-    to.jump(JUMP, (0, 0), 0, Label::Pass);
-    to.here(Label::Target);
-    to.set(KEPT, 48);
-    to.jump(JUMP, (0, 0), 0, Label::Address);
-    to.here(Label::Source);
-    to.set(KEPT, 8);
-    to.here(Label::Address);
-    to.push(ADD_REGISTER, BASE, KEPT, 0, 0);
+    // Linux puts no extension header before neighbour discovery messages, and the agent never sends one.
+    asm.bind_label(Label::Neighbour);
+    asm.store_key_kind(KeyKind::Ipv6);
+    asm.read(40, 1);
+    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.jump(JEQ_IMM, (1, 0), 136, Label::TargetAddress);
+    asm.jump(JEQ_IMM, (1, 0), 135, Label::SourceAddress);
+    asm.jump(JUMP, (0, 0), 0, Label::Pass);
+    asm.bind_label(Label::TargetAddress);
+    asm.set(SAVED, 48);
+    asm.jump(JUMP, (0, 0), 0, Label::Address);
+    asm.bind_label(Label::SourceAddress);
+    asm.set(SAVED, 8);
+    asm.bind_label(Label::Address);
+    asm.push(ADD_REG, BASE, SAVED, 0, 0);
     for offset in [12, 8, 4] {
-        to.read(offset.into(), 4);
-        to.store_in_key(offset);
+        asm.read(offset.into(), 4);
+        asm.store_in_key(offset);
     }
-    to.read(0, 4);
-    // An address of fe80::/10 is one of this link alone: the key has the link in it.
-    to.push(LOAD_BYTE, 1, STACK, READ, 0);
-    to.jump(IF_OTHER, (1, 0), 0xfe, Label::FirstWord);
-    to.push(LOAD_BYTE, 1, STACK, READ + 1, 0);
-    to.push(AND, 1, 0, 0, 0xc0);
-    to.jump(IF_OTHER, (1, 0), 0x80, Label::FirstWord);
-    to.push(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
-    to.push(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
-    to.here(Label::FirstWord);
-    to.store_in_key(0);
-    to.jump(JUMP, (0, 0), 0, Label::Look);
+    asm.read(0, 4);
+    // An address in fe80::/10 is link-local, so its key includes the interface index.
+    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.jump(JNE_IMM, (1, 0), 0xfe, Label::FirstWord);
+    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER + 1, 0);
+    asm.push(AND, 1, 0, 0, 0xc0);
+    asm.jump(JNE_IMM, (1, 0), 0x80, Label::FirstWord);
+    asm.push(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
+    asm.push(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
+    asm.bind_label(Label::FirstWord);
+    asm.store_in_key(0);
+    asm.jump(JUMP, (0, 0), 0, Label::Lookup);
 
-    to.here(Label::Ipv4);
-    to.read(9, 1);
-    to.push(LOAD_BYTE, 1, STACK, READ, 0);
-    to.jump(IF_OTHER, (1, 0), 112, Label::Pass);
-    to.kind(Kind::Router);
-    to.read(0, 1);
-    to.push(LOAD_BYTE, 2, STACK, READ, 0);
-    to.push(AND, 2, 0, 0, 0x0f);
-    to.push(SHIFT_LEFT, 2, 0, 0, 2);
-    to.read_at(4);
-    to.jump(JUMP, (0, 0), 0, Label::Vrrp);
+    asm.bind_label(Label::Ipv4);
+    asm.read(9, 1);
+    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER, 0);
+    asm.jump(JNE_IMM, (1, 0), 112, Label::Pass);
+    asm.store_key_kind(KeyKind::Router);
+    asm.read(0, 1);
+    asm.push(LOAD_BYTE, 2, STACK, READ_BUFFER, 0);
+    asm.push(AND, 2, 0, 0, 0x0f);
+    asm.push(SHIFT_LEFT, 2, 0, 0, 2);
+    asm.read_at(4);
+    asm.jump(JUMP, (0, 0), 0, Label::Vrrp);
 
-    to.here(Label::VrrpV6);
-    to.kind(Kind::RouterV6);
-    to.read(40, 4);
+    asm.bind_label(Label::VrrpV6);
+    asm.store_key_kind(KeyKind::RouterV6);
+    asm.read(40, 4);
 
-    // Version and type, number, priority, count.
-    to.here(Label::Vrrp);
-    to.push(LOAD_BYTE, 1, STACK, READ + 2, 0);
-    to.jump(IF_EQUAL, (1, 0), 0, Label::Pass);
-    to.push(SET_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
-    to.push(LOAD_BYTE, 1, STACK, READ + 1, 0);
-    to.push(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
-    to.push(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
-    to.push(STORE_WORD, STACK, 1, KEY_BODY, 0);
+    // The VRRP header starts with version and type, VRID, priority and address count.
+    asm.bind_label(Label::Vrrp);
+    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER + 2, 0);
+    asm.jump(JEQ_IMM, (1, 0), 0, Label::Pass);
+    asm.push(STORE_IMM_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
+    asm.push(LOAD_BYTE, 1, STACK, READ_BUFFER + 1, 0);
+    asm.push(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
+    asm.push(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
+    asm.push(STORE_WORD, STACK, 1, KEY_BODY, 0);
 
-    to.here(Label::Look);
-    to.find(guarded, KEY);
-    to.push(LOAD_WORD, 1, 0, 0, 0);
-    to.push(STORE_WORD, STACK, 1, READ, 0);
-    to.find(slots, READ);
-    to.push(COPY, KEPT, 0, 0, 0);
-    to.push(CALL, 0, 0, 0, BOOT_TIME);
-    to.push(LOAD_DOUBLE, 1, KEPT, 0, 0);
-    to.jump(IF_BELOW, (0, 1), 0, Label::Pass);
-    to.set(1, 1);
-    to.push(ADD_ATOMIC, KEPT, 1, 8, 0);
-    to.set(0, DROP);
-    to.push(EXIT, 0, 0, 0, 0);
+    asm.bind_label(Label::Lookup);
+    asm.lookup(guarded, KEY);
+    asm.push(LOAD_WORD, 1, 0, 0, 0);
+    asm.push(STORE_WORD, STACK, 1, READ_BUFFER, 0);
+    asm.lookup(slots, READ_BUFFER);
+    asm.push(MOV_REG, SAVED, 0, 0, 0);
+    asm.push(CALL, 0, 0, 0, KTIME_GET_BOOT_NS);
+    asm.push(LOAD_DOUBLE, 1, SAVED, 0, 0);
+    asm.jump(JLT_REG, (0, 1), 0, Label::Pass);
+    asm.set(1, 1);
+    asm.push(ADD_ATOMIC, SAVED, 1, 8, 0);
+    asm.set(0, DROP);
+    asm.push(EXIT, 0, 0, 0, 0);
 
-    to.here(Label::Pass);
-    to.set(0, PASS);
-    to.push(EXIT, 0, 0, 0, 0);
-    to.finish()
+    asm.bind_label(Label::Pass);
+    asm.set(0, PASS);
+    asm.push(EXIT, 0, 0, 0, 0);
+    asm.finish()
 }

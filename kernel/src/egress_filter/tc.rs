@@ -1,4 +1,4 @@
-//! Where the gate's program is attached: behind the `clsact` queueing discipline of an interface, for what leaves it (tc-bpf(8)).
+//! Attaches the egress filter's program to the egress hook of an interface's `clsact` qdisc (tc-bpf(8)).
 
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
@@ -12,45 +12,49 @@ use nix::errno::Errno;
 
 use crate::vip_netlink_socket::RouteSocket;
 
-/// What `tc filter show dev … egress` calls it.
-const NAME: &str = "lvsmesh_gate";
+/// The name that `tc filter show dev … egress` shows.
+const FILTER_NAME: &str = "lvsmesh_gate";
 
-/// Its place among the filters of an interface: the first. Whoever comes before it and decides about a packet lets it past the gate; what the gate passes goes to
-/// those after it.
-const PRIORITY: u16 = 1;
+/// The filter runs first, because a verdict from an earlier filter would bypass it. Packets that it passes go on to
+/// later filters.
+const FILTER_PRIORITY: u16 = 1;
 
-/// Its number among those of this priority: `lvsm`. Others begin at 1.
-const NUMBER: u32 = 0x6c76_736d;
+/// The filter's handle within its priority: `lvsm` in ASCII. Other filters' handles start at 1.
+const FILTER_HANDLE: u32 = 0x6c76_736d;
 
-/// `ETH_P_ALL`, <linux/if_ether.h>.
-const EVERY_PROTOCOL: u16 = 0x0003;
+/// From <linux/if_ether.h>.
+const ETH_P_ALL: u16 = 0x0003;
 
-/// What leaves, behind `clsact`.
+/// The egress hook of `clsact`.
 const EGRESS: TcHandle = TcHandle { major: u16::MAX, minor: TcHandle::MIN_EGRESS };
 
-fn filter(ifindex: i32) -> TcMessage {
+fn filter_message(ifindex: i32) -> TcMessage {
     let header = TcHeader {
         index: ifindex,
-        handle: TcHandle::from(NUMBER),
+        handle: TcHandle::from(FILTER_HANDLE),
         parent: EGRESS,
-        info: u32::from(PRIORITY) << 16 | u32::from(EVERY_PROTOCOL.to_be()),
+        info: u32::from(FILTER_PRIORITY) << 16 | u32::from(ETH_P_ALL.to_be()),
         ..TcHeader::default()
     };
     TcMessage::from_parts(header, vec![TcAttribute::Kind(TcFilterBpf::KIND.to_owned())])
 }
 
-fn ask(routes: &mut RouteSocket, message: RouteNetlinkMessage, flags: u16) -> Result<(), Errno> {
+fn send_request(
+    socket: &mut RouteSocket,
+    message: RouteNetlinkMessage,
+    flags: u16,
+) -> Result<(), Errno> {
     let mut message = NetlinkMessage::from(message);
     message.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
     message.finalize();
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
-    routes.perform(&mut bytes)
+    socket.send_and_wait_for_ack(&mut bytes)
 }
 
-/// Puts the program before everything that leaves the interface, in the place of one that an earlier run has left.
+/// Attaches the program to the interface's egress hook, replacing one left by an earlier run.
 pub(super) fn attach(
-    routes: &mut RouteSocket,
+    socket: &mut RouteSocket,
     ifindex: i32,
     program: BorrowedFd<'_>,
 ) -> Result<(), Errno> {
@@ -60,23 +64,27 @@ pub(super) fn attach(
         parent: TcHandle::CLSACT,
         ..TcHeader::default()
     };
-    let hook = TcMessage::from_parts(header, vec![TcAttribute::Kind("clsact".to_owned())]);
-    // Without NLM_F_EXCL: one that is there, because somebody else uses it as well, is fine; but an `ingress`, which would take the filter for what comes in, is
-    // another kind and refused.
-    ask(routes, RouteNetlinkMessage::NewQueueDiscipline(hook), NLM_F_CREATE)?;
-    let mut filter = filter(ifindex);
+    let qdisc = TcMessage::from_parts(header, vec![TcAttribute::Kind("clsact".to_owned())]);
+    // No NLM_F_EXCL, because another program may already use `clsact`. An existing `ingress` qdisc, which would apply
+    // the filter to incoming packets, is still rejected because its kind differs.
+    send_request(socket, RouteNetlinkMessage::NewQueueDiscipline(qdisc), NLM_F_CREATE)?;
+    let mut filter = filter_message(ifindex);
     let program = u32::try_from(program.as_raw_fd()).map_err(|_| Errno::EBADF)?;
     filter.attributes.push(TcAttribute::Options(vec![
         TcOption::Bpf(TcFilterBpfOption::ProgFd(program)),
-        TcOption::Bpf(TcFilterBpfOption::ProgName(NAME.to_owned())),
+        TcOption::Bpf(TcFilterBpfOption::ProgName(FILTER_NAME.to_owned())),
         TcOption::Bpf(TcFilterBpfOption::Flags(TcBpfFlags::DirectAction)),
     ]));
-    ask(routes, RouteNetlinkMessage::NewTrafficFilter(filter), NLM_F_CREATE | NLM_F_REPLACE)
+    send_request(
+        socket,
+        RouteNetlinkMessage::NewTrafficFilter(filter),
+        NLM_F_CREATE | NLM_F_REPLACE,
+    )
 }
 
-/// Takes it away. The hook stays: it does nothing by itself, and others may use it.
-pub(super) fn detach(routes: &mut RouteSocket, ifindex: i32) -> Result<(), Errno> {
-    match ask(routes, RouteNetlinkMessage::DelTrafficFilter(filter(ifindex)), 0) {
+/// Removes the filter. The qdisc stays, because it does nothing by itself and other programs may use it.
+pub(super) fn detach(socket: &mut RouteSocket, ifindex: i32) -> Result<(), Errno> {
+    match send_request(socket, RouteNetlinkMessage::DelTrafficFilter(filter_message(ifindex)), 0) {
         // No such filter, no such hook, no such interface, no filters at all.
         Ok(()) | Err(Errno::ENOENT | Errno::EINVAL | Errno::ENODEV | Errno::EOPNOTSUPP) => Ok(()),
         Err(errno) => Err(errno),

@@ -1,4 +1,4 @@
-//! Tunnels' ends and ways back, in memory.
+//! The fake kernel's tunnel endpoints and return routes.
 
 use lvsmesh_core::plan::PathAction;
 use lvsmesh_core::plan::Sysctl;
@@ -8,19 +8,20 @@ use super::{FakeState, Refusal};
 use crate::error::Errno;
 
 impl FakeState {
-    pub(super) fn path(&mut self, action: &PathAction) -> Result<(), Refusal> {
-        let gone = |was: bool, errno: Errno| if was { Ok(()) } else { Err(errno.into()) };
-        let fresh = |was: bool| if was { Err(Errno::EEXIST.into()) } else { Ok(()) };
+    pub(super) fn apply_path_action(&mut self, action: &PathAction) -> Result<(), Refusal> {
+        let require_existed =
+            |existed: bool, errno: Errno| if existed { Ok(()) } else { Err(errno.into()) };
+        let require_new = |existed: bool| if existed { Err(Errno::EEXIST.into()) } else { Ok(()) };
         match action {
             PathAction::AddTunnel(tunnel) => {
                 let name = tunnel.name();
                 if !self.interfaces.insert(name.clone()) {
                     return Err(Errno::EEXIST.into());
                 }
-                let ends = (tunnel.kind, tunnel.local, tunnel.checksum);
-                let seen = SeenTunnel { tunnel: Some(ends), up: true, marked: true };
+                let endpoint = (tunnel.kind, tunnel.local, tunnel.checksum);
+                let seen = SeenTunnel { tunnel: Some(endpoint), up: true, marked: true };
                 self.paths.tunnels.insert(name.clone(), seen);
-                // As a new device has them: `default`'s.
+                // A new device inherits these values from `default`.
                 for (sysctl, value) in [
                     (format!("net/ipv4/conf/{name}/rp_filter"), 0),
                     (format!("net/ipv6/conf/{name}/disable_ipv6"), 1),
@@ -40,7 +41,7 @@ impl FakeState {
                 self.addresses.retain(|address| address.interface != *name);
                 self.sysctls.retain(|sysctl, _| sysctl.0.split('/').nth(3) != Some(name));
                 self.interfaces.remove(name);
-                gone(self.paths.tunnels.remove(name).is_some(), Errno::ENODEV)
+                require_existed(self.paths.tunnels.remove(name).is_some(), Errno::ENODEV)
             }
             PathAction::AddPort(port) => {
                 let ports = self.paths.ports.as_mut().ok_or(Errno::ENOENT)?;
@@ -53,20 +54,22 @@ impl FakeState {
             }
             PathAction::RemovePort(port) => {
                 let ports = self.paths.ports.as_mut().ok_or(Errno::ENOENT)?;
-                gone(ports.remove(port).is_some(), Errno::ENOENT)
+                require_existed(ports.remove(port).is_some(), Errno::ENOENT)
             }
-            PathAction::AddRule(rule) => fresh(self.paths.rules.insert(*rule, true).is_some()),
+            PathAction::AddRule(rule) => {
+                require_new(self.paths.rules.insert(*rule, true).is_some())
+            }
             PathAction::RemoveRule(rule) => {
-                gone(self.paths.rules.remove(rule).is_some(), Errno::ENOENT)
+                require_existed(self.paths.rules.remove(rule).is_some(), Errno::ENOENT)
             }
             PathAction::AddRoute(route) => {
-                let same = |other: &Route| {
+                let conflicts = |other: &Route| {
                     (other.table, other.gateway.is_ipv6()) == (route.table, route.gateway.is_ipv6())
                 };
-                if self.paths.routes.keys().any(same) {
+                if self.paths.routes.keys().any(conflicts) {
                     return Err(Errno::EEXIST.into());
                 }
-                // The kernel takes no gateway that is its own address (`fib_check_nh`).
+                // The kernel rejects a local address as a gateway (`fib_check_nh`).
                 if self.addresses.iter().any(|address| address.address == route.gateway) {
                     return Err(Errno::EINVAL.into());
                 }
@@ -74,7 +77,7 @@ impl FakeState {
                 Ok(())
             }
             PathAction::RemoveRoute(route) => {
-                gone(self.paths.routes.remove(route).is_some(), Errno::ESRCH)
+                require_existed(self.paths.routes.remove(route).is_some(), Errno::ESRCH)
             }
         }
     }

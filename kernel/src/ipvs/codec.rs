@@ -1,7 +1,8 @@
-//! The core's nouns as attributes of the generic netlink family `IPVS`, and back. Pure.
+//! Encodes and decodes the core types as attributes of the generic netlink family `IPVS`. Does no I/O.
 //!
-//! Numbers and layouts: <linux/ip_vs.h>, and net/netfilter/ipvs/ip_vs_ctl.c (`ip_vs_genl_fill_service`, `ip_vs_genl_parse_service`,
-//! `ip_vs_genl_fill_dest`, `ip_vs_genl_parse_dest`), Linux 6.1. Integers are in host order unless said otherwise.
+//! Constants and layouts are from <linux/ip_vs.h> and net/netfilter/ipvs/ip_vs_ctl.c (`ip_vs_genl_fill_service`,
+//! `ip_vs_genl_parse_service`, `ip_vs_genl_fill_dest`, `ip_vs_genl_parse_dest`) in Linux 6.1. Integers are in host byte
+//! order unless noted.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -16,9 +17,10 @@ mod statistics;
 #[cfg(test)]
 mod tests;
 
-/// Attributes of one level as they are sent: `struct nlattr` of <linux/netlink.h> (length, type), the value, padding up to a multiple of four.
+/// The netlink attributes of one nesting level in wire format. Each is a `struct nlattr` (length and type,
+/// <linux/netlink.h>), the value, and padding to a multiple of four bytes.
 ///
-/// Written and read here rather than by a library that keeps each as an object of its own: a table of ten thousand real servers is half a million
+/// No library is used, to avoid one object per attribute: a table of ten thousand real servers has half a million
 /// attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Attributes(Vec<u8>);
@@ -65,7 +67,7 @@ const INFO_CONN_TAB_SIZE: u16 = 2;
 const AF_INET: u16 = 2;
 const AF_INET6: u16 = 10;
 
-/// `IP_VS_SVC_F_HASHED`: the kernel's own, set on every service that is in its table.
+/// `IP_VS_SVC_F_HASHED`: an internal flag that the kernel sets on every service in its table.
 const HASHED: u32 = 0x2;
 // IP_VS_CONN_F_TUNNEL_TYPE_*: `enum` of <linux/ip_vs.h>.
 const TUNNEL_IPIP: u8 = 0;
@@ -78,34 +80,34 @@ const TUNNEL_REMCSUM: u16 = 0x2;
 /// `IP_VS_CONN_F_FWD_MASK`.
 const FORWARDING_MASK: u32 = 0x7;
 
-/// An answer that does not say what it must: which attribute, and what is wrong with it.
+/// Error for an invalid response. The text names the attribute and the problem.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Malformed(pub(super) String);
 
-/// What a request about a service carries: its identity, and its settings if it is to have them.
+/// Encodes a service's key, and its settings if `spec` is given.
 pub(super) fn encode_service(key: ServiceKey, spec: Option<&ServiceSpec>) -> Attributes {
     let mut inner = Vec::new();
     match key {
         ServiceKey::Address { protocol, address, port } => {
-            inner.push(attribute(SVC_AF, &family(address.is_ipv6()).to_ne_bytes()));
+            inner.push(attribute(SVC_AF, &address_family(address.is_ipv6()).to_ne_bytes()));
             inner.push(attribute(SVC_PROTOCOL, &u16::from(protocol.number()).to_ne_bytes()));
             inner.push(attribute(SVC_ADDR, &nf_inet_addr(address)));
             inner.push(attribute(SVC_PORT, &port.to_be_bytes()));
         }
         ServiceKey::Mark { ipv6, mark } => {
-            inner.push(attribute(SVC_AF, &family(ipv6).to_ne_bytes()));
+            inner.push(attribute(SVC_AF, &address_family(ipv6).to_ne_bytes()));
             inner.push(attribute(SVC_FWMARK, &mark.to_ne_bytes()));
         }
     }
     if let Some(spec) = spec {
-        // struct ip_vs_flags: values, and which of them count. All do: an edit must also clear what is not wanted.
+        // struct ip_vs_flags: flags and mask. The mask is full, because an edit must also clear unwanted flags.
         let mut flags = [0; 8];
         flags[..4].copy_from_slice(&(spec.flags & !HASHED).to_ne_bytes());
         flags[4..].copy_from_slice(&(!HASHED).to_ne_bytes());
 
-        inner.push(attribute(SVC_SCHED_NAME, &text(&spec.scheduler)));
+        inner.push(attribute(SVC_SCHED_NAME, &nul_terminated(&spec.scheduler)));
         if let Some(engine) = &spec.engine {
-            inner.push(attribute(SVC_PE_NAME, &text(engine)));
+            inner.push(attribute(SVC_PE_NAME, &nul_terminated(engine)));
         }
         inner.push(attribute(SVC_FLAGS, &flags));
         inner.push(attribute(SVC_TIMEOUT, &spec.timeout.to_ne_bytes()));
@@ -114,7 +116,7 @@ pub(super) fn encode_service(key: ServiceKey, spec: Option<&ServiceSpec>) -> Att
     [nest(CMD_ATTR_SERVICE, inner)].into_iter().collect()
 }
 
-/// What a request about a destination carries: its service's identity, its own, and its settings if it is to have them.
+/// Encodes a destination's service key and address, and its settings if `settings` is given.
 pub(super) fn encode_destination(
     key: ServiceKey,
     real: SocketAddr,
@@ -123,7 +125,7 @@ pub(super) fn encode_destination(
     let mut inner = vec![
         attribute(DEST_ADDR, &nf_inet_addr(real.ip())),
         attribute(DEST_PORT, &real.port().to_be_bytes()),
-        attribute(DEST_ADDR_FAMILY, &family(real.is_ipv6()).to_ne_bytes()),
+        attribute(DEST_ADDR_FAMILY, &address_family(real.is_ipv6()).to_ne_bytes()),
     ];
     if let Some(settings) = settings {
         inner.push(attribute(DEST_FWD_METHOD, &encode_method(settings.method).to_ne_bytes()));
@@ -149,15 +151,19 @@ pub(super) fn encode_destination(
     [encode_service(key, None), nest(CMD_ATTR_DEST, inner)].into_iter().collect()
 }
 
-/// Reads a service out of an answer. `None`: of a protocol that [`ServiceKey`] does not know, which neither ipvsadm nor keepalived makes.
+/// Decodes a service. Returns `None` for a protocol that [`ServiceKey`] cannot represent. Neither ipvsadm nor
+/// keepalived creates such a service.
 pub(super) fn decode_service(
-    answer: &Attributes,
+    response: &Attributes,
 ) -> Result<Option<(ServiceKey, ServiceSpec, Statistics)>, Malformed> {
-    let service = Fields::nested(answer, CMD_ATTR_SERVICE, "IPVS_CMD_ATTR_SERVICE")?;
+    let service = Fields::nested(response, CMD_ATTR_SERVICE, "IPVS_CMD_ATTR_SERVICE")?;
     let ipv6 = is_ipv6(service.u16(SVC_AF, "IPVS_SVC_ATTR_AF")?)?;
 
     let key = if let Some(bytes) = service.get(SVC_FWMARK) {
-        ServiceKey::Mark { ipv6, mark: u32::from_ne_bytes(sized(bytes, "IPVS_SVC_ATTR_FWMARK")?) }
+        ServiceKey::Mark {
+            ipv6,
+            mark: u32::from_ne_bytes(to_array(bytes, "IPVS_SVC_ATTR_FWMARK")?),
+        }
     } else {
         let protocol = match service.u16(SVC_PROTOCOL, "IPVS_SVC_ATTR_PROTOCOL")? {
             6 => Protocol::Tcp,
@@ -174,17 +180,17 @@ pub(super) fn decode_service(
     };
 
     let flags: [u8; 8] =
-        sized(service.require(SVC_FLAGS, "IPVS_SVC_ATTR_FLAGS")?, "IPVS_SVC_ATTR_FLAGS")?;
+        to_array(service.require(SVC_FLAGS, "IPVS_SVC_ATTR_FLAGS")?, "IPVS_SVC_ATTR_FLAGS")?;
     let [a, b, c, d, ..] = flags;
     let netmask: [u8; 4] =
-        sized(service.require(SVC_NETMASK, "IPVS_SVC_ATTR_NETMASK")?, "IPVS_SVC_ATTR_NETMASK")?;
+        to_array(service.require(SVC_NETMASK, "IPVS_SVC_ATTR_NETMASK")?, "IPVS_SVC_ATTR_NETMASK")?;
     let spec = ServiceSpec {
-        scheduler: service.text(SVC_SCHED_NAME, "IPVS_SVC_ATTR_SCHED_NAME")?,
+        scheduler: service.string(SVC_SCHED_NAME, "IPVS_SVC_ATTR_SCHED_NAME")?,
         flags: u32::from_ne_bytes([a, b, c, d]) & !HASHED,
         timeout: service.u32(SVC_TIMEOUT, "IPVS_SVC_ATTR_TIMEOUT")?,
         netmask: if ipv6 { u32::from_ne_bytes(netmask) } else { u32::from_be_bytes(netmask) },
         engine: match service.get(SVC_PE_NAME) {
-            Some(_) => Some(service.text(SVC_PE_NAME, "IPVS_SVC_ATTR_PE_NAME")?),
+            Some(_) => Some(service.string(SVC_PE_NAME, "IPVS_SVC_ATTR_PE_NAME")?),
             None => None,
         },
     };
@@ -195,15 +201,15 @@ pub(super) fn decode_service(
     Ok(Some((key, spec, statistics)))
 }
 
-/// Reads a destination of the service `key` out of an answer.
+/// Decodes a destination of the service `key`.
 pub(super) fn decode_destination(
     key: ServiceKey,
-    answer: &Attributes,
+    response: &Attributes,
 ) -> Result<(SocketAddr, Destination, Counters, Statistics), Malformed> {
-    let fields = Fields::nested(answer, CMD_ATTR_DEST, "IPVS_CMD_ATTR_DEST")?;
+    let fields = Fields::nested(response, CMD_ATTR_DEST, "IPVS_CMD_ATTR_DEST")?;
     let ipv6 = match fields.get(DEST_ADDR_FAMILY) {
-        Some(bytes) => is_ipv6(u16::from_ne_bytes(sized(bytes, "IPVS_DEST_ATTR_ADDR_FAMILY")?))?,
-        // Before Linux 3.18 a destination was of its service's family.
+        Some(bytes) => is_ipv6(u16::from_ne_bytes(to_array(bytes, "IPVS_DEST_ATTR_ADDR_FAMILY")?))?,
+        // Before Linux 3.18 a destination always had its service's address family.
         None => match key {
             ServiceKey::Address { address, .. } => address.is_ipv6(),
             ServiceKey::Mark { ipv6, .. } => ipv6,
@@ -233,9 +239,9 @@ pub(super) fn decode_destination(
     Ok((real, settings, counters, statistics))
 }
 
-/// Reads the answer to `IPVS_CMD_GET_INFO`.
-pub(super) fn decode_info(answer: &Attributes) -> Result<Info, Malformed> {
-    let fields = Fields::parse(answer.as_bytes(), "the response")?;
+/// Decodes the response to `IPVS_CMD_GET_INFO`.
+pub(super) fn decode_info(response: &Attributes) -> Result<Info, Malformed> {
+    let fields = Fields::parse(response.as_bytes(), "the response")?;
     let [_, major, minor, patch] =
         fields.u32(INFO_VERSION, "IPVS_INFO_ATTR_VERSION")?.to_be_bytes();
     Ok(Info {
@@ -266,13 +272,13 @@ fn decode_method(destination: &Fields) -> Result<Method, Malformed> {
     }
 }
 
-/// What a tunnel puts packets into; kernels before 5.2 know IP in IP alone and say nothing.
+/// Decodes the tunnel type. Kernels before 5.2 support only IPIP and omit the attribute.
 fn decode_encapsulation(destination: &Fields) -> Result<Encapsulation, Malformed> {
     let Some(kind) = destination.get(DEST_TUN_TYPE) else { return Ok(Encapsulation::Ipip) };
-    let [kind] = sized(kind, "IPVS_DEST_ATTR_TUN_TYPE")?;
+    let [kind] = to_array(kind, "IPVS_DEST_ATTR_TUN_TYPE")?;
     let checksum = match destination.get(DEST_TUN_FLAGS) {
         None => TunnelChecksum::None,
-        Some(bytes) => match u16::from_ne_bytes(sized(bytes, "IPVS_DEST_ATTR_TUN_FLAGS")?) {
+        Some(bytes) => match u16::from_ne_bytes(to_array(bytes, "IPVS_DEST_ATTR_TUN_FLAGS")?) {
             flags if flags & TUNNEL_REMCSUM != 0 => TunnelChecksum::Remcsum,
             flags if flags & TUNNEL_CSUM != 0 => TunnelChecksum::Csum,
             _ => TunnelChecksum::None,
@@ -289,7 +295,7 @@ fn decode_encapsulation(destination: &Fields) -> Result<Encapsulation, Malformed
     }
 }
 
-/// An IPv4 mask is in network order; an IPv6 prefix length, in the same attribute, in host order.
+/// Encodes an IPv4 mask in network byte order, or an IPv6 prefix length in host byte order.
 fn encode_netmask(key: ServiceKey, netmask: u32) -> [u8; 4] {
     let ipv6 = match key {
         ServiceKey::Address { address, .. } => address.is_ipv6(),
@@ -298,7 +304,7 @@ fn encode_netmask(key: ServiceKey, netmask: u32) -> [u8; 4] {
     if ipv6 { netmask.to_ne_bytes() } else { netmask.to_be_bytes() }
 }
 
-fn family(ipv6: bool) -> u16 {
+fn address_family(ipv6: bool) -> u16 {
     if ipv6 { AF_INET6 } else { AF_INET }
 }
 
@@ -323,28 +329,27 @@ fn nf_inet_addr(address: IpAddr) -> [u8; 16] {
 }
 
 fn decode_address(ipv6: bool, bytes: &[u8], name: &str) -> Result<IpAddr, Malformed> {
-    let bytes: [u8; 16] = sized(bytes, name)?;
+    let bytes: [u8; 16] = to_array(bytes, name)?;
     let [a, b, c, d, ..] = bytes;
     Ok(if ipv6 { Ipv6Addr::from(bytes).into() } else { Ipv4Addr::new(a, b, c, d).into() })
 }
 
-/// A string with its terminating zero (`NLA_NUL_STRING`).
-fn text(text: &str) -> Vec<u8> {
+fn nul_terminated(text: &str) -> Vec<u8> {
     [text.as_bytes(), &[0]].concat()
 }
 
-/// Length and type of an attribute.
-const ATTRIBUTE_HEADER: usize = 4;
+/// Size of an attribute's length and type fields.
+const ATTRIBUTE_HEADER_LEN: usize = 4;
 /// `NLA_F_NESTED`: the value is made of attributes.
 const NESTED: u16 = 0x8000;
 /// `NLA_TYPE_MASK`: the type without its two flags.
 const TYPE_MASK: u16 = 0x3fff;
 
 pub(super) fn attribute(kind: u16, value: &[u8]) -> Attributes {
-    let length = ATTRIBUTE_HEADER + value.len();
+    let length = ATTRIBUTE_HEADER_LEN + value.len();
     let mut bytes = Vec::with_capacity(length.next_multiple_of(4));
-    let stated = u16::try_from(length).expect("no value that is sent has 64 KiB");
-    bytes.extend_from_slice(&stated.to_ne_bytes());
+    let length_field = u16::try_from(length).expect("no value that is sent has 64 KiB");
+    bytes.extend_from_slice(&length_field.to_ne_bytes());
     bytes.extend_from_slice(&kind.to_ne_bytes());
     bytes.extend_from_slice(value);
     bytes.resize(length.next_multiple_of(4), 0);
@@ -373,34 +378,34 @@ impl From<&[u8]> for Attributes {
 
 impl FromIterator<Self> for Attributes {
     fn from_iter<I: IntoIterator<Item = Self>>(parts: I) -> Self {
-        let mut all = Vec::new();
+        let mut bytes = Vec::new();
         for Self(mut part) in parts {
-            if all.is_empty() {
-                all = part;
+            if bytes.is_empty() {
+                bytes = part;
             } else {
-                all.append(&mut part);
+                bytes.append(&mut part);
             }
         }
-        Self(all)
+        Self(bytes)
     }
 }
 
-fn sized<const N: usize>(bytes: &[u8], name: &str) -> Result<[u8; N], Malformed> {
+fn to_array<const N: usize>(bytes: &[u8], name: &str) -> Result<[u8; N], Malformed> {
     bytes
         .try_into()
         .map_err(|_| Malformed(format!("{name} has {} bytes instead of {N}", bytes.len())))
 }
 
-/// Attributes of one level, for reading.
+/// A validated view of the attributes of one nesting level.
 #[derive(Clone, Copy)]
 pub(super) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
-    /// Checks that the bytes are attributes, one after another.
+    /// Checks that `bytes` is a well-formed sequence of attributes.
     pub(super) fn parse(bytes: &'a [u8], name: &str) -> Result<Self, Malformed> {
-        let mut walk = Walk(bytes);
-        while walk.next().is_some() {}
-        match walk.0.len() {
+        let mut iter = AttributeIter(bytes);
+        while iter.next().is_some() {}
+        match iter.0.len() {
             0 => Ok(Self(bytes)),
             left => Err(Malformed(format!(
                 "{name}: its last {left} of {} bytes are not an attribute",
@@ -409,14 +414,14 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The attributes inside one of `outer`.
+    /// Parses the attributes nested in the attribute `kind` of `outer`.
     fn nested(outer: &'a Attributes, kind: u16, name: &str) -> Result<Self, Malformed> {
         let outer = Self::parse(outer.as_bytes(), "the response")?;
         Self::parse(outer.require(kind, name)?, name)
     }
 
     pub(super) fn get(&self, kind: u16) -> Option<&'a [u8]> {
-        Walk(self.0).find(|(found, _)| *found == kind).map(|(_, value)| value)
+        AttributeIter(self.0).find(|(found, _)| *found == kind).map(|(_, value)| value)
     }
 
     fn require(&self, kind: u16, name: &str) -> Result<&'a [u8], Malformed> {
@@ -424,19 +429,19 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn u16(&self, kind: u16, name: &str) -> Result<u16, Malformed> {
-        Ok(u16::from_ne_bytes(sized(self.require(kind, name)?, name)?))
+        Ok(u16::from_ne_bytes(to_array(self.require(kind, name)?, name)?))
     }
 
     fn u32(&self, kind: u16, name: &str) -> Result<u32, Malformed> {
-        Ok(u32::from_ne_bytes(sized(self.require(kind, name)?, name)?))
+        Ok(u32::from_ne_bytes(to_array(self.require(kind, name)?, name)?))
     }
 
-    /// Ports are in network order.
+    /// Reads a port, which is in network byte order.
     fn port(&self, kind: u16, name: &str) -> Result<u16, Malformed> {
-        Ok(u16::from_be_bytes(sized(self.require(kind, name)?, name)?))
+        Ok(u16::from_be_bytes(to_array(self.require(kind, name)?, name)?))
     }
 
-    fn text(&self, kind: u16, name: &str) -> Result<String, Malformed> {
+    fn string(&self, kind: u16, name: &str) -> Result<String, Malformed> {
         let bytes = self.require(kind, name)?;
         let text = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
         match std::str::from_utf8(text) {
@@ -446,17 +451,17 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Goes through attributes: type and value of each. What is left when it ends is no attribute.
-struct Walk<'a>(&'a [u8]);
+/// Iterates over the type and value of each attribute. Bytes that remain at the end are not a valid attribute.
+struct AttributeIter<'a>(&'a [u8]);
 
-impl<'a> Iterator for Walk<'a> {
+impl<'a> Iterator for AttributeIter<'a> {
     type Item = (u16, &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
         let [l0, l1, k0, k1, ..] = *self.0 else { return None };
         let length = usize::from(u16::from_ne_bytes([l0, l1]));
-        let value = self.0.get(ATTRIBUTE_HEADER..length)?;
-        // The last one may come without its padding.
+        let value = self.0.get(ATTRIBUTE_HEADER_LEN..length)?;
+        // The last attribute may lack its padding.
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some((u16::from_ne_bytes([k0, k1]) & TYPE_MASK, value))
     }

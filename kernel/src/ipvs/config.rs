@@ -1,113 +1,115 @@
-//! What belongs to IPVS as a whole and not to a service: connection timeouts, the daemons that synchronise connections between directors,
-//! and the counters' zero.
+//! Global IPVS operations: connection timeouts, connection sync daemons and zeroing counters.
 
 use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{ServiceKey, SyncDaemon, SyncRole};
 
 use super::codec::{self, Attributes, config as layout};
 use super::socket::Failure;
-use super::{Command, Ipvs, error};
-use crate::error::{KernelError, Named};
+use super::{Command, Ipvs, to_kernel_error};
+use crate::error::{KernelError, ServiceLabel};
 
 impl Ipvs {
-    /// Reads the connection timeouts of this network namespace; 0 for those of a protocol that the kernel's IPVS was built without.
+    /// Reads this network namespace's connection timeouts. A timeout is 0 if IPVS was built without its protocol.
     ///
     /// # Errors
     ///
-    /// If the request is refused or unanswered. `ENOENT`: the module was unloaded since; open anew.
+    /// If the request fails or times out. After `ENOENT` the module has been unloaded, so open a new connection.
     pub async fn timeouts(&mut self) -> Result<Timeouts, KernelError> {
         const OPERATION: &str = "read";
         const OBJECT: &str = "IPVS timeouts";
 
-        let request = self.request(Command::GetConfig, Attributes::new());
-        let answers = self.socket.ask(&request).await.map_err(|f| error(OPERATION, OBJECT, f))?;
-        match answers.first() {
-            Some(answer) => {
-                layout::decode_timeouts(answer).map_err(|f| error(OPERATION, OBJECT, f.into()))
-            }
+        let request = self.build_request(Command::GetConfig, Attributes::new());
+        let responses =
+            self.socket.query(&request).await.map_err(|f| to_kernel_error(OPERATION, OBJECT, f))?;
+        match responses.first() {
+            Some(response) => layout::decode_timeouts(response)
+                .map_err(|f| to_kernel_error(OPERATION, OBJECT, f.into())),
             None => {
                 let detail = Failure::Malformed("it is empty".into());
-                Err(error(OPERATION, OBJECT, detail))
+                Err(to_kernel_error(OPERATION, OBJECT, detail))
             }
         }
     }
 
-    /// Sets the connection timeouts of this network namespace, for connections that change their state from then on. One that is 0 stays as
-    /// it is.
+    /// Sets this network namespace's connection timeouts. They apply at a connection's next state change. A value of 0
+    /// leaves that timeout unchanged.
     ///
     /// # Errors
     ///
-    /// `EINVAL` if one is above `INT_MAX / HZ`; none is changed then.
+    /// `EINVAL` if any timeout exceeds `INT_MAX / HZ`, in which case nothing is changed.
     pub async fn set_timeouts(&mut self, timeouts: Timeouts) -> Result<(), KernelError> {
-        let request = self.request(Command::SetConfig, layout::encode_timeouts(timeouts));
-        let answer = self.socket.ask(&request).await;
-        answer.map(drop).map_err(|failure| error("set", "IPVS timeouts", failure))
+        let request = self.build_request(Command::SetConfig, layout::encode_timeouts(timeouts));
+        let response = self.socket.query(&request).await;
+        response.map(drop).map_err(|failure| to_kernel_error("set", "IPVS timeouts", failure))
     }
 
-    /// Lists the running daemons of this network namespace, the master first: at most one of each role.
+    /// Lists this network namespace's running sync daemons: at most one per role, the master first.
     ///
     /// # Errors
     ///
-    /// If the request is refused or unanswered. `ENOENT`: the module was unloaded since; open anew.
+    /// If the request fails or times out. After `ENOENT` the module has been unloaded, so open a new connection.
     pub async fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
         const OPERATION: &str = "list";
         const OBJECT: &str = "IPVS sync daemons";
 
-        let request = self.request(Command::GetDaemon, Attributes::new());
-        let listed = self.socket.list(&request).await.map_err(|f| error(OPERATION, OBJECT, f))?;
-        listed
-            .entries
+        let request = self.build_request(Command::GetDaemon, Attributes::new());
+        let dump =
+            self.socket.dump(&request).await.map_err(|f| to_kernel_error(OPERATION, OBJECT, f))?;
+        dump.entries
             .iter()
             .map(layout::decode_daemon)
             .collect::<Result<_, _>>()
-            .map_err(|malformed| error(OPERATION, OBJECT, malformed.into()))
+            .map_err(|malformed| to_kernel_error(OPERATION, OBJECT, malformed.into()))
     }
 
-    /// Starts a daemon. What a running one does cannot be changed: stop it first.
+    /// Starts a sync daemon. To reconfigure a running daemon, stop it first.
     ///
     /// # Errors
     ///
-    /// `EEXIST` if one of that role runs; `ENODEV` without such an interface; `EINVAL` if the group is no multicast address, for an interface's
-    /// name of more than 15 bytes, and as long as there is a destination of another family than its service (the protocol cannot carry those
-    /// connections).
+    /// `EEXIST` if a daemon with that role is running, `ENODEV` if there is no such interface. `EINVAL` if the group is
+    /// not a multicast address, the interface name exceeds 15 bytes, or any destination's address family differs from
+    /// its service's, which the sync protocol cannot represent.
     pub async fn start_daemon(&mut self, daemon: &SyncDaemon) -> Result<(), KernelError> {
         let object = format!("{} sync daemon on {}", daemon.role, daemon.interface);
-        let request = self.request(Command::NewDaemon, layout::encode_daemon(daemon));
-        let answer = self.socket.ask(&request).await;
-        answer.map(drop).map_err(|failure| error("start", &object, failure))
+        let request = self.build_request(Command::NewDaemon, layout::encode_daemon(daemon));
+        let response = self.socket.query(&request).await;
+        response.map(drop).map_err(|failure| to_kernel_error("start", &object, failure))
     }
 
-    /// Stops the daemon of that role and waits for its end.
+    /// Stops the sync daemon with this role and waits for it to exit.
     ///
     /// # Errors
     ///
-    /// `ESRCH` if none runs.
+    /// `ESRCH` if no such daemon is running.
     pub async fn stop_daemon(&mut self, role: SyncRole) -> Result<(), KernelError> {
         let object = format!("{role} sync daemon");
-        // If the daemon's thread has not run yet, the kernel stops it and answers nothing: `kthread_stop` gives EINTR, which netlink takes for the start of a
-        // listing. So a harmless request follows, whose answer stands for both.
+        // If the daemon's thread has not run yet, the kernel stops it but sends no ACK: `kthread_stop` returns EINTR,
+        // which netlink treats as the start of a dump. So a harmless request follows, whose ACK covers both.
         let requests = [
-            self.request(Command::DelDaemon, layout::encode_role(role)),
-            self.request(Command::GetInfo, Attributes::new()),
+            self.build_request(Command::DelDaemon, layout::encode_role(role)),
+            self.build_request(Command::GetInfo, Attributes::new()),
         ];
         let outcomes = self.socket.submit(&requests).await;
-        outcomes
-            .into_iter()
-            .try_for_each(|outcome| outcome.map_err(|failure| error("stop", &object, failure)))
+        outcomes.into_iter().try_for_each(|outcome| {
+            outcome.map_err(|failure| to_kernel_error("stop", &object, failure))
+        })
     }
 
-    /// Sets the counters of a service and its destinations to zero; `None`: those of all services, and the totals. Connections stay.
+    /// Zeroes the counters of a service and its destinations. With `None`, zeroes all services and the totals. Existing
+    /// connections are kept.
     ///
     /// # Errors
     ///
     /// `ESRCH` if there is no such service.
     pub async fn zero(&mut self, service: Option<ServiceKey>) -> Result<(), KernelError> {
         let (object, attributes) = match service {
-            Some(key) => (format!("counters of {}", Named(key)), codec::encode_service(key, None)),
+            Some(key) => {
+                (format!("counters of {}", ServiceLabel(key)), codec::encode_service(key, None))
+            }
             None => ("counters of all services".to_owned(), Attributes::new()),
         };
-        let request = self.request(Command::Zero, attributes);
-        let answer = self.socket.ask(&request).await;
-        answer.map(drop).map_err(|failure| error("zero", &object, failure))
+        let request = self.build_request(Command::Zero, attributes);
+        let response = self.socket.query(&request).await;
+        response.map(drop).map_err(|failure| to_kernel_error("zero", &object, failure))
     }
 }

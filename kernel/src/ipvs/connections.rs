@@ -1,4 +1,4 @@
-//! The connections that IPVS remembers: the only part of it that is not told over netlink.
+//! The IPVS connection table, read from `/proc` because netlink does not expose it.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -6,39 +6,39 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::error::KernelError;
 
-/// Of the network namespace of the thread that opens it; `/proc/net` would be that of the process's first thread.
-const FILE: &str = "/proc/thread-self/net/ip_vs_conn";
-/// The same with the column `Origin`, and without persistence engines.
-const SYNC_FILE: &str = "/proc/thread-self/net/ip_vs_conn_sync";
+/// Connection table of the calling thread's network namespace. `/proc/net` would show the main thread's namespace.
+const CONNECTIONS_PATH: &str = "/proc/thread-self/net/ip_vs_conn";
+/// Like [`CONNECTIONS_PATH`], with an `Origin` column and without persistence engine data.
+const SYNC_CONNECTIONS_PATH: &str = "/proc/thread-self/net/ip_vs_conn_sync";
 const OPERATION: &str = "read";
 const OBJECT: &str = "IPVS connections (/proc/net/ip_vs_conn)";
 
-/// A connection, or a persistence template (its client's port is 0, its state `NONE`).
+/// A connection, or a persistence template (client port 0, state `NONE`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connection {
     /// `TCP`, `UDP`, `SCTP`; `IP` and `IPv6` for the template of a firewall mark.
     pub protocol: String,
-    /// Who connected.
     pub client: SocketAddr,
-    /// To what. The template of a firewall mark has the mark as an address here.
+    /// The address that the client connected to. In a firewall mark's template, the mark encoded as an address.
     pub virtual_address: SocketAddr,
-    /// Who serves it.
+    /// The real server.
     pub destination: SocketAddr,
     /// The protocol's state: `ESTABLISHED`, `FIN_WAIT`, `UDP`, `NONE`.
     pub state: String,
-    /// Seconds until it is forgotten, if nothing more of it is seen.
+    /// Seconds until the entry expires if no further packet arrives.
     pub expires: u64,
-    /// The persistence engine, and what it goes by; of a SIP service's template the call's id.
+    /// The persistence engine's name and data, such as the Call-ID in a SIP template.
     pub engine: Option<(String, String)>,
 }
 
-/// The connections of this network namespace, one after another, in the kernel's order, which is none.
+/// An iterator over this network namespace's IPVS connections, in no particular order.
 ///
-/// There may be millions, and reading goes on while they come and go: one that moves meanwhile may be missing or come twice.
+/// This is not a snapshot. The table may have millions of entries and changes during the read, so an entry may be
+/// missed or repeated.
 #[derive(Debug)]
 pub struct Connections {
     lines: BufReader<File>,
-    ended: bool,
+    is_finished: bool,
 }
 
 impl Connections {
@@ -48,17 +48,17 @@ impl Connections {
     ///
     /// [`KernelError::IpvsMissing`] if the kernel has no IPVS.
     pub fn open() -> Result<Self, KernelError> {
-        Self::open_file(FILE)
+        Self::open_file(CONNECTIONS_PATH)
     }
 
-    /// As [`Self::open`], with `true` for each connection that was synced from another director. It skips lines that
-    /// cannot be parsed, and ends at a read error.
+    /// Like [`Self::open`], but pairs each connection with whether it was synced from another director. Skips
+    /// unparsable lines and stops at a read error.
     ///
     /// # Errors
     ///
     /// [`KernelError::IpvsMissing`] if the kernel has no IPVS.
     pub fn with_origin() -> Result<impl Iterator<Item = (Connection, bool)>, KernelError> {
-        let lines = Self::open_file(SYNC_FILE)?.lines.lines().map_while(Result::ok);
+        let lines = Self::open_file(SYNC_CONNECTIONS_PATH)?.lines.lines().map_while(Result::ok);
         Ok(lines.filter_map(|line| parse_with_origin(&line)))
     }
 
@@ -67,30 +67,30 @@ impl Connections {
             if error.kind() == io::ErrorKind::NotFound {
                 KernelError::IpvsMissing
             } else {
-                KernelError::io(OPERATION, OBJECT, &error)
+                KernelError::from_io(OPERATION, OBJECT, &error)
             }
         })?;
         let mut lines = BufReader::with_capacity(1 << 16, file);
-        // The names of the columns.
+        // Skip the header line.
         let _ = lines
             .read_line(&mut String::new())
-            .map_err(|error| KernelError::io(OPERATION, OBJECT, &error))?;
-        Ok(Self { lines, ended: false })
+            .map_err(|error| KernelError::from_io(OPERATION, OBJECT, &error))?;
+        Ok(Self { lines, is_finished: false })
     }
 }
 
 impl Iterator for Connections {
     type Item = Result<Connection, KernelError>;
 
-    /// Reads one more. Blocks the thread, though not for long.
+    /// Reads the next connection. Blocks the thread briefly.
     fn next(&mut self) -> Option<Self::Item> {
-        if self.ended {
+        if self.is_finished {
             return None;
         }
         let mut line = String::new();
         match self.lines.read_line(&mut line) {
             Ok(0) => {
-                self.ended = true;
+                self.is_finished = true;
                 None
             }
             Ok(_) => Some(parse(&line).ok_or_else(|| KernelError::Malformed {
@@ -99,43 +99,45 @@ impl Iterator for Connections {
                 detail: format!("the line `{}`", line.trim_end()),
             })),
             Err(error) => {
-                self.ended = true;
-                Some(Err(KernelError::io(OPERATION, OBJECT, &error)))
+                self.is_finished = true;
+                Some(Err(KernelError::from_io(OPERATION, OBJECT, &error)))
             }
         }
     }
 }
 
-/// A line of `ip_vs_conn_seq_show` (net/netfilter/ipvs/ip_vs_conn.c): blanks between protocol, three addresses with their ports, state, seconds,
-/// and for a service with a persistence engine its name and data. All numbers but the seconds are hexadecimal.
+/// Parses a line of `ip_vs_conn_seq_show` (net/netfilter/ipvs/ip_vs_conn.c). The space-separated fields are the
+/// protocol, three addresses with ports, the state, the seconds to expiry, and optionally a persistence engine's name
+/// and data. All numbers except the seconds are hexadecimal.
 fn parse(line: &str) -> Option<Connection> {
-    let mut words = line.split_ascii_whitespace();
-    let protocol = words.next()?.to_owned();
-    let mut endpoint = || {
-        let address = address(words.next()?)?;
-        let port = u16::from_str_radix(words.next()?, 16).ok()?;
+    let mut fields = line.split_ascii_whitespace();
+    let protocol = fields.next()?.to_owned();
+    let mut next_endpoint = || {
+        let address = parse_address(fields.next()?)?;
+        let port = u16::from_str_radix(fields.next()?, 16).ok()?;
         Some(SocketAddr::new(address, port))
     };
-    let (client, virtual_address, destination) = (endpoint()?, endpoint()?, endpoint()?);
+    let (client, virtual_address, destination) =
+        (next_endpoint()?, next_endpoint()?, next_endpoint()?);
     Some(Connection {
         protocol,
         client,
         virtual_address,
         destination,
-        state: words.next()?.to_owned(),
-        expires: words.next()?.parse().ok()?,
-        engine: words.next().map(|name| (name.to_owned(), words.next().unwrap_or("").to_owned())),
+        state: fields.next()?.to_owned(),
+        expires: fields.next()?.parse().ok()?,
+        engine: fields.next().map(|name| (name.to_owned(), fields.next().unwrap_or("").to_owned())),
     })
 }
 
-/// A line of `ip_vs_conn_sync_seq_show`, which has the origin before the seconds.
+/// Parses a line of `ip_vs_conn_sync_seq_show`, which has the origin before the seconds to expiry.
 fn parse_with_origin(line: &str) -> Option<(Connection, bool)> {
     let synced = line.contains(" SYNC ");
     Some((parse(&line.replacen(if synced { " SYNC " } else { " LOCAL " }, " ", 1))?, synced))
 }
 
-/// Eight digits in network order, or an IPv6 address with all its zeros.
-fn address(text: &str) -> Option<IpAddr> {
+/// Parses an IPv4 address as eight hex digits in network order, or an uncompressed IPv6 address.
+fn parse_address(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         return text.parse::<Ipv6Addr>().ok().map(IpAddr::V6);
     }
@@ -146,35 +148,35 @@ fn address(text: &str) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn at(text: &str) -> SocketAddr {
+    fn socket_addr(text: &str) -> SocketAddr {
         text.parse().unwrap()
     }
 
     #[test]
-    fn lines_are_read_as_the_kernel_writes_them() {
+    fn parses_connection_and_template_lines() {
         let web = Connection {
             protocol: "TCP".into(),
-            client: at("192.168.3.1:42194"),
-            virtual_address: at("192.168.3.100:80"),
-            destination: at("192.168.3.3:80"),
+            client: socket_addr("192.168.3.1:42194"),
+            virtual_address: socket_addr("192.168.3.100:80"),
+            destination: socket_addr("192.168.3.3:80"),
             state: "ESTABLISHED".into(),
             expires: 899,
             engine: None,
         };
         let call = Connection {
             protocol: "UDP".into(),
-            client: at("192.168.3.1:0"),
-            virtual_address: at("192.168.3.100:5060"),
-            destination: at("192.168.3.3:5060"),
+            client: socket_addr("192.168.3.1:0"),
+            virtual_address: socket_addr("192.168.3.100:5060"),
+            destination: socket_addr("192.168.3.3:5060"),
             state: "UDP".into(),
             expires: 29,
             engine: Some(("sip".into(), "1234567890@host".into())),
         };
         let mark = Connection {
             protocol: "IPv6".into(),
-            client: at("[2001:db8::1]:0"),
-            virtual_address: at("[::7]:0"),
-            destination: at("192.168.3.3:0"),
+            client: socket_addr("[2001:db8::1]:0"),
+            virtual_address: socket_addr("[::7]:0"),
+            destination: socket_addr("192.168.3.3:0"),
             state: "NONE".into(),
             expires: 4,
             engine: None,
@@ -202,15 +204,15 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_lacks_something_is_none() {
-        let whole = "TCP C0A80301 A4D2 C0A80364 0050 C0A80303 0050 ESTABLISHED 899";
-        assert!(parse(whole).is_some());
-        let words: Vec<_> = whole.split(' ').collect();
-        for count in 0..words.len() {
-            assert_eq!(parse(&words[..count].join(" ")), None, "{count} words");
+    fn truncated_or_invalid_line_is_rejected() {
+        let valid_line = "TCP C0A80301 A4D2 C0A80364 0050 C0A80303 0050 ESTABLISHED 899";
+        assert!(parse(valid_line).is_some());
+        let fields: Vec<_> = valid_line.split(' ').collect();
+        for count in 0..fields.len() {
+            assert_eq!(parse(&fields[..count].join(" ")), None, "{count} words");
         }
         for wrong in ["x", "2001:db8", "C0A8030101"] {
-            let line = whole.replacen("C0A80301", wrong, 1);
+            let line = valid_line.replacen("C0A80301", wrong, 1);
             assert_eq!(parse(&line), None, "{line}");
         }
     }

@@ -1,57 +1,60 @@
-//! Listings of IPVS that lack nothing.
+//! IPVS dumps that do not miss entries.
 //!
-//! The kernel hands out a long listing in parts, and remembers between them only how many entries it has passed. When another program removes one of
-//! those, the next part begins an entry too late, and nothing says so (`ip_vs_genl_dump_services` and `ip_vs_genl_dump_dests`,
-//! net/netfilter/ipvs/ip_vs_ctl.c). So a listing in parts counts only if it still has everything that the one before it had.
+//! The kernel sends a long dump in parts and tracks its position only as an entry count. If another program removes an
+//! entry that was already sent, the next part silently skips one entry (`ip_vs_genl_dump_services` and
+//! `ip_vs_genl_dump_dests`, net/netfilter/ipvs/ip_vs_ctl.c). So a multi-part dump is accepted only if it contains every
+//! entry of the previous dump.
 
 use std::collections::BTreeMap;
 
 use super::codec::{Attributes, Malformed};
-use super::socket::{ATTEMPTS, Failure, Request, Socket};
+use super::socket::{Failure, MAX_DUMP_ATTEMPTS, Request, Socket};
 
-/// Lists entries by their keys, again while any are missing that were there a moment ago. `read` leaves out an entry with `None`.
-pub(super) async fn steady<K: Ord, V>(
+/// Dumps entries into a map, and retries until no entry can have been skipped. `decode` returns `None` to omit an
+/// entry.
+pub(super) async fn dump_consistently<K: Ord, V>(
     socket: &mut Socket,
     request: &Request,
-    read: impl Fn(&Attributes) -> Result<Option<(K, V)>, Malformed>,
+    decode: impl Fn(&Attributes) -> Result<Option<(K, V)>, Malformed>,
 ) -> Result<BTreeMap<K, V>, Failure> {
-    let mut before = None;
-    for _ in 0..ATTEMPTS {
-        let listed = socket.list(request).await?;
-        let entries = listed.entries.iter().filter_map(|entry| read(entry).transpose());
-        let found = entries.collect::<Result<BTreeMap<K, V>, Malformed>>()?;
-        if is_whole(&found, listed.parts, before.as_ref()) {
-            return Ok(found);
+    let mut previous = None;
+    for _ in 0..MAX_DUMP_ATTEMPTS {
+        let dump = socket.dump(request).await?;
+        let entries = dump.entries.iter().filter_map(|entry| decode(entry).transpose());
+        let current = entries.collect::<Result<BTreeMap<K, V>, Malformed>>()?;
+        if is_complete(&current, dump.parts, previous.as_ref()) {
+            return Ok(current);
         }
-        before = Some(found);
+        previous = Some(current);
     }
-    Err(Failure::Unsteady)
+    Err(Failure::InconsistentDump)
 }
 
-/// Whether nothing can have been passed over. The kernel does not change the table while it makes one part.
-fn is_whole<K: Ord, V>(
-    found: &BTreeMap<K, V>,
+/// Whether the dump cannot have skipped an entry. The table does not change while the kernel builds one part.
+fn is_complete<K: Ord, V>(
+    current: &BTreeMap<K, V>,
     parts: usize,
-    before: Option<&BTreeMap<K, V>>,
+    previous: Option<&BTreeMap<K, V>>,
 ) -> bool {
-    parts < 2 || before.is_some_and(|before| before.keys().all(|key| found.contains_key(key)))
+    parts < 2
+        || previous.is_some_and(|previous| previous.keys().all(|key| current.contains_key(key)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Lists a table of numbers as the kernel does, `size` in each part; `change` comes between the parts.
-    fn list(
+    /// Dumps `table` as the kernel does, with `part_len` entries per part. Calls `change` after each part.
+    fn simulate_dump(
         table: &mut Vec<u32>,
-        size: usize,
+        part_len: usize,
         mut change: impl FnMut(&mut Vec<u32>),
     ) -> (BTreeMap<u32, ()>, usize) {
-        let (mut found, mut passed, mut parts) = (BTreeMap::new(), 0, 0);
-        while passed < table.len() {
-            let part = table.iter().skip(passed).take(size);
+        let (mut found, mut offset, mut parts) = (BTreeMap::new(), 0, 0);
+        while offset < table.len() {
+            let part = table.iter().skip(offset).take(part_len);
             found.extend(part.map(|number| (*number, ())));
-            passed = table.len().min(passed + size);
+            offset = table.len().min(offset + part_len);
             parts += 1;
             change(table);
         }
@@ -59,30 +62,34 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_that_passed_over_an_entry_does_not_count() {
+    fn dump_that_skipped_an_entry_is_incomplete() {
         let mut table: Vec<u32> = (0..6).collect();
-        let (short, parts) = list(&mut table, 2, |table| table.retain(|number| *number != 1));
-        assert!(!short.contains_key(&2) && table.contains(&2), "it is there and was not listed");
-        assert!(!is_whole(&short, parts, None));
+        let (incomplete, parts) =
+            simulate_dump(&mut table, 2, |table| table.retain(|number| *number != 1));
+        assert!(
+            !incomplete.contains_key(&2) && table.contains(&2),
+            "it is there and was not listed"
+        );
+        assert!(!is_complete(&incomplete, parts, None));
 
-        let (next, parts) = list(&mut table, 2, |_| ());
-        assert!(!is_whole(&next, parts, Some(&short)), "1 was removed meanwhile");
-        let (last, parts) = list(&mut table, 2, |_| ());
-        assert!(is_whole(&last, parts, Some(&next)));
+        let (next, parts) = simulate_dump(&mut table, 2, |_| ());
+        assert!(!is_complete(&next, parts, Some(&incomplete)), "1 was removed meanwhile");
+        let (last, parts) = simulate_dump(&mut table, 2, |_| ());
+        assert!(is_complete(&last, parts, Some(&next)));
         assert!(last.into_keys().eq([0, 2, 3, 4, 5]));
     }
 
     #[test]
-    fn what_comes_in_one_part_or_only_grows_is_not_read_once_more() {
+    fn single_part_or_growing_dump_is_complete() {
         let mut table: Vec<u32> = (0..4).collect();
-        let (all, parts) = list(&mut table, 4, |table| table.truncate(3));
-        assert!(is_whole(&all, parts, None));
-        let (all, _) = list(&mut table, 2, |_| ());
-        let (more, parts) = list(&mut table, 2, |table| {
+        let (all, parts) = simulate_dump(&mut table, 4, |table| table.truncate(3));
+        assert!(is_complete(&all, parts, None));
+        let (all, _) = simulate_dump(&mut table, 2, |_| ());
+        let (grown, parts) = simulate_dump(&mut table, 2, |table| {
             if table.len() < 5 {
                 table.push(9);
             }
         });
-        assert!(is_whole(&more, parts, Some(&all)));
+        assert!(is_complete(&grown, parts, Some(&all)));
     }
 }

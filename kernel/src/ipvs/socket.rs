@@ -1,12 +1,13 @@
-//! A generic netlink socket: questions one at a time, requests many at a time.
+//! A generic netlink socket that sends queries one at a time and changes in batches.
 //!
-//! The sequence number tells answers apart: those of a request that was given up on are passed over. A listing that the kernel calls
-//! interrupted is not passed off as whole. IPVS never calls one so: [`Listed::parts`] says where that matters.
+//! Responses are matched by sequence number, and responses to abandoned requests are skipped. A dump that the kernel
+//! flags as interrupted is never returned as complete. IPVS never sets that flag, so callers must check
+//! [`Dump::parts`].
 //!
-//! Requests that ask for nothing are sent many in one datagram. The kernel works through a datagram's messages in order, inside `send`
-//! (`netlink_rcv_skb`, net/netlink/af_netlink.c), and answers those that it refuses and those that ask for an acknowledgement. So only the last
-//! one asks: once that is answered, a request without an answer was performed. That spares an allocation in the kernel and a system call here
-//! for every one of them.
+//! Requests that return no data are batched in one datagram. The kernel handles them in order inside `send`
+//! (`netlink_rcv_skb`, net/netlink/af_netlink.c), and responds only to those that fail or request an ACK. Only the last
+//! one requests an ACK: once that arrives, every request without a response has succeeded. This saves a kernel
+//! allocation and a system call per request.
 
 use std::io;
 
@@ -18,15 +19,15 @@ use tokio::time::timeout;
 use super::codec::Attributes;
 use crate::TIMEOUT;
 
-/// How often an interrupted listing is tried.
-pub(super) const ATTEMPTS: u32 = 8;
+/// Maximum number of attempts at a dump that keeps being interrupted.
+pub(super) const MAX_DUMP_ATTEMPTS: u32 = 8;
 
-/// How many requests go into one datagram. The kernel is in `send` until all are done, a few microseconds for each, and no answer to a
-/// refusal takes more than a kilobyte of the socket's receive buffer, which is 208 KiB unless an administrator made it smaller.
-pub(super) const IN_FLIGHT: usize = 64;
+/// Maximum number of requests per datagram. `send` blocks for a few microseconds per request. Each error response takes
+/// at most 1 KiB of the socket's receive buffer, which is 208 KiB by default.
+pub(super) const MAX_BATCH_LEN: usize = 64;
 
-/// Room for one datagram. The kernel fills up to 32 KiB with a part of a listing if it sees that much room (`netlink_dump`).
-const RECEIVE: usize = 64 * 1024;
+/// Buffer size for one datagram. The kernel sends dump parts of up to 32 KiB if the buffer allows it (`netlink_dump`).
+const RECEIVE_BUFFER_LEN: usize = 64 * 1024;
 
 // <linux/netlink.h>
 const NLMSG_NOOP: u16 = 1;
@@ -39,48 +40,44 @@ const NLM_F_DUMP_INTR: u16 = 0x10;
 const NLM_F_DUMP: u16 = 0x300;
 
 /// `struct nlmsghdr`: length, type, flags, sequence number, port.
-const HEADER: usize = 16;
+const NLMSG_HEADER_LEN: usize = 16;
 /// `struct genlmsghdr`: command, version, reserved.
-const GENERIC_HEADER: usize = 4;
+const GENL_HEADER_LEN: usize = 4;
 
-/// What is asked of a family.
+/// A generic netlink request.
 pub(super) struct Request {
-    /// The family's id, which is the message type.
-    pub family: u16,
-    /// The family's command.
+    /// The family ID, which is sent as the message type.
+    pub family_id: u16,
     pub command: u8,
-    /// The family's version.
     pub version: u8,
-    /// What the command needs.
     pub attributes: Attributes,
 }
 
-/// Why a request brought nothing.
+/// The reason why a request failed.
 #[derive(Clone, Debug)]
 pub(super) enum Failure {
-    /// The kernel refused, or the socket failed.
+    /// An error from the kernel or the socket.
     Errno(Errno),
-    /// No answer within [`TIMEOUT`].
+    /// No response within [`TIMEOUT`].
     TimedOut,
-    /// What was listed changed during every attempt.
-    Unsteady,
-    /// An answer that cannot be read.
+    /// Concurrent changes disturbed every dump attempt.
+    InconsistentDump,
+    /// The response is invalid.
     Malformed(String),
 }
 
-/// A listing.
+/// The result of a dump request.
 #[derive(Debug)]
-pub(super) struct Listed {
-    /// One for each entry.
+pub(super) struct Dump {
     pub entries: Vec<Attributes>,
-    /// In how many datagrams they came. Between two of them what is listed may change.
+    /// Number of datagrams that carried entries. The dumped table may change between two datagrams.
     pub parts: usize,
 }
 
 pub(super) struct Socket {
     handle: TokioSocket,
     sequence: u32,
-    /// The datagram that was received last.
+    /// The most recently received datagram.
     buffer: Vec<u8>,
 }
 
@@ -95,97 +92,99 @@ impl Socket {
     pub(super) fn open() -> Result<Self, Failure> {
         let mut handle = TokioSocket::new(NETLINK_GENERIC)?;
         handle.socket_mut().bind_auto()?;
-        Ok(Self { handle, sequence: 0, buffer: Vec::with_capacity(RECEIVE) })
+        Ok(Self { handle, sequence: 0, buffer: Vec::with_capacity(RECEIVE_BUFFER_LEN) })
     }
 
-    /// Sends a request and returns its answers, of which there may be none besides the acknowledgement.
-    pub(super) async fn ask(&mut self, request: &Request) -> Result<Vec<Attributes>, Failure> {
+    /// Sends a request and returns the responses. The list is empty if the kernel sends only an ACK.
+    pub(super) async fn query(&mut self, request: &Request) -> Result<Vec<Attributes>, Failure> {
         match self.exchange(request, NLM_F_REQUEST | NLM_F_ACK).await? {
-            Answer::Whole(listed) => Ok(listed.entries),
-            Answer::Interrupted => Err(Failure::Unsteady),
+            Response::Complete(dump) => Ok(dump.entries),
+            Response::Interrupted => Err(Failure::InconsistentDump),
         }
     }
 
-    /// Lists everything, again if it changed meanwhile or an answer was lost.
-    pub(super) async fn list(&mut self, request: &Request) -> Result<Listed, Failure> {
-        for _ in 0..ATTEMPTS {
+    /// Sends a dump request, and retries if the dump is interrupted or a response is lost.
+    pub(super) async fn dump(&mut self, request: &Request) -> Result<Dump, Failure> {
+        for _ in 0..MAX_DUMP_ATTEMPTS {
             match self.exchange(request, NLM_F_REQUEST | NLM_F_DUMP).await {
-                Ok(Answer::Whole(listed)) => return Ok(listed),
-                Ok(Answer::Interrupted) | Err(Failure::Errno(Errno::ENOBUFS)) => {}
+                Ok(Response::Complete(complete)) => return Ok(complete),
+                Ok(Response::Interrupted) | Err(Failure::Errno(Errno::ENOBUFS)) => {}
                 Err(failure) => return Err(failure),
             }
         }
-        Err(Failure::Unsteady)
+        Err(Failure::InconsistentDump)
     }
 
-    /// Sends requests whose answer is only whether they were performed, in order, up to [`IN_FLIGHT`] on their way at a time. One that is
-    /// refused does not stop those behind it.
+    /// Sends requests that return no data, in order and in batches of up to [`MAX_BATCH_LEN`]. A rejected request does
+    /// not stop later ones.
     pub(super) async fn submit(&mut self, requests: &[Request]) -> Vec<Result<(), Failure>> {
         let mut outcomes = Vec::with_capacity(requests.len());
-        for some in requests.chunks(IN_FLIGHT) {
-            let mut known = vec![None; some.len()];
-            let left = timeout(TIMEOUT, self.submit_some(some, &mut known)).await;
-            let rest = left.unwrap_or(Err(Failure::TimedOut));
-            outcomes.extend(known.into_iter().map(|refused| match (refused, &rest) {
+        for batch in requests.chunks(MAX_BATCH_LEN) {
+            let mut errnos = vec![None; batch.len()];
+            let timed_result = timeout(TIMEOUT, self.submit_batch(batch, &mut errnos)).await;
+            let batch_result = timed_result.unwrap_or(Err(Failure::TimedOut));
+            outcomes.extend(errnos.into_iter().map(|rejection| match (rejection, &batch_result) {
                 (Some(errno), _) => Err(Failure::Errno(errno)),
-                (None, rest) => rest.clone(),
+                (None, batch_result) => batch_result.clone(),
             }));
         }
         outcomes
     }
 
-    /// Fills in what was refused. What it returns holds for all the others: performed, or the reason why nobody knows.
-    async fn submit_some(
+    /// Sends one batch and records each rejected request's error in `errnos`. The result applies to all other requests:
+    /// `Ok` if they succeeded, or the reason why their outcome is unknown.
+    async fn submit_batch(
         &mut self,
         requests: &[Request],
-        refused: &mut [Option<Errno>],
+        errnos: &mut [Option<Errno>],
     ) -> Result<(), Failure> {
-        let first = self.sequence.wrapping_add(1);
+        let first_sequence = self.sequence.wrapping_add(1);
         let mut datagram = Vec::with_capacity(requests.len() * 192);
-        for (at, request) in requests.iter().enumerate() {
-            let last = at + 1 == requests.len();
+        for (index, request) in requests.iter().enumerate() {
+            let is_last = index + 1 == requests.len();
             self.sequence = self.sequence.wrapping_add(1);
-            let flags = if last { NLM_F_REQUEST | NLM_F_ACK } else { NLM_F_REQUEST };
+            let flags = if is_last { NLM_F_REQUEST | NLM_F_ACK } else { NLM_F_REQUEST };
             encode(&mut datagram, request, flags, self.sequence);
         }
         self.send(&datagram).await?;
         loop {
             self.receive().await?;
-            for message in messages(&self.buffer) {
+            for message in split_messages(&self.buffer) {
                 let Message { kind, sequence, payload, .. } = message?;
-                let at = usize::try_from(sequence.wrapping_sub(first)).unwrap_or(usize::MAX);
-                if kind != NLMSG_ERROR || at >= requests.len() {
+                let index =
+                    usize::try_from(sequence.wrapping_sub(first_sequence)).unwrap_or(usize::MAX);
+                if kind != NLMSG_ERROR || index >= requests.len() {
                     continue;
                 }
-                if let Some(errno) = refusal(payload)? {
-                    refused[at] = Some(errno);
+                if let Some(errno) = parse_error_code(payload)? {
+                    errnos[index] = Some(errno);
                 }
-                if at + 1 == requests.len() {
+                if index + 1 == requests.len() {
                     return Ok(());
                 }
             }
         }
     }
 
-    async fn exchange(&mut self, request: &Request, flags: u16) -> Result<Answer, Failure> {
+    async fn exchange(&mut self, request: &Request, flags: u16) -> Result<Response, Failure> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut datagram = Vec::new();
         encode(&mut datagram, request, flags, self.sequence);
-        let conversation = async {
+        let round_trip = async {
             self.send(&datagram).await?;
-            self.collect().await
+            self.read_response().await
         };
-        timeout(TIMEOUT, conversation).await.unwrap_or(Err(Failure::TimedOut))
+        timeout(TIMEOUT, round_trip).await.unwrap_or(Err(Failure::TimedOut))
     }
 
-    /// Reads until the request with the current sequence number is answered.
-    async fn collect(&mut self) -> Result<Answer, Failure> {
-        let mut listed = Listed { entries: Vec::new(), parts: 0 };
+    /// Reads the complete response to the current sequence number.
+    async fn read_response(&mut self) -> Result<Response, Failure> {
+        let mut dump = Dump { entries: Vec::new(), parts: 0 };
         let mut interrupted = false;
         loop {
             self.receive().await?;
-            let before = listed.entries.len();
-            for message in messages(&self.buffer) {
+            let previous_len = dump.entries.len();
+            for message in split_messages(&self.buffer) {
                 let Message { kind, flags, sequence, payload } = message?;
                 if sequence != self.sequence {
                     continue;
@@ -194,29 +193,29 @@ impl Socket {
                 match kind {
                     NLMSG_NOOP => {}
                     NLMSG_OVERRUN => return Err(Failure::Errno(Errno::ENOBUFS)),
-                    // The end of a listing carries a code too, which is negative if it broke off.
+                    // `NLMSG_DONE` also carries a code, which is negative if the dump was aborted.
                     NLMSG_ERROR | NLMSG_DONE => {
-                        if let Some(errno) = refusal(payload)? {
+                        if let Some(errno) = parse_error_code(payload)? {
                             return Err(Failure::Errno(errno));
                         }
                         return Ok(if interrupted {
-                            Answer::Interrupted
+                            Response::Interrupted
                         } else {
-                            listed.parts += usize::from(listed.entries.len() > before);
-                            Answer::Whole(listed)
+                            dump.parts += usize::from(dump.entries.len() > previous_len);
+                            Response::Complete(dump)
                         });
                     }
-                    _ => match payload.get(GENERIC_HEADER..) {
-                        Some(bytes) => listed.entries.push(bytes.into()),
+                    _ => match payload.get(GENL_HEADER_LEN..) {
+                        Some(bytes) => dump.entries.push(bytes.into()),
                         None => return Err(Failure::Malformed(format!("{payload:02x?}"))),
                     },
                 }
             }
-            listed.parts += usize::from(listed.entries.len() > before);
+            dump.parts += usize::from(dump.entries.len() > previous_len);
         }
     }
 
-    /// Sends a datagram to the kernel, whole or not at all.
+    /// Sends a datagram to the kernel atomically.
     async fn send(&mut self, datagram: &[u8]) -> Result<(), Failure> {
         self.handle.send_to(datagram, &SocketAddr::new(0, 0)).await?;
         Ok(())
@@ -227,7 +226,7 @@ impl Socket {
         self.buffer.clear();
         let received = self.handle.recv(&mut self.buffer).await.map_err(Failure::from);
         if let Err(Failure::Errno(Errno::ENOBUFS)) = received {
-            // Answers were lost, and will be until there is none left to read (`NETLINK_S_CONGESTED`).
+            // Responses were lost, and the kernel drops more until the queue is empty (`NETLINK_S_CONGESTED`).
             while self.handle.socket_ref().recv(&mut self.buffer, 0).is_ok() {
                 self.buffer.clear();
             }
@@ -236,27 +235,27 @@ impl Socket {
     }
 }
 
-enum Answer {
-    Whole(Listed),
+enum Response {
+    Complete(Dump),
     Interrupted,
 }
 
 fn encode(datagram: &mut Vec<u8>, request: &Request, flags: u16, sequence: u32) {
     let attributes = request.attributes.as_bytes();
-    let length =
-        u32::try_from(HEADER + GENERIC_HEADER + attributes.len()).expect("no request has 4 GiB");
+    let length = u32::try_from(NLMSG_HEADER_LEN + GENL_HEADER_LEN + attributes.len())
+        .expect("no request has 4 GiB");
     datagram.extend_from_slice(&length.to_ne_bytes());
-    datagram.extend_from_slice(&request.family.to_ne_bytes());
+    datagram.extend_from_slice(&request.family_id.to_ne_bytes());
     datagram.extend_from_slice(&flags.to_ne_bytes());
     datagram.extend_from_slice(&sequence.to_ne_bytes());
-    // The port: the socket's own.
+    // Port ID 0, because the socket identifies the sender.
     datagram.extend_from_slice(&[0; 4]);
     datagram.extend_from_slice(&[request.command, request.version, 0, 0]);
     // Attributes are padded to four bytes, and so is the message.
     datagram.extend_from_slice(attributes);
 }
 
-/// A message of a datagram.
+/// A netlink message, borrowed from a datagram.
 struct Message<'a> {
     kind: u16,
     flags: u16,
@@ -264,14 +263,14 @@ struct Message<'a> {
     payload: &'a [u8],
 }
 
-/// Cuts a datagram into its messages. After one that cannot be read there are no more.
-fn messages(datagram: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Failure>> {
+/// Splits a datagram into its messages. Stops after the first malformed message.
+fn split_messages(datagram: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Failure>> {
     let mut rest = datagram;
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;
         }
-        let Some((message, length)) = message(rest) else {
+        let Some((message, length)) = parse_message(rest) else {
             let detail = format!("{} trailing bytes are not a netlink message", rest.len());
             rest = &[];
             return Some(Err(Failure::Malformed(detail)));
@@ -281,17 +280,17 @@ fn messages(datagram: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Failure
     })
 }
 
-fn message(bytes: &[u8]) -> Option<(Message<'_>, usize)> {
+fn parse_message(bytes: &[u8]) -> Option<(Message<'_>, usize)> {
     let length = usize::try_from(u32::from_ne_bytes(*bytes.first_chunk()?)).ok()?;
-    let payload = bytes.get(HEADER..length)?;
+    let payload = bytes.get(NLMSG_HEADER_LEN..length)?;
     let kind = u16::from_ne_bytes(*bytes[4..].first_chunk()?);
     let flags = u16::from_ne_bytes(*bytes[6..].first_chunk()?);
     let sequence = u32::from_ne_bytes(*bytes[8..].first_chunk()?);
     Some((Message { kind, flags, sequence, payload }, length))
 }
 
-/// What `struct nlmsgerr`, or the end of a listing, says: 0 or a negative error number.
-fn refusal(payload: &[u8]) -> Result<Option<Errno>, Failure> {
+/// Parses the code in `struct nlmsgerr` or `NLMSG_DONE`: 0 for success, or a negated error number.
+fn parse_error_code(payload: &[u8]) -> Result<Option<Errno>, Failure> {
     match payload.first_chunk().map(|bytes| i32::from_ne_bytes(*bytes)) {
         Some(code) if code < 0 => Ok(Some(Errno::from_raw(-code))),
         Some(_) => Ok(None),

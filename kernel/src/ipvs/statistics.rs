@@ -1,28 +1,23 @@
-//! What the kernel counts for a service or a destination.
+//! IPVS statistics of a service or destination.
 
-/// `IPVS_STATS_ATTR_*`: totals since the counters were zeroed, and rates. Up to two seconds old: the kernel's estimator brings them up to date.
+/// `IPVS_STATS_ATTR_*`: totals since the counters were zeroed, and rates averaged over several seconds. They may be up
+/// to two seconds old, because the kernel's estimator updates them.
 ///
-/// *In* is from the client, *out* is to it; with direct routing and tunnels the answers bypass the director and nothing is out.
+/// *In* is from the client and *out* is to the client. With direct routing and tunnels, responses bypass the director,
+/// so the *out* values stay 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
     /// Connections scheduled.
     pub connections: u64,
-    /// Packets.
     pub packets_in: u64,
-    /// Packets.
     pub packets_out: u64,
     /// Bytes, IP headers included.
     pub bytes_in: u64,
     /// Bytes, IP headers included.
     pub bytes_out: u64,
-    /// Connections scheduled in a second, averaged over several.
     pub connections_per_second: u64,
-    /// Packets in a second, averaged.
     pub packets_in_per_second: u64,
-    /// Packets in a second, averaged.
     pub packets_out_per_second: u64,
-    /// Bytes in a second, averaged.
     pub bytes_in_per_second: u64,
-    /// Bytes in a second, averaged.
     pub bytes_out_per_second: u64,
 }

@@ -1,11 +1,11 @@
-//! Extended BPF (bpf(2)): maps, and a program for packets that leave an interface.
+//! Creates eBPF maps and loads the egress filter's program (bpf(2)).
 #![forbid(unsafe_code)]
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 
 use nix::errno::Errno;
 
-use super::{bpf_element, bpf_open, bpf_verifier_log};
+use super::{bpf_modify_element, bpf_open, bpf_verifier_log};
 
 // `enum bpf_cmd`, `bpf_map_type`, `bpf_prog_type` and flags, <linux/bpf.h>.
 const MAP_CREATE: i32 = 0;
@@ -17,100 +17,102 @@ const MAP_TYPE_ARRAY: u32 = 2;
 const MMAPABLE: u32 = 1 << 10;
 const PROG_TYPE_SCHED_CLS: u32 = 3;
 
-/// Two words.
+/// Size of a slot: a 64-bit deadline and a 64-bit drop count.
 pub(crate) const SLOT_LEN: usize = 16;
-/// Keys and values of the gate's map of what is guarded.
+/// Key and value sizes of the [`MapKind::Guarded`] map.
 pub(crate) const KEY_LEN: usize = 24;
 const VALUE_LEN: usize = 4;
 
-/// Names are so long, with the zero at their end; `BPF_OBJ_NAME_LEN`.
+/// `BPF_OBJ_NAME_LEN`, which includes the terminating NUL.
 const NAME_LEN: usize = 16;
 
-/// Which of the gate's maps.
+/// The egress filter's maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MapKind {
-    /// A hash, from keys of 24 bytes to values of four. Memory is taken as entries come.
+    /// A hash map with 24-byte keys and 4-byte values. Entries are allocated on demand.
     Guarded,
-    /// An array of two words of eight bytes each, shared with the process's memory.
+    /// An array of slots that this process maps into its memory.
     Slots,
 }
 
-/// Two numbers of 32 bits, as they lie beside each other in memory.
-pub(super) fn pair(first: u32, second: u32) -> u64 {
+/// Packs two 32-bit fields into one word, in memory order.
+pub(super) fn pack_pair(first: u32, second: u32) -> u64 {
     let ([a, b, c, d], [e, f, g, h]) = (first.to_ne_bytes(), second.to_ne_bytes());
     u64::from_ne_bytes([a, b, c, d, e, f, g, h])
 }
 
-/// One, and nothing beside it.
-pub(super) fn low(number: u32) -> u64 {
-    pair(number, 0)
+/// Packs one 32-bit field into a word, followed by zeroes.
+pub(super) fn pack_single(number: u32) -> u64 {
+    pack_pair(number, 0)
 }
 
-/// A name in the attributes, for `bpftool`.
-fn named(name: &str) -> [u8; NAME_LEN] {
+/// Encodes the object name that `bpftool` shows.
+fn object_name(name: &str) -> [u8; NAME_LEN] {
     let mut bytes = [0; NAME_LEN];
     let length = name.len().min(NAME_LEN - 1);
     bytes[..length].copy_from_slice(&name.as_bytes()[..length]);
     bytes
 }
 
-/// Attributes out of 128 bytes.
-fn attributes(bytes: &[u8; 128]) -> [u64; 16] {
+fn to_attribute_words(bytes: &[u8; 128]) -> [u64; 16] {
     let (words, _) = bytes.as_chunks::<8>();
     std::array::from_fn(|index| u64::from_ne_bytes(words[index]))
 }
 
-/// Makes a map.
-pub(crate) fn bpf_map(kind: MapKind, entries: u32, name: &str) -> Result<OwnedFd, Errno> {
-    /// `BPF_F_NO_PREALLOC`.
-    const AS_THEY_COME: u32 = 1;
+pub(crate) fn bpf_map_create(
+    kind: MapKind,
+    max_entries: u32,
+    name: &str,
+) -> Result<OwnedFd, Errno> {
+    const BPF_F_NO_PREALLOC: u32 = 1;
     let (kind, key, value, flags) = match kind {
-        MapKind::Guarded => (MAP_TYPE_HASH, KEY_LEN, VALUE_LEN, AS_THEY_COME),
+        MapKind::Guarded => (MAP_TYPE_HASH, KEY_LEN, VALUE_LEN, BPF_F_NO_PREALLOC),
         MapKind::Slots => (MAP_TYPE_ARRAY, size_of::<u32>(), SLOT_LEN, MMAPABLE),
     };
-    let length = |bytes| u32::try_from(bytes).map_err(|_| Errno::EINVAL);
-    let (key, value) = (length(key)?, length(value)?);
+    let to_u32 = |bytes| u32::try_from(bytes).map_err(|_| Errno::EINVAL);
+    let (key, value) = (to_u32(key)?, to_u32(value)?);
     let mut bytes = [0; 128];
-    for (index, number) in [kind, key, value, entries, flags].into_iter().enumerate() {
+    for (index, number) in [kind, key, value, max_entries, flags].into_iter().enumerate() {
         bytes[index * 4..index * 4 + 4].copy_from_slice(&number.to_ne_bytes());
     }
-    bytes[28..28 + NAME_LEN].copy_from_slice(&named(name));
-    bpf_open(MAP_CREATE, &attributes(&bytes), &[])
+    bytes[28..28 + NAME_LEN].copy_from_slice(&object_name(name));
+    bpf_open(MAP_CREATE, &to_attribute_words(&bytes), &[])
 }
 
-/// Puts a value under a key of a map of the kind [`MapKind::Guarded`].
+/// Inserts or updates an entry in a [`MapKind::Guarded`] map.
 pub(crate) fn bpf_map_update(
     map: BorrowedFd<'_>,
     key: &[u8; KEY_LEN],
     value: u32,
 ) -> Result<(), Errno> {
-    bpf_element(MAP_UPDATE_ELEM, map, key, Some(&value.to_ne_bytes()))
+    bpf_modify_element(MAP_UPDATE_ELEM, map, key, Some(&value.to_ne_bytes()))
 }
 
-/// Takes a key away.
+/// Deletes an entry from a [`MapKind::Guarded`] map.
 ///
 /// # Errors
 ///
-/// `ENOENT` if it is not there.
+/// `ENOENT` if there is no such key.
 pub(crate) fn bpf_map_delete(map: BorrowedFd<'_>, key: &[u8; KEY_LEN]) -> Result<(), Errno> {
-    bpf_element(MAP_DELETE_ELEM, map, key, None)
+    bpf_modify_element(MAP_DELETE_ELEM, map, key, None)
 }
 
-/// Has the kernel verify and keep a program for packets (`BPF_PROG_TYPE_SCHED_CLS`).
-/// An error has the verifier's last lines, if it ran.
-pub(crate) fn bpf_program(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, (Errno, String)> {
-    // It calls no function that wants the GPL.
+/// Loads a `BPF_PROG_TYPE_SCHED_CLS` program. An error includes the last lines of the verifier's log, if the verifier
+/// ran.
+pub(crate) fn bpf_program_load(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, (Errno, String)> {
+    // The program calls no GPL-only helper.
     const LICENSE: &[u8] = b"Apache-2.0\0";
     let count = u32::try_from(code.len()).map_err(|_| (Errno::E2BIG, String::new()))?;
     let code = code.as_flattened();
     let mut bytes = [0; 128];
-    let numbers = [pair(PROG_TYPE_SCHED_CLS, count), code.as_ptr() as u64, LICENSE.as_ptr() as u64];
+    let numbers =
+        [pack_pair(PROG_TYPE_SCHED_CLS, count), code.as_ptr() as u64, LICENSE.as_ptr() as u64];
     for (index, number) in numbers.into_iter().enumerate() {
         bytes[index * 8..index * 8 + 8].copy_from_slice(&number.to_ne_bytes());
     }
-    bytes[48..48 + NAME_LEN].copy_from_slice(&named(name));
-    bpf_open(PROG_LOAD, &attributes(&bytes), &[code, LICENSE]).map_err(|errno| {
-        let log = bpf_verifier_log(PROG_LOAD, attributes(&bytes), &[code, LICENSE]);
+    bytes[48..48 + NAME_LEN].copy_from_slice(&object_name(name));
+    bpf_open(PROG_LOAD, &to_attribute_words(&bytes), &[code, LICENSE]).map_err(|errno| {
+        let log = bpf_verifier_log(PROG_LOAD, to_attribute_words(&bytes), &[code, LICENSE]);
         // The instruction and the reason come before the statistics.
         let lines: Vec<&str> = log
             .lines()
@@ -123,9 +125,9 @@ pub(crate) fn bpf_program(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, (Errn
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_rejected_program_has_the_verifiers_message() {
+    fn rejected_program_error_includes_verifier_message() {
         let exit_without_result = [0x95, 0, 0, 0, 0, 0, 0, 0];
-        let (_, message) = super::bpf_program(&[exit_without_result], "test").unwrap_err();
+        let (_, message) = super::bpf_program_load(&[exit_without_result], "test").unwrap_err();
         assert!(message.contains("R0"), "{message}");
     }
 }

@@ -1,7 +1,7 @@
-//! Packet sockets that receive the questions who has an address: ARP requests (RFC 826) and neighbour solicitations (RFC 4861).
+//! Packet sockets that receive ARP requests (RFC 826) and neighbour solicitations (RFC 4861).
 //!
-//! The kernel's own filter (`SO_ATTACH_FILTER`, socket(7); instructions as in <linux/filter.h>) passes questions for the given addresses and
-//! nothing else, so that what else is on the segment costs the reader nothing; while nobody is to answer it passes nothing at all.
+//! A socket filter (`SO_ATTACH_FILTER`, socket(7), <linux/filter.h>) passes only requests for the given addresses, so
+//! other traffic on the segment costs the reader nothing. While this node must not answer, the filter drops everything.
 #![forbid(unsafe_code)]
 
 use std::collections::BTreeSet;
@@ -13,12 +13,12 @@ use nix::sys::socket::{MsgFlags, recv};
 use socket2::{Domain, SockAddr, SockFilter, Socket, Type};
 
 use super::arp::hardware_address;
-use super::vrrp::errno;
+use super::vrrp::to_errno;
 use super::{ETH_P_ARP, ETH_P_IPV6, link_address};
 use crate::error::KernelError;
 
-/// The receive buffer: some hundred questions. More than that unread are old by the time that they would be answered, and are asked again.
-const ROOM: usize = 64 << 10;
+/// Receive buffer size, enough for a few hundred requests. A longer backlog would be stale, and senders retry.
+const RECEIVE_BUFFER_SIZE: usize = 64 << 10;
 
 // <linux/bpf_common.h>, <linux/filter.h>
 const LD_W_ABS: u16 = 0x20;
@@ -27,47 +27,48 @@ const LD_B_ABS: u16 = 0x30;
 const JMP_JEQ: u16 = 0x15;
 const JMP_JGT: u16 = 0x25;
 const RET: u16 = 0x06;
-/// `SKF_AD_OFF + SKF_AD_PKTTYPE`: to whom the frame is addressed (`sll_pkttype`, packet(7)).
+/// `SKF_AD_OFF + SKF_AD_PKTTYPE`: the frame's destination type (`sll_pkttype`, packet(7)).
 const PACKET_TYPE: u32 = 0xffff_f004;
-/// `PACKET_MULTICAST`; what is above is another station's or our own.
+/// Higher packet types are frames for other hosts, or outgoing frames.
 const PACKET_MULTICAST: u32 = 2;
 
-/// Passes nothing.
-const DEAF: [SockFilter; 1] = [SockFilter::new(RET, 0, 0, 0)];
+const DROP_ALL: [SockFilter; 1] = [SockFilter::new(RET, 0, 0, 0)];
 
-/// A socket that receives questions for some addresses on one interface, and answers there. Non-blocking. It starts deaf.
+/// A non-blocking socket that receives ARP or NDP requests for given addresses on one interface, and sends the replies.
+/// It receives nothing until [`listen`](Self::listen) is called.
 #[derive(Debug)]
-pub struct QuestionSocket {
+pub struct NeighbourRequestSocket {
     socket: Socket,
     address: SockAddr,
     filter: Vec<SockFilter>,
-    /// Keeps the interface in the multicast groups in which the addresses are asked for.
-    _groups: Option<Socket>,
+    /// Keeps the interface in the addresses' solicited-node multicast groups.
+    _multicast_membership: Option<Socket>,
 }
 
-impl QuestionSocket {
+impl NeighbourRequestSocket {
     /// Opens a socket for ARP requests.
     ///
     /// # Errors
     ///
     /// `ENODEV` if there is no such interface, `EPERM` without CAP_NET_RAW.
     pub fn arp(ifindex: u32, addresses: &[Ipv4Addr]) -> Result<Self, KernelError> {
-        let filters = [arp_filter(addresses), arp_requests().pass_all()];
+        let filters = [arp_filter(addresses), match_arp_requests().accept_all()];
         Self::open(ifindex, ETH_P_ARP, filters, None)
     }
 
-    /// Opens a socket for neighbour solicitations, and joins the groups in which `addresses` are asked for (`groups`: RFC 4291 §2.7.1).
+    /// Opens a socket for neighbour solicitations, and joins `groups`, the solicited-node multicast groups of
+    /// `addresses` (RFC 4291 §2.7.1).
     ///
     /// # Errors
     ///
-    /// As for [`arp`](Self::arp); `ENODEV` also where IPv6 is switched off.
+    /// As for [`arp`](Self::arp). Also `ENODEV` if IPv6 is disabled.
     pub fn ndp(
         ifindex: u32,
         addresses: &[Ipv6Addr],
         groups: &BTreeSet<Ipv6Addr>,
     ) -> Result<Self, KernelError> {
         let joined = || {
-            // It is bound to no port, so that nothing is ever queued in it.
+            // The socket is not bound to a port, so it never queues anything.
             let socket = Socket::new(Domain::IPV6, Type::DGRAM.cloexec(), None)?;
             for group in groups {
                 socket.join_multicast_v6(group, ifindex)?;
@@ -76,9 +77,9 @@ impl QuestionSocket {
         };
         let joined = joined().map_err(|error| {
             let object = format!("multicast groups on the interface with index {ifindex}");
-            KernelError::io("join", object, &error)
+            KernelError::from_io("join", object, &error)
         })?;
-        let filters = [ndp_filter(addresses), solicitations().pass_all()];
+        let filters = [ndp_filter(addresses), match_solicitations().accept_all()];
         Self::open(ifindex, ETH_P_IPV6, filters, Some(joined))
     }
 
@@ -88,53 +89,55 @@ impl QuestionSocket {
         filters: [Vec<SockFilter>; 2],
         groups: Option<Socket>,
     ) -> Result<Self, KernelError> {
-        let refused = |error: std::io::Error| {
+        let open_error = |error: std::io::Error| {
             let object = format!(
                 "a packet socket for ARP and NDP requests on the interface with index {ifindex}"
             );
-            KernelError::io("open", object, &error)
+            KernelError::from_io("open", object, &error)
         };
-        let address = link_address(ifindex, protocol).map_err(|errno| refused(errno.into()))?;
-        // For protocol 0, and deaf, until it is bound: or frames of other interfaces would come in first.
+        let address = link_address(ifindex, protocol).map_err(|errno| open_error(errno.into()))?;
+        // Use protocol 0 and drop everything until `bind`, so that no frames from other interfaces are queued.
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking().cloexec(), None)
-            .map_err(refused)?;
-        socket.set_recv_buffer_size(ROOM).map_err(refused)?;
-        // The kernel takes no more of a filter than `net.core.optmem_max` allows (20 kB before Linux 6.8: some hundred addresses), and 4096
-        // instructions at most. What a coarser one lets through, whoever reads has to look at.
-        // The first attempt has to fit beside a filter that is there, as all later ones do.
+            .map_err(open_error)?;
+        socket.set_recv_buffer_size(RECEIVE_BUFFER_SIZE).map_err(open_error)?;
+        // A filter is limited to 4096 instructions and to `net.core.optmem_max` (20 kB before Linux 6.8, a few hundred
+        // addresses). With the coarse fallback, the reader must check the target address itself. Attach `DROP_ALL`
+        // first, because later attachments must also fit beside an existing filter.
         let [exact, coarse] = filters;
-        socket.attach_filter(&DEAF).map_err(refused)?;
+        socket.attach_filter(&DROP_ALL).map_err(open_error)?;
         let filter = if socket.attach_filter(&exact).is_ok() { exact } else { coarse };
-        socket.attach_filter(&DEAF).map_err(refused)?;
-        socket.bind(&address).map_err(refused)?;
-        Ok(Self { socket, address, filter, _groups: groups })
+        socket.attach_filter(&DROP_ALL).map_err(open_error)?;
+        socket.bind(&address).map_err(open_error)?;
+        Ok(Self { socket, address, filter, _multicast_membership: groups })
     }
 
-    /// From here on questions are received; where there are more addresses than the kernel takes into a filter, also such as are for others.
+    /// Starts receiving requests. If the addresses do not fit in a filter, requests for other addresses are received
+    /// too.
     ///
     /// # Errors
     ///
-    /// `ENOMEM`; the socket stays deaf then.
+    /// `ENOMEM`, in which case the socket still receives nothing.
     pub fn listen(&self) -> Result<(), Errno> {
-        self.socket.attach_filter(&self.filter).map_err(|error| errno(&error))
+        self.socket.attach_filter(&self.filter).map_err(|error| to_errno(&error))
     }
 
-    /// From here on nothing is received, and what was is thrown away.
+    /// Stops receiving requests and discards queued ones.
     ///
     /// # Errors
     ///
-    /// `ENOMEM`; questions are still received then.
+    /// `ENOMEM`, in which case the socket keeps receiving.
     pub fn ignore(&self) -> Result<(), Errno> {
-        self.socket.attach_filter(&DEAF).map_err(|error| errno(&error))?;
+        self.socket.attach_filter(&DROP_ALL).map_err(|error| to_errno(&error))?;
         while let Ok(Some(_)) | Err(Errno::ENETDOWN) = self.receive(&mut [0; 1]) {}
         Ok(())
     }
 
-    /// Takes the next question out of the queue, a whole frame into `buffer`; `None` if there is none. What does not fit is cut off.
+    /// Reads the next queued request into `buffer` as a whole frame, or returns `None` if there is none. Truncates a
+    /// frame that does not fit.
     ///
     /// # Errors
     ///
-    /// `ENETDOWN` once after the interface went down; it goes on afterwards.
+    /// `ENETDOWN` once after the interface goes down. The socket remains usable.
     pub fn receive<'a>(&self, buffer: &'a mut [u8]) -> Result<Option<&'a [u8]>, Errno> {
         loop {
             match recv(self.socket.as_raw_fd(), buffer, MsgFlags::empty()) {
@@ -146,17 +149,17 @@ impl QuestionSocket {
         }
     }
 
-    /// The hardware address that the interface has now (`packet_getname`, net/packet/af_packet.c); `None` once it is gone or if that is not one of
-    /// Ethernet.
+    /// Returns the interface's current MAC address (`packet_getname`, net/packet/af_packet.c), or `None` if the
+    /// interface is gone or is not Ethernet.
     ///
     /// # Errors
     ///
-    /// None that the kernel gives for such a socket.
+    /// None are expected for a packet socket.
     pub fn hardware_address(&self) -> Result<Option<[u8; 6]>, Errno> {
         hardware_address(&self.socket)
     }
 
-    /// Sends an Ethernet frame, whole but for padding and checksum.
+    /// Sends a complete Ethernet frame. `frame` excludes padding and checksum.
     ///
     /// # Errors
     ///
@@ -164,27 +167,27 @@ impl QuestionSocket {
     pub fn send(&self, frame: &[u8]) -> Result<(), Errno> {
         match self.socket.send_to(frame, &self.address) {
             Ok(_) => Ok(()),
-            Err(error) => Err(errno(&error)),
+            Err(error) => Err(to_errno(&error)),
         }
     }
 }
 
-impl AsFd for QuestionSocket {
+impl AsFd for NeighbourRequestSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 }
 
-/// A filter in the making. Where a comparison fails the packet is dropped.
-struct Program(Vec<SockFilter>);
+/// Builds a classic BPF filter that drops a packet when a comparison fails.
+struct FilterBuilder(Vec<SockFilter>);
 
-impl Program {
-    /// For frames to this station, to all, or to a group.
+impl FilterBuilder {
+    /// Starts a filter that admits only frames for this host, broadcasts and multicasts.
     fn new() -> Self {
         let mut program = Self(Vec::new());
         program.load(LD_B_ABS, PACKET_TYPE);
         program.0.push(SockFilter::new(JMP_JGT, 0, 1, PACKET_MULTICAST));
-        program.drop();
+        program.drop_packet();
         program
     }
 
@@ -192,68 +195,72 @@ impl Program {
         self.0.push(SockFilter::new(code, 0, 0, offset));
     }
 
-    fn drop(&mut self) {
+    fn drop_packet(&mut self) {
         self.0.push(SockFilter::new(RET, 0, 0, 0));
     }
 
     fn require(&mut self, code: u16, offset: u32, value: u32) {
         self.load(code, offset);
         self.0.push(SockFilter::new(JMP_JEQ, 1, 0, value));
-        self.drop();
+        self.drop_packet();
     }
 
-    /// Passes what is left.
-    fn pass_all(mut self) -> Vec<SockFilter> {
+    /// Finishes the filter, accepting every packet that has not been dropped.
+    fn accept_all(mut self) -> Vec<SockFilter> {
         self.0.push(SockFilter::new(RET, 0, 0, u32::MAX));
         self.0
     }
 
-    /// Passes a packet that has one of these runs of 32-bit words at `offset`.
-    fn pass<const N: usize>(mut self, offset: u32, wanted: &[[u32; N]]) -> Vec<SockFilter> {
-        for words in wanted {
-            for (place, word) in (0..).zip(words) {
-                self.load(LD_W_ABS, offset + 4 * place);
-                // What comes after the rest of this run: the next, or the end.
-                let rest = u8::try_from(2 * (N - 1) + 1).unwrap_or(u8::MAX);
-                let rest = rest - u8::try_from(2 * place).unwrap_or(u8::MAX);
-                self.0.push(SockFilter::new(JMP_JEQ, 0, rest, *word));
+    /// Finishes the filter, accepting a packet if the 32-bit words at `offset` equal one of `patterns`.
+    fn accept_matching<const N: usize>(
+        mut self,
+        offset: u32,
+        patterns: &[[u32; N]],
+    ) -> Vec<SockFilter> {
+        for words in patterns {
+            for (index, word) in (0..).zip(words) {
+                self.load(LD_W_ABS, offset + 4 * index);
+                // On a mismatch, jump to the next pattern or to the final drop.
+                let jump = u8::try_from(2 * (N - 1) + 1).unwrap_or(u8::MAX);
+                let jump = jump - u8::try_from(2 * index).unwrap_or(u8::MAX);
+                self.0.push(SockFilter::new(JMP_JEQ, 0, jump, *word));
             }
             self.0.push(SockFilter::new(RET, 0, 0, u32::MAX));
         }
-        self.drop();
+        self.drop_packet();
         self.0
     }
 }
 
-/// ARP requests (operation 1).
-fn arp_requests() -> Program {
-    let mut program = Program::new();
+/// Starts a filter for ARP requests (operation 1).
+fn match_arp_requests() -> FilterBuilder {
+    let mut program = FilterBuilder::new();
     program.require(LD_H_ABS, 20, 1);
     program
 }
 
-/// Neighbour solicitations (ICMPv6 directly behind the IPv6 header, type 135).
-fn solicitations() -> Program {
-    let mut program = Program::new();
+/// Starts a filter for neighbour solicitations (ICMPv6 type 135, directly after the IPv6 header).
+fn match_solicitations() -> FilterBuilder {
+    let mut program = FilterBuilder::new();
     program.require(LD_B_ABS, 20, 58);
     program.require(LD_B_ABS, 54, 135);
     program
 }
 
-/// With one of these targets.
+/// Builds a filter for ARP requests whose target is one of `addresses`.
 fn arp_filter(addresses: &[Ipv4Addr]) -> Vec<SockFilter> {
-    let wanted: Vec<[u32; 1]> = addresses.iter().map(|address| [address.to_bits()]).collect();
-    arp_requests().pass(38, &wanted)
+    let targets: Vec<[u32; 1]> = addresses.iter().map(|address| [address.to_bits()]).collect();
+    match_arp_requests().accept_matching(38, &targets)
 }
 
-/// With one of these targets.
+/// Builds a filter for neighbour solicitations whose target is one of `addresses`.
 fn ndp_filter(addresses: &[Ipv6Addr]) -> Vec<SockFilter> {
-    let words = |address: &Ipv6Addr| {
+    let to_words = |address: &Ipv6Addr| {
         let octets = address.octets();
         [0, 4, 8, 12].map(|at| {
             u32::from_be_bytes([octets[at], octets[at + 1], octets[at + 2], octets[at + 3]])
         })
     };
-    let wanted: Vec<[u32; 4]> = addresses.iter().map(words).collect();
-    solicitations().pass(62, &wanted)
+    let targets: Vec<[u32; 4]> = addresses.iter().map(to_words).collect();
+    match_solicitations().accept_matching(62, &targets)
 }

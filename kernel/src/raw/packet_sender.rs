@@ -1,4 +1,4 @@
-//! Sends whole IP packets that say another destination than where they go: what a director does to a client's packets.
+//! Sends complete IP packets to a next hop other than their destination address, as a director does when it forwards.
 #![forbid(unsafe_code)]
 
 use std::io;
@@ -7,51 +7,58 @@ use std::os::fd::AsFd as _;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::{ETH_P_IPV6, leave_alone, station_address};
+use super::{ETH_P_IPV6, link_address_with_mac, set_nodefrag};
 use crate::neighbour::Neighbour;
 
-/// `IPPROTO_RAW`: such a socket sends headers as they are, and receives nothing (raw(7)).
-const RAW: i32 = 255;
+/// Such a socket sends IP headers unchanged and receives nothing (raw(7)).
+const IPPROTO_RAW: i32 = 255;
 
-/// Sockets for packets of both IP versions. Non-blocking.
+/// Non-blocking sockets that send complete IPv4 and IPv6 packets.
 #[derive(Debug)]
-pub struct Outlet {
+pub struct PacketSender {
     v4: Socket,
     /// `None` on a kernel without IPv6.
     v6: Option<Socket>,
-    frames: Socket,
+    packet_socket: Socket,
 }
 
-impl Outlet {
+impl PacketSender {
     /// Opens the sockets.
     ///
     /// # Errors
     ///
-    /// `EPERM` without CAP_NET_RAW; `EMFILE` and the like.
+    /// `EPERM` without CAP_NET_RAW, or a resource error such as `EMFILE`.
     pub fn open() -> io::Result<Self> {
-        let raw = |domain| {
-            Socket::new(domain, Type::RAW.nonblocking().cloexec(), Some(Protocol::from(RAW)))
+        let open_raw = |domain| {
+            Socket::new(
+                domain,
+                Type::RAW.nonblocking().cloexec(),
+                Some(Protocol::from(IPPROTO_RAW)),
+            )
         };
-        let v4 = raw(Domain::IPV4)?;
-        // This machine's IPVS has the services to which the packets seem to go, and would send them to real servers of its own choice.
-        leave_alone(v4.as_fd())?;
-        let frames = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking().cloexec(), None)?;
-        Ok(Self { v4, v6: raw(Domain::IPV6).ok(), frames })
+        let v4 = open_raw(Domain::IPV4)?;
+        // The packets are addressed to local virtual services, so IPVS would otherwise schedule them to a real server
+        // of its own choice.
+        set_nodefrag(v4.as_fd())?;
+        let packet_socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking().cloexec(), None)?;
+        Ok(Self { v4, v6: open_raw(Domain::IPV6).ok(), packet_socket })
     }
 
-    /// Sends a packet by the route to that machine. An IPv6 packet for one of this machine's virtual services is IPVS's: use [`send_frame`](Self::send_frame).
+    /// Sends a packet along the route to `host`. IPVS intercepts IPv6 packets for local virtual services, so use
+    /// [`send_frame`](Self::send_frame) for those.
     ///
     /// # Errors
     ///
-    /// `EPERM` if this machine's firewall refuses it, `EHOSTUNREACH` and `ENETUNREACH` without a route, `ENOBUFS` when the card's queue is full.
-    pub fn send(&self, machine: IpAddr, packet: &[u8]) -> io::Result<()> {
-        let socket = match machine {
+    /// `EPERM` if the local firewall rejects the packet, `EHOSTUNREACH` or `ENETUNREACH` without a route, `ENOBUFS` if
+    /// the transmit queue is full.
+    pub fn send(&self, host: IpAddr, packet: &[u8]) -> io::Result<()> {
+        let socket = match host {
             IpAddr::V4(_) => &self.v4,
             IpAddr::V6(_) => {
                 self.v6.as_ref().ok_or(io::Error::from(nix::errno::Errno::EAFNOSUPPORT))?
             }
         };
-        socket.send_to(packet, &SocketAddr::new(machine, 0).into()).map(drop)
+        socket.send_to(packet, &SocketAddr::new(host, 0).into()).map(drop)
     }
 
     /// Sends an IPv6 packet to a machine on the same link.
@@ -61,7 +68,7 @@ impl Outlet {
     /// `ENETDOWN` if the interface is down, `ENXIO` if it is gone, `ENOBUFS` when the card's queue is full.
     pub fn send_frame(&self, neighbour: &Neighbour, packet: &[u8]) -> io::Result<()> {
         let Neighbour { ifindex, mac } = neighbour;
-        let address = station_address(*ifindex, ETH_P_IPV6, Some(*mac))?;
-        self.frames.send_to(packet, &address).map(drop)
+        let address = link_address_with_mac(*ifindex, ETH_P_IPV6, Some(*mac))?;
+        self.packet_socket.send_to(packet, &address).map(drop)
     }
 }

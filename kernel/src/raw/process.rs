@@ -1,4 +1,4 @@
-//! What a process can ask about others and for itself.
+//! Process handles, thread scheduling, resource limits and memory locking.
 #![forbid(unsafe_code)]
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -9,31 +9,31 @@ use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::{Pid, gettid};
 
-use super::{pidfd_kill, pidfd_open, set_nice, set_ordinary, set_round_robin};
+use super::{pidfd_kill, pidfd_open, set_default_scheduler, set_nice, set_round_robin};
 
-/// A process, for as long as this is open: its number may be given to another afterwards, this not. Readable once the process has ended.
+/// A pidfd: a process reference that is safe against PID reuse. It becomes readable when the process exits.
 #[derive(Debug)]
 pub struct ProcessHandle(OwnedFd);
 
 impl ProcessHandle {
-    /// Opens the process with that number.
+    /// Opens the process with this PID.
     ///
-    /// To know that it is the right one, open it while it cannot have ended: one's own child that was not waited for, or one's parent, with
-    /// a look afterwards whether it still is.
+    /// To be sure of the process's identity, open a child that has not been reaped, or open the parent and then check
+    /// that it is still the parent.
     ///
     /// # Errors
     ///
-    /// `ESRCH` if there is none, `EINVAL` for a thread or a number below 1, `ENOSYS` before Linux 5.3.
+    /// `ESRCH` if there is no such process, `EINVAL` for a thread ID or a PID below 1, `ENOSYS` before Linux 5.3.
     pub fn open(pid: u32) -> Result<Self, Errno> {
         pidfd_open(i32::try_from(pid).map_err(|_| Errno::ESRCH)?).map(Self)
     }
 
-    /// Sends SIGKILL. The process has ended when this is readable, not when the call returns: one that waits for a device in the kernel may take
-    /// any time.
+    /// Sends SIGKILL. The process has exited only once this handle is readable. That can take arbitrarily long if the
+    /// process is waiting for a device in the kernel.
     ///
     /// # Errors
     ///
-    /// `ESRCH` if it has ended already, `EPERM` without the right.
+    /// `ESRCH` if the process has already exited, `EPERM` without permission.
     pub fn kill(&self) -> Result<(), Errno> {
         pidfd_kill(self.0.as_fd())
     }
@@ -45,71 +45,75 @@ impl AsFd for ProcessHandle {
     }
 }
 
-/// Puts the calling thread on `SCHED_RR` with `priority` (1 to 99), before every ordinary thread of the machine; what it starts is not.
+/// Switches the calling thread to `SCHED_RR` with `priority` (1 to 99), above all normal threads. Threads and processes
+/// that it spawns do not inherit the policy.
 ///
-/// A thread like that could stop the machine by not sleeping: the kernel kills the *process* when one computes for `limit` without a
-/// system call that waits, unless it handles SIGXCPU; and after `last_resort` whatever it handles (soft and hard `RLIMIT_RTTIME`, getrlimit(2); in microseconds,
-/// checked at every tick). What the process starts afterwards inherits both.
+/// A real-time thread that never sleeps could stall the machine, so this also sets `RLIMIT_RTTIME` (getrlimit(2); in
+/// microseconds, checked at every tick). The kernel kills the *process* if such a thread runs for `soft_limit` without
+/// a blocking system call, unless it handles SIGXCPU, and always after `hard_limit`. Child processes inherit both
+/// limits.
 ///
 /// # Errors
 ///
-/// `EPERM` without CAP_SYS_NICE or a sufficient `RLIMIT_RTPRIO`, `EINVAL` for a priority outside 1 to 99. Nothing has changed then.
-pub fn real_time(
+/// `EPERM` without CAP_SYS_NICE or a sufficient `RLIMIT_RTPRIO`, `EINVAL` for a priority outside 1 to 99. On error
+/// nothing is changed.
+pub fn set_real_time_priority(
     priority: i32,
-    limit: Duration,
-    last_resort: Duration,
+    soft_limit: Duration,
+    hard_limit: Duration,
 ) -> Result<RealTimeThread, Errno> {
-    let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
+    let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     let (_, ceiling) = getrlimit(Resource::RLIMIT_RTTIME)?;
-    let hard = micros(last_resort).min(ceiling);
+    let hard = micros(hard_limit).min(ceiling);
     let thread = RealTimeThread(gettid());
-    // First the schedule, which may be refused: a hard limit can only be lowered, also by another thread that does the same meanwhile.
+    // Set the policy first, because that may fail and a lowered hard limit cannot be restored. Another thread may lower
+    // it concurrently too.
     set_round_robin(priority)?;
-    if let Err(errno) = setrlimit(Resource::RLIMIT_RTTIME, micros(limit).min(hard), hard) {
+    if let Err(errno) = setrlimit(Resource::RLIMIT_RTTIME, micros(soft_limit).min(hard), hard) {
         thread.demote()?;
         return Err(errno);
     }
     Ok(thread)
 }
 
-/// A thread of this process that has real-time priority. Meant for one that lives as long as the process does: the number of a thread that has ended may be
-/// another's.
+/// A thread of this process with real-time priority. Use only for threads that live as long as the process, because
+/// thread IDs are reused.
 #[derive(Debug)]
 pub struct RealTimeThread(Pid);
 
 impl RealTimeThread {
-    /// Puts it on the ordinary schedule (`SCHED_OTHER`), whatever thread calls.
+    /// Returns the thread to `SCHED_OTHER`. May be called from any thread.
     ///
     /// # Errors
     ///
-    /// `ESRCH` if it has ended.
+    /// `ESRCH` if the thread has exited.
     pub fn demote(&self) -> Result<(), Errno> {
-        set_ordinary(self.0)
+        set_default_scheduler(self.0)
     }
 }
 
-/// Puts the calling thread before the other ordinary threads of its group (nice -20): on a busy machine it gets the processor within some twenty
-/// milliseconds rather than within hundreds. What it starts inherits that.
+/// Sets the calling thread to nice -20, ahead of the other normal threads in its scheduling group. On a busy machine it
+/// then gets the CPU within about 20 ms instead of hundreds. Threads and processes that it spawns inherit the value.
 ///
 /// # Errors
 ///
-/// `EACCES` without CAP_SYS_NICE or a sufficient `RLIMIT_NICE`. Nothing has changed then.
-pub fn favour() -> Result<(), Errno> {
+/// `EACCES` without CAP_SYS_NICE or a sufficient `RLIMIT_NICE`. On error nothing is changed.
+pub fn set_highest_nice_priority() -> Result<(), Errno> {
     set_nice(-20)
 }
 
-/// Lets the process have as many descriptors open as it may allow itself (the soft limit of getrlimit(2) becomes the hard one), and says how many. A limit is
-/// often 1,024, for programs that still use select(2).
+/// Raises the soft limit on open files to the hard limit (getrlimit(2)), and returns the resulting limit. The soft
+/// limit is often 1,024, for programs that still use select(2).
 ///
 /// # Errors
 ///
-/// If the kernel does not tell; not if it refuses, because then the limit stays what it is.
+/// If the limit cannot be read. Failure to raise it is not an error.
 pub fn raise_open_files() -> Result<u64, Errno> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     Ok(if setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok() { hard } else { soft })
 }
 
-/// Keeps all memory of the process, present and future, out of swap: a page that comes from a disk comes too late for a lease.
+/// Locks all current and future memory of the process, because swapping a page in takes too long for a lease.
 ///
 /// # Errors
 ///
@@ -126,64 +130,68 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_handle_tells_when_the_process_has_ended() {
+    fn handle_becomes_readable_when_process_exits() {
         let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let handle = ProcessHandle::open(child.id()).unwrap();
-        let ended = |patience: PollTimeout| {
-            poll(&mut [PollFd::new(handle.as_fd(), PollFlags::POLLIN)], patience).unwrap() == 1
+        let has_exited = |timeout: PollTimeout| {
+            poll(&mut [PollFd::new(handle.as_fd(), PollFlags::POLLIN)], timeout).unwrap() == 1
         };
-        assert!(!ended(PollTimeout::ZERO), "it waits for input");
+        assert!(!has_exited(PollTimeout::ZERO), "it waits for input");
         drop(child.stdin.take());
-        assert!(ended(PollTimeout::from(10_000_u16)), "its input has ended");
+        assert!(has_exited(PollTimeout::from(10_000_u16)), "its input has ended");
         child.wait().unwrap();
     }
 
     #[test]
-    fn a_stopped_process_is_killed() {
+    fn kill_terminates_a_stopped_process() {
         let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let handle = ProcessHandle::open(child.id()).unwrap();
         let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGSTOP).unwrap();
         handle.kill().unwrap();
-        let mut ended = [PollFd::new(handle.as_fd(), PollFlags::POLLIN)];
-        assert_eq!(poll(&mut ended, PollTimeout::from(10_000_u16)).unwrap(), 1);
+        let mut fds = [PollFd::new(handle.as_fd(), PollFlags::POLLIN)];
+        assert_eq!(poll(&mut fds, PollTimeout::from(10_000_u16)).unwrap(), 1);
         child.wait().unwrap();
         assert_eq!(handle.kill(), Err(Errno::ESRCH));
     }
 
     #[test]
-    fn there_is_no_handle_of_a_process_that_is_not_there() {
+    fn opening_nonexistent_pid_fails_with_esrch() {
         assert_eq!(ProcessHandle::open(u32::MAX).unwrap_err(), Errno::ESRCH);
-        // The greatest process number that Linux gives is 2^22.
+        // The maximum PID on Linux is 2^22.
         assert_eq!(ProcessHandle::open(1 << 22 | 1).unwrap_err(), Errno::ESRCH);
     }
 
     #[test]
-    fn a_favoured_thread_comes_first_and_the_others_stay_as_they_are() {
-        let nice = || {
+    fn raising_priority_affects_only_the_calling_thread() {
+        let read_nice = || {
             let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-            // The fields after the name, which may have spaces: the state is the third of proc_pid_stat(5), the nice value the nineteenth.
+            // Skip the name, which may contain spaces. The next field is number 3 in proc_pid_stat(5), and nice is
+            // number 19.
             let (_, fields) = stat.rsplit_once(')').unwrap();
             fields.split_whitespace().nth(16).unwrap().to_owned()
         };
-        let before = nice();
-        let favoured = std::thread::spawn(move || favour().map(|()| nice())).join().unwrap();
-        assert_eq!(favoured.as_deref(), Ok("-20"), "this test needs CAP_SYS_NICE");
-        assert_eq!(nice(), before);
+        let before = read_nice();
+        let raised = std::thread::spawn(move || set_highest_nice_priority().map(|()| read_nice()))
+            .join()
+            .unwrap();
+        assert_eq!(raised.as_deref(), Ok("-20"), "this test needs CAP_SYS_NICE");
+        assert_eq!(read_nice(), before);
     }
 
     #[test]
-    fn as_many_files_are_open_as_may_be() {
+    fn open_file_limit_is_raised_to_the_hard_limit() {
         let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         assert_eq!(raise_open_files(), Ok(hard));
         assert_eq!(getrlimit(Resource::RLIMIT_NOFILE), Ok((hard, hard)));
     }
 
     #[test]
-    fn a_priority_out_of_range_changes_nothing() {
+    fn out_of_range_priority_leaves_rttime_limit_unchanged() {
         let before = getrlimit(Resource::RLIMIT_RTTIME).unwrap();
         assert_eq!(
-            real_time(100, Duration::from_millis(100), Duration::from_secs(1)).unwrap_err(),
+            set_real_time_priority(100, Duration::from_millis(100), Duration::from_secs(1))
+                .unwrap_err(),
             Errno::EINVAL
         );
         assert_eq!(getrlimit(Resource::RLIMIT_RTTIME).unwrap(), before);

@@ -1,4 +1,4 @@
-//! A few words of memory that two processes share: what the one writes the other can read, also after its end.
+//! A few 64-bit words shared between two processes. They remain readable after the writer exits.
 #![forbid(unsafe_code)]
 
 use std::fs::{File, OpenOptions};
@@ -10,22 +10,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-use super::map_words;
+use super::mmap_file;
 
-/// How many words there are.
+/// Number of shared 64-bit words.
 pub const WORDS: usize = 8;
 const ZEROES: [u8; WORDS * size_of::<u64>()] = [0; WORDS * size_of::<u64>()];
 
-/// Words in a file that is mapped into memory, for as long as the process lives. On a tmpfs that never waits for a disk.
+/// Atomic words in a file that stays mapped for the life of the process. On a tmpfs, access never waits for a disk.
 #[derive(Clone, Copy, Debug)]
 pub struct SharedWords(&'static [AtomicU64; WORDS]);
 
 impl SharedWords {
-    /// Makes the file anew, all words 0. Who has mapped an earlier one keeps that.
+    /// Creates a new file with all words 0, replacing any existing one. Existing mappings keep the old file.
     ///
     /// # Errors
     ///
-    /// If the file cannot be made or mapped.
+    /// If the file cannot be created or mapped.
     pub fn create(path: &Path) -> io::Result<Self> {
         match std::fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -38,39 +38,39 @@ impl SharedWords {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
                 Self::create_in_memory(path)
             }
-            written => written.and_then(|()| Ok(Self(map_words(&file)?))),
+            written => written.and_then(|()| Ok(Self(mmap_file(&file)?))),
         }
     }
 
-    /// Replaces the file with a link to anonymous memory. A short link needs no space.
+    /// Replaces the file with a symlink to a memfd. A short symlink needs no space on the file system.
     fn create_in_memory(path: &Path) -> io::Result<Self> {
         let file = File::from(memfd_create(c"lvsmesh", MFdFlags::MFD_CLOEXEC)?);
         file.write_all_at(&ZEROES, 0)?;
-        let words = Self(map_words(&file)?);
+        let words = Self(mmap_file(&file)?);
         std::fs::remove_file(path)?;
         // The descriptor stays open for as long as the mapping.
         symlink(format!("/proc/{}/fd/{}", std::process::id(), file.into_raw_fd()), path)?;
         Ok(words)
     }
 
-    /// Maps a file that was made by [`create`](Self::create).
+    /// Maps a file that [`create`](Self::create) created.
     ///
     /// # Errors
     ///
-    /// If there is none, or one that is too short (`InvalidData`).
+    /// If the file does not exist, or is too short (`InvalidData`).
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         if file.metadata()?.len() < (WORDS * size_of::<u64>()) as u64 {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        Ok(Self(map_words(&file)?))
+        Ok(Self(mmap_file(&file)?))
     }
 
-    /// Writes a word; whoever reads it sees what was written to others before.
+    /// Writes a word with release ordering, so a reader of it also sees earlier writes to other words.
     ///
     /// # Panics
     ///
-    /// If there is no such word.
+    /// If `index` is out of range.
     pub fn set(&self, index: usize, value: u64) {
         self.0[index].store(value, Ordering::Release);
     }
@@ -79,7 +79,7 @@ impl SharedWords {
     ///
     /// # Panics
     ///
-    /// If there is no such word.
+    /// If `index` is out of range.
     #[must_use]
     pub fn get(&self, index: usize) -> u64 {
         self.0[index].load(Ordering::Acquire)
@@ -91,20 +91,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_one_writes_the_other_reads_and_a_new_file_is_another() {
+    fn mappings_share_writes_until_the_file_is_recreated() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("page");
-        let one = SharedWords::create(&path).unwrap();
-        let other = SharedWords::open(&path).unwrap();
-        one.set(WORDS - 1, 7);
-        assert_eq!((other.get(WORDS - 1), other.get(0)), (7, 0));
-        let new = SharedWords::create(&path).unwrap();
-        new.set(0, 9);
-        assert_eq!((other.get(0), new.get(WORDS - 1)), (0, 0));
+        let writer = SharedWords::create(&path).unwrap();
+        let reader = SharedWords::open(&path).unwrap();
+        writer.set(WORDS - 1, 7);
+        assert_eq!((reader.get(WORDS - 1), reader.get(0)), (7, 0));
+        let recreated = SharedWords::create(&path).unwrap();
+        recreated.set(0, 9);
+        assert_eq!((reader.get(0), recreated.get(WORDS - 1)), (0, 0));
     }
 
     #[test]
-    fn a_file_that_is_too_short_is_refused() {
+    fn missing_or_short_file_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("page");
         assert_eq!(SharedWords::open(&path).unwrap_err().kind(), io::ErrorKind::NotFound);

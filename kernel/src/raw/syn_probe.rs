@@ -1,7 +1,7 @@
 //! Sends TCP SYNs for VIPs to another director's MAC address, and reads the replies (ADR 0015). Blocks.
 //!
-//! Each is reset, so that no server accepts a connection. IPVS ignores that in SYN_RECV, and would count an active
-//! connection for a minute, so an ACK and a second reset follow.
+//! Each probe is reset, so that no server accepts a connection. IPVS ignores a reset in SYN_RECV and would count an
+//! active connection for a minute, so an ACK and a second reset follow.
 #![forbid(unsafe_code)]
 
 use std::collections::BTreeMap;
@@ -16,10 +16,10 @@ use smoltcp::wire::{IpProtocol, IpRepr, Ipv4Packet, Ipv6Packet, TcpPacket, TcpSe
 use socket2::{Domain, SockFilter, Socket, Type};
 
 use super::arp::{ACCEPT, IGNORE, JUMP_IF_EQUAL, LOAD_WORD};
-use super::{ETH_P_IP, ETH_P_IPV6, link_address, station_address};
+use super::{ETH_P_IP, ETH_P_IPV6, link_address, link_address_with_mac};
 use crate::neighbour::Neighbour;
 
-const TCP_HEADER: u8 = 20;
+const TCP_HEADER_LEN: u8 = 20;
 
 #[derive(Clone, Copy)]
 enum Flag {
@@ -29,7 +29,7 @@ enum Flag {
 }
 
 /// Probes each target from `source`, a local address of the same family. Returns each probe's source port and reply.
-/// `sequence`: a random number.
+/// `sequence` is the initial sequence number and must be random.
 ///
 /// # Errors
 ///
@@ -42,23 +42,31 @@ pub fn send_syns(
     timeout: Duration,
 ) -> io::Result<Vec<(SocketAddr, Reply)>> {
     let (protocol, ip_header) = if source.is_ipv4() { (ETH_P_IP, 20) } else { (ETH_P_IPV6, 40) };
-    let next = sequence.wrapping_add(1);
+    let next_sequence = sequence.wrapping_add(1);
     let socket = Socket::new(Domain::PACKET, Type::DGRAM.cloexec(), None)?;
-    // Replies are known by their acknowledgement number, because NAT servers may answer from any address.
+    // Match replies by acknowledgement number, because NAT servers may reply from any address.
     let load = SockFilter::new(LOAD_WORD, 0, 0, ip_header + 8);
-    socket.attach_filter(&[load, SockFilter::new(JUMP_IF_EQUAL, 1, 0, next), IGNORE, ACCEPT])?;
+    socket.attach_filter(&[
+        load,
+        SockFilter::new(JUMP_IF_EQUAL, 1, 0, next_sequence),
+        IGNORE,
+        ACCEPT,
+    ])?;
     socket.set_recv_buffer_size(1 << 20)?;
     socket.bind(&link_address(0, protocol)?)?;
-    let station = station_address(director.ifindex, protocol, Some(director.mac))?;
+    let director_address = link_address_with_mac(director.ifindex, protocol, Some(director.mac))?;
     let reserved: Vec<(Socket, SocketAddr)> =
-        targets.iter().map(|_| reserve(source)).collect::<io::Result<_>>()?;
-    let mut results: Vec<_> = reserved.iter().map(|(_, own)| (*own, Reply::Timeout)).collect();
+        targets.iter().map(|_| reserve_port(source)).collect::<io::Result<_>>()?;
+    let mut results: Vec<_> = reserved.iter().map(|(_, local)| (*local, Reply::Timeout)).collect();
     let mut acks: BTreeMap<SocketAddr, TcpSeqNumber> = BTreeMap::new();
     for _attempt in 0..2 {
-        for ((own, _), target) in
+        for ((local, _), target) in
             results.iter().zip(targets).filter(|((_, reply), _)| *reply == Reply::Timeout)
         {
-            socket.send_to(&segment(*own, *target, sequence, Flag::Syn)?, &station)?;
+            socket.send_to(
+                &build_segment(*local, *target, sequence, Flag::Syn)?,
+                &director_address,
+            )?;
         }
         let (deadline, mut buffer) = (Instant::now() + timeout / 2, [0; 256]);
         while Instant::now() < deadline && results.iter().any(|(_, reply)| *reply == Reply::Timeout)
@@ -67,10 +75,10 @@ pub fn send_syns(
                 deadline.saturating_duration_since(Instant::now()) + Duration::from_millis(1),
             ))?;
             let packet =
-                (&socket).read(&mut buffer).ok().and_then(|length| parse(&buffer[..length]));
+                (&socket).read(&mut buffer).ok().and_then(|length| parse_reply(&buffer[..length]));
             let Some((from, to, reply, ack)) = packet else { continue };
             if let Some((result, target)) =
-                results.iter_mut().zip(targets).find(|((own, _), _)| *own == to)
+                results.iter_mut().zip(targets).find(|((local, _), _)| *local == to)
             {
                 acks.insert(to, ack);
                 result.1 = if reply == Reply::Accepted && from != *target {
@@ -81,38 +89,47 @@ pub fn send_syns(
             }
         }
     }
-    for ((own, _), target) in results.iter().zip(targets) {
+    for ((local, _), target) in results.iter().zip(targets) {
         for flag in
-            [Flag::Reset, Flag::Ack(acks.get(own).copied().unwrap_or_default()), Flag::Reset]
+            [Flag::Reset, Flag::Ack(acks.get(local).copied().unwrap_or_default()), Flag::Reset]
         {
-            socket.send_to(&segment(*own, *target, next, flag)?, &station)?;
+            socket.send_to(
+                &build_segment(*local, *target, next_sequence, flag)?,
+                &director_address,
+            )?;
         }
     }
     Ok(results)
 }
 
-/// A port that no connection of this machine has.
-fn reserve(source: IpAddr) -> io::Result<(Socket, SocketAddr)> {
+/// Binds an ephemeral port, so that no local connection uses it during the probe.
+fn reserve_port(source: IpAddr) -> io::Result<(Socket, SocketAddr)> {
     let any = SocketAddr::new(source, 0);
     let socket = Socket::new(Domain::for_address(any), Type::STREAM.cloexec(), None)?;
     socket.bind(&any.into())?;
-    let own = socket.local_addr()?.as_socket().ok_or(Errno::EAFNOSUPPORT)?;
-    Ok((socket, own))
+    let local = socket.local_addr()?.as_socket().ok_or(Errno::EAFNOSUPPORT)?;
+    Ok((socket, local))
 }
 
-/// With its IP header.
-fn segment(from: SocketAddr, to: SocketAddr, sequence: u32, flag: Flag) -> Result<Vec<u8>, Errno> {
+/// Builds a TCP segment with its IP header.
+fn build_segment(
+    from: SocketAddr,
+    to: SocketAddr,
+    sequence: u32,
+    flag: Flag,
+) -> Result<Vec<u8>, Errno> {
     if from.is_ipv4() != to.is_ipv4() {
         return Err(Errno::EAFNOSUPPORT);
     }
-    let ip = IpRepr::new(from.ip().into(), to.ip().into(), IpProtocol::Tcp, TCP_HEADER.into(), 64);
+    let ip =
+        IpRepr::new(from.ip().into(), to.ip().into(), IpProtocol::Tcp, TCP_HEADER_LEN.into(), 64);
     let mut packet = vec![0; ip.buffer_len()];
     ip.emit(&mut packet[..], &ChecksumCapabilities::default());
     let mut tcp = TcpPacket::new_unchecked(&mut packet[ip.header_len()..]);
     tcp.set_src_port(from.port());
     tcp.set_dst_port(to.port());
     tcp.set_seq_number(TcpSeqNumber(sequence.cast_signed()));
-    tcp.set_header_len(TCP_HEADER);
+    tcp.set_header_len(TCP_HEADER_LEN);
     match flag {
         Flag::Syn => tcp.set_syn(true),
         Flag::Reset => tcp.set_rst(true),
@@ -126,8 +143,8 @@ fn segment(from: SocketAddr, to: SocketAddr, sequence: u32, flag: Flag) -> Resul
     Ok(packet)
 }
 
-/// The source, the destination and the kind of a reply, and the number that acknowledges it.
-fn parse(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply, TcpSeqNumber)> {
+/// Returns a reply's source, destination and kind, and the number that acknowledges it.
+fn parse_reply(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply, TcpSeqNumber)> {
     let (from, to, payload): (IpAddr, IpAddr, _) = if packet.first()? >> 4 == 4 {
         let ip = Ipv4Packet::new_checked(packet).ok()?;
         (ip.src_addr().into(), ip.dst_addr().into(), ip.payload())

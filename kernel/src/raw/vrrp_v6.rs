@@ -11,10 +11,10 @@ use nix::libc::in6_pktinfo;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrIn6, recvmsg, setsockopt, sockopt};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
-use super::vrrp::{PROTOCOL, Received, TOS, TTL, discard, errno};
+use super::vrrp::{PROTOCOL, Received, TOS, TTL, discard_queued, to_errno};
 use crate::error::KernelError;
 
-/// All VRRP routers (RFC 9568 §5.1.2.2).
+/// The IPv6 VRRP multicast group (RFC 9568 §5.1.2.2).
 pub const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
 
 /// A socket that sends and receives adverts over IPv6 on one interface. Non-blocking.
@@ -23,20 +23,21 @@ pub struct VrrpSocketV6 {
     socket: Socket,
     group: SockAddr,
     ifindex: u32,
-    /// For hop limit and destination, which a raw IPv6 socket does not deliver as part of the packet (RFC 3542 §3, §4).
+    /// Ancillary data buffer for the hop limit and destination, because a raw IPv6 socket does not deliver the IP
+    /// header (RFC 3542 §3, §4).
     control: Vec<u8>,
 }
 
 impl VrrpSocketV6 {
-    /// Opens the socket on an interface, given by name *and* index, which the caller has from the same listing.
+    /// Opens the socket on an interface. The name and index must come from the same link listing.
     ///
-    /// Adverts go out from `source`, the interface's own link-local address (RFC 9568 §5.1.2.1), which stays what it is as VIPs come and
-    /// go; to single routers that are not on the link, from another address of its own.
+    /// Adverts are sent from `source`, which does not change as VIPs are added and removed. It is the interface's
+    /// link-local address (RFC 9568 §5.1.2.1), or another of its addresses for unicast to off-link routers.
     ///
     /// # Errors
     ///
-    /// `ENODEV` if there is no such interface, `EPERM` without CAP_NET_RAW, `EADDRNOTAVAIL` if `source` is not this interface's or still
-    /// tentative, `EAFNOSUPPORT` on a kernel without IPv6.
+    /// `ENODEV` if there is no such interface, `EPERM` without CAP_NET_RAW, `EADDRNOTAVAIL` if `source` is not this
+    /// interface's or still tentative, `EAFNOSUPPORT` on a kernel without IPv6.
     pub fn open(interface: &str, ifindex: u32, source: Ipv6Addr) -> Result<Self, KernelError> {
         let open = || -> io::Result<Socket> {
             let socket = Socket::new(
@@ -44,7 +45,7 @@ impl VrrpSocketV6 {
                 Type::RAW.nonblocking().cloexec(),
                 Some(Protocol::from(PROTOCOL)),
             )?;
-            // Before the first packet can be queued: what came in on other interfaces in between is thrown away below.
+            // Bind first. Packets that arrived on other interfaces before this are discarded below.
             socket.bind_device(Some(interface.as_bytes()))?;
             socket.bind(&SocketAddrV6::new(source, 0, 0, ifindex).into())?;
             socket.join_multicast_v6(&GROUP_V6, ifindex)?;
@@ -54,15 +55,15 @@ impl VrrpSocketV6 {
             socket.set_unicast_hops_v6(TTL)?;
             socket.set_multicast_loop_v6(false)?;
             socket.set_multicast_if_v6(ifindex)?;
-            socket.set_tclass_v6(TOS | super::vrrp::MARK)?;
+            socket.set_tclass_v6(TOS | super::vrrp::AGENT_ECN_MARK)?;
             socket.set_recv_tclass_v6(true)?;
             setsockopt(&socket, sockopt::Ipv6RecvHopLimit, &true)?;
             setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
-            discard(&socket);
+            discard_queued(&socket);
             Ok(socket)
         };
         let socket = open().map_err(|error| {
-            KernelError::io("open", format!("a VRRP socket for IPv6 on {interface}"), &error)
+            KernelError::from_io("open", format!("a VRRP socket for IPv6 on {interface}"), &error)
         })?;
         Ok(Self {
             socket,
@@ -72,7 +73,7 @@ impl VrrpSocketV6 {
         })
     }
 
-    /// Sends a VRRP message, without IP header, to all routers on the link. Its checksum is the caller's business.
+    /// Sends a VRRP message, without IP header, to all routers on the link. The caller computes the checksum.
     ///
     /// # Errors
     ///
@@ -80,11 +81,11 @@ impl VrrpSocketV6 {
     pub fn send(&self, message: &[u8]) -> Result<(), Errno> {
         match self.socket.send_to(message, &self.group) {
             Ok(_) => Ok(()),
-            Err(error) => Err(errno(&error)),
+            Err(error) => Err(to_errno(&error)),
         }
     }
 
-    /// Sends a VRRP message, without IP header, to one router. Its checksum is the caller's business.
+    /// Sends a VRRP message, without IP header, to one router. The caller computes the checksum.
     ///
     /// # Errors
     ///
@@ -93,17 +94,18 @@ impl VrrpSocketV6 {
         let scope = if router.is_unicast_link_local() { self.ifindex } else { 0 };
         match self.socket.send_to(message, &SocketAddrV6::new(router, 0, 0, scope).into()) {
             Ok(_) => Ok(()),
-            Err(error) => Err(errno(&error)),
+            Err(error) => Err(to_errno(&error)),
         }
     }
 
-    /// Takes the next packet out of the queue, into `buffer`; `None` if there is none, or none of which the kernel says where it came from.
+    /// Reads the next queued packet into `buffer`. Returns `None` if there is none, or if the kernel did not report its
+    /// addresses and hop limit.
     ///
-    /// What does not fit into `buffer` is cut off; an advert with 20 addresses has 8 + 320 bytes.
+    /// Truncates a packet that does not fit. An advert with 20 addresses has 8 + 320 bytes.
     ///
     /// # Errors
     ///
-    /// `ENETDOWN` once after the interface went down; it may go on afterwards.
+    /// `ENETDOWN` once after the interface goes down. The socket may be used again afterwards.
     pub fn receive<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Option<Received<'a>>, Errno> {
         let (mut destination, mut hops, mut marked) = (None, None, false);
         let (source, length) = loop {
@@ -116,7 +118,7 @@ impl VrrpSocketV6 {
                         if let ControlMessageOwned::Ipv6HopLimit(limit) = control {
                             hops = u8::try_from(limit).ok();
                         } else if let ControlMessageOwned::Ipv6TClass(class) = control {
-                            marked = class & i32::from(super::vrrp::ECN) != 0;
+                            marked = class & i32::from(super::vrrp::ECN_MASK) != 0;
                         } else if let ControlMessageOwned::Ipv6PacketInfo(info) = control {
                             destination = Some(Ipv6Addr::from(info.ipi6_addr.s6_addr));
                         }

@@ -1,5 +1,5 @@
-//! Listening TCP sockets from `sock_diag(7)`. Unlike `/proc/net/tcp`, it does not walk the table of established connections, which takes
-//! milliseconds even when that table is empty.
+//! Listening TCP sockets from `sock_diag(7)`. Unlike `/proc/net/tcp`, it does not walk the table of established
+//! connections, which takes milliseconds even when that table is empty.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,51 +9,51 @@ use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLMSG_DONE: u16 = 3;
 /// `NLM_F_REQUEST | NLM_F_DUMP`.
-const DUMP: u16 = 0x301;
+const DUMP_FLAGS: u16 = 0x301;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 /// Sizes of `nlmsghdr` and `inet_diag_req_v2`.
-const HEADER: usize = 16;
-const REQUEST: u8 = 56;
+const HEADER_LEN: usize = 16;
+const REQUEST_LEN: u8 = 56;
 
-/// `None` if the kernel lacks the module `tcp_diag`, or on any other error.
+/// Lists listening TCP sockets. Returns `None` on any error, such as a missing `tcp_diag` module.
 pub(super) fn listening() -> Option<Vec<SocketAddr>> {
     let socket = Socket::new(NETLINK_SOCK_DIAG).ok()?;
     let mut found = Vec::new();
     for family in [AF_INET, AF_INET6] {
-        socket.send(&request(family), 0).ok()?;
-        while !parse(&socket.recv_from_full().ok()?.0, &mut found)? {}
+        socket.send(&build_request(family), 0).ok()?;
+        while !parse_datagram(&socket.recv_from_full().ok()?.0, &mut found)? {}
     }
     Some(found)
 }
 
-fn request(family: u8) -> Vec<u8> {
-    let length = HEADER + usize::from(REQUEST);
+fn build_request(family: u8) -> Vec<u8> {
+    let length = HEADER_LEN + usize::from(REQUEST_LEN);
     let mut request = Vec::with_capacity(length);
-    request.extend((u32::from(REQUEST) + 16).to_ne_bytes());
+    request.extend((u32::from(REQUEST_LEN) + 16).to_ne_bytes());
     request.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    request.extend(DUMP.to_ne_bytes());
-    request.resize(HEADER, 0);
+    request.extend(DUMP_FLAGS.to_ne_bytes());
+    request.resize(HEADER_LEN, 0);
     request.extend([family, IPPROTO_TCP, 0, 0]);
-    request.extend((1_u32 << super::LISTENS).to_ne_bytes());
+    request.extend((1_u32 << super::TCP_LISTEN).to_ne_bytes());
     request.resize(length, 0);
     request
 }
 
 /// Adds the sockets in one datagram, and returns whether it ends the dump.
-fn parse(mut datagram: &[u8], found: &mut Vec<SocketAddr>) -> Option<bool> {
+fn parse_datagram(mut datagram: &[u8], found: &mut Vec<SocketAddr>) -> Option<bool> {
     while !datagram.is_empty() {
-        let length = usize::try_from(u32::from_ne_bytes(bytes(datagram, 0)?)).ok()?;
-        let body = datagram.get(HEADER..length)?;
-        match u16::from_ne_bytes(bytes(datagram, 4)?) {
-            NLMSG_DONE => return (i32::from_ne_bytes(bytes(body, 0)?) == 0).then_some(true),
+        let length = usize::try_from(u32::from_ne_bytes(array_at(datagram, 0)?)).ok()?;
+        let body = datagram.get(HEADER_LEN..length)?;
+        match u16::from_ne_bytes(array_at(datagram, 4)?) {
+            NLMSG_DONE => return (i32::from_ne_bytes(array_at(body, 0)?) == 0).then_some(true),
             SOCK_DIAG_BY_FAMILY => {
                 let address: IpAddr = match *body.first()? {
-                    AF_INET => bytes::<4>(body, 8)?.into(),
-                    _ => bytes::<16>(body, 8)?.into(),
+                    AF_INET => array_at::<4>(body, 8)?.into(),
+                    _ => array_at::<16>(body, 8)?.into(),
                 };
-                found.push(SocketAddr::new(address, u16::from_be_bytes(bytes(body, 4)?)));
+                found.push(SocketAddr::new(address, u16::from_be_bytes(array_at(body, 4)?)));
             }
             _ => return None,
         }
@@ -62,8 +62,8 @@ fn parse(mut datagram: &[u8], found: &mut Vec<SocketAddr>) -> Option<bool> {
     Some(false)
 }
 
-fn bytes<const N: usize>(from: &[u8], offset: usize) -> Option<[u8; N]> {
-    from.get(offset..offset + N)?.try_into().ok()
+fn array_at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
+    bytes.get(offset..offset + N)?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -78,23 +78,23 @@ mod tests {
         let addresses: Vec<SocketAddr> =
             listeners.iter().flatten().map(|it| it.local_addr().unwrap()).collect();
         let client = TcpStream::connect(addresses[0]).unwrap();
-        // A kernel without the module uses `/proc`, which must give the same.
-        for found in [listening(), super::super::from_proc(true)].into_iter().flatten() {
+        // The `/proc` fallback for kernels without the module must give the same result.
+        for found in [listening(), super::super::listening_from_proc(true)].into_iter().flatten() {
             assert!(addresses.iter().all(|address| found.contains(address)), "{found:?}");
             assert!(!found.contains(&client.local_addr().unwrap()), "{found:?}");
         }
     }
 
     #[test]
-    fn an_error_or_a_truncated_message_is_not_an_empty_list() {
+    fn error_or_truncated_message_returns_none() {
         let done = |code: i32| {
             [&20_u32.to_ne_bytes()[..], &NLMSG_DONE.to_ne_bytes(), &[0; 10], &code.to_ne_bytes()]
                 .concat()
         };
-        assert_eq!(parse(&done(0), &mut Vec::new()), Some(true));
-        assert_eq!(parse(&done(-2), &mut Vec::new()), None);
+        assert_eq!(parse_datagram(&done(0), &mut Vec::new()), Some(true));
+        assert_eq!(parse_datagram(&done(-2), &mut Vec::new()), None);
         for length in 1..20 {
-            assert_eq!(parse(&done(0)[..length], &mut Vec::new()), None);
+            assert_eq!(parse_datagram(&done(0)[..length], &mut Vec::new()), None);
         }
     }
 }

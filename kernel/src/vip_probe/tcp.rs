@@ -1,4 +1,5 @@
-//! TCP over a [`Passage`], made by smoltcp. Nothing of it runs by itself: the connection goes on while it is read from or written to.
+//! User-space TCP (smoltcp) over a [`ProbeChannel`]. There is no background task, so the connection makes progress only
+//! during reads and writes.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,57 +19,57 @@ use smoltcp::wire::{HardwareAddress, IpCidr};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::Passage;
+use super::ProbeChannel;
 
-/// Every link and tunnel carries so much (RFC 8200 §5).
+/// The minimum MTU of every IPv6 link and tunnel (RFC 8200 §5).
 const MTU: usize = 1280;
 
-/// Bytes that may wait to be read, and to be sent.
-const ROOM: [usize; 2] = [32 << 10, 16 << 10];
+/// Sizes of the receive and send buffers.
+const BUFFER_SIZES: [usize; 2] = [32 << 10, 16 << 10];
 
-/// A connection.
+/// A TCP connection to a VIP on one real server.
 pub struct Stream {
     interface: Interface,
     sockets: SocketSet<'static>,
     socket: SocketHandle,
-    wire: Wire,
-    began: Instant,
+    device: ChannelDevice,
+    started_at: Instant,
     timer: Pin<Box<Sleep>>,
 }
 
 impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stream").field("wire", &self.wire).finish_non_exhaustive()
+        f.debug_struct("Stream").field("wire", &self.device).finish_non_exhaustive()
     }
 }
 
 impl Stream {
-    /// Connects to an address that the real server at the other end has. `seed`: a random number.
+    /// Connects to `to`, an address on the channel's real server. `seed` must be random.
     ///
     /// # Errors
     ///
-    /// `ECONNREFUSED`; what the kernel says of the first packet. Silence is no error: the caller has a deadline.
-    pub async fn connect(passage: Passage, to: SocketAddr, seed: u64) -> io::Result<Self> {
-        let own = passage.own;
-        let mut wire = Wire { passage, arrived: VecDeque::new(), fault: None };
+    /// `ECONNREFUSED`, or the kernel's error from sending the SYN. The caller must apply a timeout.
+    pub async fn connect(channel: ProbeChannel, to: SocketAddr, seed: u64) -> io::Result<Self> {
+        let local_address = channel.local_address;
+        let mut device = ChannelDevice { channel, rx_queue: VecDeque::new(), send_error: None };
         let mut config = Config::new(HardwareAddress::Ip);
         config.random_seed = seed;
-        let mut interface = Interface::new(config, &mut wire, Moment::ZERO);
-        // Everything is on this link, whose other end is the real server.
-        let address = IpCidr::new(own.ip().into(), 0);
+        let mut interface = Interface::new(config, &mut device, Moment::ZERO);
+        // With prefix length 0 every address is on-link. The other end of the link is the real server.
+        let address = IpCidr::new(local_address.ip().into(), 0);
         interface.update_ip_addrs(|all| all.extend([address]));
-        let [read, written] = ROOM.map(|room| SocketBuffer::new(vec![0; room]));
-        let mut socket = Socket::new(read, written);
-        let connected = socket.connect(interface.context(), to, own);
+        let [rx_buffer, tx_buffer] = BUFFER_SIZES.map(|size| SocketBuffer::new(vec![0; size]));
+        let mut socket = Socket::new(rx_buffer, tx_buffer);
+        let connected = socket.connect(interface.context(), to, local_address);
         connected.map_err(|error| io::Error::other(error.to_string()))?;
         let mut sockets = SocketSet::new(Vec::new());
         let socket = sockets.add(socket);
-        let (began, timer) = (Instant::now(), Box::pin(sleep(Duration::ZERO)));
-        let mut stream = Self { interface, sockets, socket, wire, began, timer };
+        let (started_at, timer) = (Instant::now(), Box::pin(sleep(Duration::ZERO)));
+        let mut stream = Self { interface, sockets, socket, device, started_at, timer };
         poll_fn(|context| {
-            stream.go_on(context);
-            if let Some(fault) = stream.wire.fault.take() {
-                return Poll::Ready(Err(fault));
+            stream.drive(context);
+            if let Some(send_error) = stream.device.send_error.take() {
+                return Poll::Ready(Err(send_error));
             }
             match stream.socket().state() {
                 State::SynSent | State::SynReceived | State::Listen => Poll::Pending,
@@ -86,34 +87,35 @@ impl Stream {
         Ok(stream)
     }
 
-    /// This machine's address.
+    /// Returns the connection's local IP address.
     #[must_use]
-    pub const fn own(&self) -> IpAddr {
-        self.wire.passage.own.ip()
+    pub const fn local_ip(&self) -> IpAddr {
+        self.device.channel.local_address.ip()
     }
 
     fn socket(&mut self) -> &mut Socket<'static> {
         self.sockets.get_mut(self.socket)
     }
 
-    fn send(&mut self) {
-        let passed = u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        let now = Moment::from_micros(i64::try_from(passed).unwrap_or(i64::MAX));
-        self.interface.poll(now, &mut self.wire, &mut self.sockets);
-        let next = self.interface.poll_delay(now, &self.sockets);
-        // What is due at once was done; a moment keeps this from going in circles.
-        let next = next.map(|next| Duration::from_micros(next.total_micros().max(100)));
-        let never = Duration::from_secs(3600);
-        self.timer.as_mut().reset(Instant::now() + next.unwrap_or(never).min(never));
+    fn poll_interface(&mut self) {
+        let elapsed_micros =
+            u64::try_from(self.started_at.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let now = Moment::from_micros(i64::try_from(elapsed_micros).unwrap_or(i64::MAX));
+        self.interface.poll(now, &mut self.device, &mut self.sockets);
+        let delay = self.interface.poll_delay(now, &self.sockets);
+        // All due work is done. The minimum delay prevents a busy loop.
+        let delay = delay.map(|delay| Duration::from_micros(delay.total_micros().max(100)));
+        let max_delay = Duration::from_secs(3600);
+        self.timer.as_mut().reset(Instant::now() + delay.unwrap_or(max_delay).min(max_delay));
     }
 
-    /// Takes what has arrived, sends what is due, and has the caller woken when there is more.
-    fn go_on(&mut self, context: &mut Context<'_>) {
+    /// Processes received packets, sends pending ones, and registers the waker for the next packet or timer.
+    fn drive(&mut self, context: &mut Context<'_>) {
         loop {
-            while let Poll::Ready(Some(packet)) = self.wire.passage.answers.poll_recv(context) {
-                self.wire.arrived.push_back(packet);
+            while let Poll::Ready(Some(packet)) = self.device.channel.replies.poll_recv(context) {
+                self.device.rx_queue.push_back(packet);
             }
-            self.send();
+            self.poll_interface();
             if self.timer.as_mut().poll(context).is_pending() {
                 return;
             }
@@ -127,7 +129,7 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.go_on(context);
+        self.drive(context);
         if self.socket().may_recv() && !self.socket().can_recv() {
             return Poll::Pending;
         }
@@ -139,8 +141,8 @@ impl AsyncRead for Stream {
                 return Poll::Ready(Err(Errno::ECONNRESET.into()));
             }
         }
-        // The other end may send as much more.
-        self.send();
+        // Advertise the window space that the read has freed.
+        self.poll_interface();
         Poll::Ready(Ok(()))
     }
 }
@@ -151,14 +153,14 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.go_on(context);
+        self.drive(context);
         if self.socket().may_send() && !self.socket().can_send() {
             return Poll::Pending;
         }
         let Ok(length) = self.socket().send_slice(bytes) else {
             return Poll::Ready(Err(Errno::EPIPE.into()));
         };
-        self.go_on(context);
+        self.drive(context);
         Poll::Ready(Ok(length))
     }
 
@@ -168,38 +170,38 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.socket().close();
-        self.go_on(context);
+        self.drive(context);
         Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for Stream {
-    /// Tells the real server that nobody is left, so that it waits for nothing.
+    /// Sends a reset, so that the real server does not keep the connection open.
     fn drop(&mut self) {
         self.socket().abort();
-        self.send();
+        self.poll_interface();
     }
 }
 
-/// What smoltcp takes for a network card.
+/// Adapts a [`ProbeChannel`] to smoltcp's network device interface.
 #[derive(Debug)]
-struct Wire {
-    passage: Passage,
-    arrived: VecDeque<Vec<u8>>,
-    /// Why the last packet could not be sent.
-    fault: Option<io::Error>,
+struct ChannelDevice {
+    channel: ProbeChannel,
+    rx_queue: VecDeque<Vec<u8>>,
+    /// The error from the most recent send, if it failed.
+    send_error: Option<io::Error>,
 }
 
 struct ReceivedPacket(Vec<u8>);
 
-struct OutgoingPacket<'a>(&'a mut Wire);
+struct OutgoingPacket<'a>(&'a mut ChannelDevice);
 
-impl Device for Wire {
+impl Device for ChannelDevice {
     type RxToken<'a> = ReceivedPacket;
     type TxToken<'a> = OutgoingPacket<'a>;
 
     fn receive(&mut self, _: Moment) -> Option<(ReceivedPacket, OutgoingPacket<'_>)> {
-        let packet = self.arrived.pop_front()?;
+        let packet = self.rx_queue.pop_front()?;
         Some((ReceivedPacket(packet), OutgoingPacket(self)))
     }
 
@@ -211,7 +213,8 @@ impl Device for Wire {
         let mut capabilities = DeviceCapabilities::default();
         capabilities.medium = Medium::Ip;
         capabilities.max_transmission_unit = MTU;
-        // The card has looked at those that come from a wire, and between virtual machines there are none.
+        // Do not verify received checksums: a physical NIC has done that, and packets between virtual machines have
+        // none.
         capabilities.checksum.ipv4 = Checksum::Tx;
         capabilities.checksum.tcp = Checksum::Tx;
         capabilities
@@ -219,8 +222,8 @@ impl Device for Wire {
 }
 
 impl RxToken for ReceivedPacket {
-    fn consume<R, F: FnOnce(&[u8]) -> R>(self, take: F) -> R {
-        take(&self.0)
+    fn consume<R, F: FnOnce(&[u8]) -> R>(self, read: F) -> R {
+        read(&self.0)
     }
 }
 
@@ -228,7 +231,7 @@ impl TxToken for OutgoingPacket<'_> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, length: usize, write: F) -> R {
         let mut packet = vec![0; length];
         let written = write(&mut packet);
-        self.0.fault = (self.0.passage.send)(&packet).err();
+        self.0.send_error = (self.0.channel.send)(&packet).err();
         written
     }
 }

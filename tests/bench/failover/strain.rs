@@ -3,7 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use lvsmesh_kernel::raw::real_time;
+use lvsmesh_kernel::raw::set_real_time_priority;
 use lvsmesh_tests::document::{LVS_1, LVS_2, VIP};
 use lvsmesh_tests::peers::Keepalived;
 use lvsmesh_tests::watcher::Watcher;
@@ -122,8 +122,8 @@ fn stall(length: Duration) {
 
     let spin = move || {
         let _before = confine();
-        let _this_thread =
-            real_time(PRIORITY, LIMIT, LIMIT).expect("root may have real-time priority");
+        let _this_thread = set_real_time_priority(PRIORITY, LIMIT, LIMIT)
+            .expect("root may have real-time priority");
         let began = Instant::now();
         while began.elapsed() < length {
             std::hint::spin_loop();

@@ -20,8 +20,8 @@ use lvsmesh_core::plan::{
     director_fault, real_server_fault, teardown,
 };
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::raw::QuestionSocket;
-use lvsmesh_kernel::vip_probe::{Passages, Stream};
+use lvsmesh_kernel::raw::NeighbourRequestSocket;
+use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
 use lvsmesh_kernel::{Errno, Kernel as _, Linux, Scope, chain};
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::{Lab, link, scaled};
@@ -330,7 +330,7 @@ impl Site {
         let member = self.state.member(id(number)).expect("it was admitted");
         let (director, real_server) = (member.is_director(), member.is_real_server());
         let after = inside(self.node(number), async |kernel| {
-            let scope = Scope::of(director, &plan, &owned);
+            let scope = Scope::for_plan(director, &plan, &owned);
             for _ in 0..2 {
                 let observed = kernel.observe(&scope).await;
                 let observed = observed.unwrap_or_else(|e| panic!("{}", chain(&e)));
@@ -367,7 +367,7 @@ impl Site {
     pub(super) fn leave(&mut self) {
         for (number, owned) in std::mem::take(&mut self.owned) {
             inside(self.node(number), async |kernel| {
-                let scope = Scope::of(true, &NodePlan::default(), &owned);
+                let scope = Scope::for_plan(true, &NodePlan::default(), &owned);
                 let observed = kernel.observe(&scope).await.expect("it can be read");
                 let work = teardown(
                     &Observed { addresses: without_claims(&observed), ..observed },
@@ -464,7 +464,7 @@ impl Site {
             let last = [9, 1, 11, 12][number];
             let real_server = if self.way.real_ipv6 { v6(last) } else { v4(last) };
             let name = inside(self.node(1), async |_| {
-                let passages = Passages::default();
+                let passages = ProbeChannels::default();
                 let way = lvsmesh_core::health_probes::ForwardingPath { vip, forwarding };
                 let passage = passages.open(way, real_server).await.expect("it is a way");
                 let passage = passage.expect("the director is no real server");
@@ -522,8 +522,9 @@ impl Answering {
         let groups: BTreeSet<Ipv6Addr> = v6.iter().copied().map(ndp::solicited_node).collect();
         let (arp, ndp) = node.namespace.inside(|| {
             let index = if_nametoindex("eth0").expect("every machine has one");
-            let arp = QuestionSocket::arp(index, &v4).unwrap_or_else(|e| panic!("{}", chain(&e)));
-            let ndp = QuestionSocket::ndp(index, &v6, &groups);
+            let arp =
+                NeighbourRequestSocket::arp(index, &v4).unwrap_or_else(|e| panic!("{}", chain(&e)));
+            let ndp = NeighbourRequestSocket::ndp(index, &v6, &groups);
             (arp, ndp.unwrap_or_else(|e| panic!("{}", chain(&e))))
         });
         for socket in [&arp, &ndp] {

@@ -20,7 +20,7 @@ pub(super) async fn run(target: SocketAddr) -> ProbeResult {
         Ok(nonce) => nonce,
         Err(error) => return ProbeResult::NotRun(error.to_string()),
     };
-    match socket.ask(target.ip(), nonce).await {
+    match socket.ping(target.ip(), nonce).await {
         Ok(()) => ProbeResult::Healthy,
         Err(error) => classify_error(&describe(target), &error),
     }

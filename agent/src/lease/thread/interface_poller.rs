@@ -73,7 +73,7 @@ pub(super) fn local_addresses(vips: &[Vip]) -> LocalAddresses {
     });
     // A keepalived with `use_vmac` has the VIPs on its own macvlan device.
     let on_macvlans = vips.iter().flat_map(|vip| {
-        let devices = vip.virtual_mac().into_iter().flat_map(macvlan::foreign);
+        let devices = vip.virtual_mac().into_iter().flat_map(macvlan::foreign_interfaces);
         let addresses = devices.flat_map(|name| look_up(&name)).flat_map(|found| found.addresses);
         addresses.map(|address| (vip.interface.clone(), address.addr()))
     });

@@ -1,9 +1,11 @@
-//! Timeouts and daemons (`ip_vs_genl_set_config`, `ip_vs_genl_new_daemon`, `ip_vs_genl_fill_daemon` in net/netfilter/ipvs/ip_vs_ctl.c).
+//! Codec for IPVS timeouts and sync daemons (`ip_vs_genl_set_config`, `ip_vs_genl_new_daemon`, `ip_vs_genl_fill_daemon`
+//! in net/netfilter/ipvs/ip_vs_ctl.c).
 
 use std::net::IpAddr;
 
 use super::{
-    Attributes, Fields, Malformed, attribute, decode_address, nest, nf_inet_addr, sized, text,
+    Attributes, Fields, Malformed, attribute, decode_address, nest, nf_inet_addr, nul_terminated,
+    to_array,
 };
 use crate::ipvs::{SyncDaemon, SyncRole, Timeouts};
 
@@ -32,25 +34,26 @@ pub(in crate::ipvs) fn encode_timeouts(timeouts: Timeouts) -> Attributes {
     all.iter().map(|(kind, seconds)| attribute(*kind, &seconds.to_ne_bytes())).collect()
 }
 
-/// Reads the answer to `IPVS_CMD_GET_CONFIG`. A kernel without `CONFIG_IP_VS_PROTO_TCP` or `_UDP` leaves that protocol's timeouts out; they are 0.
-pub(in crate::ipvs) fn decode_timeouts(answer: &Attributes) -> Result<Timeouts, Malformed> {
-    let fields = Fields::parse(answer.as_bytes(), "the response")?;
-    let seconds = |kind, name| match fields.get(kind) {
-        Some(bytes) => Ok(u32::from_ne_bytes(sized(bytes, name)?)),
+/// Decodes the response to `IPVS_CMD_GET_CONFIG`. A kernel without `CONFIG_IP_VS_PROTO_TCP` or `_UDP` omits that
+/// protocol's timeouts, which decode as 0.
+pub(in crate::ipvs) fn decode_timeouts(response: &Attributes) -> Result<Timeouts, Malformed> {
+    let fields = Fields::parse(response.as_bytes(), "the response")?;
+    let read_seconds = |kind, name| match fields.get(kind) {
+        Some(bytes) => Ok(u32::from_ne_bytes(to_array(bytes, name)?)),
         None => Ok(0),
     };
     Ok(Timeouts {
-        tcp: seconds(CMD_ATTR_TIMEOUT_TCP, "IPVS_CMD_ATTR_TIMEOUT_TCP")?,
-        tcp_fin: seconds(CMD_ATTR_TIMEOUT_TCP_FIN, "IPVS_CMD_ATTR_TIMEOUT_TCP_FIN")?,
-        udp: seconds(CMD_ATTR_TIMEOUT_UDP, "IPVS_CMD_ATTR_TIMEOUT_UDP")?,
+        tcp: read_seconds(CMD_ATTR_TIMEOUT_TCP, "IPVS_CMD_ATTR_TIMEOUT_TCP")?,
+        tcp_fin: read_seconds(CMD_ATTR_TIMEOUT_TCP_FIN, "IPVS_CMD_ATTR_TIMEOUT_TCP_FIN")?,
+        udp: read_seconds(CMD_ATTR_TIMEOUT_UDP, "IPVS_CMD_ATTR_TIMEOUT_UDP")?,
     })
 }
 
-/// What starts a daemon. What the kernel is to choose is left out, which kernels before Linux 4.3 need: they know none of it.
+/// Encodes a request to start a sync daemon. Omits unset options, because kernels before Linux 4.3 do not support them.
 pub(in crate::ipvs) fn encode_daemon(daemon: &SyncDaemon) -> Attributes {
     let mut inner = vec![
-        attribute(DAEMON_STATE, &state(daemon.role).to_ne_bytes()),
-        attribute(DAEMON_MCAST_IFN, &text(&daemon.interface)),
+        attribute(DAEMON_STATE, &daemon_state(daemon.role).to_ne_bytes()),
+        attribute(DAEMON_MCAST_IFN, &nul_terminated(&daemon.interface)),
         attribute(DAEMON_SYNC_ID, &daemon.sync_id.to_ne_bytes()),
     ];
     if daemon.max_length != 0 {
@@ -64,7 +67,7 @@ pub(in crate::ipvs) fn encode_daemon(daemon: &SyncDaemon) -> Attributes {
         None => {}
     }
     if daemon.port != 0 {
-        // In host order, other than the ports of services and destinations.
+        // In host byte order, unlike the ports of services and destinations.
         inner.push(attribute(DAEMON_MCAST_PORT, &daemon.port.to_ne_bytes()));
     }
     if daemon.ttl != 0 {
@@ -73,17 +76,17 @@ pub(in crate::ipvs) fn encode_daemon(daemon: &SyncDaemon) -> Attributes {
     [nest(CMD_ATTR_DAEMON, inner)].into_iter().collect()
 }
 
-/// What stops a daemon.
+/// Encodes a request to stop the sync daemon with this role.
 pub(in crate::ipvs) fn encode_role(role: SyncRole) -> Attributes {
-    let state = attribute(DAEMON_STATE, &state(role).to_ne_bytes());
+    let state = attribute(DAEMON_STATE, &daemon_state(role).to_ne_bytes());
     [nest(CMD_ATTR_DAEMON, vec![state])].into_iter().collect()
 }
 
-/// Reads a daemon out of an answer to `IPVS_CMD_GET_DAEMON`.
-pub(in crate::ipvs) fn decode_daemon(answer: &Attributes) -> Result<SyncDaemon, Malformed> {
-    let fields = Fields::nested(answer, CMD_ATTR_DAEMON, "IPVS_CMD_ATTR_DAEMON")?;
-    let number = |kind, name| match fields.get(kind) {
-        Some(bytes) => Ok(u16::from_ne_bytes(sized(bytes, name)?)),
+/// Decodes a sync daemon from a response to `IPVS_CMD_GET_DAEMON`.
+pub(in crate::ipvs) fn decode_daemon(response: &Attributes) -> Result<SyncDaemon, Malformed> {
+    let fields = Fields::nested(response, CMD_ATTR_DAEMON, "IPVS_CMD_ATTR_DAEMON")?;
+    let read_u16 = |kind, name| match fields.get(kind) {
+        Some(bytes) => Ok(u16::from_ne_bytes(to_array(bytes, name)?)),
         None => Ok(0),
     };
     Ok(SyncDaemon {
@@ -94,28 +97,28 @@ pub(in crate::ipvs) fn decode_daemon(answer: &Attributes) -> Result<SyncDaemon, 
                 return Err(Malformed(format!("IPVS_DAEMON_ATTR_STATE is {other}, not 1 or 2")));
             }
         },
-        interface: fields.text(DAEMON_MCAST_IFN, "IPVS_DAEMON_ATTR_MCAST_IFN")?,
+        interface: fields.string(DAEMON_MCAST_IFN, "IPVS_DAEMON_ATTR_MCAST_IFN")?,
         sync_id: fields.u32(DAEMON_SYNC_ID, "IPVS_DAEMON_ATTR_SYNC_ID")?,
-        max_length: number(DAEMON_SYNC_MAXLEN, "IPVS_DAEMON_ATTR_SYNC_MAXLEN")?,
-        group: group(&fields)?,
-        port: number(DAEMON_MCAST_PORT, "IPVS_DAEMON_ATTR_MCAST_PORT")?,
+        max_length: read_u16(DAEMON_SYNC_MAXLEN, "IPVS_DAEMON_ATTR_SYNC_MAXLEN")?,
+        group: decode_multicast_group(&fields)?,
+        port: read_u16(DAEMON_MCAST_PORT, "IPVS_DAEMON_ATTR_MCAST_PORT")?,
         ttl: match fields.get(DAEMON_MCAST_TTL) {
-            Some(bytes) => u8::from_ne_bytes(sized(bytes, "IPVS_DAEMON_ATTR_MCAST_TTL")?),
+            Some(bytes) => u8::from_ne_bytes(to_array(bytes, "IPVS_DAEMON_ATTR_MCAST_TTL")?),
             None => 0,
         },
     })
 }
 
-fn group(fields: &Fields<'_>) -> Result<Option<IpAddr>, Malformed> {
+fn decode_multicast_group(fields: &Fields<'_>) -> Result<Option<IpAddr>, Malformed> {
     if let Some(bytes) = fields.get(DAEMON_MCAST_GROUP6) {
         return decode_address(true, bytes, "IPVS_DAEMON_ATTR_MCAST_GROUP6").map(Some);
     }
     let Some(bytes) = fields.get(DAEMON_MCAST_GROUP) else { return Ok(None) };
-    let group: [u8; 4] = sized(bytes, "IPVS_DAEMON_ATTR_MCAST_GROUP")?;
+    let group: [u8; 4] = to_array(bytes, "IPVS_DAEMON_ATTR_MCAST_GROUP")?;
     Ok(Some(IpAddr::from(group)))
 }
 
-fn state(role: SyncRole) -> u32 {
+fn daemon_state(role: SyncRole) -> u32 {
     match role {
         SyncRole::Master => 1,
         SyncRole::Backup => 2,

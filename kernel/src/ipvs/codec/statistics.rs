@@ -1,6 +1,7 @@
-//! Statistics of services and destinations (`ip_vs_genl_fill_stats`, `ip_vs_genl_fill_stats64` in net/netfilter/ipvs/ip_vs_ctl.c).
+//! Statistics of services and destinations (`ip_vs_genl_fill_stats`, `ip_vs_genl_fill_stats64` in
+//! net/netfilter/ipvs/ip_vs_ctl.c).
 
-use super::{Fields, Malformed, sized};
+use super::{Fields, Malformed, to_array};
 use crate::ipvs::Statistics;
 
 // IPVS_STATS_ATTR_*
@@ -15,8 +16,8 @@ const OUTPPS: u16 = 8;
 const INBPS: u16 = 9;
 const OUTBPS: u16 = 10;
 
-/// Reads the statistics out of the attributes of a service or a destination: all of 64 bits since Linux 4.1, which still sends the older
-/// form too, where all but the bytes have 32.
+/// Decodes the statistics of a service or destination. Prefers the 64-bit attribute (Linux 4.1 and later) to the legacy
+/// one, in which only the byte counters have 64 bits.
 pub(super) fn decode(
     outer: &Fields<'_>,
     [stats64, stats]: [(u16, &str); 2],
@@ -26,24 +27,24 @@ pub(super) fn decode(
         None => (outer.require(stats.0, stats.1)?, stats.1),
     };
     let fields = Fields::parse(bytes, name)?;
-    let number = |kind, name| {
+    let read_counter = |kind, name| {
         let bytes = fields.require(kind, name)?;
         match bytes.len() {
-            4 => Ok(u64::from(u32::from_ne_bytes(sized(bytes, name)?))),
-            _ => Ok(u64::from_ne_bytes(sized(bytes, name)?)),
+            4 => Ok(u64::from(u32::from_ne_bytes(to_array(bytes, name)?))),
+            _ => Ok(u64::from_ne_bytes(to_array(bytes, name)?)),
         }
     };
     Ok(Statistics {
-        connections: number(CONNS, "IPVS_STATS_ATTR_CONNS")?,
-        packets_in: number(INPKTS, "IPVS_STATS_ATTR_INPKTS")?,
-        packets_out: number(OUTPKTS, "IPVS_STATS_ATTR_OUTPKTS")?,
-        bytes_in: number(INBYTES, "IPVS_STATS_ATTR_INBYTES")?,
-        bytes_out: number(OUTBYTES, "IPVS_STATS_ATTR_OUTBYTES")?,
-        connections_per_second: number(CPS, "IPVS_STATS_ATTR_CPS")?,
-        packets_in_per_second: number(INPPS, "IPVS_STATS_ATTR_INPPS")?,
-        packets_out_per_second: number(OUTPPS, "IPVS_STATS_ATTR_OUTPPS")?,
-        bytes_in_per_second: number(INBPS, "IPVS_STATS_ATTR_INBPS")?,
-        bytes_out_per_second: number(OUTBPS, "IPVS_STATS_ATTR_OUTBPS")?,
+        connections: read_counter(CONNS, "IPVS_STATS_ATTR_CONNS")?,
+        packets_in: read_counter(INPKTS, "IPVS_STATS_ATTR_INPKTS")?,
+        packets_out: read_counter(OUTPKTS, "IPVS_STATS_ATTR_OUTPKTS")?,
+        bytes_in: read_counter(INBYTES, "IPVS_STATS_ATTR_INBYTES")?,
+        bytes_out: read_counter(OUTBYTES, "IPVS_STATS_ATTR_OUTBYTES")?,
+        connections_per_second: read_counter(CPS, "IPVS_STATS_ATTR_CPS")?,
+        packets_in_per_second: read_counter(INPPS, "IPVS_STATS_ATTR_INPPS")?,
+        packets_out_per_second: read_counter(OUTPPS, "IPVS_STATS_ATTR_OUTPPS")?,
+        bytes_in_per_second: read_counter(INBPS, "IPVS_STATS_ATTR_INBPS")?,
+        bytes_out_per_second: read_counter(OUTBPS, "IPVS_STATS_ATTR_OUTBPS")?,
     })
 }
 
@@ -54,10 +55,10 @@ mod tests {
 
     const KINDS: [(u16, &str); 2] = [(12, "STATS64"), (10, "STATS")];
 
-    /// Each statistic has its attribute's number, plus `more`; `narrow` ones have 32 bits.
-    fn stats(kind: u16, more: u64, narrow: &[u16]) -> Attributes {
+    /// Encodes statistics whose values are `base` plus the attribute type. The types in `narrow` get 32 bits.
+    fn encode_stats(kind: u16, base: u64, narrow: &[u16]) -> Attributes {
         let inner = (1..=10).map(|number: u16| {
-            let value = more + u64::from(number);
+            let value = base + u64::from(number);
             match narrow.contains(&number) {
                 true => attribute(number, &u32::try_from(value).unwrap().to_ne_bytes()),
                 false => attribute(number, &value.to_ne_bytes()),
@@ -66,39 +67,39 @@ mod tests {
         nest(kind, inner.collect())
     }
 
-    fn numbered(more: u64) -> Statistics {
+    fn expected_statistics(base: u64) -> Statistics {
         Statistics {
-            connections: more + 1,
-            packets_in: more + 2,
-            packets_out: more + 3,
-            bytes_in: more + 4,
-            bytes_out: more + 5,
-            connections_per_second: more + 6,
-            packets_in_per_second: more + 7,
-            packets_out_per_second: more + 8,
-            bytes_in_per_second: more + 9,
-            bytes_out_per_second: more + 10,
+            connections: base + 1,
+            packets_in: base + 2,
+            packets_out: base + 3,
+            bytes_in: base + 4,
+            bytes_out: base + 5,
+            connections_per_second: base + 6,
+            packets_in_per_second: base + 7,
+            packets_out_per_second: base + 8,
+            bytes_in_per_second: base + 9,
+            bytes_out_per_second: base + 10,
         }
     }
 
-    fn read(attributes: &Attributes) -> Result<Statistics, Malformed> {
+    fn decode_attributes(attributes: &Attributes) -> Result<Statistics, Malformed> {
         decode(&Fields::parse(attributes.as_bytes(), "a test")?, KINDS)
     }
 
     #[test]
-    fn the_wide_form_comes_before_the_narrow_one() {
-        let wide = stats(12, u64::MAX / 2, &[]);
-        let narrow = || stats(10, 100, &[1, 2, 3, 6, 7, 8, 9, 10]);
+    fn stats64_is_preferred_to_legacy_stats() {
+        let wide = encode_stats(12, u64::MAX / 2, &[]);
+        let narrow = || encode_stats(10, 100, &[1, 2, 3, 6, 7, 8, 9, 10]);
         let both = [narrow(), wide].into_iter().collect();
-        assert_eq!(read(&both), Ok(numbered(u64::MAX / 2)));
-        assert_eq!(read(&narrow()), Ok(numbered(100)));
+        assert_eq!(decode_attributes(&both), Ok(expected_statistics(u64::MAX / 2)));
+        assert_eq!(decode_attributes(&narrow()), Ok(expected_statistics(100)));
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn error_names_the_missing_attribute() {
         let missing = |name: &str| Err(Malformed(format!("{name} is missing")));
-        assert_eq!(read(&Attributes::new()), missing("STATS"));
+        assert_eq!(decode_attributes(&Attributes::new()), missing("STATS"));
         let empty = nest(12, vec![]);
-        assert_eq!(read(&empty), missing("IPVS_STATS_ATTR_CONNS"));
+        assert_eq!(decode_attributes(&empty), missing("IPVS_STATS_ATTR_CONNS"));
     }
 }

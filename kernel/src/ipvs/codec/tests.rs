@@ -1,5 +1,5 @@
-//! Answers recorded from Linux 6.1.192 (Debian's 6.1.0-56-amd64) on 2026-11-22, without their netlink and generic netlink headers. ipvsadm 1.31
-//! had made what they describe:
+//! Responses recorded from Linux 6.1.192 (Debian's 6.1.0-56-amd64), without their netlink and generic netlink headers.
+//! The table was created with ipvsadm 1.31:
 //!
 //! ```text
 //! ipvsadm -A -t 192.0.2.100:80 -s wlc -p 50 -M 255.255.255.0
@@ -44,31 +44,31 @@ const V6_DESTINATION: &str = "\
     0c00080000000000000000000c00090000000000000000000c000a000000000000000000\
 ";
 
-const V4: ServiceKey = ServiceKey::Address {
+const V4_KEY: ServiceKey = ServiceKey::Address {
     protocol: Protocol::Tcp,
     address: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100)),
     port: 80,
 };
-const V6: ServiceKey = ServiceKey::Mark { ipv6: true, mark: 7 };
+const V6_KEY: ServiceKey = ServiceKey::Mark { ipv6: true, mark: 7 };
 
-pub(in crate::ipvs) fn bytes(hex: &str) -> Vec<u8> {
+pub(in crate::ipvs) fn hex_to_bytes(hex: &str) -> Vec<u8> {
     hex.as_bytes()
         .chunks(2)
         .map(|digits| u8::from_str_radix(std::str::from_utf8(digits).unwrap(), 16).unwrap())
         .collect()
 }
 
-pub(in crate::ipvs) fn recorded(hex: &str) -> Attributes {
-    let bytes = bytes(hex);
+pub(in crate::ipvs) fn attributes_from_hex(hex: &str) -> Attributes {
+    let bytes = hex_to_bytes(hex);
     Fields::parse(&bytes, "a recording").unwrap();
     Attributes::from(bytes.as_slice())
 }
 
-pub(in crate::ipvs) fn sent(attributes: &Attributes) -> Vec<u8> {
+pub(in crate::ipvs) fn wire_bytes(attributes: &Attributes) -> Vec<u8> {
     attributes.as_bytes().to_vec()
 }
 
-fn persistent() -> ServiceSpec {
+fn persistent_spec() -> ServiceSpec {
     ServiceSpec {
         scheduler: "wlc".into(),
         flags: ServiceSpec::PERSISTENT,
@@ -79,41 +79,45 @@ fn persistent() -> ServiceSpec {
 }
 
 #[test]
-fn recorded_services_are_what_ipvsadm_made() {
+fn recorded_services_decode_to_the_ipvsadm_settings() {
     assert_eq!(
-        decode_service(&recorded(V4_SERVICE)),
-        Ok(Some((V4, persistent(), Statistics::default())))
+        decode_service(&attributes_from_hex(V4_SERVICE)),
+        Ok(Some((V4_KEY, persistent_spec(), Statistics::default())))
     );
 
     let plain =
         ServiceSpec { scheduler: "rr".into(), flags: 0, timeout: 0, netmask: 128, engine: None };
-    assert_eq!(decode_service(&recorded(V6_MARK)), Ok(Some((V6, plain, Statistics::default()))));
+    assert_eq!(
+        decode_service(&attributes_from_hex(V6_MARK)),
+        Ok(Some((V6_KEY, plain, Statistics::default())))
+    );
 }
 
 #[test]
-fn recorded_destinations_are_what_ipvsadm_made() {
+fn recorded_destinations_decode_to_the_ipvsadm_settings() {
     let (real, settings, counters, statistics) =
-        decode_destination(V4, &recorded(V4_DESTINATION)).unwrap();
+        decode_destination(V4_KEY, &attributes_from_hex(V4_DESTINATION)).unwrap();
     assert_eq!(real, "198.51.100.1:80".parse().unwrap());
     let limited = Destination { weight: 3, method: Method::Route, upper: 1000, lower: 800 };
     assert_eq!((settings, counters), (limited, Counters::default()));
     assert_eq!(statistics, Statistics::default());
 
-    let (real, settings, ..) = decode_destination(V6, &recorded(V6_DESTINATION)).unwrap();
+    let (real, settings, ..) =
+        decode_destination(V6_KEY, &attributes_from_hex(V6_DESTINATION)).unwrap();
     assert_eq!(real, "[2001:db8::1]:0".parse().unwrap());
     let plain = Destination { weight: 1, method: Method::Route, upper: 0, lower: 0 };
     assert_eq!(settings, plain);
 }
 
 #[test]
-fn the_recorded_version_is_the_one_that_ipvsadm_prints() {
+fn recorded_info_decodes_to_version_and_table_size() {
     let info = Info { version: (1, 2, 1), connection_table_size: 4096 };
-    assert_eq!(decode_info(&recorded(INFO)), Ok(info));
+    assert_eq!(decode_info(&attributes_from_hex(INFO)), Ok(info));
 }
 
-/// Laid out by hand after <linux/ip_vs.h>; little-endian, as the recordings.
+/// The expected bytes follow <linux/ip_vs.h>, little-endian like the recordings.
 #[test]
-fn a_service_is_sent_as_the_header_lays_it_out() {
+fn encoded_service_matches_kernel_wire_format() {
     #[rustfmt::skip]
     let identity = [
         "06000100" /* AF */       , "02000000",
@@ -129,14 +133,21 @@ fn a_service_is_sent_as_the_header_lays_it_out() {
         "08000900" /* NETMASK */   , "ffffff00",
     ].concat();
 
-    let whole = format!("54000180{identity}{settings}");
-    assert_eq!(sent(&encode_service(V4, Some(&persistent()))), bytes(&whole));
-    let only = format!("30000180{identity}");
-    assert_eq!(sent(&encode_service(V4, None)), bytes(&only), "to remove it, its identity");
+    let with_settings = format!("54000180{identity}{settings}");
+    assert_eq!(
+        wire_bytes(&encode_service(V4_KEY, Some(&persistent_spec()))),
+        hex_to_bytes(&with_settings)
+    );
+    let key_only = format!("30000180{identity}");
+    assert_eq!(
+        wire_bytes(&encode_service(V4_KEY, None)),
+        hex_to_bytes(&key_only),
+        "to remove it, its identity"
+    );
 }
 
 #[test]
-fn a_destination_is_sent_as_the_header_lays_it_out() {
+fn encoded_destination_matches_kernel_wire_format() {
     let real = "198.51.100.1:80".parse().unwrap();
     let settings = Destination { weight: 3, method: Method::Route, upper: 1000, lower: 800 };
     #[rustfmt::skip]
@@ -153,40 +164,43 @@ fn a_destination_is_sent_as_the_header_lays_it_out() {
         "08000500" /* U_THRESH */       , "e8030000",
         "08000600" /* L_THRESH */       , "20030000",
     ].concat();
-    let sent = sent(&encode_destination(V6, real, Some(&settings)));
-    assert_eq!(sent, bytes(&expected), "{sent:02x?}");
+    let encoded = wire_bytes(&encode_destination(V6_KEY, real, Some(&settings)));
+    assert_eq!(encoded, hex_to_bytes(&expected), "{encoded:02x?}");
 }
 
 #[test]
-fn an_answer_that_lacks_something_is_refused_by_name() {
-    let lacking = |answer: &str, kind: u16| -> Attributes {
-        let outer = recorded(answer);
-        let (outer_kind, inner) = Walk(outer.as_bytes()).next().unwrap();
-        let kept = Walk(inner).filter(|(one, _)| *one != kind);
+fn incomplete_response_error_names_the_attribute() {
+    let without_attribute = |response: &str, kind: u16| -> Attributes {
+        let outer = attributes_from_hex(response);
+        let (outer_kind, inner) = AttributeIter(outer.as_bytes()).next().unwrap();
+        let kept = AttributeIter(inner).filter(|(found_kind, _)| *found_kind != kind);
         nest(outer_kind, kept.map(|(kind, value)| attribute(kind, value)).collect())
     };
     for (kind, name) in [(SVC_AF, "AF"), (SVC_SCHED_NAME, "SCHED_NAME"), (SVC_PORT, "PORT")] {
         let expected = Malformed(format!("IPVS_SVC_ATTR_{name} is missing"));
-        assert_eq!(decode_service(&lacking(V4_SERVICE, kind)), Err(expected));
+        assert_eq!(decode_service(&without_attribute(V4_SERVICE, kind)), Err(expected));
     }
     for (kind, name) in [(DEST_WEIGHT, "WEIGHT"), (DEST_ADDR, "ADDR")] {
         let expected = Malformed(format!("IPVS_DEST_ATTR_{name} is missing"));
-        assert_eq!(decode_destination(V4, &lacking(V4_DESTINATION, kind)), Err(expected));
+        assert_eq!(
+            decode_destination(V4_KEY, &without_attribute(V4_DESTINATION, kind)),
+            Err(expected)
+        );
     }
-    // What old kernels do not send is no fault.
-    assert!(decode_service(&lacking(V4_SERVICE, SVC_STATS64)).is_ok());
+    // Attributes that old kernels do not send are optional.
+    assert!(decode_service(&without_attribute(V4_SERVICE, SVC_STATS64)).is_ok());
     for kind in [DEST_ADDR_FAMILY, DEST_STATS64] {
-        let answer = lacking(V4_DESTINATION, kind);
-        assert!(decode_destination(V4, &answer).is_ok(), "without attribute {kind}");
+        let response = without_attribute(V4_DESTINATION, kind);
+        assert!(decode_destination(V4_KEY, &response).is_ok(), "without attribute {kind}");
     }
     let empty = Attributes::new();
     assert_eq!(decode_service(&empty), Err(Malformed("IPVS_CMD_ATTR_SERVICE is missing".into())));
 }
 
 #[test]
-fn what_is_not_made_of_attributes_is_refused_and_not_read_past() {
+fn truncated_attributes_are_rejected_without_overread() {
     let good = attribute(3, &[1, 2, 3, 4, 5]);
-    assert_eq!(good.as_bytes(), bytes("090003000102030405000000"), "padded to four bytes");
+    assert_eq!(good.as_bytes(), hex_to_bytes("090003000102030405000000"), "padded to four bytes");
     #[rustfmt::skip]
     let cases = [
         ("nothing",              "",                         Ok(())),
@@ -197,12 +211,12 @@ fn what_is_not_made_of_attributes_is_refused_and_not_read_past() {
         ("shorter than a header","03000300",                 Err(4)),
         ("a second one cut",     "04000100 08000200 0102",    Err(6)),
     ];
-    for (why, hex, expected) in cases {
-        let bytes = bytes(&hex.replace(' ', ""));
+    for (case, hex, expected) in cases {
+        let bytes = hex_to_bytes(&hex.replace(' ', ""));
         let found = Fields::parse(&bytes, "it").map(|_| ());
         let expected = expected.map_err(|left| {
             Malformed(format!("it: its last {left} of {} bytes are not an attribute", bytes.len()))
         });
-        assert_eq!(found, expected, "{why}");
+        assert_eq!(found, expected, "{case}");
     }
 }
