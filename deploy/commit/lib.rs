@@ -8,13 +8,13 @@ use std::process::Command;
 
 use proc_macro::TokenStream;
 
-/// The commit as a `&str`: `LVSMESH_COMMIT` if that is set, else the commit of the checkout, else `unknown`.
+/// Expands to the commit as a `&str`: `LVSMESH_COMMIT` if set, else the checkout's commit, else `unknown`.
 #[proc_macro]
 pub fn commit(_input: TokenStream) -> TokenStream {
-    let given = std::env::var("LVSMESH_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let from_env = std::env::var("LVSMESH_COMMIT").ok().filter(|commit| !commit.is_empty());
     // Cargo recompiles the caller when a variable or a file that it has read changes.
     let mut inputs = r#"const _: Option<&str> = option_env!("LVSMESH_COMMIT");"#.to_owned();
-    let commit = given.or_else(|| {
+    let commit = from_env.or_else(|| {
         let directory = rev_parse(&["--absolute-git-dir"])?;
         for file in ["HEAD", "logs/HEAD"].map(|name| format!("{directory}/{name}")) {
             if Path::new(&file).exists() {

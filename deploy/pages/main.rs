@@ -1,4 +1,5 @@
-//! Generates documentation from the programs' own definitions. A separate binary, so that `lvs-agent` and `lvsctl` need not link the generators.
+//! Generates documentation from the programs' own definitions. A separate binary, so that `lvs-agent` and `lvsctl` need
+//! not link the generators.
 
 mod man;
 mod reference;
@@ -28,7 +29,7 @@ fn main() -> io::Result<()> {
         return write_reference(&directory);
     }
     man::write(&directory)?;
-    fs::write(directory.join("document.schema.json"), schema::schema())?;
+    fs::write(directory.join("document.schema.json"), schema::render_schema())?;
     fs::write(directory.join("agent.toml"), config::template())
 }
 
@@ -37,19 +38,19 @@ fn write_reference(root: &Path) -> io::Result<()> {
         (
             "lvsctl.md",
             include_str!("prefaces/lvsctl.txt"),
-            reference::commands(&lvsmesh_ctl::usage()),
+            reference::render_commands(&lvsmesh_ctl::usage()),
         ),
         (
             "lvs-agent.md",
             include_str!("prefaces/lvs-agent.txt"),
-            reference::commands(&Arguments::command()),
+            reference::render_commands(&Arguments::command()),
         ),
-        ("document.md", include_str!("prefaces/document.txt"), reference::document()),
+        ("document.md", include_str!("prefaces/document.txt"), reference::render_document()),
     ];
     let directory = root.join("docs/reference");
     fs::create_dir_all(&directory)?;
     for (name, preface, body) in pages {
-        fs::write(directory.join(name), reference::page(preface, &body))?;
+        fs::write(directory.join(name), reference::render_page(preface, &body))?;
     }
-    fs::write(directory.join("document.schema.json"), schema::schema())
+    fs::write(directory.join("document.schema.json"), schema::render_schema())
 }

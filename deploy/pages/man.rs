@@ -11,12 +11,11 @@ use clap_mangen::roff::{Roff, bold, roman};
 use lvsmesh_agent::arguments::Arguments;
 use lvsmesh_agent::config;
 
-/// A program, and what `clap` does not know of it.
+/// A program's `clap` definition, with additional manual page content.
 struct Program {
     command: Command,
-    /// The section of the manual.
     section: &'static str,
-    /// Files and variables, and what each is for.
+    /// Entries of the FILES section: path and description.
     files: &'static [(&'static str, &'static str)],
     see_also: &'static str,
 }
@@ -49,7 +48,7 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
     };
     for program in [agent, lvsctl] {
         let name = program.command.get_name().to_owned();
-        for (shell, live, file) in [
+        for (shell, ctl_shell, file) in [
             (Shell::Bash, lvsmesh_ctl::Shell::Bash, "lvsctl.bash"),
             (Shell::Zsh, lvsmesh_ctl::Shell::Zsh, "_lvsctl"),
             (Shell::Fish, lvsmesh_ctl::Shell::Fish, "lvsctl.fish"),
@@ -57,8 +56,8 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
             let folder = directory.join("completions").join(shell.to_string());
             fs::create_dir_all(&folder)?;
             match name.as_str() {
-                // Its script asks the fleet for names.
-                "lvsctl" => fs::write(folder.join(file), live.script())?,
+                // The completion script of `lvsctl` queries the fleet for names.
+                "lvsctl" => fs::write(folder.join(file), ctl_shell.script())?,
                 _ => drop(generate_to(shell, &mut program.command.clone(), &name, folder)?),
             }
         }
@@ -66,27 +65,28 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
         fs::create_dir_all(&folder)?;
         let mut command = program.command.clone().disable_help_subcommand(true);
         command.build();
-        manual(&program, &command, &folder)?;
+        write_man_pages(&program, &command, &folder)?;
     }
     Ok(())
 }
 
-/// Writes the page of a command and those of its subcommands, which are named as those of `git` are: `lvsctl-ipvs-list(1)`.
-fn manual(program: &Program, command: &Command, folder: &Path) -> io::Result<()> {
+/// Writes the manual pages of a command and its subcommands. Subcommand pages are named like git's:
+/// `lvsctl-ipvs-list(1)`.
+fn write_man_pages(program: &Program, command: &Command, folder: &Path) -> io::Result<()> {
     for command in command.get_subcommands().filter(|command| !command.is_hide_set()) {
-        manual(program, command, folder)?;
+        write_man_pages(program, command, folder)?;
     }
     let page = Man::new(command.clone()).section(program.section).manual("lvsmesh");
     let mut text = Vec::new();
     page.render(&mut text)?;
     if command.get_name() == program.command.get_name() {
-        let mut more = Roff::new();
-        more.control("SH", ["FILES"]);
+        let mut extra_sections = Roff::new();
+        extra_sections.control("SH", ["FILES"]);
         for (file, about) in program.files {
-            more.control("TP", []).text([bold(*file)]).text([roman(*about)]);
+            extra_sections.control("TP", []).text([bold(*file)]).text([roman(*about)]);
         }
-        more.control("SH", ["SEE ALSO"]).text([roman(program.see_also)]);
-        more.to_writer(&mut text)?;
+        extra_sections.control("SH", ["SEE ALSO"]).text([roman(program.see_also)]);
+        extra_sections.to_writer(&mut text)?;
     }
     fs::write(folder.join(page.get_filename()), text)
 }

@@ -1,4 +1,5 @@
-//! The generated pages of `docs/reference`: commands from their `clap` definitions, and the document from the declarations of its keys.
+//! The generated pages of `docs/reference`: commands from their `clap` definitions, and the document from the
+//! declarations of its keys.
 
 use std::collections::BTreeMap;
 
@@ -6,45 +7,45 @@ use clap::{Arg, Command};
 use lvsmesh_core::document::{DOCUMENT, Key, Kind, Object};
 use lvsmesh_core::model::text;
 
-const GENERATED: &str = "<!-- Generated: cargo run --bin pages -- --reference . -->";
+const GENERATED_NOTICE: &str = "<!-- Generated: cargo run --bin pages -- --reference . -->";
 
-/// A page: the notice, the hand-written preface, and the generated part.
-pub(crate) fn page(preface: &str, body: &str) -> String {
-    format!("{GENERATED}\n{preface}{body}")
+/// Renders a page from the notice, the preface and the generated body.
+pub(crate) fn render_page(preface: &str, body: &str) -> String {
+    format!("{GENERATED_NOTICE}\n{preface}{body}")
 }
 
-/// Text for a cell of a Markdown table.
-fn cell(text: &str) -> String {
+/// Collapses white space and escapes `|` for a Markdown table cell.
+fn escape_cell(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|")
 }
 
 /// Options that at least this many commands share are described once.
-const SHARED: usize = 4;
+const SHARED_OPTION_THRESHOLD: usize = 4;
 
-/// The global options, the shared options, and a section for each command.
-pub(crate) fn commands(program: &Command) -> String {
+/// Renders the global options, the shared options, and a section for each command.
+pub(crate) fn render_commands(program: &Command) -> String {
     let mut program = program.clone().disable_help_subcommand(true);
     program.build();
     let mut leaves = Vec::new();
-    collect(&program, program.get_name(), &mut leaves);
+    collect_leaf_commands(&program, program.get_name(), &mut leaves);
 
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for option in leaves.iter().flat_map(|(_, command)| own_arguments(command)) {
-        *counts.entry(row(option)).or_default() += usize::from(!option.is_positional());
+    for option in leaves.iter().flat_map(|(_, command)| non_global_arguments(command)) {
+        *counts.entry(argument_row(option)).or_default() += usize::from(!option.is_positional());
     }
-    counts.retain(|_, count| *count >= SHARED);
+    counts.retain(|_, count| *count >= SHARED_OPTION_THRESHOLD);
 
     let mut page = String::new();
-    let global: Vec<String> = arguments(&program).map(row).collect();
+    let global: Vec<String> = visible_arguments(&program).map(argument_row).collect();
     for (title, rows) in [("Options", global), ("Shared options", counts.keys().cloned().collect())]
     {
-        page += &format!("\n## {title}\n{}", table(&rows));
+        page += &format!("\n## {title}\n{}", argument_table(&rows));
     }
     page += "\n## Commands\n";
     for (name, command) in &leaves {
-        let positional = own_arguments(command).filter(|argument| argument.is_positional());
+        let positional = non_global_arguments(command).filter(|argument| argument.is_positional());
         let synopsis: Vec<String> =
-            [name.clone()].into_iter().chain(positional.map(usage)).collect();
+            [name.clone()].into_iter().chain(positional.map(format_usage)).collect();
         let about = command.get_long_about().or_else(|| command.get_about());
         let about = about.map(ToString::to_string).unwrap_or_default();
         page += &format!("\n### {name}\n\n");
@@ -52,9 +53,9 @@ pub(crate) fn commands(program: &Command) -> String {
             page += &format!("`{}`\n\n", synopsis.join(" "));
         }
         page += &format!("{}.\n", about.trim_end().trim_end_matches('.'));
-        let (shared, own): (Vec<&Arg>, Vec<&Arg>) =
-            own_arguments(command).partition(|argument| counts.contains_key(&row(argument)));
-        page += &table(&own.into_iter().map(row).collect::<Vec<_>>());
+        let (shared, own): (Vec<&Arg>, Vec<&Arg>) = non_global_arguments(command)
+            .partition(|argument| counts.contains_key(&argument_row(argument)));
+        page += &argument_table(&own.into_iter().map(argument_row).collect::<Vec<_>>());
         let help = command
             .get_after_long_help()
             .or_else(|| command.get_after_help())
@@ -72,31 +73,35 @@ pub(crate) fn commands(program: &Command) -> String {
     page
 }
 
-fn collect<'a>(command: &'a Command, name: &str, leaves: &mut Vec<(String, &'a Command)>) {
+fn collect_leaf_commands<'a>(
+    command: &'a Command,
+    name: &str,
+    leaves: &mut Vec<(String, &'a Command)>,
+) {
     if !command.has_subcommands() {
         leaves.push((name.to_owned(), command));
     }
-    for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
-        collect(inner, &format!("{name} {}", inner.get_name()), leaves);
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        collect_leaf_commands(subcommand, &format!("{name} {}", subcommand.get_name()), leaves);
     }
 }
 
-fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+fn visible_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     let built_in = |argument: &Arg| matches!(argument.get_long(), Some("help" | "version"));
     command.get_arguments().filter(move |argument| !argument.is_hide_set() && !built_in(argument))
 }
 
-fn own_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
-    arguments(command).filter(|argument| !argument.is_global_set())
+fn non_global_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+    visible_arguments(command).filter(|argument| !argument.is_global_set())
 }
 
-/// `-f, --file FILE` or `[NAME]...`.
-fn usage(argument: &Arg) -> String {
+/// Formats an argument's usage, such as `-f, --file FILE` or `[NAME]...`.
+fn format_usage(argument: &Arg) -> String {
     let short = argument.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
     format!("{short}{argument}").replace(['<', '>'], "")
 }
 
-fn row(argument: &Arg) -> String {
+fn argument_row(argument: &Arg) -> String {
     let help = argument.get_long_help().or_else(|| argument.get_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
     let mut sentences = vec![help.trim_end().trim_end_matches('.').to_owned()];
@@ -118,55 +123,56 @@ fn row(argument: &Arg) -> String {
     if argument.is_required_set() && !argument.is_positional() {
         sentences.push("Required".to_owned());
     }
-    format!("| `{}` | {} |\n", usage(argument), cell(&sentences.join(". ")))
+    format!("| `{}` | {} |\n", format_usage(argument), escape_cell(&sentences.join(". ")))
 }
 
-fn table(rows: &[String]) -> String {
+fn argument_table(rows: &[String]) -> String {
     if rows.is_empty() {
         return String::new();
     }
     format!("\n| argument | meaning |\n|---|---|\n{}", rows.concat())
 }
 
-/// A section for each top-level key, with a row for each key below it.
-pub(crate) fn document() -> String {
-    let (mut page, mut tables) = (String::new(), Tables::default());
+/// Renders a section for each top-level key, with a row for each key below it.
+pub(crate) fn render_document() -> String {
+    let (mut page, mut tables) = (String::new(), KeyTableRenderer::default());
     for key in DOCUMENT.keys {
         let Some(object) = key.kind.object() else { continue };
         page += &format!(
             "\n## {}\n\n| key | values | default | meaning |\n|---|---|---|---|\n{}",
             key.name,
-            tables.rows(&nested_path("", key), object)
+            tables.render_rows(&nested_path("", key), object)
         );
     }
     page + &format!("\nNot implemented, and refused by name: {}.\n", tables.planned.join(", "))
 }
 
 #[derive(Default)]
-struct Tables {
-    /// Where each kind of map is described. It is described once.
+struct KeyTableRenderer {
+    /// The path at which each object type was first described. Later uses refer to that path.
     described: BTreeMap<&'static str, String>,
     planned: Vec<String>,
 }
 
-impl Tables {
-    fn rows(&mut self, path: &str, object: &'static Object) -> String {
+impl KeyTableRenderer {
+    fn render_rows(&mut self, path: &str, object: &'static Object) -> String {
         self.planned.extend(object.planned.iter().map(|key| format!("`{path}.{key}`")));
         let mut rows = String::new();
         for key in object.keys {
             let nested = key.kind.object();
-            let earlier = nested.and_then(|nested| self.described.get(nested.name)).cloned();
-            let values =
-                earlier.as_ref().map_or_else(|| values(key.kind), |at| format!("as `{at}`"));
+            let described_at = nested.and_then(|nested| self.described.get(nested.name)).cloned();
+            let values = described_at
+                .as_ref()
+                .map_or_else(|| describe_values(key.kind), |at| format!("as `{at}`"));
             let default = if key.required { "required" } else { key.default };
             rows += &format!(
                 "| `{path}.{}` | {values} | {default} | {} |\n",
                 key.name,
-                cell(key.description)
+                escape_cell(key.description)
             );
-            if let (Some(nested), None) = (nested, earlier) {
+            if let (Some(nested), None) = (nested, described_at) {
                 let path = nested_path(&format!("{path}."), key);
-                rows += &self.rows(&path, nested);
+                rows += &self.render_rows(&path, nested);
                 self.described.insert(nested.name, path);
             }
         }
@@ -178,7 +184,7 @@ fn nested_path(prefix: &str, key: &Key) -> String {
     format!("{prefix}{}{}", key.name, if matches!(key.kind, Kind::List(_)) { "[]" } else { "" })
 }
 
-fn values(kind: Kind) -> String {
+fn describe_values(kind: Kind) -> String {
     match kind {
         Kind::Boolean => "boolean".to_owned(),
         Kind::Integer => "integer".to_owned(),
@@ -193,7 +199,7 @@ fn values(kind: Kind) -> String {
         Kind::Word(words) => format!("`{}`", words.values().join("`, `")),
         Kind::Map(_) => "map".to_owned(),
         Kind::List(Kind::Map(_)) => "list".to_owned(),
-        Kind::List(item) => format!("list: {}", values(*item)),
-        Kind::OneOrList(item) => format!("{} or list", values(*item)),
+        Kind::List(item) => format!("list: {}", describe_values(*item)),
+        Kind::OneOrList(item) => format!("{} or list", describe_values(*item)),
     }
 }

@@ -1,24 +1,25 @@
-//! The JSON Schema of the document, from the declarations of its keys. It covers names, types and ranges; `lvsctl lint` checks the rest.
+//! The JSON Schema of the document, from the declarations of its keys. It covers names, types and ranges; `lvsctl lint`
+//! checks the rest.
 
 use lvsmesh_core::document::{DOCUMENT, Key, Kind, Object, objects};
 use lvsmesh_core::model::text;
 use serde_json::{Map, Value, json};
 
-/// The schema as the text of a file. It uses draft 7, which editors support best.
-pub(crate) fn schema() -> String {
+/// Renders the schema file. It uses draft 7, which editors support best.
+pub(crate) fn render_schema() -> String {
     let definitions: Map<String, Value> =
-        objects().skip(1).map(|object| (object.name.to_owned(), map(object))).collect();
-    let mut schema = map(&DOCUMENT);
+        objects().skip(1).map(|object| (object.name.to_owned(), object_schema(object))).collect();
+    let mut schema = object_schema(&DOCUMENT);
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
     schema["title"] = json!("lvsmesh document");
     schema["definitions"] = definitions.into();
     format!("{schema:#}\n")
 }
 
-fn map(object: &Object) -> Value {
+fn object_schema(object: &Object) -> Value {
     let keys = object.keys.iter().flat_map(|key| std::iter::once(key).chain(key.alternative));
     let properties: Map<String, Value> =
-        keys.map(|key| (key.name.to_owned(), property(key))).collect();
+        keys.map(|key| (key.name.to_owned(), property_schema(key))).collect();
     let mut schema =
         json!({ "type": "object", "properties": properties, "additionalProperties": false });
     let required: Vec<&str> =
@@ -29,7 +30,7 @@ fn map(object: &Object) -> Value {
     schema
 }
 
-fn property(key: &Key) -> Value {
+fn property_schema(key: &Key) -> Value {
     let mut sentences = vec![key.description.to_owned()];
     if let Kind::Duration(range) = key.kind {
         let [min, max] = [range.start(), range.end()].map(|limit| text::duration(*limit));
@@ -40,12 +41,12 @@ fn property(key: &Key) -> Value {
     } else if !key.default.is_empty() {
         sentences.push(format!("Default: {}", key.default));
     }
-    let mut schema = value(key.kind);
+    let mut schema = value_schema(key.kind);
     schema["description"] = sentences.join(". ").into();
     schema
 }
 
-fn value(kind: Kind) -> Value {
+fn value_schema(kind: Kind) -> Value {
     match kind {
         Kind::Boolean => json!({ "type": "boolean" }),
         Kind::Integer => json!({ "type": "integer", "minimum": 0 }),
@@ -62,7 +63,9 @@ fn value(kind: Kind) -> Value {
         Kind::Map(object) => {
             json!({ "allOf": [{ "$ref": format!("#/definitions/{}", object.name) }] })
         }
-        Kind::List(item) => json!({ "type": "array", "items": value(*item) }),
-        Kind::OneOrList(item) => json!({ "anyOf": [value(*item), value(Kind::List(item))] }),
+        Kind::List(item) => json!({ "type": "array", "items": value_schema(*item) }),
+        Kind::OneOrList(item) => {
+            json!({ "anyOf": [value_schema(*item), value_schema(Kind::List(item))] })
+        }
     }
 }
