@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use protox::prost::Message as _;
 
-/// The messages that `lvsctl` prints as JSON and YAML. Those with passwords or private keys are not among them.
-const SERIALIZED: &str = "\
+/// Messages that `lvsctl` prints as JSON and YAML. Messages with passwords or private keys are excluded.
+const SERIALIZED_MESSAGES: &str = "\
     Act ApplyResponse Authority Awaited BgpSession Concern CreateTokenResponse DirectorRoute DirectorTraffic DrainStatus Event ExamineResponse ExplainResponse \
     ExplainedLink ExplainedPool ExplainedRealServer FailbackStatus FailoverResponse FinalizeUpgradeResponse Finding GetUpgradeResponse \
     IpvsConnection IpvsConnectionTimeouts IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
@@ -15,8 +15,8 @@ const SERIALIZED: &str = "\
     RestoreIpvsResponse Revision RotateAuthorityResponse Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
     StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
 
-/// Where that output differs from the message.
-const FIELDS: [(&str, &str); 5] = [
+/// Serde attributes, each with the fields that it applies to.
+const FIELD_ATTRIBUTES: [(&str, &str); 5] = [
     (
         "skip",
         "\
@@ -53,16 +53,16 @@ fn main() -> std::io::Result<()> {
         "lvsmesh/internal/v1/log.proto",
         "lvsmesh/internal/v1/peer.proto",
     ];
-    let descriptors =
+    let descriptors_path =
         PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default()).join("descriptors.bin");
     let compiled = protox::compile(files, ["."]).map_err(std::io::Error::other)?;
-    std::fs::write(descriptors, compiled.encode_to_vec())?;
+    std::fs::write(descriptors_path, compiled.encode_to_vec())?;
     let mut builder = tonic_prost_build::configure();
-    for message in SERIALIZED.split(' ') {
+    for message in SERIALIZED_MESSAGES.split(' ') {
         builder = builder
             .message_attribute(format!(".lvsmesh.v1.{message}"), "#[derive(serde::Serialize)]");
     }
-    for (attribute, fields) in FIELDS {
+    for (attribute, fields) in FIELD_ATTRIBUTES {
         for field in fields.split(' ') {
             builder = builder
                 .field_attribute(format!(".lvsmesh.v1.{field}"), format!("#[serde({attribute})]"));

@@ -80,7 +80,7 @@ impl Client {
             };
             let mut request = Request::new(request.clone());
             request.set_timeout(self.timeout);
-            version::declare(request.metadata_mut(), LEVEL);
+            version::set_client_level(request.metadata_mut(), LEVEL);
             telemetry::inject(request.metadata_mut());
             let answer = tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;
             let status = match answer {
@@ -140,7 +140,7 @@ impl Client {
                     let mut request = Request::new(request);
                     // Until it is opened; what comes then may go on for longer.
                     request.set_timeout(self.timeout);
-                    version::declare(request.metadata_mut(), LEVEL);
+                    version::set_client_level(request.metadata_mut(), LEVEL);
                     telemetry::inject(request.metadata_mut());
                     let opened =
                         tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;

@@ -1,4 +1,4 @@
-//! The file of a saved state: what `lvsctl snapshot` writes and reads.
+//! The snapshot file format that `lvsctl snapshot` writes and reads.
 //!
 //! ```text
 //!  0  16  "lvsmesh snapshot"
@@ -10,10 +10,10 @@
 //!  .  32  SHA-256 over everything before it
 //! ```
 //!
-//! Integers are big-endian. Lengths are exact: a file that is shorter or longer than they say is refused before its checksum is looked at, because
-//! "cut short" says more than "wrong checksum".
+//! Integers are big-endian. A file whose size differs from the stored lengths is rejected before the checksum is
+//! verified, because "truncated" is a more useful error than "checksum mismatch".
 //!
-//! A file for a client that cannot read the state has an excerpt in its place, and the whole state in the header.
+//! If the client is too old to decode the state, the body is an excerpt and the header contains the complete state.
 
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{LEVEL, OLDEST, UNDECLARED};
@@ -25,60 +25,51 @@ use crate::internal::v1::SnapshotHeader;
 
 const MAGIC: &[u8; 16] = b"lvsmesh snapshot";
 const LAYOUT: u32 = 1;
-const FIXED: usize = 32;
-const CHECKSUM: usize = 32;
+const PREAMBLE_LEN: usize = 32;
+const CHECKSUM_LEN: usize = 32;
 
-/// A state, and where and when it was taken.
+/// A decoded snapshot file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Backup {
-    /// Where and when.
     pub header: SnapshotHeader,
-    /// Everything that the fleet had agreed on.
     pub state: State,
 }
 
-/// Why bytes are no whole snapshot file.
+/// Error from decoding a snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// Something else altogether.
+    /// The file does not start with the magic bytes.
     #[error("not an lvsmesh snapshot: it does not begin with `lvsmesh snapshot`")]
     Foreign,
-    /// Of another version.
+    /// The file has an unsupported format version.
     #[error("unsupported snapshot format {found}: expected {LAYOUT}")]
-    Layout {
-        /// What it says.
-        found: u32,
-    },
-    /// Cut short, or with something behind its end.
+    Layout { found: u32 },
+    /// The file is truncated or has trailing data.
     #[error("it is {} bytes long instead of {expected}: {}", found, if found < expected { "it is truncated" } else { "it has trailing data" })]
     Length {
-        /// By its own lengths; at least the fixed part.
+        /// Size in bytes implied by the stored lengths; at least the preamble and the checksum.
         expected: u64,
-        /// As it is.
         found: u64,
     },
-    /// A byte was changed since it was written.
     #[error("checksum mismatch: it was modified or corrupted")]
     Checksum,
-    /// The checksum is right, but this version does not understand it.
+    /// The checksum is valid, but this version cannot decode the contents.
     #[error("this version cannot read its content")]
     Content(#[from] DecodeError),
-    /// Header and state contradict each other: no version writes that.
+    /// The header contradicts the state. No version writes such a file.
     #[error(
         "the snapshot is inconsistent: its header says {field} {header}, but its data says {state}"
     )]
     Contradiction {
-        /// `fleet`, `revision`, `index`.
+        /// `fleet`, `revision` or `index`.
         field: &'static str,
-        /// By the header.
         header: String,
-        /// By the state.
         state: String,
     },
 }
 
 impl BackupError {
-    /// What to do about it.
+    /// Returns a suggested remedy for the operator.
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self {
@@ -93,24 +84,25 @@ impl BackupError {
     }
 }
 
-/// Writes a file. `fleet`, `index` and `revision` of the header are the state's, whatever they were.
+/// Encodes a snapshot file. The header's `fleet`, `index` and `revision` are overwritten with the values from `state`.
 #[must_use]
 pub fn encode(header: SnapshotHeader, state: &State) -> Vec<u8> {
     encode_for(LEVEL, header, state)
 }
 
-/// The same, so that a client of that feature level accepts the file. [`decode`] reads the whole state from it all the same.
+/// Like [`encode`], but produces a file that a client of feature level `client_level` accepts. [`decode`] still
+/// recovers the complete state from it.
 #[must_use]
-pub fn encode_for(client: u32, header: SnapshotHeader, state: &State) -> Vec<u8> {
-    let reads = if client > UNDECLARED { client } else { OLDEST };
-    let whole = convert::encode_snapshot(state);
-    let (embedded, newer_state, body) = if state.cluster_version() <= reads {
-        (Vec::new(), Vec::new(), whole)
-    } else if client > UNDECLARED {
+pub fn encode_for(client_level: u32, header: SnapshotHeader, state: &State) -> Vec<u8> {
+    let readable_level = if client_level > UNDECLARED { client_level } else { OLDEST };
+    let full_state = convert::encode_snapshot(state);
+    let (embedded, newer_state, body) = if state.cluster_version() <= readable_level {
+        (Vec::new(), Vec::new(), full_state)
+    } else if client_level > UNDECLARED {
         // Such a client decodes `SnapshotHeader::state`, and would reject the file.
-        (Vec::new(), whole, convert::encode_snapshot_at(client, state))
+        (Vec::new(), full_state, convert::encode_snapshot_at(client_level, state))
     } else {
-        (whole, Vec::new(), convert::encode_excerpt(state))
+        (full_state, Vec::new(), convert::encode_excerpt(state))
     };
     let header = SnapshotHeader {
         state: embedded,
@@ -122,7 +114,7 @@ pub fn encode_for(client: u32, header: SnapshotHeader, state: &State) -> Vec<u8>
     };
     let (header, state) = (header.encode_to_vec(), body);
     let header_length = u32::try_from(header.len()).unwrap_or(u32::MAX);
-    let mut file = Vec::with_capacity(FIXED + header.len() + state.len() + CHECKSUM);
+    let mut file = Vec::with_capacity(PREAMBLE_LEN + header.len() + state.len() + CHECKSUM_LEN);
     file.extend_from_slice(MAGIC);
     file.extend_from_slice(&LAYOUT.to_be_bytes());
     file.extend_from_slice(&header_length.to_be_bytes());
@@ -134,40 +126,41 @@ pub fn encode_for(client: u32, header: SnapshotHeader, state: &State) -> Vec<u8>
     file
 }
 
-/// Reads a file, and checks all of it.
+/// Decodes and validates a snapshot file.
 ///
 /// # Errors
 ///
-/// What is wrong with it, in the order in which it helps most to know.
+/// Returns the first failed check, in this order: magic, format version, length, checksum, contents, consistency.
 pub fn decode(file: &[u8]) -> Result<Backup, BackupError> {
     let found = file.len() as u64;
-    let common = MAGIC.len().min(file.len());
-    if file[..common] != MAGIC[..common] {
+    let prefix_len = MAGIC.len().min(file.len());
+    if file[..prefix_len] != MAGIC[..prefix_len] {
         return Err(BackupError::Foreign);
     }
-    let Some(fixed) = file.first_chunk::<FIXED>() else {
-        return Err(BackupError::Length { expected: (FIXED + CHECKSUM) as u64, found });
+    let Some(preamble) = file.first_chunk::<PREAMBLE_LEN>() else {
+        return Err(BackupError::Length { expected: (PREAMBLE_LEN + CHECKSUM_LEN) as u64, found });
     };
-    let (layout, header_length, state_length) = lengths(fixed);
+    let (layout, header_length, state_length) = parse_preamble(preamble);
     if layout != LAYOUT {
         return Err(BackupError::Layout { found: layout });
     }
     let expected = u64::from(header_length)
         .saturating_add(state_length)
-        .saturating_add((FIXED + CHECKSUM) as u64);
+        .saturating_add((PREAMBLE_LEN + CHECKSUM_LEN) as u64);
     if expected != found {
         return Err(BackupError::Length { expected, found });
     }
-    let (covered, checksum) = file.split_at(file.len() - CHECKSUM);
-    if Sha256::digest(covered).as_slice() != checksum {
+    let (checksummed, checksum) = file.split_at(file.len() - CHECKSUM_LEN);
+    if Sha256::digest(checksummed).as_slice() != checksum {
         return Err(BackupError::Checksum);
     }
-    // Fits: the file does.
-    let (header, state) = covered[FIXED..].split_at(header_length as usize);
+    // The cast cannot truncate, because the length was checked against the file's size.
+    let (header, state) = checksummed[PREAMBLE_LEN..].split_at(header_length as usize);
     let mut header = SnapshotHeader::decode(header).map_err(DecodeError::from)?;
     let embedded = std::mem::take(&mut header.state);
-    let newer = Some(std::mem::take(&mut header.newer_state)).filter(|bytes| !bytes.is_empty());
-    let state = match newer.as_deref().map(convert::decode_snapshot) {
+    let newer_state =
+        Some(std::mem::take(&mut header.newer_state)).filter(|bytes| !bytes.is_empty());
+    let state = match newer_state.as_deref().map(convert::decode_snapshot) {
         None | Some(Err(DecodeError::TooNew { .. })) => {
             convert::decode_snapshot(if embedded.is_empty() { state } else { &embedded })?
         }
@@ -186,11 +179,12 @@ pub fn decode(file: &[u8]) -> Result<Backup, BackupError> {
     Ok(Backup { header, state })
 }
 
-/// Layout, length of the header, length of the state.
-fn lengths(fixed: &[u8; FIXED]) -> (u32, u32, u64) {
-    let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-    let word = |at: usize| u32::try_from(number(&fixed[at..at + 4])).unwrap_or(u32::MAX);
-    (word(16), word(20), number(&fixed[24..32]))
+/// Returns the format version, the header length and the state length.
+fn parse_preamble(preamble: &[u8; PREAMBLE_LEN]) -> (u32, u32, u64) {
+    let read_be = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let read_u32 =
+        |offset: usize| u32::try_from(read_be(&preamble[offset..offset + 4])).unwrap_or(u32::MAX);
+    (read_u32(16), read_u32(20), read_be(&preamble[24..32]))
 }
 
 #[cfg(test)]
@@ -201,7 +195,7 @@ mod tests {
     use super::*;
     use crate::internal::v1::Snapshot;
 
-    fn state() -> State {
+    fn sample_state() -> State {
         let first = Candidate {
             name: "lvs-1".into(),
             roles: [Role::Director].into(),
@@ -226,7 +220,7 @@ mod tests {
         state
     }
 
-    fn file() -> Vec<u8> {
+    fn sample_file() -> Vec<u8> {
         let header = SnapshotHeader {
             term: 3,
             epoch: 1,
@@ -234,35 +228,35 @@ mod tests {
             taken_by: "lvs-1".into(),
             ..SnapshotHeader::default()
         };
-        encode(header, &state())
+        encode(header, &sample_state())
     }
 
     #[test]
-    fn what_was_saved_is_read_back_and_its_header_is_the_states() {
-        let backup = decode(&file()).unwrap();
-        assert_eq!(backup.state, state());
+    fn file_round_trips_and_header_matches_state() {
+        let backup = decode(&sample_file()).unwrap();
+        assert_eq!(backup.state, sample_state());
         let SnapshotHeader { fleet, epoch, index, term, revision, .. } = backup.header;
         assert_eq!((fleet.as_str(), epoch, index, term, revision), ("web", 1, 7, 3, 1));
     }
 
     #[test]
-    fn a_file_for_an_older_client_is_readable_by_it_and_has_the_whole_state() {
-        for client in UNDECLARED + 1..LEVEL {
-            let file = encode_for(client, SnapshotHeader::default(), &state());
-            assert_eq!(decode(&file).unwrap().state, state());
+    fn file_for_older_client_has_readable_body_and_full_state() {
+        for client_level in UNDECLARED + 1..LEVEL {
+            let file = encode_for(client_level, SnapshotHeader::default(), &sample_state());
+            assert_eq!(decode(&file).unwrap().state, sample_state());
 
-            let (_, header_length, _) = lengths(file.first_chunk().unwrap());
+            let (_, header_length, _) = parse_preamble(file.first_chunk().unwrap());
             let (header, body) =
-                file[FIXED..file.len() - CHECKSUM].split_at(header_length as usize);
+                file[PREAMBLE_LEN..file.len() - CHECKSUM_LEN].split_at(header_length as usize);
             assert!(SnapshotHeader::decode(header).unwrap().state.is_empty());
-            assert_eq!(Snapshot::decode(body).unwrap().level, client);
-            assert_eq!(convert::decode_snapshot(body).unwrap().history(), state().history());
+            assert_eq!(Snapshot::decode(body).unwrap().level, client_level);
+            assert_eq!(convert::decode_snapshot(body).unwrap().history(), sample_state().history());
         }
     }
 
     #[test]
-    fn a_file_for_an_older_client_omits_the_newer_keys_of_every_revision() {
-        let mut state = state();
+    fn file_for_older_client_omits_newer_keys_in_all_revisions() {
+        let mut state = sample_state();
         // `probe: false` needs level 5. The second revision leaves it only in the history.
         for probe in [false, true] {
             let mut document = Document::clone(state.document());
@@ -289,53 +283,53 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_a_newer_fleet_saved_for_this_client_is_readable() {
-        let mut newer = state().parts();
+    fn file_saved_by_newer_fleet_is_readable() {
+        let mut newer = sample_state().parts();
         newer.version = LEVEL + 1;
         let file = encode(SnapshotHeader::default(), &State::from_parts(newer).unwrap());
-        assert_eq!(decode(&file).unwrap().state, state());
+        assert_eq!(decode(&file).unwrap().state, sample_state());
     }
 
     #[test]
-    fn a_file_that_was_cut_at_any_byte_is_said_to_be_cut() {
-        let whole = file();
-        for length in 0..whole.len() {
-            let error = decode(&whole[..length]).unwrap_err();
+    fn truncation_at_any_byte_and_trailing_data_are_reported() {
+        let intact = sample_file();
+        for length in 0..intact.len() {
+            let error = decode(&intact[..length]).unwrap_err();
             let BackupError::Length { expected, found } = error else {
                 panic!("cut at {length}: {error}")
             };
             assert!(found < expected, "cut at {length}");
             assert!(error.to_string().ends_with("it is truncated"), "{error}");
         }
-        let error = decode(&[whole.as_slice(), b"x"].concat()).unwrap_err();
+        let error = decode(&[intact.as_slice(), b"x"].concat()).unwrap_err();
         assert!(error.to_string().ends_with("it has trailing data"), "{error}");
     }
 
     #[test]
-    fn any_changed_bit_is_noticed() {
-        let whole = file();
-        for bit in 0..whole.len() * 8 {
-            let mut changed = whole.clone();
+    fn any_flipped_bit_is_detected() {
+        let intact = sample_file();
+        for bit in 0..intact.len() * 8 {
+            let mut changed = intact.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
             assert!(decode(&changed).is_err(), "bit {bit}");
         }
     }
 
     #[test]
-    fn strangers_and_other_layouts_are_told_apart() {
+    fn wrong_magic_and_unknown_format_version_give_distinct_errors() {
         assert_eq!(decode(b"{\"fleet\": 1}"), Err(BackupError::Foreign));
-        let mut newer = file();
+        let mut newer = sample_file();
         newer[19] = 2;
         assert_eq!(decode(&newer), Err(BackupError::Layout { found: 2 }));
     }
 
     #[test]
-    fn a_header_of_another_state_is_refused_though_the_checksum_is_right() {
-        let mut file = file();
-        // The fleet's name in the header, which comes first, and a checksum to go with it.
-        let at = file.windows(3).position(|bytes| bytes == b"web").unwrap();
-        file[at] = b'W';
-        let end = file.len() - CHECKSUM;
+    fn header_that_contradicts_state_is_rejected_despite_valid_checksum() {
+        let mut file = sample_file();
+        // Change the first occurrence of the fleet's name, which is in the header, and recompute the checksum.
+        let offset = file.windows(3).position(|bytes| bytes == b"web").unwrap();
+        file[offset] = b'W';
+        let end = file.len() - CHECKSUM_LEN;
         let checksum = Sha256::digest(&file[..end]);
         file[end..].copy_from_slice(&checksum);
         let error = decode(&file).unwrap_err();

@@ -1,7 +1,7 @@
-//! Wire and disk forms ↔ core's nouns, one file a message family.
+//! Conversions between protobuf messages and the types of `lvsmesh_core`, with one file per message family.
 //!
-//! *In*: messages from the network or the disk. *Out*: core's values, or an error that names the field. Rules of the desired state are
-//! core's alone ([`lvsmesh_core::document`]): its wire form is turned into the same tree as a YAML document, and read by the same code.
+//! Decoding errors name the invalid field. Only [`lvsmesh_core::document`] validates the desired state: a protobuf
+//! document is converted to the same value tree as a YAML document, and decoded by the same code.
 
 mod director_health;
 mod doctor_finding;
@@ -11,10 +11,10 @@ mod raft_log;
 mod status;
 
 pub use document::Refused;
-pub use ipvs::Impossible;
+pub use ipvs::InvalidIpvsEntry;
 pub use raft_log::{
     DecodeError, Entry, decode_entry, decode_snapshot, encode_entry, encode_entry_at,
-    encode_snapshot, hash_state, is_amended,
+    encode_snapshot, hash_state, uses_delta_history,
 };
 pub(crate) use raft_log::{encode_excerpt, encode_snapshot_at};
 
@@ -23,3 +23,6 @@ pub(crate) use raft_log::{encode_excerpt, encode_snapshot_at};
 mod arbitrary;
 #[cfg(test)]
 use lvsmesh_core::model;
+
+#[doc(hidden)]
+pub use {InvalidIpvsEntry as Impossible, uses_delta_history as is_amended};

@@ -4,7 +4,7 @@ use lvsmesh_core::model::text;
 
 use crate::v1::{Act, Event, Revision};
 
-/// A record with its `unix_ms` also as text.
+/// A record with an additional `time` field: its `unix_ms` formatted as text.
 #[derive(Debug, serde::Serialize)]
 pub struct Timed<T> {
     #[serde(flatten)]
@@ -15,7 +15,7 @@ pub struct Timed<T> {
 macro_rules! timed {
     ($($record:ty),*) => {$(
         impl $record {
-            /// For JSON output.
+            /// Adds a formatted `time` field for JSON output.
             #[must_use]
             pub fn timed(&self) -> Timed<Self> {
                 Timed { record: self.clone(), time: text::time(self.unix_ms) }

@@ -1,4 +1,5 @@
-//! The gRPC and on-disk formats of lvsmesh, their conversion to the types of `core` ([`convert`]), and the build [`version`].
+//! The gRPC and on-disk formats of lvsmesh, their conversion to the types of `core` ([`convert`]), and the build
+//! [`version`].
 //!
 //! # Stability
 //!
@@ -14,7 +15,7 @@ pub mod version;
 #[doc(hidden)]
 pub use {lvsmesh_common::otlp as receiver, lvsmesh_common::text};
 
-/// `lvsmesh.v1`: what operators see.
+/// `lvsmesh.v1`: the public API.
 #[allow(
     clippy::all,
     clippy::allow_attributes_without_reason,
@@ -27,9 +28,8 @@ pub mod v1 {
     tonic::include_proto!("lvsmesh.v1");
 }
 
-/// `lvsmesh.internal.v1`: between agents and on disk.
+/// `lvsmesh.internal.v1`: the agent-to-agent API and the on-disk formats.
 pub mod internal {
-    /// Version 1.
     #[allow(
         clippy::all,
         clippy::allow_attributes_without_reason,

@@ -1,4 +1,4 @@
-//! Which build this is, and how a caller declares its feature level.
+//! The build's version and commit, and the gRPC metadata in which a client declares its feature level.
 
 use std::sync::OnceLock;
 
@@ -12,37 +12,41 @@ pub const COMMIT: &str = env!("LVSMESH_COMMIT");
 pub const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("LVSMESH_COMMIT"), ")");
 
 /// The results of [`commit`] and [`build`].
-static PROGRAM: OnceLock<(&str, String)> = OnceLock::new();
+static BUILD_INFO: OnceLock<(&str, String)> = OnceLock::new();
 
 /// Sets the commit of this program; later calls have no effect. Libraries do not embed it, so that a new commit does
 /// not recompile them.
 pub fn set_commit(commit: &'static str) {
-    PROGRAM.get_or_init(|| (commit, format!("{} ({commit})", env!("CARGO_PKG_VERSION"))));
+    BUILD_INFO.get_or_init(|| (commit, format!("{} ({commit})", env!("CARGO_PKG_VERSION"))));
 }
 
-/// The commit that this program was built from: `1a2b3c4`, or `unknown`.
+/// Returns the commit that this binary was built from, such as `1a2b3c4`, or `unknown`.
 #[must_use]
 pub fn commit() -> &'static str {
-    PROGRAM.get().map_or(COMMIT, |(commit, _)| commit)
+    BUILD_INFO.get().map_or(COMMIT, |(commit, _)| commit)
 }
 
-/// Version and commit: `0.3.0 (1a2b3c4)`.
+/// Returns the version and commit, such as `0.3.0 (1a2b3c4)`.
 #[must_use]
 pub fn build() -> &'static str {
-    PROGRAM.get().map_or(BUILD, |(_, build)| build)
+    BUILD_INFO.get().map_or(BUILD, |(_, build)| build)
 }
 
-/// It is metadata and no field, so that every call has it. An older agent that forwards a call drops it, together with the keys that it does not know.
+/// Metadata key for the client's feature level. It is metadata instead of a field so that every call has it. An older
+/// agent that forwards a call drops it, together with the document keys that it does not support.
 const LEVEL_HEADER: &str = "lvsmesh-level";
 
-/// Declares the feature level of the client on whose behalf a call is made.
-pub fn declare(metadata: &mut MetadataMap, level: u32) {
+/// Sets the feature level of the client on whose behalf a call is made.
+pub fn set_client_level(metadata: &mut MetadataMap, level: u32) {
     metadata.insert(LEVEL_HEADER, level.into());
 }
 
-/// The feature level that a call declares, or [`UNDECLARED`].
+/// Returns the feature level in a call's metadata, or [`UNDECLARED`] if it is missing or lower.
 #[must_use]
-pub fn declared(metadata: &MetadataMap) -> u32 {
+pub fn client_level(metadata: &MetadataMap) -> u32 {
     let level = metadata.get(LEVEL_HEADER).and_then(|level| level.to_str().ok()?.parse().ok());
     level.unwrap_or(UNDECLARED).max(UNDECLARED)
 }
+
+#[doc(hidden)]
+pub use {client_level as declared, set_client_level as declare};

@@ -1,4 +1,4 @@
-//! The example that `deploy/` ships is a document, and says what it is meant to say.
+//! Checks that the examples in `deploy/` are valid documents, and that the reference example has the expected contents.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use lvsmesh_proto::v1;
 const REFERENCE: &str = include_str!("../../deploy/examples/reference.yaml");
 
 #[test]
-fn the_reference_deployment_is_a_document() {
+fn reference_example_decodes_to_expected_document() {
     let parsed: serde_json::Value = serde_saphyr::from_str(REFERENCE).unwrap();
-    let document = decode(&tree(&parsed));
-    assert_eq!(document, Ok(reference()));
+    let document = decode(&to_value(&parsed));
+    assert_eq!(document, Ok(expected_reference_document()));
 
     let document = document.unwrap();
     assert_eq!(Document::try_from(v1::Document::from(&document)), Ok(document.clone()));
@@ -23,22 +23,22 @@ fn the_reference_deployment_is_a_document() {
 }
 
 #[test]
-fn every_example_is_a_document() {
+fn every_example_is_a_valid_document() {
     let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/examples");
-    let mut seen = 0;
+    let mut example_count = 0;
     for entry in std::fs::read_dir(&directory).unwrap() {
         let path = entry.unwrap().path();
         let parsed: serde_json::Value =
             serde_saphyr::from_str(&std::fs::read_to_string(&path).unwrap()).unwrap();
-        let document = decode(&tree(&parsed));
+        let document = decode(&to_value(&parsed));
         let document = document.unwrap_or_else(|faults| panic!("{}: {faults:?}", path.display()));
         assert_eq!(Document::try_from(v1::Document::from(&document)), Ok(document));
-        seen += 1;
+        example_count += 1;
     }
-    assert!(seen >= 4, "{seen} in {}", directory.display());
+    assert!(example_count >= 4, "{example_count} in {}", directory.display());
 }
 
-fn reference() -> Document {
+fn expected_reference_document() -> Document {
     let server = |last| RealServer::new(IpAddr::from([192, 168, 3, last]), 80, 3);
     let timeout = Duration::from_secs(50);
     Document {
@@ -59,20 +59,20 @@ fn reference() -> Document {
     }
 }
 
-/// A parsed file as the tree that core reads.
-fn tree(parsed: &serde_json::Value) -> Value {
+/// Converts a parsed file to the value tree that `lvsmesh_core` decodes.
+fn to_value(parsed: &serde_json::Value) -> Value {
     use serde_json::Value as Json;
     match parsed {
         Json::Null => Value::Null,
         Json::Bool(value) => Value::Bool(*value),
         Json::Number(number) => {
-            let whole = number.as_i64().expect("the example has whole numbers only");
-            Value::Integer(whole.into())
+            let integer = number.as_i64().expect("the example has whole numbers only");
+            Value::Integer(integer.into())
         }
         Json::String(text) => text.as_str().into(),
-        Json::Array(values) => Value::List(values.iter().map(tree).collect()),
+        Json::Array(values) => Value::List(values.iter().map(to_value).collect()),
         Json::Object(entries) => {
-            Value::Map(entries.iter().map(|(key, value)| (key.clone(), tree(value))).collect())
+            Value::Map(entries.iter().map(|(key, value)| (key.clone(), to_value(value))).collect())
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What released agents and clients say on the wire, and have on disk, is still understood: no field, value or call that a release had has changed.
+//! Checks wire and disk compatibility: no RPC, field or enum value of a release has changed.
 //!
-//! `tests/upgrade/protos` has the release's, one a line. With `LVSMESH_RECORD=1` the test writes this tree's there instead: when a release is made, and
-//! `tests/upgrade/previous` names it.
+//! `tests/upgrade/protos` lists the released definitions, one per line. With `LVSMESH_RECORD=1`, the test rewrites that
+//! file from this tree. Do so when making a release, and name the release in `tests/upgrade/previous`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,17 +10,17 @@ use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-/// Every call, field and value, as one line each.
-fn contract(descriptors: &[u8]) -> BTreeSet<String> {
+/// Returns one line for every RPC, field and enum value.
+fn schema_lines(descriptors: &[u8]) -> BTreeSet<String> {
     let files = FileDescriptorSet::decode(descriptors).expect("they were compiled").file;
     let mut lines = BTreeSet::new();
     for file in files {
         let package = file.package();
         for message in &file.message_type {
-            message_lines(package, message, &mut lines);
+            collect_message_lines(package, message, &mut lines);
         }
         for values in &file.enum_type {
-            enum_lines(package, values, &mut lines);
+            collect_enum_lines(package, values, &mut lines);
         }
         for service in &file.service {
             for call in &service.method {
@@ -40,29 +40,29 @@ fn contract(descriptors: &[u8]) -> BTreeSet<String> {
     lines
 }
 
-fn message_lines(scope: &str, message: &DescriptorProto, lines: &mut BTreeSet<String>) {
+fn collect_message_lines(scope: &str, message: &DescriptorProto, lines: &mut BTreeSet<String>) {
     let name = format!("{scope}.{}", message.name());
     for field in &message.field {
-        let named = matches!(field.r#type(), Type::Message | Type::Enum);
+        let is_named_type = matches!(field.r#type(), Type::Message | Type::Enum);
         let scalar = format!("{:?}", field.r#type()).to_lowercase();
-        let kind = if named { field.type_name() } else { &scalar };
-        let many = if field.label() == Label::Repeated { "repeated " } else { "" };
+        let kind = if is_named_type { field.type_name() } else { &scalar };
+        let repeated = if field.label() == Label::Repeated { "repeated " } else { "" };
         let presence = if field.proto3_optional() { "optional " } else { "" };
         lines.insert(format!(
-            "{name} {} = {many}{presence}{kind} {}",
+            "{name} {} = {repeated}{presence}{kind} {}",
             field.number(),
             field.name()
         ));
     }
     for nested in &message.nested_type {
-        message_lines(&name, nested, lines);
+        collect_message_lines(&name, nested, lines);
     }
     for values in &message.enum_type {
-        enum_lines(&name, values, lines);
+        collect_enum_lines(&name, values, lines);
     }
 }
 
-fn enum_lines(scope: &str, values: &EnumDescriptorProto, lines: &mut BTreeSet<String>) {
+fn collect_enum_lines(scope: &str, values: &EnumDescriptorProto, lines: &mut BTreeSet<String>) {
     for value in &values.value {
         lines.insert(format!("{scope}.{} {} = {}", values.name(), value.number(), value.name()));
     }
@@ -71,7 +71,7 @@ fn enum_lines(scope: &str, values: &EnumDescriptorProto, lines: &mut BTreeSet<St
 #[test]
 fn no_released_call_field_or_value_has_changed() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/upgrade/protos");
-    let current = contract(lvsmesh_proto::DESCRIPTORS);
+    let current = schema_lines(lvsmesh_proto::DESCRIPTORS);
     if std::env::var_os("LVSMESH_RECORD").is_some() {
         let text: String = current.iter().map(|line| format!("{line}\n")).collect();
         std::fs::write(&file, text).unwrap();

@@ -13,7 +13,7 @@ use lvsmesh_core::plan::restore_ipvs_table::restore;
 use lvsmesh_core::plan::{ServiceKey, Table, TableAction, VirtualService};
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
 use lvsmesh_kernel::{Errno, KernelError, chain};
-use lvsmesh_proto::convert::Impossible;
+use lvsmesh_proto::convert::InvalidIpvsEntry;
 use lvsmesh_proto::v1;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -66,7 +66,7 @@ pub(super) async fn zero_counters(
     request: &v1::ZeroIpvsRequest,
 ) -> Result<v1::ZeroIpvsResponse, CallError> {
     let service = request.service.as_ref().map(ServiceKey::try_from).transpose();
-    let service = service.map_err(|Impossible { field, reason }| CallError::Field {
+    let service = service.map_err(|InvalidIpvsEntry { field, reason }| CallError::Field {
         field: "service",
         reason: format!("{field}: {reason}"),
     })?;

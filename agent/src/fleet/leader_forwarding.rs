@@ -112,7 +112,7 @@ impl CallContext {
             only: grant.only,
             forwarded,
             repeatable,
-            level: version::declared(metadata),
+            level: version::client_level(metadata),
             deadline: Instant::now() + call_timeout(metadata),
         }
     }
@@ -144,7 +144,7 @@ impl CallContext {
         if let Some(from) = self.from.and_then(|from| from.to_string().parse().ok()) {
             metadata.insert(SOURCE_ADDRESS_HEADER, from);
         }
-        version::declare(metadata, self.level);
+        version::set_client_level(metadata, self.level);
         propagate::inject(metadata);
         request
     }

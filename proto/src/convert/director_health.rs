@@ -1,4 +1,4 @@
-//! What a director makes of the real servers, and of its own fitness.
+//! Conversions for a director's health check results and fitness.
 
 use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
 use lvsmesh_core::health_probes::{Differing, HealthView};
@@ -6,41 +6,41 @@ use lvsmesh_core::health_probes::{Differing, HealthView};
 use crate::internal::v1 as internal;
 
 impl From<&HealthView> for internal::Opinion {
-    fn from(opinion: &HealthView) -> Self {
-        let differing = |it: &Differing| internal::Differing {
-            count: narrow(it.count),
+    fn from(view: &HealthView) -> Self {
+        let encode_differing = |it: &Differing| internal::Differing {
+            count: saturating_u32(it.count),
             first: it.first.clone(),
         };
         Self {
-            probed: narrow(opinion.probed),
-            missed: Some(differing(&opinion.missed)),
-            reached: Some(differing(&opinion.reached)),
+            probed: saturating_u32(view.probed),
+            missed: Some(encode_differing(&view.missed)),
+            reached: Some(encode_differing(&view.reached)),
         }
     }
 }
 
 impl From<internal::Opinion> for HealthView {
     fn from(wire: internal::Opinion) -> Self {
-        let differing = |it: Option<internal::Differing>| {
+        let decode_differing = |it: Option<internal::Differing>| {
             let internal::Differing { count, first } = it.unwrap_or_default();
-            Differing { count: wide(count), first }
+            Differing { count: saturating_usize(count), first }
         };
         Self {
-            probed: wide(wire.probed),
-            missed: differing(wire.missed),
-            reached: differing(wire.reached),
+            probed: saturating_usize(wire.probed),
+            missed: decode_differing(wire.missed),
+            reached: decode_differing(wire.reached),
         }
     }
 }
 
 impl From<&internal::SelfResponse> for Fitness {
-    fn from(answer: &internal::SelfResponse) -> Self {
-        let mut fitness = Self::from(answer.fitness.clone().unwrap_or_default());
-        if fitness.programs == Programs::Pass && !answer.doubt.is_empty() {
-            fitness.programs = Programs::Fail(answer.doubt.clone());
+    fn from(response: &internal::SelfResponse) -> Self {
+        let mut fitness = Self::from(response.fitness.clone().unwrap_or_default());
+        if fitness.programs == Programs::Pass && !response.doubt.is_empty() {
+            fitness.programs = Programs::Fail(response.doubt.clone());
         }
         Self {
-            real_servers: answer.opinion.clone().map(HealthView::from).unwrap_or_default(),
+            real_servers: response.opinion.clone().map(HealthView::from).unwrap_or_default(),
             ..fitness
         }
     }
@@ -63,7 +63,7 @@ impl From<Fitness> for internal::Fitness {
     }
 }
 
-/// Failing items and real servers are in the enclosing message.
+/// Failing tracked items and health check results are not set here, because they are in the enclosing message.
 impl From<internal::Fitness> for Fitness {
     fn from(fitness: internal::Fitness) -> Self {
         Self {
@@ -84,11 +84,11 @@ impl From<internal::Fitness> for Fitness {
     }
 }
 
-fn narrow(count: usize) -> u32 {
+fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-fn wide(count: u32) -> usize {
+fn saturating_usize(count: u32) -> usize {
     usize::try_from(count).unwrap_or(usize::MAX)
 }
 
@@ -97,11 +97,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_opinion_arrives_as_it_was_sent() {
+    fn health_view_round_trips() {
         let differing = |count, first: &str| Differing { count, first: first.into() };
         let missed = differing(2, "192.0.2.3:80: refused");
-        let opinion = HealthView { probed: 9, missed, reached: differing(1, "x") };
-        assert_eq!(HealthView::from(internal::Opinion::from(&opinion)), opinion);
+        let view = HealthView { probed: 9, missed, reached: differing(1, "x") };
+        assert_eq!(HealthView::from(internal::Opinion::from(&view)), view);
         assert_eq!(HealthView::from(internal::Opinion::default()), HealthView::default());
     }
 }

@@ -1,4 +1,4 @@
-//! What is wrong with a machine.
+//! Conversion of `lvsctl doctor` findings.
 
 use lvsmesh_core::doctor::Finding;
 

@@ -1,4 +1,5 @@
-//! The desired state, one file for each thing that a document names: what it is in the document's tree, and what it is on the wire.
+//! Conversions for the desired state, with one file per document section. Each file converts protobuf messages to the
+//! document's value tree, and model types to protobuf messages.
 
 mod check;
 mod discovery;
@@ -13,30 +14,30 @@ mod service_registration;
 mod tests;
 mod vip;
 
-use field_values::{map, values};
+use field_values::{list_value, map_value};
 use lvsmesh_core::document::{self, Fault, Value};
 use lvsmesh_core::model::Document;
 
 use crate::v1;
 
-/// Why a document was not taken.
+/// Validation errors of a rejected document.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the document has {} error{}: {}", .0.len(), if .0.len() == 1 { "" } else { "s" }, list(.0))]
+#[error("the document has {} error{}: {}", .0.len(), if .0.len() == 1 { "" } else { "s" }, join_faults(.0))]
 pub struct Refused(
-    /// Every fault; never empty.
+    /// All errors; never empty.
     pub Vec<Fault>,
 );
 
-fn list(faults: &[Fault]) -> String {
+fn join_faults(faults: &[Fault]) -> String {
     faults.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ")
 }
 
 impl TryFrom<&v1::Document> for Document {
     type Error = Refused;
 
-    /// Checks every rule, exactly as for a document from a file.
+    /// Validates the document with the same rules as a document from a file.
     fn try_from(wire: &v1::Document) -> Result<Self, Refused> {
-        document::decode(&tree(wire)).map_err(Refused)
+        document::decode(&to_value(wire)).map_err(Refused)
     }
 }
 
@@ -48,18 +49,18 @@ impl TryFrom<v1::Document> for Document {
     }
 }
 
-/// Reads a document that was checked before it was committed.
-pub(super) fn committed(wire: &v1::Document) -> Result<Document, Refused> {
-    document::decode_committed(&tree(wire)).map_err(Refused)
+/// Decodes a document that was already validated before it was committed.
+pub(super) fn decode_committed(wire: &v1::Document) -> Result<Document, Refused> {
+    document::decode_committed(&to_value(wire)).map_err(Refused)
 }
 
-/// The tree that a file with this document would give.
-fn tree(wire: &v1::Document) -> Value {
-    map([
-        ("fleet", wire.fleet.as_ref().map(fleet_settings::tree)),
-        ("vips", Some(values(&wire.vips, vip::tree))),
-        ("pools", Some(values(&wire.pools, pool::tree))),
-        ("services", Some(values(&wire.services, service::tree))),
+/// Converts the message to the value tree that the equivalent YAML file would produce.
+fn to_value(wire: &v1::Document) -> Value {
+    map_value([
+        ("fleet", wire.fleet.as_ref().map(fleet_settings::to_value)),
+        ("vips", Some(list_value(&wire.vips, vip::to_value))),
+        ("pools", Some(list_value(&wire.pools, pool::to_value))),
+        ("services", Some(list_value(&wire.services, service::to_value))),
     ])
 }
 

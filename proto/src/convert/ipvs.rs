@@ -1,4 +1,4 @@
-//! IPVS services and destinations, as listings show them and a restore takes them.
+//! Conversions for IPVS services and destinations, used to list and restore IPVS tables.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -8,18 +8,18 @@ use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, VirtualSe
 
 use crate::v1;
 
-/// A service or destination that cannot be.
+/// An invalid field in an IPVS service or destination.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
-pub struct Impossible {
-    /// `port`, `destinations[2].address`.
+pub struct InvalidIpvsEntry {
+    /// Path of the field, such as `port` or `destinations[2].address`.
     pub field: String,
-    /// With the value and the limit.
+    /// Description of the error, with the value and the limit.
     pub reason: String,
 }
 
 impl From<&ServiceKey> for v1::IpvsService {
-    /// The identity alone.
+    /// Sets only the fields that identify the service.
     fn from(key: &ServiceKey) -> Self {
         match *key {
             ServiceKey::Address { protocol, address, port } => Self {
@@ -35,7 +35,7 @@ impl From<&ServiceKey> for v1::IpvsService {
 }
 
 impl From<(&ServiceKey, &VirtualService)> for v1::IpvsService {
-    /// Without counters; whose it is stays open.
+    /// Leaves the counters and `owned` unset.
     fn from((key, service): (&ServiceKey, &VirtualService)) -> Self {
         Self {
             scheduler: service.spec.scheduler.clone(),
@@ -50,8 +50,8 @@ impl From<(&ServiceKey, &VirtualService)> for v1::IpvsService {
 }
 
 impl From<(&SocketAddr, &Destination)> for v1::IpvsDestination {
-    /// Without counters.
-    fn from((real, settings): (&SocketAddr, &Destination)) -> Self {
+    /// Leaves the counters unset.
+    fn from((address, settings): (&SocketAddr, &Destination)) -> Self {
         let (tunnel_type, tunnel_port, checksum) = match settings.method {
             Method::Tunnel(Encapsulation::Gue { port, checksum }) => (1, port, checksum),
             Method::Tunnel(Encapsulation::Gre { checksum }) => (2, 0, checksum),
@@ -62,8 +62,8 @@ impl From<(&SocketAddr, &Destination)> for v1::IpvsDestination {
             | Method::Bypass => (0, 0, TunnelChecksum::None),
         };
         Self {
-            address: real.ip().to_string(),
-            port: u32::from(real.port()),
+            address: address.ip().to_string(),
+            port: u32::from(address.port()),
             method: match settings.method {
                 Method::Masq => 0,
                 Method::Local => 1,
@@ -87,14 +87,14 @@ impl From<(&SocketAddr, &Destination)> for v1::IpvsDestination {
 }
 
 impl TryFrom<&v1::IpvsService> for ServiceKey {
-    type Error = Impossible;
+    type Error = InvalidIpvsEntry;
 
-    /// Reads the identity alone.
-    fn try_from(wire: &v1::IpvsService) -> Result<Self, Impossible> {
+    /// Reads only the fields that identify the service.
+    fn try_from(wire: &v1::IpvsService) -> Result<Self, InvalidIpvsEntry> {
         if wire.mark != 0 {
             return match (wire.protocol, wire.address.as_str(), wire.port) {
                 (0, "", 0) => Ok(Self::Mark { ipv6: wire.ipv6, mark: wire.mark }),
-                _ => Err(impossible(
+                _ => Err(invalid_field(
                     "mark",
                     "a service can have a firewall mark or an address, not both",
                 )),
@@ -107,42 +107,46 @@ impl TryFrom<&v1::IpvsService> for ServiceKey {
             other => {
                 let reason =
                     format!("invalid protocol {other}: expected 6 (TCP), 17 (UDP) or 132 (SCTP)");
-                return Err(impossible("protocol", &reason));
+                return Err(invalid_field("protocol", &reason));
             }
         };
-        let address = ip("address", &wire.address)?;
+        let address = parse_ip("address", &wire.address)?;
         if address.is_ipv6() != wire.ipv6 {
             let reason = format!("{} does not match the address family of {address}", wire.ipv6);
-            return Err(impossible("ipv6", &reason));
+            return Err(invalid_field("ipv6", &reason));
         }
-        Ok(Self::Address { protocol, address, port: port("port", wire.port)? })
+        Ok(Self::Address { protocol, address, port: parse_port("port", wire.port)? })
     }
 }
 
 impl TryFrom<&v1::IpvsService> for VirtualService {
-    type Error = Impossible;
+    type Error = InvalidIpvsEntry;
 
-    /// Reads settings and destinations. What the kernel has its own limits for (weights, thresholds, names) is left to it.
-    fn try_from(wire: &v1::IpvsService) -> Result<Self, Impossible> {
-        const KNOWN: u32 = ServiceSpec::PERSISTENT | ServiceSpec::ONE_PACKET | 0x8 | 0x10 | 0x20;
+    /// Decodes the settings and destinations. Weights, thresholds and names are left for the kernel to validate.
+    fn try_from(wire: &v1::IpvsService) -> Result<Self, InvalidIpvsEntry> {
+        const SUPPORTED_FLAGS: u32 =
+            ServiceSpec::PERSISTENT | ServiceSpec::ONE_PACKET | 0x8 | 0x10 | 0x20;
 
-        if wire.flags & !KNOWN != 0 {
-            let reason =
-                format!("{:#x} has flag bits outside the supported mask {KNOWN:#x}", wire.flags);
-            return Err(impossible("flags", &reason));
+        if wire.flags & !SUPPORTED_FLAGS != 0 {
+            let reason = format!(
+                "{:#x} has flag bits outside the supported mask {SUPPORTED_FLAGS:#x}",
+                wire.flags
+            );
+            return Err(invalid_field("flags", &reason));
         }
         if wire.scheduler.is_empty() {
-            return Err(impossible("scheduler", "it is empty"));
+            return Err(invalid_field("scheduler", "it is empty"));
         }
         let mut destinations = BTreeMap::new();
-        for (number, destination) in wire.destinations.iter().enumerate() {
-            let (real, settings) = read_destination(destination).map_err(|error| Impossible {
-                field: format!("destinations[{number}].{}", error.field),
-                ..error
-            })?;
-            if destinations.insert(real, settings).is_some() {
-                let reason = format!("{real} is listed twice");
-                return Err(impossible(&format!("destinations[{number}]"), &reason));
+        for (index, destination) in wire.destinations.iter().enumerate() {
+            let (address, settings) =
+                decode_destination(destination).map_err(|error| InvalidIpvsEntry {
+                    field: format!("destinations[{index}].{}", error.field),
+                    ..error
+                })?;
+            if destinations.insert(address, settings).is_some() {
+                let reason = format!("{address} is listed twice");
+                return Err(invalid_field(&format!("destinations[{index}]"), &reason));
             }
         }
         Ok(Self {
@@ -159,15 +163,18 @@ impl TryFrom<&v1::IpvsService> for VirtualService {
     }
 }
 
-fn read_destination(wire: &v1::IpvsDestination) -> Result<(SocketAddr, Destination), Impossible> {
-    let real = SocketAddr::new(ip("address", &wire.address)?, port("port", wire.port)?);
+fn decode_destination(
+    wire: &v1::IpvsDestination,
+) -> Result<(SocketAddr, Destination), InvalidIpvsEntry> {
+    let address =
+        SocketAddr::new(parse_ip("address", &wire.address)?, parse_port("port", wire.port)?);
     let method = match wire.method {
         0 => Method::Masq,
         1 => Method::Local,
-        2 => Method::Tunnel(encapsulation(wire)?),
+        2 => Method::Tunnel(decode_encapsulation(wire)?),
         3 => Method::Route,
         4 => Method::Bypass,
-        other => return Err(impossible("method", &format!("{other} is above 4"))),
+        other => return Err(invalid_field("method", &format!("{other} is above 4"))),
     };
     let settings = Destination {
         weight: wire.weight,
@@ -175,47 +182,47 @@ fn read_destination(wire: &v1::IpvsDestination) -> Result<(SocketAddr, Destinati
         upper: wire.upper_threshold,
         lower: wire.lower_threshold,
     };
-    Ok((real, settings))
+    Ok((address, settings))
 }
 
-fn encapsulation(wire: &v1::IpvsDestination) -> Result<Encapsulation, Impossible> {
+fn decode_encapsulation(wire: &v1::IpvsDestination) -> Result<Encapsulation, InvalidIpvsEntry> {
     let checksum = match wire.tunnel_flags {
         0 => TunnelChecksum::None,
         1 => TunnelChecksum::Csum,
         2 => TunnelChecksum::Remcsum,
-        other => return Err(impossible("tunnel_flags", &format!("{other} is above 2"))),
+        other => return Err(invalid_field("tunnel_flags", &format!("{other} is above 2"))),
     };
     match (wire.tunnel_type, checksum) {
         (0, _) => Ok(Encapsulation::Ipip),
         (1, checksum) => {
-            Ok(Encapsulation::Gue { port: port("tunnel_port", wire.tunnel_port)?, checksum })
+            Ok(Encapsulation::Gue { port: parse_port("tunnel_port", wire.tunnel_port)?, checksum })
         }
         (2, TunnelChecksum::Remcsum) => {
-            Err(impossible("tunnel_flags", "a gre tunnel has no remote checksum offload"))
+            Err(invalid_field("tunnel_flags", "a gre tunnel has no remote checksum offload"))
         }
         (2, checksum) => Ok(Encapsulation::Gre { checksum }),
-        (other, _) => Err(impossible("tunnel_type", &format!("{other} is above 2"))),
+        (other, _) => Err(invalid_field("tunnel_type", &format!("{other} is above 2"))),
     }
 }
 
-fn ip(field: &str, text: &str) -> Result<IpAddr, Impossible> {
-    text.parse().map_err(|_| impossible(field, &format!("`{text}` is not an IP address")))
+fn parse_ip(field: &str, text: &str) -> Result<IpAddr, InvalidIpvsEntry> {
+    text.parse().map_err(|_| invalid_field(field, &format!("`{text}` is not an IP address")))
 }
 
-fn port(field: &str, number: u32) -> Result<u16, Impossible> {
+fn parse_port(field: &str, number: u32) -> Result<u16, InvalidIpvsEntry> {
     u16::try_from(number)
-        .map_err(|_| impossible(field, &format!("{number} exceeds the limit of 65535")))
+        .map_err(|_| invalid_field(field, &format!("{number} exceeds the limit of 65535")))
 }
 
-fn impossible(field: &str, reason: &str) -> Impossible {
-    Impossible { field: field.to_owned(), reason: reason.to_owned() }
+fn invalid_field(field: &str, reason: &str) -> InvalidIpvsEntry {
+    InvalidIpvsEntry { field: field.to_owned(), reason: reason.to_owned() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn web() -> (ServiceKey, VirtualService) {
+    fn sample_service() -> (ServiceKey, VirtualService) {
         let key = ServiceKey::Address {
             protocol: Protocol::Tcp,
             address: "2001:db8::1".parse().unwrap(),
@@ -228,7 +235,8 @@ mod tests {
             netmask: 64,
             engine: Some("sip".into()),
         };
-        let real = |last: u16| SocketAddr::new([0x2001, 0xdb8, 0, 0, 0, 0, 0, last].into(), 8080);
+        let real_server =
+            |last: u16| SocketAddr::new([0x2001, 0xdb8, 0, 0, 0, 0, 0, last].into(), 8080);
         let tunnels = [
             Encapsulation::Ipip,
             Encapsulation::Gue { port: 6080, checksum: TunnelChecksum::Remcsum },
@@ -241,14 +249,14 @@ mod tests {
         let destinations = (1..).zip(methods).map(|(number, method)| {
             let settings =
                 Destination { weight: u32::from(number), method, upper: 1000, lower: 800 };
-            (real(number), settings)
+            (real_server(number), settings)
         });
         (key, VirtualService { spec, destinations: destinations.collect(), resting: [].into() })
     }
 
     #[test]
-    fn what_is_sent_is_what_is_read() {
-        let (key, service) = web();
+    fn ipvs_service_round_trips() {
+        let (key, service) = sample_service();
         let mark = ServiceKey::Mark { ipv6: true, mark: 7 };
         let plain = VirtualService {
             spec: ServiceSpec { engine: None, flags: 0, ..service.spec.clone() },
@@ -263,32 +271,32 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_by_field() {
-        let (key, service) = web();
-        let whole = v1::IpvsService::from((&key, &service));
-        let with = |change: fn(&mut v1::IpvsService)| {
-            let mut wire = whole.clone();
+    fn invalid_ipvs_service_is_rejected_with_field_path() {
+        let (key, service) = sample_service();
+        let valid = v1::IpvsService::from((&key, &service));
+        let error_after = |change: fn(&mut v1::IpvsService)| {
+            let mut wire = valid.clone();
             change(&mut wire);
-            let read = ServiceKey::try_from(&wire).and_then(|_| VirtualService::try_from(&wire));
-            read.map(drop).unwrap_err().to_string()
+            let result = ServiceKey::try_from(&wire).and_then(|_| VirtualService::try_from(&wire));
+            result.map(drop).unwrap_err().to_string()
         };
         #[rustfmt::skip]
         let cases = [
-            (with(|s| s.mark = 7),                          "mark: a service can have a firewall mark or an address, not both"),
-            (with(|s| s.protocol = 1),                      "protocol: invalid protocol 1: expected 6 (TCP), 17 (UDP) or 132 (SCTP)"),
-            (with(|s| s.address = "web".into()),            "address: `web` is not an IP address"),
-            (with(|s| s.ipv6 = false),                      "ipv6: false does not match the address family of 2001:db8::1"),
-            (with(|s| s.port = 65_536),                     "port: 65536 exceeds the limit of 65535"),
-            (with(|s| s.flags = 0x40),                      "flags: 0x40 has flag bits outside the supported mask 0x3d"),
-            (with(|s| s.scheduler.clear()),                 "scheduler: it is empty"),
-            (with(|s| s.destinations[2].port = 65_536),     "destinations[2].port: 65536 exceeds the limit of 65535"),
-            (with(|s| s.destinations[0].address.clear()),   "destinations[0].address: `` is not an IP address"),
-            (with(|s| s.destinations[1].method = 5),        "destinations[1].method: 5 is above 4"),
-            (with(|s| s.destinations[4].tunnel_type = 3),   "destinations[4].tunnel_type: 3 is above 2"),
-            (with(|s| s.destinations[4].tunnel_flags = 3),  "destinations[4].tunnel_flags: 3 is above 2"),
-            (with(|s| s.destinations[5].tunnel_port = 65_536), "destinations[5].tunnel_port: 65536 exceeds the limit of 65535"),
-            (with(|s| s.destinations[7].tunnel_flags = 2),  "destinations[7].tunnel_flags: a gre tunnel has no remote checksum offload"),
-            (with(|s| s.destinations[1] = s.destinations[0].clone()), "destinations[1]: [2001:db8::1]:8080 is listed twice"),
+            (error_after(|s| s.mark = 7),                          "mark: a service can have a firewall mark or an address, not both"),
+            (error_after(|s| s.protocol = 1),                      "protocol: invalid protocol 1: expected 6 (TCP), 17 (UDP) or 132 (SCTP)"),
+            (error_after(|s| s.address = "web".into()),            "address: `web` is not an IP address"),
+            (error_after(|s| s.ipv6 = false),                      "ipv6: false does not match the address family of 2001:db8::1"),
+            (error_after(|s| s.port = 65_536),                     "port: 65536 exceeds the limit of 65535"),
+            (error_after(|s| s.flags = 0x40),                      "flags: 0x40 has flag bits outside the supported mask 0x3d"),
+            (error_after(|s| s.scheduler.clear()),                 "scheduler: it is empty"),
+            (error_after(|s| s.destinations[2].port = 65_536),     "destinations[2].port: 65536 exceeds the limit of 65535"),
+            (error_after(|s| s.destinations[0].address.clear()),   "destinations[0].address: `` is not an IP address"),
+            (error_after(|s| s.destinations[1].method = 5),        "destinations[1].method: 5 is above 4"),
+            (error_after(|s| s.destinations[4].tunnel_type = 3),   "destinations[4].tunnel_type: 3 is above 2"),
+            (error_after(|s| s.destinations[4].tunnel_flags = 3),  "destinations[4].tunnel_flags: 3 is above 2"),
+            (error_after(|s| s.destinations[5].tunnel_port = 65_536), "destinations[5].tunnel_port: 65536 exceeds the limit of 65535"),
+            (error_after(|s| s.destinations[7].tunnel_flags = 2),  "destinations[7].tunnel_flags: a gre tunnel has no remote checksum offload"),
+            (error_after(|s| s.destinations[1] = s.destinations[0].clone()), "destinations[1]: [2001:db8::1]:8080 is listed twice"),
         ];
         for (error, expected) in cases {
             assert_eq!(error, expected);

@@ -1,4 +1,4 @@
-//! Log entries, snapshots, and what they are made of.
+//! Encoding and decoding of Raft log entries and snapshots.
 
 mod change_confirmation;
 mod common_types;
@@ -21,7 +21,7 @@ pub use entry::{Entry, decode_entry, encode_entry, encode_entry_at};
 pub use error::DecodeError;
 pub(crate) use legacy_snapshot::encode_excerpt;
 pub(crate) use snapshot::encode_snapshot_at;
-pub use snapshot::{decode_snapshot, encode_snapshot, is_amended};
+pub use snapshot::{decode_snapshot, encode_snapshot, uses_delta_history};
 pub use state_hash::hash_state;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What is shown to operators: history and faults.
+//! Conversions for revision history, audit records, validation errors and health reasons in the public API.
 
 use lvsmesh_core::command::{AuditRecord, RevisionSummary};
 use lvsmesh_core::document::Fault;
@@ -26,7 +26,7 @@ impl From<v1::Revision> for RevisionSummary {
     }
 }
 
-/// An act and the revision that was in force.
+/// Converts an audit record, paired with the revision that was current at the time.
 impl From<&(u64, AuditRecord)> for v1::Act {
     fn from((revision, act): &(u64, AuditRecord)) -> Self {
         let AuditRecord { author, from, unix_ms, what, request: _ } = act.clone();

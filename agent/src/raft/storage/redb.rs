@@ -446,7 +446,7 @@ fn write_snapshot(
 ) -> Result<(), redb::Error> {
     let mut snapshot_table = transaction.open_table(SNAPSHOT_TABLE)?;
     let bytes = snapshot.encode_to_vec();
-    let format = if convert::is_amended(&snapshot.data) {
+    let format = if convert::uses_delta_history(&snapshot.data) {
         meta_table.remove(SNAPSHOT_KEY)?;
         snapshot_table.insert(SNAPSHOT_KEY, bytes.as_slice())?;
         FORMAT_V2

@@ -1,53 +1,56 @@
-//! `check` of a pool.
+//! Conversions for a pool's `check`.
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{
     By, Check, CheckKind, Header, HeaderValue, Method, RecordType, Statuses, Through,
 };
 
-use super::field_values::{filled, map, millis, number, span, texts, values, word};
+use super::field_values::{
+    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, string_list,
+    to_millis,
+};
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Check) -> Value {
-    map([
-        ("kind", word(wire.kind, "CHECK_KIND_", v1::CheckKind::as_str_name)),
-        ("port", number(wire.port)),
-        ("only", (!wire.only.is_empty()).then(|| texts(&wire.only))),
-        ("through", word(wire.through, "CHECK_THROUGH_", v1::CheckThrough::as_str_name)),
-        ("by", word(wire.by, "CHECK_BY_", v1::CheckBy::as_str_name)),
-        ("source", filled(&wire.source)),
-        ("fwmark", number(wire.fwmark)),
-        ("interval", span(wire.interval_ms)),
-        ("timeout", span(wire.timeout_ms)),
+pub(super) fn to_value(wire: &v1::Check) -> Value {
+    map_value([
+        ("kind", enum_keyword(wire.kind, "CHECK_KIND_", v1::CheckKind::as_str_name)),
+        ("port", non_zero(wire.port)),
+        ("only", (!wire.only.is_empty()).then(|| string_list(&wire.only))),
+        ("through", enum_keyword(wire.through, "CHECK_THROUGH_", v1::CheckThrough::as_str_name)),
+        ("by", enum_keyword(wire.by, "CHECK_BY_", v1::CheckBy::as_str_name)),
+        ("source", non_empty(&wire.source)),
+        ("fwmark", non_zero(wire.fwmark)),
+        ("interval", non_zero_duration(wire.interval_ms)),
+        ("timeout", non_zero_duration(wire.timeout_ms)),
         ("retries", wire.retries.map(Value::from)),
-        ("delay_before_retry", span(wire.delay_before_retry_ms)),
-        ("rise", number(wire.rise)),
-        ("host", filled(&wire.host)),
+        ("delay_before_retry", non_zero_duration(wire.delay_before_retry_ms)),
+        ("rise", non_zero(wire.rise)),
+        ("host", non_empty(&wire.host)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("path", filled(&wire.path)),
-        ("method", word(wire.method, "HTTP_METHOD_", v1::HttpMethod::as_str_name)),
+        ("path", non_empty(&wire.path)),
+        ("method", enum_keyword(wire.method, "HTTP_METHOD_", v1::HttpMethod::as_str_name)),
         ("http2", wire.http2.then_some(Value::Bool(true))),
-        ("headers", (!wire.headers.is_empty()).then(|| values(&wire.headers, header))),
-        ("status", (!wire.status.is_empty()).then(|| texts(&wire.status))),
-        ("body", filled(&wire.body)),
-        ("digest", filled(&wire.digest)),
-        ("command", filled(&wire.command)),
+        ("headers", (!wire.headers.is_empty()).then(|| list_value(&wire.headers, header_value))),
+        ("status", (!wire.status.is_empty()).then(|| string_list(&wire.status))),
+        ("body", non_empty(&wire.body)),
+        ("digest", non_empty(&wire.digest)),
+        ("command", non_empty(&wire.command)),
         ("dynamic", wire.dynamic.then_some(Value::Bool(true))),
-        ("file", filled(&wire.file)),
-        ("name", filled(&wire.name)),
-        ("record", word(wire.record, "RECORD_TYPE_", v1::RecordType::as_str_name)),
-        ("helo", filled(&wire.helo)),
-        ("payload", filled(&wire.payload)),
+        ("file", non_empty(&wire.file)),
+        ("name", non_empty(&wire.name)),
+        ("record", enum_keyword(wire.record, "RECORD_TYPE_", v1::RecordType::as_str_name)),
+        ("helo", non_empty(&wire.helo)),
+        ("payload", non_empty(&wire.payload)),
         ("reply", wire.reply.as_deref().map(Value::from)),
-        ("service", filled(&wire.service)),
+        ("service", non_empty(&wire.service)),
     ])
 }
 
-fn header(wire: &v1::Header) -> Value {
-    map([
-        ("name", filled(&wire.name)),
+fn header_value(wire: &v1::Header) -> Value {
+    map_value([
+        ("name", non_empty(&wire.name)),
         ("value", wire.value.as_deref().map(Value::from)),
-        ("value_file", filled(&wire.value_file)),
+        ("value_file", non_empty(&wire.value_file)),
     ])
 }
 
@@ -77,8 +80,8 @@ impl From<&Check> for v1::Check {
             CheckKind::Ping => v1::CheckKind::Ping,
             CheckKind::File => v1::CheckKind::File,
         };
-        let page = check.page.as_ref();
-        let method = page.map_or(v1::HttpMethod::Unspecified, |page| match page.method {
+        let http = check.page.as_ref();
+        let method = http.map_or(v1::HttpMethod::Unspecified, |http| match http.method {
             Method::Get => v1::HttpMethod::Get,
             Method::Head => v1::HttpMethod::Head,
         });
@@ -96,14 +99,14 @@ impl From<&Check> for v1::Check {
         Self {
             kind: kind.into(),
             port: check.port.map_or(0, u32::from),
-            // Earlier versions know no such field, and the real server's address is what they probe.
+            // Older versions lack `through` and probe the real server's address, so the default is left unset.
             only: check.only.iter().map(ToString::to_string).collect(),
             through: match check.through {
                 Through::Address => v1::CheckThrough::Unspecified,
                 Through::Vip => v1::CheckThrough::Vip,
             }
             .into(),
-            // The same.
+            // Older versions lack `by` too, so the default is left unset.
             by: match check.by {
                 By::Director => v1::CheckBy::Unspecified,
                 By::Agent => v1::CheckBy::Agent,
@@ -112,25 +115,25 @@ impl From<&Check> for v1::Check {
             .into(),
             source: check.source.map(|network| network.to_string()).unwrap_or_default(),
             fwmark: check.fwmark.unwrap_or_default(),
-            interval_ms: millis(check.interval),
-            timeout_ms: millis(check.timeout),
+            interval_ms: to_millis(check.interval),
+            timeout_ms: to_millis(check.timeout),
             retries: Some(check.retries),
-            delay_before_retry_ms: millis(check.delay_before_retry),
-            // Earlier versions know no such field, and 1 is what they do.
+            delay_before_retry_ms: to_millis(check.delay_before_retry),
+            // Older versions lack `rise` and behave as with 1, so 1 is left unset.
             rise: if check.rise == 1 { 0 } else { check.rise },
             host: check.host.clone().unwrap_or_default(),
             verify: check.kind.is_encrypted().then_some(check.verify),
-            path: page.map(|page| page.path.clone()).unwrap_or_default(),
+            path: http.map(|http| http.path.clone()).unwrap_or_default(),
             method: method.into(),
-            http2: page.is_some_and(|page| page.http2),
-            headers: page
-                .map(|page| page.headers.iter().map(Into::into).collect())
+            http2: http.is_some_and(|http| http.http2),
+            headers: http
+                .map(|http| http.headers.iter().map(Into::into).collect())
                 .unwrap_or_default(),
-            status: page
-                .map(|page| page.status.iter().map(Statuses::to_string).collect())
+            status: http
+                .map(|http| http.status.iter().map(Statuses::to_string).collect())
                 .unwrap_or_default(),
-            body: page.and_then(|page| page.body.clone()).unwrap_or_default(),
-            digest: page.and_then(|page| page.digest.clone()).unwrap_or_default(),
+            body: http.and_then(|http| http.body.clone()).unwrap_or_default(),
+            digest: http.and_then(|http| http.digest.clone()).unwrap_or_default(),
             command: check.command.clone().unwrap_or_default(),
             dynamic: check.dynamic,
             file: check.file.clone().unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! `discovery` of a pool.
+//! Conversions for a pool's `discovery`.
 
 use std::time::Duration;
 
@@ -8,112 +8,120 @@ use lvsmesh_core::model::{
     KubernetesSource, NacosSource, text,
 };
 
-use super::field_values::{filled, map, millis, number, span, texts, word};
+use super::field_values::{
+    enum_keyword, map_value, non_empty, non_zero, non_zero_duration, string_list, to_millis,
+};
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Discovery) -> Value {
+pub(super) fn to_value(wire: &v1::Discovery) -> Value {
     use v1::discovery::Source;
     let source = match &wire.source {
-        Some(Source::File(file)) => ("file", Some(file_source(file))),
-        Some(Source::Dns(dns)) => ("dns", Some(dns_source(dns))),
-        Some(Source::Http(http)) => ("http", Some(http_source(http))),
-        Some(Source::Consul(consul)) => ("consul", Some(consul_source(consul))),
-        Some(Source::Etcd(etcd)) => ("etcd", Some(etcd_source(etcd))),
-        Some(Source::Kubernetes(kubernetes)) => ("kubernetes", Some(kubernetes_source(kubernetes))),
-        Some(Source::Nacos(nacos)) => ("nacos", Some(nacos_source(nacos))),
-        Some(Source::Push(v1::PushSource {})) => ("push", Some(map([]))),
+        Some(Source::File(file)) => ("file", Some(file_source_value(file))),
+        Some(Source::Dns(dns)) => ("dns", Some(dns_source_value(dns))),
+        Some(Source::Http(http)) => ("http", Some(http_source_value(http))),
+        Some(Source::Consul(consul)) => ("consul", Some(consul_source_value(consul))),
+        Some(Source::Etcd(etcd)) => ("etcd", Some(etcd_source_value(etcd))),
+        Some(Source::Kubernetes(kubernetes)) => {
+            ("kubernetes", Some(kubernetes_source_value(kubernetes)))
+        }
+        Some(Source::Nacos(nacos)) => ("nacos", Some(nacos_source_value(nacos))),
+        Some(Source::Push(v1::PushSource {})) => ("push", Some(map_value([]))),
         None => ("file", None),
     };
-    // Zero is a span of its own here.
-    let exact = |millis: Option<u64>| {
-        let span = Duration::from_millis(millis?);
-        Some(Value::from(text::duration(span)))
+    // Zero is a valid duration for these fields, and differs from unset.
+    let optional_duration = |millis: Option<u64>| {
+        let duration = Duration::from_millis(millis?);
+        Some(Value::from(text::duration(duration)))
     };
-    map([source, ("hold_back", exact(wire.hold_back_ms)), ("drain", exact(wire.drain_ms))])
-}
-
-fn file_source(wire: &v1::FileSource) -> Value {
-    map([("path", filled(&wire.path)), ("interval", span(wire.interval_ms))])
-}
-
-fn http_source(wire: &v1::HttpSource) -> Value {
-    map([
-        ("url", filled(&wire.url)),
-        ("token_file", filled(&wire.token_file)),
-        ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", filled(&wire.ca_file)),
-        ("cert_file", filled(&wire.cert_file)),
-        ("key_file", filled(&wire.key_file)),
-        ("interval", span(wire.interval_ms)),
+    map_value([
+        source,
+        ("hold_back", optional_duration(wire.hold_back_ms)),
+        ("drain", optional_duration(wire.drain_ms)),
     ])
 }
 
-fn consul_source(wire: &v1::ConsulSource) -> Value {
-    map([
-        ("service", filled(&wire.service)),
-        ("url", filled(&wire.url)),
-        ("datacenter", filled(&wire.datacenter)),
-        ("tags", Some(texts(&wire.tags))),
-        ("token_file", filled(&wire.token_file)),
+fn file_source_value(wire: &v1::FileSource) -> Value {
+    map_value([("path", non_empty(&wire.path)), ("interval", non_zero_duration(wire.interval_ms))])
+}
+
+fn http_source_value(wire: &v1::HttpSource) -> Value {
+    map_value([
+        ("url", non_empty(&wire.url)),
+        ("token_file", non_empty(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", filled(&wire.ca_file)),
-        ("cert_file", filled(&wire.cert_file)),
-        ("key_file", filled(&wire.key_file)),
+        ("ca_file", non_empty(&wire.ca_file)),
+        ("cert_file", non_empty(&wire.cert_file)),
+        ("key_file", non_empty(&wire.key_file)),
+        ("interval", non_zero_duration(wire.interval_ms)),
     ])
 }
 
-pub(super) fn etcd_source(wire: &v1::EtcdSource) -> Value {
-    map([
-        ("prefix", filled(&wire.prefix)),
-        ("endpoints", (!wire.endpoints.is_empty()).then(|| texts(&wire.endpoints))),
-        ("user", filled(&wire.user)),
-        ("password_file", filled(&wire.password_file)),
+fn consul_source_value(wire: &v1::ConsulSource) -> Value {
+    map_value([
+        ("service", non_empty(&wire.service)),
+        ("url", non_empty(&wire.url)),
+        ("datacenter", non_empty(&wire.datacenter)),
+        ("tags", Some(string_list(&wire.tags))),
+        ("token_file", non_empty(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", filled(&wire.ca_file)),
-        ("cert_file", filled(&wire.cert_file)),
-        ("key_file", filled(&wire.key_file)),
+        ("ca_file", non_empty(&wire.ca_file)),
+        ("cert_file", non_empty(&wire.cert_file)),
+        ("key_file", non_empty(&wire.key_file)),
     ])
 }
 
-fn kubernetes_source(wire: &v1::KubernetesSource) -> Value {
-    map([
-        ("service", filled(&wire.service)),
-        ("namespace", filled(&wire.namespace)),
-        ("port", filled(&wire.port)),
-        ("url", filled(&wire.url)),
-        ("token_file", filled(&wire.token_file)),
+pub(super) fn etcd_source_value(wire: &v1::EtcdSource) -> Value {
+    map_value([
+        ("prefix", non_empty(&wire.prefix)),
+        ("endpoints", (!wire.endpoints.is_empty()).then(|| string_list(&wire.endpoints))),
+        ("user", non_empty(&wire.user)),
+        ("password_file", non_empty(&wire.password_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", filled(&wire.ca_file)),
-        ("cert_file", filled(&wire.cert_file)),
-        ("key_file", filled(&wire.key_file)),
+        ("ca_file", non_empty(&wire.ca_file)),
+        ("cert_file", non_empty(&wire.cert_file)),
+        ("key_file", non_empty(&wire.key_file)),
     ])
 }
 
-fn nacos_source(wire: &v1::NacosSource) -> Value {
-    map([
-        ("service", filled(&wire.service)),
-        ("url", filled(&wire.url)),
-        ("group", filled(&wire.group)),
-        ("namespace", filled(&wire.namespace)),
-        ("clusters", Some(texts(&wire.clusters))),
-        ("user", filled(&wire.user)),
-        ("password_file", filled(&wire.password_file)),
+fn kubernetes_source_value(wire: &v1::KubernetesSource) -> Value {
+    map_value([
+        ("service", non_empty(&wire.service)),
+        ("namespace", non_empty(&wire.namespace)),
+        ("port", non_empty(&wire.port)),
+        ("url", non_empty(&wire.url)),
+        ("token_file", non_empty(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
-        ("ca_file", filled(&wire.ca_file)),
-        ("cert_file", filled(&wire.cert_file)),
-        ("key_file", filled(&wire.key_file)),
-        ("interval", span(wire.interval_ms)),
+        ("ca_file", non_empty(&wire.ca_file)),
+        ("cert_file", non_empty(&wire.cert_file)),
+        ("key_file", non_empty(&wire.key_file)),
     ])
 }
 
-fn dns_source(wire: &v1::DnsSource) -> Value {
-    map([
-        ("name", filled(&wire.name)),
-        ("record", word(wire.record, "DNS_RECORD_", v1::DnsRecord::as_str_name)),
-        ("port", number(wire.port)),
+fn nacos_source_value(wire: &v1::NacosSource) -> Value {
+    map_value([
+        ("service", non_empty(&wire.service)),
+        ("url", non_empty(&wire.url)),
+        ("group", non_empty(&wire.group)),
+        ("namespace", non_empty(&wire.namespace)),
+        ("clusters", Some(string_list(&wire.clusters))),
+        ("user", non_empty(&wire.user)),
+        ("password_file", non_empty(&wire.password_file)),
+        ("verify", wire.verify.map(Value::Bool)),
+        ("ca_file", non_empty(&wire.ca_file)),
+        ("cert_file", non_empty(&wire.cert_file)),
+        ("key_file", non_empty(&wire.key_file)),
+        ("interval", non_zero_duration(wire.interval_ms)),
+    ])
+}
+
+fn dns_source_value(wire: &v1::DnsSource) -> Value {
+    map_value([
+        ("name", non_empty(&wire.name)),
+        ("record", enum_keyword(wire.record, "DNS_RECORD_", v1::DnsRecord::as_str_name)),
+        ("port", non_zero(wire.port)),
         ("weight", wire.weight.map(Value::from)),
-        ("servers", Some(texts(&wire.servers))),
-        ("interval", span(wire.interval_ms)),
+        ("servers", Some(string_list(&wire.servers))),
+        ("interval", non_zero_duration(wire.interval_ms)),
     ])
 }
 
@@ -130,20 +138,21 @@ impl From<(&Discovery, Guard)> for v1::Discovery {
             Discovery::Nacos(nacos) => Source::Nacos(nacos.into()),
             Discovery::Push => Source::Push(v1::PushSource {}),
         };
-        // Earlier versions know no such fields.
-        let other = |span, known| (span != known).then(|| millis(span));
-        let known = Guard::default();
+        // Older versions lack these fields, so default values are left unset.
+        let unless_default =
+            |duration, defaults| (duration != defaults).then(|| to_millis(duration));
+        let defaults = Guard::default();
         Self {
             source: Some(source),
-            hold_back_ms: other(guard.hold_back, known.hold_back),
-            drain_ms: other(guard.drain, known.drain),
+            hold_back_ms: unless_default(guard.hold_back, defaults.hold_back),
+            drain_ms: unless_default(guard.drain, defaults.drain),
         }
     }
 }
 
 impl From<&FileSource> for v1::FileSource {
     fn from(file: &FileSource) -> Self {
-        Self { path: file.path.clone(), interval_ms: millis(file.interval) }
+        Self { path: file.path.clone(), interval_ms: to_millis(file.interval) }
     }
 }
 
@@ -156,7 +165,7 @@ impl From<&HttpSource> for v1::HttpSource {
             ca_file: http.tls.ca_file.clone().unwrap_or_default(),
             cert_file: http.tls.cert_file.clone().unwrap_or_default(),
             key_file: http.tls.key_file.clone().unwrap_or_default(),
-            interval_ms: millis(http.interval),
+            interval_ms: to_millis(http.interval),
         }
     }
 }
@@ -223,7 +232,7 @@ impl From<&NacosSource> for v1::NacosSource {
             ca_file: nacos.tls.ca_file.clone().unwrap_or_default(),
             cert_file: nacos.tls.cert_file.clone().unwrap_or_default(),
             key_file: nacos.tls.key_file.clone().unwrap_or_default(),
-            interval_ms: millis(nacos.interval),
+            interval_ms: to_millis(nacos.interval),
         }
     }
 }
@@ -241,7 +250,7 @@ impl From<&DnsSource> for v1::DnsSource {
             port: dns.port.map_or(0, u32::from),
             weight,
             servers: dns.servers.iter().map(ToString::to_string).collect(),
-            interval_ms: millis(dns.interval),
+            interval_ms: to_millis(dns.interval),
         }
     }
 }

@@ -1,38 +1,39 @@
-//! What the wire's fields are in a document's tree; what the wire cannot tell from a default (0, empty text, an enum's zero) is left out.
+//! Converts protobuf fields to values of a document tree. Protobuf defaults (0, the empty string, enum value 0) become
+//! `None`, because they are indistinguishable from unset fields.
 
 use std::time::Duration;
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::text;
 
-pub(super) fn map<const N: usize>(entries: [(&str, Option<Value>); N]) -> Value {
-    let filled = entries.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
-    Value::Map(filled.collect())
+pub(super) fn map_value<const N: usize>(entries: [(&str, Option<Value>); N]) -> Value {
+    let present = entries.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
+    Value::Map(present.collect())
 }
 
-pub(super) fn values<T>(items: &[T], tree: impl Fn(&T) -> Value) -> Value {
-    Value::List(items.iter().map(tree).collect())
+pub(super) fn list_value<T>(items: &[T], convert: impl Fn(&T) -> Value) -> Value {
+    Value::List(items.iter().map(convert).collect())
 }
 
-pub(super) fn texts(items: &[String]) -> Value {
-    values(items, |text| text.as_str().into())
+pub(super) fn string_list(items: &[String]) -> Value {
+    list_value(items, |text| text.as_str().into())
 }
 
-pub(super) fn filled(text: &str) -> Option<Value> {
+pub(super) fn non_empty(text: &str) -> Option<Value> {
     (!text.is_empty()).then(|| text.into())
 }
 
-pub(super) fn number(number: u32) -> Option<Value> {
+pub(super) fn non_zero(number: u32) -> Option<Value> {
     (number != 0).then(|| number.into())
 }
 
-pub(super) fn span(millis: u64) -> Option<Value> {
+pub(super) fn non_zero_duration(millis: u64) -> Option<Value> {
     (millis != 0).then(|| text::duration(Duration::from_millis(millis)).into())
 }
 
-/// The document's word for an enum's value: `NO_QUORUM_VRRP_FALLBACK` is `vrrp-fallback`. A number that this version does not know stays
-/// one, to be refused as such.
-pub(super) fn word<E: TryFrom<i32>>(
+/// Returns the document keyword for an enum value: `NO_QUORUM_VRRP_FALLBACK` becomes `vrrp-fallback`. An unknown value
+/// stays a number, so that validation rejects it.
+pub(super) fn enum_keyword<E: TryFrom<i32>>(
     number: i32,
     prefix: &str,
     name: impl Fn(&E) -> &'static str,
@@ -40,12 +41,12 @@ pub(super) fn word<E: TryFrom<i32>>(
     if number == 0 {
         return None;
     }
-    let Ok(known) = E::try_from(number) else { return Some(Value::Integer(number.into())) };
-    let name = name(&known);
-    let word = name.strip_prefix(prefix).unwrap_or(name);
-    Some(word.to_ascii_lowercase().replace('_', "-").into())
+    let Ok(variant) = E::try_from(number) else { return Some(Value::Integer(number.into())) };
+    let name = name(&variant);
+    let keyword = name.strip_prefix(prefix).unwrap_or(name);
+    Some(keyword.to_ascii_lowercase().replace('_', "-").into())
 }
 
-pub(super) fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+pub(super) fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! `fleet`, with its `ipvs`.
+//! Conversions for `fleet`, including `fleet.ipvs`.
 
 use std::time::Duration;
 
@@ -8,55 +8,63 @@ use lvsmesh_core::model::{
     Timeouts,
 };
 
-use super::field_values::{filled, map, millis, number, span, values, word};
+use super::field_values::{
+    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, to_millis,
+};
 use super::{notifications, service_registration};
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Fleet) -> Value {
-    map([
-        ("name", filled(&wire.name)),
-        ("no_quorum", word(wire.no_quorum, "NO_QUORUM_", v1::NoQuorum::as_str_name)),
-        ("failback", word(wire.failback, "FAILBACK_", v1::Failback::as_str_name)),
-        ("ipvs", wire.ipvs.as_ref().map(ipvs)),
-        ("failback_delay", span(wire.failback_delay_ms)),
-        ("notifications", wire.notifications.as_ref().map(notifications::tree)),
-        ("publish", Some(values(&wire.publish, service_registration::tree))),
+pub(super) fn to_value(wire: &v1::Fleet) -> Value {
+    map_value([
+        ("name", non_empty(&wire.name)),
+        ("no_quorum", enum_keyword(wire.no_quorum, "NO_QUORUM_", v1::NoQuorum::as_str_name)),
+        ("failback", enum_keyword(wire.failback, "FAILBACK_", v1::Failback::as_str_name)),
+        ("ipvs", wire.ipvs.as_ref().map(ipvs_value)),
+        ("failback_delay", non_zero_duration(wire.failback_delay_ms)),
+        ("notifications", wire.notifications.as_ref().map(notifications::to_value)),
+        ("publish", Some(list_value(&wire.publish, service_registration::to_value))),
     ])
 }
 
-fn ipvs(wire: &v1::Ipvs) -> Value {
+fn ipvs_value(wire: &v1::Ipvs) -> Value {
     let timeouts = |timeouts: &v1::IpvsTimeouts| {
-        map([
-            ("tcp", span(timeouts.tcp_ms)),
-            ("tcp_fin", span(timeouts.tcp_fin_ms)),
-            ("udp", span(timeouts.udp_ms)),
+        map_value([
+            ("tcp", non_zero_duration(timeouts.tcp_ms)),
+            ("tcp_fin", non_zero_duration(timeouts.tcp_fin_ms)),
+            ("udp", non_zero_duration(timeouts.udp_ms)),
         ])
     };
     let sync = |sync: &v1::IpvsSync| {
-        map([
-            ("interface", filled(&sync.interface)),
-            ("id", number(sync.id)),
-            ("group", filled(&sync.group)),
-            ("port", number(sync.port)),
-            ("ttl", number(sync.ttl)),
-            ("maxlen", number(sync.maxlen)),
+        map_value([
+            ("interface", non_empty(&sync.interface)),
+            ("id", non_zero(sync.id)),
+            ("group", non_empty(&sync.group)),
+            ("port", non_zero(sync.port)),
+            ("ttl", non_zero(sync.ttl)),
+            ("maxlen", non_zero(sync.maxlen)),
         ])
     };
-    let value = |sysctl: &v1::IpvsSysctl| {
-        map([("name", filled(&sysctl.name)), ("value", Some(Value::Integer(sysctl.value.into())))])
+    let sysctl_value = |sysctl: &v1::IpvsSysctl| {
+        map_value([
+            ("name", non_empty(&sysctl.name)),
+            ("value", Some(Value::Integer(sysctl.value.into()))),
+        ])
     };
     let sysctls = |sysctls: &v1::IpvsSysctls| {
         let profile = v1::SysctlProfile::as_str_name;
-        map([
-            ("profile", word(sysctls.profile, "SYSCTL_PROFILE_", profile)),
-            ("values", Some(values(&sysctls.values, value))),
+        map_value([
+            ("profile", enum_keyword(sysctls.profile, "SYSCTL_PROFILE_", profile)),
+            ("values", Some(list_value(&sysctls.values, sysctl_value))),
         ])
     };
-    map([
+    map_value([
         ("timeouts", wire.timeouts.as_ref().map(timeouts)),
         ("sync", wire.sync.as_ref().map(sync)),
         ("sysctls", wire.sysctls.as_ref().map(sysctls)),
-        ("connections", word(wire.connections, "CONNECTIONS_", v1::Connections::as_str_name)),
+        (
+            "connections",
+            enum_keyword(wire.connections, "CONNECTIONS_", v1::Connections::as_str_name),
+        ),
     ])
 }
 
@@ -78,7 +86,7 @@ impl From<&Fleet> for v1::Fleet {
             no_quorum: no_quorum.into(),
             failback: failback.into(),
             ipvs: (fleet.ipvs != Ipvs::default()).then(|| (&fleet.ipvs).into()),
-            failback_delay_ms: fleet.failback.delay().map_or(0, millis),
+            failback_delay_ms: fleet.failback.delay().map_or(0, to_millis),
             notifications: (fleet.notifications != Notifications::default())
                 .then(|| (&fleet.notifications).into()),
             publish: fleet.publish.iter().map(Into::into).collect(),
@@ -89,7 +97,7 @@ impl From<&Fleet> for v1::Fleet {
 impl From<&Ipvs> for v1::Ipvs {
     fn from(ipvs: &Ipvs) -> Self {
         let Ipvs { timeouts, sync: daemon, sysctls, connections } = ipvs;
-        let span = |span: Option<Duration>| span.map_or(0, millis);
+        let duration = |duration: Option<Duration>| duration.map_or(0, to_millis);
         let sync = |sync: &Sync| v1::IpvsSync {
             interface: sync.interface.clone(),
             id: sync.id.into(),
@@ -110,9 +118,9 @@ impl From<&Ipvs> for v1::Ipvs {
         };
         Self {
             timeouts: (*timeouts != Timeouts::default()).then(|| v1::IpvsTimeouts {
-                tcp_ms: span(timeouts.tcp),
-                tcp_fin_ms: span(timeouts.tcp_fin),
-                udp_ms: span(timeouts.udp),
+                tcp_ms: duration(timeouts.tcp),
+                tcp_fin_ms: duration(timeouts.tcp_fin),
+                udp_ms: duration(timeouts.udp),
             }),
             sync: daemon.as_ref().map(sync),
             sysctls: (*sysctls != Sysctls::default()).then(|| v1::IpvsSysctls {

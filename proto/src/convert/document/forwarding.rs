@@ -1,20 +1,23 @@
-//! `forwarding` of services and real servers, and `tunnel` beside it.
+//! Conversions for `forwarding` and `tunnel` of services and real servers.
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Encapsulation, Forwarding, TunnelChecksum};
 
-use super::field_values::{map, number, word};
+use super::field_values::{enum_keyword, map_value, non_zero};
 use crate::v1;
 
-pub(super) fn tunnel(wire: &v1::Tunnel) -> Value {
-    map([
-        ("kind", word(wire.kind, "TUNNEL_KIND_", v1::TunnelKind::as_str_name)),
-        ("port", number(wire.port)),
-        ("checksum", word(wire.checksum, "TUNNEL_CHECKSUM_", v1::TunnelChecksum::as_str_name)),
+pub(super) fn tunnel_value(wire: &v1::Tunnel) -> Value {
+    map_value([
+        ("kind", enum_keyword(wire.kind, "TUNNEL_KIND_", v1::TunnelKind::as_str_name)),
+        ("port", non_zero(wire.port)),
+        (
+            "checksum",
+            enum_keyword(wire.checksum, "TUNNEL_CHECKSUM_", v1::TunnelChecksum::as_str_name),
+        ),
     ])
 }
 
-pub(super) fn method(forwarding: Forwarding) -> v1::Forwarding {
+pub(super) fn encode_method(forwarding: Forwarding) -> v1::Forwarding {
     match forwarding {
         Forwarding::Dr => v1::Forwarding::Dr,
         Forwarding::Nat => v1::Forwarding::Nat,
@@ -22,8 +25,8 @@ pub(super) fn method(forwarding: Forwarding) -> v1::Forwarding {
     }
 }
 
-/// What packets are put into, if they are.
-pub(super) fn encapsulation(forwarding: Forwarding) -> Option<v1::Tunnel> {
+/// Returns the tunnel settings, or `None` unless the forwarding method is a tunnel.
+pub(super) fn encode_tunnel(forwarding: Forwarding) -> Option<v1::Tunnel> {
     let Forwarding::Tunnel(encapsulation) = forwarding else { return None };
     let (kind, port, checksum) = match encapsulation {
         Encapsulation::Ipip => (v1::TunnelKind::Ipip, 0, TunnelChecksum::None),

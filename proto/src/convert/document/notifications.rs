@@ -1,40 +1,45 @@
-//! `fleet.notifications`.
+//! Conversions for `fleet.notifications`.
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl};
 
-use super::field_values::{filled, map, millis, span, texts, values, word};
+use super::field_values::{
+    enum_keyword, list_value, map_value, non_empty, non_zero_duration, string_list, to_millis,
+};
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Notifications) -> Value {
+pub(super) fn to_value(wire: &v1::Notifications) -> Value {
     let webhook = |hook: &v1::Webhook| {
-        map([
-            ("url", filled(&hook.url)),
-            ("token_file", filled(&hook.token_file)),
+        map_value([
+            ("url", non_empty(&hook.url)),
+            ("token_file", non_empty(&hook.token_file)),
             ("verify", hook.verify.map(Value::Bool)),
-            ("url_file", filled(&hook.url_file)),
-            ("format", word(hook.format, "WEBHOOK_FORMAT_", v1::WebhookFormat::as_str_name)),
-            ("ca_file", filled(&hook.ca_file)),
-            ("cert_file", filled(&hook.cert_file)),
-            ("key_file", filled(&hook.key_file)),
+            ("url_file", non_empty(&hook.url_file)),
+            (
+                "format",
+                enum_keyword(hook.format, "WEBHOOK_FORMAT_", v1::WebhookFormat::as_str_name),
+            ),
+            ("ca_file", non_empty(&hook.ca_file)),
+            ("cert_file", non_empty(&hook.cert_file)),
+            ("key_file", non_empty(&hook.key_file)),
         ])
     };
     let mail = |mail: &v1::Mail| {
-        map([
-            ("to", Some(texts(&mail.to))),
-            ("from", filled(&mail.from)),
-            ("server", filled(&mail.server)),
-            ("tls", word(mail.tls, "MAIL_TLS_", v1::MailTls::as_str_name)),
+        map_value([
+            ("to", Some(string_list(&mail.to))),
+            ("from", non_empty(&mail.from)),
+            ("server", non_empty(&mail.server)),
+            ("tls", enum_keyword(mail.tls, "MAIL_TLS_", v1::MailTls::as_str_name)),
             ("verify", mail.verify.map(Value::Bool)),
-            ("user", filled(&mail.user)),
-            ("password_file", filled(&mail.password_file)),
-            ("helo", filled(&mail.helo)),
-            ("timeout", span(mail.timeout_ms)),
+            ("user", non_empty(&mail.user)),
+            ("password_file", non_empty(&mail.password_file)),
+            ("helo", non_empty(&mail.helo)),
+            ("timeout", non_zero_duration(mail.timeout_ms)),
         ])
     };
-    map([
+    map_value([
         ("mail", wire.mail.as_ref().map(mail)),
-        ("webhooks", Some(values(&wire.webhooks, webhook))),
+        ("webhooks", Some(list_value(&wire.webhooks, webhook))),
     ])
 }
 
@@ -54,17 +59,17 @@ impl From<&Mail> for v1::Mail {
             MailTls::Starttls => v1::MailTls::Starttls,
             MailTls::Tls => v1::MailTls::Tls,
         };
-        let optional = |text: &Option<String>| text.clone().unwrap_or_default();
+        let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
         Self {
             to: mail.to.clone(),
             from: mail.from.clone(),
             server: mail.shown_server(),
             tls: tls.into(),
             verify: (!mail.verify).then_some(false),
-            user: optional(&mail.user),
-            password_file: optional(&mail.password_file),
-            helo: optional(&mail.helo),
-            timeout_ms: millis(mail.timeout),
+            user: or_empty(&mail.user),
+            password_file: or_empty(&mail.password_file),
+            helo: or_empty(&mail.helo),
+            timeout_ms: to_millis(mail.timeout),
         }
     }
 }
@@ -76,7 +81,7 @@ impl From<&Webhook> for v1::Webhook {
             WebhookUrl::File(file) => (String::new(), file),
         };
         let format = match hook.format {
-            // Older releases know no such field.
+            // Older versions lack `format`, so the default is left unset.
             WebhookFormat::Json => v1::WebhookFormat::Unspecified,
             WebhookFormat::Slack => v1::WebhookFormat::Slack,
             WebhookFormat::Teams => v1::WebhookFormat::Teams,

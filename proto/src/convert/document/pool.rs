@@ -1,48 +1,56 @@
-//! Pools and their real servers.
+//! Conversions for pools and their real servers.
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{NewServers, OnFailure, Pool, PoolSource, RealServer};
 
-use super::field_values::{filled, map, millis, number, span, values, word};
+use super::field_values::{
+    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, to_millis,
+};
 use super::{check, discovery, forwarding};
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Pool) -> Value {
-    // The wire does not tell an empty list from none.
-    let listed = wire.discovery.is_none() || !wire.real_servers.is_empty();
-    map([
-        ("name", filled(&wire.name)),
-        ("real_servers", listed.then(|| values(&wire.real_servers, real_server))),
-        ("discovery", wire.discovery.as_ref().map(discovery::tree)),
-        ("check", checks(wire)),
-        ("min_healthy", number(wire.min_healthy)),
-        ("sorry", filled(&wire.sorry)),
-        ("quorum", number(wire.quorum)),
-        ("hysteresis", number(wire.hysteresis)),
-        ("on_failure", word(wire.on_failure, "ON_FAILURE_", v1::OnFailure::as_str_name)),
-        ("new_servers", word(wire.new_servers, "NEW_SERVERS_", v1::NewServers::as_str_name)),
-        ("slow_start", span(wire.slow_start_ms)),
+pub(super) fn to_value(wire: &v1::Pool) -> Value {
+    // Protobuf cannot distinguish an empty list from an absent one.
+    let has_static_list = wire.discovery.is_none() || !wire.real_servers.is_empty();
+    map_value([
+        ("name", non_empty(&wire.name)),
+        (
+            "real_servers",
+            has_static_list.then(|| list_value(&wire.real_servers, real_server_value)),
+        ),
+        ("discovery", wire.discovery.as_ref().map(discovery::to_value)),
+        ("check", checks_value(wire)),
+        ("min_healthy", non_zero(wire.min_healthy)),
+        ("sorry", non_empty(&wire.sorry)),
+        ("quorum", non_zero(wire.quorum)),
+        ("hysteresis", non_zero(wire.hysteresis)),
+        ("on_failure", enum_keyword(wire.on_failure, "ON_FAILURE_", v1::OnFailure::as_str_name)),
+        (
+            "new_servers",
+            enum_keyword(wire.new_servers, "NEW_SERVERS_", v1::NewServers::as_str_name),
+        ),
+        ("slow_start", non_zero_duration(wire.slow_start_ms)),
     ])
 }
 
-/// Earlier versions have one, in a field of its own.
-fn checks(wire: &v1::Pool) -> Option<Value> {
+/// Merges `check` and `more_checks`. They are separate fields because older versions support only one check.
+fn checks_value(wire: &v1::Pool) -> Option<Value> {
     match (&wire.check, wire.more_checks.as_slice()) {
         (None, []) => None,
-        (Some(check), []) => Some(check::tree(check)),
-        (first, more) => Some(Value::List(first.iter().chain(more).map(check::tree).collect())),
+        (Some(check), []) => Some(check::to_value(check)),
+        (first, more) => Some(Value::List(first.iter().chain(more).map(check::to_value).collect())),
     }
 }
 
-fn real_server(wire: &v1::RealServer) -> Value {
-    map([
-        ("address", filled(&wire.address)),
+fn real_server_value(wire: &v1::RealServer) -> Value {
+    map_value([
+        ("address", non_empty(&wire.address)),
         ("port", wire.port.map(Value::from)),
         ("weight", wire.weight.map(Value::from)),
-        ("upper_threshold", number(wire.upper_threshold)),
-        ("lower_threshold", number(wire.lower_threshold)),
-        ("forwarding", word(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
-        ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel)),
+        ("upper_threshold", non_zero(wire.upper_threshold)),
+        ("lower_threshold", non_zero(wire.lower_threshold)),
+        ("forwarding", enum_keyword(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
+        ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel_value)),
     ])
 }
 
@@ -63,7 +71,7 @@ impl From<&Pool> for v1::Pool {
             sorry: pool.sorry_pool().unwrap_or_default().to_owned(),
             quorum: sorry.map(|sorry| sorry.quorum).unwrap_or_default(),
             hysteresis: sorry.map(|sorry| sorry.hysteresis).unwrap_or_default(),
-            // Earlier versions know no such fields, and the defaults are what they do.
+            // Older versions lack these fields and behave as with the defaults, so defaults are left unset.
             on_failure: match pool.on_failure {
                 OnFailure::Remove => v1::OnFailure::Unspecified,
                 OnFailure::Drain => v1::OnFailure::Drain,
@@ -74,7 +82,7 @@ impl From<&Pool> for v1::Pool {
                 NewServers::Down => v1::NewServers::Down,
             }
             .into(),
-            slow_start_ms: pool.slow_start.map(millis).unwrap_or_default(),
+            slow_start_ms: pool.slow_start.map(to_millis).unwrap_or_default(),
         }
     }
 }
@@ -89,9 +97,9 @@ impl From<&RealServer> for v1::RealServer {
             lower_threshold: server.lower_threshold,
             forwarding: server
                 .forwarding
-                .map_or(v1::Forwarding::Unspecified, forwarding::method)
+                .map_or(v1::Forwarding::Unspecified, forwarding::encode_method)
                 .into(),
-            tunnel: server.forwarding.and_then(forwarding::encapsulation),
+            tunnel: server.forwarding.and_then(forwarding::encode_tunnel),
         }
     }
 }

@@ -1,42 +1,48 @@
-//! Services.
+//! Conversions for services.
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{
     Engine, Listen, Marking, Persistence, Protocol, Scheduler, SchedulerFlag, Service,
 };
 
-use super::field_values::{filled, map, millis, number, span, texts, values, word};
+use super::field_values::{
+    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, string_list,
+    to_millis,
+};
 use super::forwarding;
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Service) -> Value {
-    let flag = |number: &i32| {
-        word(*number, "SCHEDULER_FLAG_", v1::SchedulerFlag::as_str_name)
+pub(super) fn to_value(wire: &v1::Service) -> Value {
+    let flag_value = |number: &i32| {
+        enum_keyword(*number, "SCHEDULER_FLAG_", v1::SchedulerFlag::as_str_name)
             .unwrap_or(Value::Integer(0))
     };
-    let listed = |list: Value| (list != Value::List(Vec::new())).then_some(list);
+    let non_empty_list = |list: Value| (list != Value::List(Vec::new())).then_some(list);
     let engine = v1::PersistenceEngine::as_str_name;
-    map([
-        ("name", filled(&wire.name)),
-        ("vip", filled(&wire.vip)),
-        ("addresses", listed(texts(&wire.addresses))),
+    map_value([
+        ("name", non_empty(&wire.name)),
+        ("vip", non_empty(&wire.vip)),
+        ("addresses", non_empty_list(string_list(&wire.addresses))),
         ("port", wire.port.map(Value::from)),
-        ("protocol", word(wire.protocol, "PROTOCOL_", v1::Protocol::as_str_name)),
-        ("fwmark", number(wire.fwmark)),
-        ("ports", listed(texts(&wire.ports))),
-        ("scheduler", word(wire.scheduler, "SCHEDULER_", v1::Scheduler::as_str_name)),
-        ("flags", listed(values(&wire.flags, flag))),
+        ("protocol", enum_keyword(wire.protocol, "PROTOCOL_", v1::Protocol::as_str_name)),
+        ("fwmark", non_zero(wire.fwmark)),
+        ("ports", non_empty_list(string_list(&wire.ports))),
+        ("scheduler", enum_keyword(wire.scheduler, "SCHEDULER_", v1::Scheduler::as_str_name)),
+        ("flags", non_empty_list(list_value(&wire.flags, flag_value))),
         ("probe", wire.probe.map(Value::Bool)),
         ("passive_check", wire.passive_check.map(Value::Bool)),
         ("one_packet", wire.one_packet.then_some(Value::Bool(true))),
-        ("forwarding", word(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
-        ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel)),
-        ("gateway", filled(&wire.gateway)),
-        ("persistence", span(wire.persistence_ms)),
-        ("persistence_netmask", filled(&wire.persistence_netmask)),
-        ("persistence_prefix", number(wire.persistence_prefix)),
-        ("persistence_engine", word(wire.persistence_engine, "PERSISTENCE_ENGINE_", engine)),
-        ("pool", filled(&wire.pool)),
+        ("forwarding", enum_keyword(wire.forwarding, "FORWARDING_", v1::Forwarding::as_str_name)),
+        ("tunnel", wire.tunnel.as_ref().map(forwarding::tunnel_value)),
+        ("gateway", non_empty(&wire.gateway)),
+        ("persistence", non_zero_duration(wire.persistence_ms)),
+        ("persistence_netmask", non_empty(&wire.persistence_netmask)),
+        ("persistence_prefix", non_zero(wire.persistence_prefix)),
+        (
+            "persistence_engine",
+            enum_keyword(wire.persistence_engine, "PERSISTENCE_ENGINE_", engine),
+        ),
+        ("pool", non_empty(&wire.pool)),
     ])
 }
 
@@ -72,10 +78,10 @@ impl From<&Service> for v1::Service {
             one_packet: service.one_packet,
             probe: (!service.probe).then_some(false),
             passive_check: (!service.passive_check).then_some(false),
-            forwarding: forwarding::method(service.forwarding).into(),
-            tunnel: forwarding::encapsulation(service.forwarding),
+            forwarding: forwarding::encode_method(service.forwarding).into(),
+            tunnel: forwarding::encode_tunnel(service.forwarding),
             gateway: service.gateway.clone().unwrap_or_default(),
-            persistence_ms: millis(persistence.timeout),
+            persistence_ms: to_millis(persistence.timeout),
             persistence_netmask: if persistence.netmask == default.netmask {
                 String::new()
             } else {

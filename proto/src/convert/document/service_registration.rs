@@ -1,39 +1,43 @@
-//! `fleet.publish`.
+//! Conversions for `fleet.publish`.
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Publication, Registry};
 
-use super::discovery::etcd_source;
-use super::field_values::{filled, map, millis, span, texts};
+use super::discovery::etcd_source_value;
+use super::field_values::{map_value, non_empty, non_zero_duration, string_list, to_millis};
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Publication) -> Value {
+pub(super) fn to_value(wire: &v1::Publication) -> Value {
     use v1::publication::Registry;
     let consul = |agent: &v1::ConsulAgent| {
-        map([
-            ("url", filled(&agent.url)),
-            ("tags", Some(texts(&agent.tags))),
-            ("token_file", filled(&agent.token_file)),
+        map_value([
+            ("url", non_empty(&agent.url)),
+            ("tags", Some(string_list(&agent.tags))),
+            ("token_file", non_empty(&agent.token_file)),
             ("verify", agent.verify.map(Value::Bool)),
-            ("ca_file", filled(&agent.ca_file)),
-            ("cert_file", filled(&agent.cert_file)),
-            ("key_file", filled(&agent.key_file)),
+            ("ca_file", non_empty(&agent.ca_file)),
+            ("cert_file", non_empty(&agent.cert_file)),
+            ("key_file", non_empty(&agent.key_file)),
         ])
     };
     let dns = |zone: &v1::DnsZone| {
-        map([
-            ("zone", filled(&zone.zone)),
-            ("server", filled(&zone.server)),
-            ("key_file", filled(&zone.key_file)),
+        map_value([
+            ("zone", non_empty(&zone.zone)),
+            ("server", non_empty(&zone.server)),
+            ("key_file", non_empty(&zone.key_file)),
         ])
     };
     let registry = match &wire.registry {
         Some(Registry::Consul(agent)) => ("consul", Some(consul(agent))),
         Some(Registry::Dns(zone)) => ("dns", Some(dns(zone))),
-        Some(Registry::Etcd(source)) => ("etcd", Some(etcd_source(source))),
+        Some(Registry::Etcd(source)) => ("etcd", Some(etcd_source_value(source))),
         None => ("consul", None),
     };
-    map([registry, ("services", Some(texts(&wire.services))), ("ttl", span(wire.ttl_ms))])
+    map_value([
+        registry,
+        ("services", Some(string_list(&wire.services))),
+        ("ttl", non_zero_duration(wire.ttl_ms)),
+    ])
 }
 
 impl From<&Publication> for v1::Publication {
@@ -59,7 +63,7 @@ impl From<&Publication> for v1::Publication {
         Self {
             registry: Some(registry),
             services: publication.services.clone(),
-            ttl_ms: millis(publication.ttl),
+            ttl_ms: to_millis(publication.ttl),
         }
     }
 }

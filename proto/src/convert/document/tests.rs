@@ -10,16 +10,16 @@ use crate::convert::arbitrary;
 
 proptest! {
     #[test]
-    fn a_document_survives_the_wire(document in arbitrary::document()) {
+    fn document_round_trips_through_protobuf(document in arbitrary::document()) {
         let bytes = v1::Document::from(&document).encode_to_vec();
         let wire = v1::Document::decode(&*bytes).unwrap();
-        prop_assert_eq!(committed(&wire), Ok(document.clone()));
+        prop_assert_eq!(decode_committed(&wire), Ok(document.clone()));
         prop_assert_eq!(Document::try_from(wire), Ok(document));
     }
 }
 
-/// The smallest document that serves something, as a client that knows nothing of defaults would send it.
-fn small() -> v1::Document {
+/// Builds the smallest document with a working service, leaving every optional field unset.
+fn minimal_document() -> v1::Document {
     v1::Document {
         fleet: Some(v1::Fleet { name: "blue".into(), ..Default::default() }),
         vips: vec![v1::Vip {
@@ -50,8 +50,8 @@ fn small() -> v1::Document {
 }
 
 #[test]
-fn zero_is_the_default_where_the_contract_says_so() {
-    let document = Document::try_from(small()).unwrap();
+fn unset_fields_decode_to_documented_defaults() {
+    let document = Document::try_from(minimal_document()).unwrap();
     let (vip, service) = (&document.vips[0], &document.services[0]);
     assert_eq!((vip.vrrp.priority, vip.vrrp.advert_interval.as_secs()), (200, 1));
     assert_eq!(vip.vrrp.version, model::VrrpVersion::V2);
@@ -64,8 +64,8 @@ fn zero_is_the_default_where_the_contract_says_so() {
 }
 
 #[test]
-fn every_fault_has_the_path_of_the_document() {
-    let mut wire = small();
+fn validation_errors_have_document_paths() {
+    let mut wire = minimal_document();
     wire.vips[0].vrrp.as_mut().unwrap().vrid = 300;
     wire.pools[0].real_servers[0].port = None;
     wire.pools[0].check.as_mut().unwrap().kind = 0;
@@ -92,29 +92,29 @@ fn every_fault_has_the_path_of_the_document() {
 }
 
 #[test]
-fn an_empty_message_is_refused() {
+fn empty_document_is_rejected() {
     let Refused(faults) = Document::try_from(v1::Document::default()).unwrap_err();
     assert_eq!(faults[0].to_string(), "fleet: is missing");
 }
 
-fn desired() -> FileDescriptorProto {
+fn desired_proto_descriptor() -> FileDescriptorProto {
     let set = FileDescriptorSet::decode(crate::DESCRIPTORS).unwrap();
     set.file.into_iter().find(|file| file.name() == "lvsmesh/v1/desired.proto").unwrap()
 }
 
 #[test]
-fn the_documents_keys_are_the_messages_fields() {
-    let file = desired();
+fn document_keys_match_protobuf_fields() {
+    let file = desired_proto_descriptor();
     let messages: BTreeSet<_> = file.message_type.iter().map(DescriptorProto::name).collect();
     let objects: BTreeSet<_> = document::objects().map(|object| object.name).collect();
     assert_eq!(objects, messages);
 
     for object in document::objects() {
         let message = file.message_type.iter().find(|message| message.name() == object.name);
-        let bare = |name: &str| name.strip_suffix("_ms").unwrap_or(name).to_owned();
+        let strip_unit = |name: &str| name.strip_suffix("_ms").unwrap_or(name).to_owned();
         let fields: Vec<_> =
-            message.unwrap().field.iter().map(|field| bare(field.name())).collect();
-        // The document has them in `check`, which is a list then.
+            message.unwrap().field.iter().map(|field| strip_unit(field.name())).collect();
+        // In the document, `more_checks` is part of the `check` list.
         let fields: Vec<_> = fields.into_iter().filter(|name| name != "more_checks").collect();
         assert_eq!(object.names().collect::<Vec<_>>(), fields, "{}", object.name);
         assert!(object.planned.iter().all(|planned| object.names().all(|key| key != *planned)));
@@ -122,9 +122,9 @@ fn the_documents_keys_are_the_messages_fields() {
 }
 
 #[test]
-fn every_word_of_the_contract_is_taken_or_refused_by_name() {
-    type Put = fn(&mut v1::Document, i32);
-    fn routed(wire: &mut v1::Document, unserved: i32) {
+fn every_enum_value_round_trips_or_is_rejected_as_unsupported() {
+    type SetEnumField = fn(&mut v1::Document, i32);
+    fn make_routed(wire: &mut v1::Document, unserved: i32) {
         let v1::Vip { name, addresses, .. } = wire.vips[0].clone();
         let routed = Some(v1::Routed { unserved, ..Default::default() });
         wire.vips[0] = v1::Vip {
@@ -136,13 +136,13 @@ fn every_word_of_the_contract_is_taken_or_refused_by_name() {
         };
         wire.services[0].scheduler = v1::Scheduler::Mh.into();
     }
-    fn dns(wire: &mut v1::Document, source: v1::DnsSource) {
+    fn set_dns_source(wire: &mut v1::Document, source: v1::DnsSource) {
         let source = Some(v1::discovery::Source::Dns(source));
         wire.pools[0].real_servers.clear();
         wire.pools[0].discovery = Some(v1::Discovery { source, ..Default::default() });
     }
     #[rustfmt::skip]
-    let fields: [(&str, Put); 26] = [
+    let fields: [(&str, SetEnumField); 26] = [
         ("NoQuorum",   |d, n| d.fleet.as_mut().unwrap().no_quorum = n),
         ("Failback",   |d, n| d.fleet.as_mut().unwrap().failback = n),
         ("WebhookFormat", |d, n| {
@@ -153,12 +153,12 @@ fn every_word_of_the_contract_is_taken_or_refused_by_name() {
             let mail = v1::Mail { to: vec!["a@b".into()], from: "c@d".into(), server: "e".into(), tls: n, ..Default::default() };
             d.fleet.as_mut().unwrap().notifications = Some(v1::Notifications { mail: Some(mail), webhooks: vec![] });
         }),
-        ("Attach",     |d, n| if n == 3 { routed(d, 0) } else { d.vips[0].attach = n }),
-        ("Unserved",   routed),
+        ("Attach",     |d, n| if n == 3 { make_routed(d, 0) } else { d.vips[0].attach = n }),
+        ("Unserved",   make_routed),
         ("Checksum",   |d, n| { let v = d.vips[0].vrrp.as_mut().unwrap(); v.version = 3; v.checksum = n; }),
         ("Coexist",    |d, n| d.vips[0].vrrp.as_mut().unwrap().coexist = n),
         ("Peers",      |d, n| d.vips[0].vrrp.as_mut().unwrap().peers = n),
-        ("DnsRecord",  |d, n| dns(d, v1::DnsSource {
+        ("DnsRecord",  |d, n| set_dns_source(d, v1::DnsSource {
                                   name: "web.example".into(), record: n, port: if n == 1 { 0 } else { 80 }, ..Default::default() })),
         ("CheckKind",  |d, n| { let c = d.pools[0].check.as_mut().unwrap(); c.kind = n; if n == 5 { c.command = "own".into(); } else if n == 12 { c.file = "/out".into(); } }),
         ("CheckBy",    |d, n| d.pools[0].check.as_mut().unwrap().by = n),
@@ -190,24 +190,24 @@ fn every_word_of_the_contract_is_taken_or_refused_by_name() {
             d.services[0].tunnel = Some(v1::Tunnel { kind: 2, port: 6080, checksum: n });
         }),
     ];
-    let file = desired();
+    let file = desired_proto_descriptor();
     let enums: BTreeSet<_> = file.enum_type.iter().map(|kind| kind.name().to_owned()).collect();
     assert_eq!(enums, fields.iter().map(|(name, _)| (*name).to_owned()).collect());
 
-    for (name, put) in fields {
+    for (name, set_field) in fields {
         let kind = file.enum_type.iter().find(|kind| kind.name() == name).unwrap();
-        let mut taken = Vec::new();
+        let mut accepted = Vec::new();
         for value in kind.value.iter().filter(|value| value.number() != 0) {
-            let mut wire = small();
-            put(&mut wire, value.number());
+            let mut wire = minimal_document();
+            set_field(&mut wire, value.number());
             match Document::try_from(&wire) {
                 Ok(document) => {
                     assert_eq!(
                         Document::try_from(v1::Document::from(&document)),
                         Ok(document.clone())
                     );
-                    assert!(!taken.contains(&document), "{} is read as another", value.name());
-                    taken.push(document);
+                    assert!(!accepted.contains(&document), "{} is read as another", value.name());
+                    accepted.push(document);
                 }
                 Err(Refused(faults)) => {
                     let [fault] = &faults[..] else { panic!("{}: {faults:?}", value.name()) };
@@ -215,6 +215,6 @@ fn every_word_of_the_contract_is_taken_or_refused_by_name() {
                 }
             }
         }
-        assert!(!taken.is_empty(), "{name}: every word is refused");
+        assert!(!accepted.is_empty(), "{name}: every word is refused");
     }
 }

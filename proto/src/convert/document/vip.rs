@@ -1,4 +1,4 @@
-//! VIP groups, with their `garp` and `vrrp`.
+//! Conversions for VIP groups, including `garp` and `vrrp`.
 
 use std::time::Duration;
 
@@ -8,32 +8,35 @@ use lvsmesh_core::model::{
     text,
 };
 
-use super::field_values::{filled, map, millis, number, span, texts, values, word};
+use super::field_values::{
+    enum_keyword, list_value, map_value, non_empty, non_zero, non_zero_duration, string_list,
+    to_millis,
+};
 use crate::v1;
 
-pub(super) fn tree(wire: &v1::Vip) -> Value {
-    map([
-        ("name", filled(&wire.name)),
-        ("addresses", Some(texts(&wire.addresses))),
-        ("excluded", (!wire.excluded.is_empty()).then(|| texts(&wire.excluded))),
-        ("interface", filled(&wire.interface)),
-        ("attach", word(wire.attach, "ATTACH_", v1::Attach::as_str_name)),
-        ("preference", (!wire.preference.is_empty()).then(|| texts(&wire.preference))),
-        ("garp", wire.garp.as_ref().map(garp)),
-        ("vrrp", wire.vrrp.as_ref().map(vrrp)),
-        ("arbiters", (!wire.arbiters.is_empty()).then(|| texts(&wire.arbiters))),
+pub(super) fn to_value(wire: &v1::Vip) -> Value {
+    map_value([
+        ("name", non_empty(&wire.name)),
+        ("addresses", Some(string_list(&wire.addresses))),
+        ("excluded", (!wire.excluded.is_empty()).then(|| string_list(&wire.excluded))),
+        ("interface", non_empty(&wire.interface)),
+        ("attach", enum_keyword(wire.attach, "ATTACH_", v1::Attach::as_str_name)),
+        ("preference", (!wire.preference.is_empty()).then(|| string_list(&wire.preference))),
+        ("garp", wire.garp.as_ref().map(garp_value)),
+        ("vrrp", wire.vrrp.as_ref().map(vrrp_value)),
+        ("arbiters", (!wire.arbiters.is_empty()).then(|| string_list(&wire.arbiters))),
         ("unnumbered", wire.unnumbered.then_some(Value::Bool(true))),
-        ("routes", (!wire.routes.is_empty()).then(|| values(&wire.routes, route))),
-        ("rules", (!wire.rules.is_empty()).then(|| values(&wire.rules, rule))),
-        ("routed", wire.routed.as_ref().map(routed)),
+        ("routes", (!wire.routes.is_empty()).then(|| list_value(&wire.routes, route_value))),
+        ("rules", (!wire.rules.is_empty()).then(|| list_value(&wire.rules, rule_value))),
+        ("routed", wire.routed.as_ref().map(routed_value)),
         ("probe", wire.probe.map(Value::Bool)),
     ])
 }
 
-fn routed(wire: &v1::Routed) -> Value {
-    map([
-        ("directors", Some(texts(&wire.directors))),
-        ("unserved", word(wire.unserved, "UNSERVED_", v1::Unserved::as_str_name)),
+fn routed_value(wire: &v1::Routed) -> Value {
+    map_value([
+        ("directors", Some(string_list(&wire.directors))),
+        ("unserved", enum_keyword(wire.unserved, "UNSERVED_", v1::Unserved::as_str_name)),
         (
             "warm_up",
             wire.warm_up_ms.map(|millis| text::duration(Duration::from_millis(millis)).into()),
@@ -50,31 +53,31 @@ impl From<&Routed> for v1::Routed {
         Self {
             directors: routed.directors.clone(),
             unserved: unserved.into(),
-            warm_up_ms: routed.warm_up.map(millis),
+            warm_up_ms: routed.warm_up.map(to_millis),
         }
     }
 }
 
-fn route(wire: &v1::VipRoute) -> Value {
-    map([
-        ("to", filled(&wire.to)),
-        ("via", filled(&wire.via)),
-        ("interface", filled(&wire.interface)),
-        ("source", filled(&wire.source)),
-        ("metric", number(wire.metric)),
-        ("table", number(wire.table)),
+fn route_value(wire: &v1::VipRoute) -> Value {
+    map_value([
+        ("to", non_empty(&wire.to)),
+        ("via", non_empty(&wire.via)),
+        ("interface", non_empty(&wire.interface)),
+        ("source", non_empty(&wire.source)),
+        ("metric", non_zero(wire.metric)),
+        ("table", non_zero(wire.table)),
         ("blackhole", wire.blackhole.then_some(Value::Bool(true))),
     ])
 }
 
-fn rule(wire: &v1::VipRule) -> Value {
-    map([
-        ("priority", number(wire.priority)),
-        ("from", filled(&wire.from)),
-        ("to", filled(&wire.to)),
-        ("fwmark", number(wire.fwmark)),
-        ("interface", filled(&wire.interface)),
-        ("table", number(wire.table)),
+fn rule_value(wire: &v1::VipRule) -> Value {
+    map_value([
+        ("priority", non_zero(wire.priority)),
+        ("from", non_empty(&wire.from)),
+        ("to", non_empty(&wire.to)),
+        ("fwmark", non_zero(wire.fwmark)),
+        ("interface", non_empty(&wire.interface)),
+        ("table", non_zero(wire.table)),
     ])
 }
 
@@ -109,27 +112,30 @@ impl From<&VipRule> for v1::VipRule {
     }
 }
 
-fn garp(wire: &v1::Garp) -> Value {
+fn garp_value(wire: &v1::Garp) -> Value {
     let refresh = |millis| text::duration(Duration::from_millis(millis)).into();
-    map([
-        ("repeat", number(wire.repeat)),
+    map_value([
+        ("repeat", non_zero(wire.repeat)),
         ("refresh", wire.refresh_ms.map(refresh)),
-        ("interval", span(wire.interval_ms)),
+        ("interval", non_zero_duration(wire.interval_ms)),
     ])
 }
 
-fn vrrp(wire: &v1::Vrrp) -> Value {
-    let auth = |auth: &v1::Auth| map([("pass", Some(auth.pass.as_str().into()))]);
-    map([
-        ("vrid", number(wire.vrid)),
-        ("version", number(wire.version)),
-        ("advert_interval", span(wire.advert_interval_ms)),
-        ("priority", number(wire.priority)),
+fn vrrp_value(wire: &v1::Vrrp) -> Value {
+    let auth = |auth: &v1::Auth| map_value([("pass", Some(auth.pass.as_str().into()))]);
+    map_value([
+        ("vrid", non_zero(wire.vrid)),
+        ("version", non_zero(wire.version)),
+        ("advert_interval", non_zero_duration(wire.advert_interval_ms)),
+        ("priority", non_zero(wire.priority)),
         ("auth", wire.auth.as_ref().map(auth)),
-        ("checksum", word(wire.checksum, "CHECKSUM_", v1::Checksum::as_str_name)),
-        ("coexist", word(wire.coexist, "COEXIST_", v1::Coexist::as_str_name)),
-        ("peers", word(wire.peers, "PEERS_", v1::Peers::as_str_name)),
-        ("unicast_peers", (!wire.unicast_peers.is_empty()).then(|| texts(&wire.unicast_peers))),
+        ("checksum", enum_keyword(wire.checksum, "CHECKSUM_", v1::Checksum::as_str_name)),
+        ("coexist", enum_keyword(wire.coexist, "COEXIST_", v1::Coexist::as_str_name)),
+        ("peers", enum_keyword(wire.peers, "PEERS_", v1::Peers::as_str_name)),
+        (
+            "unicast_peers",
+            (!wire.unicast_peers.is_empty()).then(|| string_list(&wire.unicast_peers)),
+        ),
         ("virtual_mac", wire.virtual_mac.then_some(Value::Bool(true))),
     ])
 }
@@ -153,8 +159,8 @@ impl From<&Vip> for v1::Vip {
             preference: vip.preference.clone(),
             garp: (vip.garp != Garp::default()).then(|| v1::Garp {
                 repeat: vip.garp.repeat.into(),
-                refresh_ms: Some(millis(vip.garp.refresh)),
-                interval_ms: millis(vip.garp.interval),
+                refresh_ms: Some(to_millis(vip.garp.refresh)),
+                interval_ms: to_millis(vip.garp.interval),
             }),
             vrrp: (!vip.is_routed()).then(|| (&vip.vrrp).into()),
             routed: vip.is_routed().then(|| (&vip.routed).into()),
@@ -184,7 +190,7 @@ impl From<&Vrrp> for v1::Vrrp {
         Self {
             vrid: vrrp.vrid.into(),
             version: vrrp.version.number().into(),
-            advert_interval_ms: millis(vrrp.advert_interval),
+            advert_interval_ms: to_millis(vrrp.advert_interval),
             priority: vrrp.priority.into(),
             auth: vrrp.auth.as_ref().map(|Auth::Pass(pass)| v1::Auth { pass: pass.clone() }),
             checksum: checksum.into(),

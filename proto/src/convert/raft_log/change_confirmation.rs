@@ -1,4 +1,4 @@
-//! Changes on trial.
+//! Conversions for changes that await confirmation.
 
 use std::sync::Arc;
 
@@ -11,22 +11,22 @@ use super::error::DecodeError;
 use crate::internal::v1 as internal;
 
 impl From<&TentativeChange> for internal::Tried {
-    fn from(tried: &TentativeChange) -> Self {
-        let TentativeChange { amend, within_ms, well } = tried;
+    fn from(change: &TentativeChange) -> Self {
+        let TentativeChange { amend, within_ms, well } = change;
         Self { amend: Some(amend.into()), within_ms: *within_ms, well: well.clone() }
     }
 }
 
-pub(super) fn tried(wire: internal::Tried) -> Result<TentativeChange, DecodeError> {
+pub(super) fn decode_try(wire: internal::Tried) -> Result<TentativeChange, DecodeError> {
     let amend = wire.amend.ok_or(DecodeError::Missing { field: "tried.amend" })?;
     Ok(TentativeChange {
-        amend: document_delta::amend(amend)?,
+        amend: document_delta::decode_amend(amend)?,
         within_ms: wire.within_ms,
         well: wire.well,
     })
 }
 
-pub(super) fn fate(revision: u64, fate: &ConfirmationUpdate) -> internal::TrialFate {
+pub(super) fn encode_fate(revision: u64, fate: &ConfirmationUpdate) -> internal::TrialFate {
     use internal::trial_fate::Fate as Wire;
     let fate = match fate.clone() {
         ConfirmationUpdate::Left(left_ms) => Wire::Left(left_ms),
@@ -38,7 +38,7 @@ pub(super) fn fate(revision: u64, fate: &ConfirmationUpdate) -> internal::TrialF
     internal::TrialFate { revision, fate: Some(fate) }
 }
 
-pub(super) fn read_fate(wire: internal::TrialFate) -> Result<Command, DecodeError> {
+pub(super) fn decode_fate(wire: internal::TrialFate) -> Result<Command, DecodeError> {
     use internal::trial_fate::Fate as Wire;
     let fate = match wire.fate.ok_or(DecodeError::Missing { field: "trial.fate" })? {
         Wire::Left(left_ms) => ConfirmationUpdate::Left(left_ms),
@@ -50,8 +50,8 @@ pub(super) fn read_fate(wire: internal::TrialFate) -> Result<Command, DecodeErro
     Ok(Command::Trial { revision: wire.revision, fate })
 }
 
-/// One that stands, for a snapshot whose last revision has that document.
-pub(super) fn standing(trial: &PendingChange, document: &Document) -> internal::Trial {
+/// Encodes a change that awaits confirmation for a snapshot. `document` is the snapshot's current document.
+pub(super) fn encode_pending(trial: &PendingChange, document: &Document) -> internal::Trial {
     let PendingChange { author, back_to, before, within_ms, left_ms, index, unix_ms, well } = trial;
     internal::Trial {
         author: author.clone(),
@@ -65,14 +65,17 @@ pub(super) fn standing(trial: &PendingChange, document: &Document) -> internal::
     }
 }
 
-pub(super) fn read_standing(
+pub(super) fn decode_pending(
     wire: internal::Trial,
     document: &Document,
 ) -> Result<PendingChange, DecodeError> {
     let missing = DecodeError::Missing { field: "trial.back" };
-    let back =
-        wire.back.map(document_delta::read).transpose()?.and_then(|back| back.apply_to(document));
+    let rollback = wire
+        .back
+        .map(document_delta::decode_delta)
+        .transpose()?
+        .and_then(|rollback| rollback.apply_to(document));
     let internal::Trial { author, back_to, within_ms, left_ms, index, unix_ms, well, .. } = wire;
-    let before = Arc::new(back.ok_or(missing)?);
+    let before = Arc::new(rollback.ok_or(missing)?);
     Ok(PendingChange { author, back_to, before, within_ms, left_ms, index, unix_ms, well })
 }

@@ -1,4 +1,4 @@
-//! What entries and snapshots are made of, beside documents.
+//! Conversions for types that log entries and snapshots share, other than documents.
 
 use std::collections::BTreeSet;
 
@@ -42,27 +42,28 @@ impl TryFrom<&internal::Candidate> for Candidate {
         if wire.addresses.is_empty() {
             return Err(DecodeError::Missing { field: "candidate.addresses" });
         }
-        let address = |address: &String| parse("candidate.addresses", address, ADDRESS);
+        let address =
+            |address: &String| parse_field("candidate.addresses", address, EXPECTED_ADDRESS);
         Ok(Self {
             name: wire.name.clone(),
             roles,
             addresses: wire.addresses.iter().map(address).collect::<Result<_, _>>()?,
-            grpc: parse("candidate.grpc", &wire.grpc, SOCKET)?,
-            lease: parse("candidate.lease", &wire.lease, SOCKET)?,
+            grpc: parse_field("candidate.grpc", &wire.grpc, EXPECTED_SOCKET_ADDR)?,
+            lease: parse_field("candidate.lease", &wire.lease, EXPECTED_SOCKET_ADDR)?,
         })
     }
 }
 
 impl From<&Member> for internal::Member {
     fn from(member: &Member) -> Self {
-        let is = Candidate {
+        let candidate = Candidate {
             name: member.name.clone(),
             roles: member.roles.clone(),
             addresses: member.addresses.clone(),
             grpc: member.grpc,
             lease: member.lease,
         };
-        Self { id: member.id.0, is: Some((&is).into()) }
+        Self { id: member.id.0, is: Some((&candidate).into()) }
     }
 }
 
@@ -70,8 +71,8 @@ impl TryFrom<internal::Member> for Member {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Member) -> Result<Self, DecodeError> {
-        let is = wire.is.ok_or(DecodeError::Missing { field: "member.is" })?;
-        let Candidate { name, roles, addresses, grpc, lease } = (&is).try_into()?;
+        let candidate = wire.is.ok_or(DecodeError::Missing { field: "member.is" })?;
+        let Candidate { name, roles, addresses, grpc, lease } = (&candidate).try_into()?;
         Ok(Self { id: NodeId(wire.id), name, roles, addresses, grpc, lease })
     }
 }
@@ -95,20 +96,21 @@ impl From<internal::Readiness> for Readiness {
     }
 }
 
-/// Markers in `HealthChange.fault`, which level 3 has in place of fields. They are part of the format, whatever operators are shown.
-const UNPROBED: &str = "no check has passed yet";
-const ON_AGENT: &str = "its agent";
+/// Marker strings in `HealthChange.fault`, which level 3 uses instead of separate fields. They are part of the stored
+/// format, and must not change with the text shown to operators.
+const UNPROBED_MARKER: &str = "no check has passed yet";
+const ON_AGENT_MARKER: &str = "its agent";
 
 impl From<&HealthChange> for internal::HealthChange {
     fn from(change: &HealthChange) -> Self {
-        let fault = change.fault.as_ref().map(|fault| fault.failure().unwrap_or(UNPROBED));
+        let fault = change.fault.as_ref().map(|fault| fault.failure().unwrap_or(UNPROBED_MARKER));
         let on_agent = matches!(change.fault, Some(Unhealthy::FailedOnAgent(_)));
-        let marked = fault.is_some_and(|fault| fault.contains(ON_AGENT));
+        let has_marker = fault.is_some_and(|fault| fault.contains(ON_AGENT_MARKER));
         Self {
             pool: change.pool.clone(),
             real_server: change.real_server.to_string(),
             fault: fault.map(str::to_owned),
-            on_agent: (on_agent != marked).then_some(on_agent),
+            on_agent: (on_agent != has_marker).then_some(on_agent),
         }
     }
 }
@@ -117,11 +119,12 @@ impl TryFrom<internal::HealthChange> for HealthChange {
     type Error = DecodeError;
 
     fn try_from(wire: internal::HealthChange) -> Result<Self, DecodeError> {
-        let real_server = parse("health.real_server", &wire.real_server, SOCKET)?;
+        let real_server =
+            parse_field("health.real_server", &wire.real_server, EXPECTED_SOCKET_ADDR)?;
         let fault = wire.fault.map(|fault| {
-            if fault == UNPROBED {
+            if fault == UNPROBED_MARKER {
                 Unhealthy::Unprobed
-            } else if wire.on_agent.unwrap_or_else(|| fault.contains(ON_AGENT)) {
+            } else if wire.on_agent.unwrap_or_else(|| fault.contains(ON_AGENT_MARKER)) {
                 Unhealthy::FailedOnAgent(fault)
             } else {
                 Unhealthy::Failed(fault)
@@ -145,7 +148,8 @@ impl TryFrom<internal::Rating> for DynamicWeight {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Rating) -> Result<Self, DecodeError> {
-        let real_server = parse("rating.real_server", &wire.real_server, SOCKET)?;
+        let real_server =
+            parse_field("rating.real_server", &wire.real_server, EXPECTED_SOCKET_ADDR)?;
         Ok(Self { pool: wire.pool, real_server, weight: wire.weight })
     }
 }
@@ -164,7 +168,8 @@ impl TryFrom<internal::Share> for SlowStartStep {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Share) -> Result<Self, DecodeError> {
-        let real_server = parse("share.real_server", &wire.real_server, SOCKET)?;
+        let real_server =
+            parse_field("share.real_server", &wire.real_server, EXPECTED_SOCKET_ADDR)?;
         let tenths = u8::try_from(wire.tenths).unwrap_or(u8::MAX);
         Ok(Self { pool: wire.pool, real_server, tenths })
     }
@@ -203,9 +208,10 @@ impl TryFrom<internal::Discovered> for Discovered {
                 });
             }
         };
-        let real_servers = collect(wire.real_servers, |server| real_server(&server))?;
+        let real_servers =
+            decode_all(wire.real_servers, |server| decode_discovered_server(&server))?;
         let unhealthy =
-            wire.unhealthy.iter().map(|at| parse("discovered.unhealthy", at, "ADDRESS:PORT"));
+            wire.unhealthy.iter().map(|at| parse_field("discovered.unhealthy", at, "ADDRESS:PORT"));
         Ok(Self {
             pool: wire.pool,
             status,
@@ -215,23 +221,24 @@ impl TryFrom<internal::Discovered> for Discovered {
     }
 }
 
-fn real_server(wire: &v1::RealServer) -> Result<RealServer, DecodeError> {
-    // What is found has an address, a port and a weight, and everything else from its pool's services.
+fn decode_discovered_server(wire: &v1::RealServer) -> Result<RealServer, DecodeError> {
+    // A discovered real server has only an address, a port and a weight. Its other settings come from the pool's
+    // services.
     let port = wire.port.unwrap_or_default();
     let port = u16::try_from(port).map_err(|_| DecodeError::Field {
         field: "discovered.real_servers.port",
         value: port.to_string(),
         expected: "a port of 0 to 65535",
     })?;
-    let address = parse("discovered.real_servers.address", &wire.address, ADDRESS)?;
+    let address = parse_field("discovered.real_servers.address", &wire.address, EXPECTED_ADDRESS)?;
     Ok(RealServer::new(address, port, wire.weight.unwrap_or(1)))
 }
 
-pub(super) const ADDRESS: &str = "an IP address";
-pub(super) const FLEET_ID: &str = "32 hexadecimal digits";
-const SOCKET: &str = "an IP address with a port";
+pub(super) const EXPECTED_ADDRESS: &str = "an IP address";
+pub(super) const EXPECTED_FLEET_ID: &str = "32 hexadecimal digits";
+const EXPECTED_SOCKET_ADDR: &str = "an IP address with a port";
 
-pub(super) fn parse<T: std::str::FromStr>(
+pub(super) fn parse_field<T: std::str::FromStr>(
     field: &'static str,
     text: &str,
     expected: &'static str,
@@ -239,9 +246,9 @@ pub(super) fn parse<T: std::str::FromStr>(
     text.parse().map_err(|_| DecodeError::Field { field, value: text.to_owned(), expected })
 }
 
-pub(super) fn collect<W, T, E>(
+pub(super) fn decode_all<W, T, E>(
     wire: Vec<W>,
-    read: impl Fn(W) -> Result<T, E>,
+    decode: impl Fn(W) -> Result<T, E>,
 ) -> Result<Vec<T>, E> {
-    wire.into_iter().map(read).collect()
+    wire.into_iter().map(decode).collect()
 }

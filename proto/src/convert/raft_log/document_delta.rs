@@ -1,4 +1,4 @@
-//! What one document has and another has not.
+//! Conversions for document deltas.
 
 use lvsmesh_core::command::Amend;
 use lvsmesh_core::model::{DocumentDelta, PoolDelta, Run};
@@ -31,33 +31,34 @@ impl From<&Run> for internal::Run {
     }
 }
 
-/// Reads an amendment that was committed. Its items follow rules only together with those of its base, which was checked before.
-pub(super) fn read(wire: internal::Amendment) -> Result<DocumentDelta, DecodeError> {
+/// Decodes a committed delta. Its items are not validated again: they are valid only together with the base document,
+/// and were checked before the commit.
+pub(super) fn decode_delta(wire: internal::Amendment) -> Result<DocumentDelta, DecodeError> {
     let new = wire.new.ok_or(DecodeError::Missing { field: "amendment.new" })?;
     let filled = |filled: internal::Filled| {
         Ok(PoolDelta {
-            pool: place(filled.pool)?,
-            from: place(filled.from)?,
-            real_servers: runs(filled.real_servers)?,
+            pool: decode_index(filled.pool)?,
+            from: decode_index(filled.from)?,
+            real_servers: decode_runs(filled.real_servers)?,
         })
     };
     Ok(DocumentDelta {
-        new: document::committed(&new)?,
-        vips: runs(wire.vips)?,
-        pools: runs(wire.pools)?,
-        services: runs(wire.services)?,
+        new: document::decode_committed(&new)?,
+        vips: decode_runs(wire.vips)?,
+        pools: decode_runs(wire.pools)?,
+        services: decode_runs(wire.services)?,
         filled: wire.filled.into_iter().map(filled).collect::<Result<_, DecodeError>>()?,
     })
 }
 
-fn runs(runs: Vec<internal::Run>) -> Result<Vec<Run>, DecodeError> {
+fn decode_runs(runs: Vec<internal::Run>) -> Result<Vec<Run>, DecodeError> {
     let run = |run: internal::Run| {
-        Ok(Run { from: run.from.map(place).transpose()?, count: place(run.count)? })
+        Ok(Run { from: run.from.map(decode_index).transpose()?, count: decode_index(run.count)? })
     };
     runs.into_iter().map(run).collect()
 }
 
-fn place(number: u64) -> Result<usize, DecodeError> {
+fn decode_index(number: u64) -> Result<usize, DecodeError> {
     usize::try_from(number).map_err(|_| DecodeError::Field {
         field: "amendment",
         value: number.to_string(),
@@ -77,11 +78,11 @@ impl From<&Amend> for internal::Amend {
     }
 }
 
-pub(super) fn amend(wire: internal::Amend) -> Result<Amend, DecodeError> {
+pub(super) fn decode_amend(wire: internal::Amend) -> Result<Amend, DecodeError> {
     let missing = DecodeError::Missing { field: "amend.amendment" };
     Ok(Amend {
         base: wire.base,
-        amendment: read(wire.amendment.ok_or(missing)?)?,
+        amendment: decode_delta(wire.amendment.ok_or(missing)?)?,
         author: wire.author,
         message: wire.message,
         unix_ms: wire.unix_ms,

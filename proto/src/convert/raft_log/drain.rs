@@ -1,10 +1,10 @@
-//! Drains.
+//! Conversions for drains.
 
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Drain, Place};
 
-use super::common_types::{ADDRESS, parse};
+use super::common_types::{EXPECTED_ADDRESS, parse_field};
 use super::error::DecodeError;
 use crate::internal::v1 as internal;
 
@@ -22,27 +22,27 @@ impl From<internal::Drain> for Drain {
     }
 }
 
-/// `192.0.2.3`, `192.0.2.3:80/web`.
-pub(super) fn written(place: &Place) -> String {
+/// Formats a drain or override target, such as `192.0.2.3` or `192.0.2.3:80/web`.
+pub(super) fn format_target(place: &Place) -> String {
     let service = place.service.iter().map(|service| format!("/{service}"));
     std::iter::once(place.real_server()).chain(service).collect()
 }
 
-pub(super) fn place(text: &str) -> Result<Place, DecodeError> {
-    let (at, service) = text.split_once('/').map_or((text, None), |(at, it)| (at, Some(it)));
-    let place = match at.parse::<SocketAddr>() {
-        Ok(at) => Place::at(at),
-        Err(_) => Place::all_ports(parse("drain.place", at, ADDRESS)?),
+pub(super) fn parse_target(text: &str) -> Result<Place, DecodeError> {
+    let (address, service) =
+        text.split_once('/').map_or((text, None), |(address, it)| (address, Some(it)));
+    let place = match address.parse::<SocketAddr>() {
+        Ok(address) => Place::at(address),
+        Err(_) => Place::all_ports(parse_field("drain.place", address, EXPECTED_ADDRESS)?),
     };
     Ok(Place { service: service.map(ToOwned::to_owned), ..place })
 }
 
-/// One that stands, for a snapshot.
-pub(super) fn standing((place, drain): &(Place, Drain)) -> internal::Drained {
-    internal::Drained { place: written(place), drain: Some(drain.into()) }
+pub(super) fn to_snapshot((place, drain): &(Place, Drain)) -> internal::Drained {
+    internal::Drained { place: format_target(place), drain: Some(drain.into()) }
 }
 
-pub(super) fn read_standing(wire: internal::Drained) -> Result<(Place, Drain), DecodeError> {
+pub(super) fn from_snapshot(wire: internal::Drained) -> Result<(Place, Drain), DecodeError> {
     let drain = wire.drain.ok_or(DecodeError::Missing { field: "drained.drain" })?;
-    Ok((place(&wire.place)?, drain.into()))
+    Ok((parse_target(&wire.place)?, drain.into()))
 }

@@ -1,38 +1,37 @@
-//! Log entries.
+//! Encoding and decoding of log entries.
 
 use lvsmesh_core::command::{Apply, Command, LocalChange, Merge};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::version::Feature;
 use prost::Message as _;
 
-use super::common_types::{FLEET_ID, collect, parse};
-use super::error::{DecodeError, readable, said};
+use super::common_types::{EXPECTED_FLEET_ID, decode_all, parse_field};
+use super::error::{DecodeError, check_level, encode_level};
 use super::{change_confirmation, document_delta, drain, operators, overrides};
 use crate::convert::document;
 use crate::internal::v1 as internal;
 
-/// One entry of the log.
+/// A decoded Raft log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// What it asks for.
     pub command: Command,
-    /// W3C trace context of the call that asked for it; may be empty.
+    /// W3C trace context of the originating request; may be empty.
     pub traceparent: String,
-    /// Which process proposed it.
+    /// ID of the proposing process.
     pub proposer: u64,
-    /// Which of that process' requests it is.
+    /// ID of the request within the proposing process.
     pub request: u64,
-    /// When it was proposed, in milliseconds since 1970; 0 if it does not say.
+    /// Time of the proposal in Unix milliseconds; 0 if unknown.
     pub unix_ms: u64,
 }
 
-/// Writes a log entry that does not say when it is proposed.
+/// Encodes a log entry without a timestamp.
 #[must_use]
 pub fn encode_entry(command: &Command, traceparent: &str, proposer: u64, request: u64) -> Vec<u8> {
     encode_entry_at(0, command, traceparent, proposer, request)
 }
 
-/// Writes a log entry that is proposed at that moment, in milliseconds since 1970.
+/// Encodes a log entry that is proposed at `unix_ms`, in Unix milliseconds.
 #[must_use]
 pub fn encode_entry_at(
     unix_ms: u64,
@@ -54,23 +53,23 @@ fn to_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
     };
     internal::LogEntry {
         unix_ms,
-        level: said(command.level()),
+        level: encode_level(command.level()),
         vacates: matches!(inner, Some(Command::Remove { vacates: true, .. })),
-        act: act.map(|act| operators::act(act, 0)),
-        command: inner.and_then(wire),
+        act: act.map(|act| operators::encode_audit_record(act, 0)),
+        command: inner.and_then(encode_command),
         ..Default::default()
     }
 }
 
-/// `None`: nothing is to be done.
-fn wire(command: &Command) -> Option<internal::log_entry::Command> {
+/// Returns `None` if the entry needs no command.
+fn encode_command(command: &Command) -> Option<internal::log_entry::Command> {
     use internal::log_entry::Command as Wire;
     Some(match command {
         Command::Apply(apply) => Wire::Apply(apply.into()),
         Command::Amend(amend) => Wire::Amend(amend.into()),
-        Command::Try(tried) => Wire::Tried(tried.into()),
+        Command::Try(change) => Wire::Tried(change.into()),
         Command::Trial { revision, fate } => {
-            Wire::Trial(change_confirmation::fate(*revision, fate))
+            Wire::Trial(change_confirmation::encode_fate(*revision, fate))
         }
         Command::Admit(candidate) => Wire::Admit(candidate.into()),
         Command::Remove { name, .. } => Wire::Remove(name.clone()),
@@ -89,14 +88,14 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
             Wire::Reports(internal::Reports { reports: reports.iter().map(Into::into).collect() })
         }
         Command::Drain { places, drain } => Wire::Drain(internal::DrainChange {
-            places: places.iter().map(drain::written).collect(),
+            places: places.iter().map(drain::format_target).collect(),
             drain: drain.as_ref().map(Into::into),
         }),
         Command::Rebooted { places } => Wire::Rebooted(internal::Rebooted {
-            places: places.iter().map(drain::written).collect(),
+            places: places.iter().map(drain::format_target).collect(),
         }),
         Command::Override { places, said } => Wire::Overrides(internal::OverrideChange {
-            places: places.iter().map(drain::written).collect(),
+            places: places.iter().map(drain::format_target).collect(),
             said: said.as_ref().map(Into::into),
         }),
         Command::EndOverrides { unix_ms } => Wire::EndOverrides(*unix_ms),
@@ -124,7 +123,7 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Seen(facts) => {
             Wire::Seen(internal::Facts { facts: facts.iter().map(Into::into).collect() })
         }
-        // The release of level 3 has no such command. It raises the version for the record of who asked.
+        // The level 3 release has no finalize command. There, the entry's audit record raises the cluster version.
         Command::Finalize { level } if *level <= Feature::Audit.level() => return None,
         Command::Finalize { level } => Wire::Finalize(*level),
         Command::SetFleetId(id) => Wire::FleetId(id.to_string()),
@@ -139,32 +138,32 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
                 changes: changes.iter().map(change).collect(),
             })
         }
-        // Who asks stands beside the command, once.
-        Command::Asked { command, .. } => return command.as_deref().and_then(wire),
+        // The audit record is stored once, in `LogEntry.act`.
+        Command::Asked { command, .. } => return command.as_deref().and_then(encode_command),
     })
 }
 
-/// Reads a log entry that was committed.
+/// Decodes a committed log entry.
 ///
 /// # Errors
 ///
-/// If this version cannot make sense of it; going on without it would make nodes disagree.
+/// Fails if this version cannot decode the entry. Skipping the entry would make the nodes diverge.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     from_message(internal::LogEntry::decode(bytes)?)
 }
 
-fn local_change(wire: internal::merge::Change) -> Result<LocalChange, DecodeError> {
+fn decode_local_change(wire: internal::merge::Change) -> Result<LocalChange, DecodeError> {
     let entry = wire.entry.ok_or(DecodeError::Missing { field: "merge.entry" })?;
     let Entry { command, unix_ms, .. } = from_message(entry)?;
     Ok(LocalChange { number: wire.number, base: wire.base, unix_ms, command })
 }
 
 fn from_message(entry: internal::LogEntry) -> Result<Entry, DecodeError> {
-    readable(entry.level)?;
-    let command = entry.command.map(|wire| read(wire, entry.vacates)).transpose()?;
+    check_level(entry.level)?;
+    let command = entry.command.map(|wire| decode_command(wire, entry.vacates)).transpose()?;
     let command = match (entry.act, command) {
         (Some(act), command) => {
-            let (_, act) = operators::read_act(act);
+            let (_, act) = operators::decode_audit_record(act);
             Command::Asked { act, command: command.map(Box::new) }
         }
         (None, command) => command.ok_or(DecodeError::Missing { field: "entry.command" })?,
@@ -173,13 +172,16 @@ fn from_message(entry: internal::LogEntry) -> Result<Entry, DecodeError> {
     Ok(Entry { command, traceparent, proposer, request, unix_ms })
 }
 
-fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, DecodeError> {
+fn decode_command(
+    wire: internal::log_entry::Command,
+    vacates: bool,
+) -> Result<Command, DecodeError> {
     use internal::log_entry::Command as Wire;
     Ok(match wire {
-        Wire::Apply(wire) => Command::Apply(apply(wire)?),
-        Wire::Amend(wire) => Command::Amend(document_delta::amend(wire)?),
-        Wire::Tried(wire) => Command::Try(change_confirmation::tried(wire)?),
-        Wire::Trial(wire) => change_confirmation::read_fate(wire)?,
+        Wire::Apply(wire) => Command::Apply(decode_apply(wire)?),
+        Wire::Amend(wire) => Command::Amend(document_delta::decode_amend(wire)?),
+        Wire::Tried(wire) => Command::Try(change_confirmation::decode_try(wire)?),
+        Wire::Trial(wire) => change_confirmation::decode_fate(wire)?,
         Wire::Admit(wire) => Command::Admit((&wire).try_into()?),
         Wire::Remove(name) => Command::Remove { name, vacates },
         Wire::Ready(wire) => Command::Ready(wire.into()),
@@ -195,15 +197,27 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
         Wire::Discovered(wire) => Command::Discovered(wire.try_into()?),
         Wire::Reports(wire) => Command::Reports(wire.reports.into_iter().map(Into::into).collect()),
         Wire::Drain(wire) => Command::Drain {
-            places: wire.places.iter().map(|text| drain::place(text)).collect::<Result<_, _>>()?,
+            places: wire
+                .places
+                .iter()
+                .map(|text| drain::parse_target(text))
+                .collect::<Result<_, _>>()?,
             drain: wire.drain.map(Into::into),
         },
         Wire::Rebooted(wire) => Command::Rebooted {
-            places: wire.places.iter().map(|text| drain::place(text)).collect::<Result<_, _>>()?,
+            places: wire
+                .places
+                .iter()
+                .map(|text| drain::parse_target(text))
+                .collect::<Result<_, _>>()?,
         },
         Wire::Overrides(wire) => Command::Override {
-            places: wire.places.iter().map(|text| drain::place(text)).collect::<Result<_, _>>()?,
-            said: wire.said.map(overrides::read).transpose()?,
+            places: wire
+                .places
+                .iter()
+                .map(|text| drain::parse_target(text))
+                .collect::<Result<_, _>>()?,
+            said: wire.said.map(overrides::decode_override).transpose()?,
         },
         Wire::EndOverrides(unix_ms) => Command::EndOverrides { unix_ms },
         Wire::Routes(wire) => Command::Routes {
@@ -223,11 +237,13 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
             let (field, value) = ("entry.finalize", level.to_string());
             return Err(DecodeError::Field { field, value, expected: "a level above 3" });
         }
-        Wire::Finalize(level) => readable(level).map(|()| Command::Finalize { level })?,
-        Wire::FleetId(id) => Command::SetFleetId(parse("entry.fleet_id", &id, FLEET_ID)?),
+        Wire::Finalize(level) => check_level(level).map(|()| Command::Finalize { level })?,
+        Wire::FleetId(id) => {
+            Command::SetFleetId(parse_field("entry.fleet_id", &id, EXPECTED_FLEET_ID)?)
+        }
         Wire::Merge(wire) => Command::Merge(Merge {
             journal: wire.journal,
-            changes: collect(wire.changes, local_change)?,
+            changes: decode_all(wire.changes, decode_local_change)?,
         }),
         Wire::Authority(wire) => Command::Authority(wire.try_into()?),
         Wire::LeaseKey(wire) => Command::LeaseKey(wire.try_into()?),
@@ -257,10 +273,10 @@ impl From<&Apply> for internal::Apply {
     }
 }
 
-fn apply(wire: internal::Apply) -> Result<Apply, DecodeError> {
+fn decode_apply(wire: internal::Apply) -> Result<Apply, DecodeError> {
     let document = wire.document.ok_or(DecodeError::Missing { field: "apply.document" })?;
     Ok(Apply {
-        document: document::committed(&document)?,
+        document: document::decode_committed(&document)?,
         expected_revision: wire.expected_revision,
         author: wire.author,
         message: wire.message,

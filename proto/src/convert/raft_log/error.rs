@@ -1,52 +1,47 @@
-//! Why bytes are no entry or snapshot, and which feature level reads them.
+//! Decoding errors and feature level checks for log entries and snapshots.
 
 use lvsmesh_core::state::Inconsistent;
 use lvsmesh_core::version::{LEVEL, OLDEST};
 
 use crate::convert::document::Refused;
 
-/// Bytes that are no entry, snapshot or message of this version.
+/// Error from decoding a log entry, a snapshot or a peer message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Not the encoding at all.
+    /// The bytes are not valid protobuf.
     #[error("decode protobuf")]
     Protobuf(#[from] prost::DecodeError),
-    /// A field is empty that never is, or it holds something that this version does not know.
+    /// A required field is absent, or has a variant that this version does not support.
     #[error("{field}: is missing, or of a kind that this version does not know")]
     Missing {
-        /// `entry.command`.
+        /// Path of the field, such as `entry.command`.
         field: &'static str,
     },
-    /// It was written for newer versions.
+    /// The data requires a higher feature level than this version has.
     #[error("it needs feature level {needed}, and this version has {LEVEL}")]
-    TooNew {
-        /// What it needs.
-        needed: u32,
-    },
-    /// A field holds what it cannot hold.
+    TooNew { needed: u32 },
+    /// A field has an invalid value.
     #[error("{field}: {value:?} is not {expected}")]
     Field {
-        /// `candidate.grpc`.
+        /// Path of the field, such as `candidate.grpc`.
         field: &'static str,
-        /// What it holds.
         value: String,
-        /// What it should hold.
         expected: &'static str,
     },
-    /// A document cannot be read.
     #[error(transparent)]
     Document(#[from] Refused),
-    /// The parts of a snapshot do not fit together.
+    /// The parts of a snapshot contradict each other.
     #[error(transparent)]
     Inconsistent(#[from] Inconsistent),
 }
 
-/// The oldest level goes without saying: bytes stay what older versions write.
-pub(super) fn said(level: u32) -> u32 {
+/// Encodes the oldest feature level as 0, so that the bytes match those that older versions write.
+pub(super) fn encode_level(level: u32) -> u32 {
     if level > OLDEST { level } else { 0 }
 }
 
-/// A field that this version does not know would be overlooked, and this node disagree with those that know it.
-pub(super) fn readable(needed: u32) -> Result<(), DecodeError> {
+/// Rejects data of a newer feature level. Protobuf would skip its unknown fields, and this node would diverge from the
+/// nodes that decode them.
+pub(super) fn check_level(needed: u32) -> Result<(), DecodeError> {
     if needed > LEVEL { Err(DecodeError::TooNew { needed }) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! Events, and what they are made of.
+//! Conversions for events and the leader's observations.
 
 use lvsmesh_core::events::{Event, Fact, Kind, MonitoredComponent};
 use lvsmesh_core::model::NodeId;
@@ -9,15 +9,15 @@ use crate::internal::v1::fact::Fact as Wire;
 use crate::internal::v1::partner::Partner as WirePartner;
 use crate::{internal::v1 as internal, v1};
 
-/// As operators see it.
+/// Includes the human-readable `text`.
 impl From<&Event> for v1::Event {
     fn from(event: &Event) -> Self {
-        Self { text: event.to_string(), ..stored(event) }
+        Self { text: event.to_string(), ..encode_without_text(event) }
     }
 }
 
-/// Without what can be made of the rest.
-fn stored(event: &Event) -> v1::Event {
+/// Encodes an event without `text`, which can be derived from the other fields.
+fn encode_without_text(event: &Event) -> v1::Event {
     let event = event.clone();
     v1::Event {
         number: event.number,
@@ -36,7 +36,7 @@ fn stored(event: &Event) -> v1::Event {
     }
 }
 
-fn read_event(wire: v1::Event) -> Result<Event, DecodeError> {
+fn decode_event(wire: v1::Event) -> Result<Event, DecodeError> {
     let v1::Event { number, unix_ms, node, from, pool, real_server, reason, service, .. } = wire;
     let kind = wire.kind;
     let kind = Kind::named(&kind).ok_or(DecodeError::Field {
@@ -44,7 +44,7 @@ fn read_event(wire: v1::Event) -> Result<Event, DecodeError> {
         value: kind,
         expected: "a kind of event",
     })?;
-    // Level 3 has them in the reason alone: `drained by AUTHOR[: MESSAGE]`.
+    // Level 3 stores the author and the message only in the reason: `drained by AUTHOR[: MESSAGE]`.
     let legacy = reason.strip_prefix("drained by ");
     let (author, message) = match legacy.filter(|_| kind == Kind::Drained && wire.author.is_empty())
     {
@@ -135,7 +135,7 @@ impl From<&MonitoredComponent> for internal::Partner {
     fn from(partner: &MonitoredComponent) -> Self {
         let partner = match partner.clone() {
             MonitoredComponent::Source(pool) => WirePartner::Source(pool),
-            MonitoredComponent::Registry(place) => WirePartner::Registry(place),
+            MonitoredComponent::Registry(registry) => WirePartner::Registry(registry),
             MonitoredComponent::Target(name) => WirePartner::Target(name),
             MonitoredComponent::Replica(node) => WirePartner::Replica(node),
             MonitoredComponent::Tracked(node) => WirePartner::Tracked(node),
@@ -160,15 +160,15 @@ impl TryFrom<internal::Partner> for MonitoredComponent {
     }
 }
 
-/// What a snapshot has of them; nothing, where no event was ever told.
-pub(super) fn standing(events: &Events) -> (Vec<v1::Event>, Option<internal::Known>) {
+/// Encodes the event log for a snapshot. Both results are empty if no event was ever recorded.
+pub(super) fn to_snapshot(events: &Events) -> (Vec<v1::Event>, Option<internal::Known>) {
     if *events == Events::default() {
         return (Vec::new(), None);
     }
     let known = events.reported_state();
-    let pools = |has| {
-        let pools = known.pools.iter().filter(move |(_, enough)| **enough == has);
-        pools.map(|(name, _)| name.clone()).collect()
+    let pool_names = |is_healthy| {
+        let pool_names = known.pools.iter().filter(move |(_, enough)| **enough == is_healthy);
+        pool_names.map(|(name, _)| name.clone()).collect()
     };
     let known = internal::Known {
         last: known.last,
@@ -199,8 +199,8 @@ pub(super) fn standing(events: &Events) -> (Vec<v1::Event>, Option<internal::Kno
             .collect(),
         without_quorum_unix_ms: known.without_quorum,
         failing: known.failing.iter().map(Into::into).collect(),
-        well: pools(true),
-        short: pools(false),
+        well: pool_names(true),
+        short: pool_names(false),
         told: known
             .told
             .iter()
@@ -211,16 +211,16 @@ pub(super) fn standing(events: &Events) -> (Vec<v1::Event>, Option<internal::Kno
             })
             .collect(),
     };
-    (events.all().map(stored).collect(), Some(known))
+    (events.all().map(encode_without_text).collect(), Some(known))
 }
 
-pub(super) fn read_standing(
+pub(super) fn from_snapshot(
     events: Vec<v1::Event>,
     known: Option<internal::Known>,
 ) -> Result<Events, DecodeError> {
     let Some(known) = known else { return Ok(Events::default()) };
-    let events: Vec<Event> = events.into_iter().map(read_event).collect::<Result<_, _>>()?;
-    let well = known.well.into_iter().map(|name| (name, true));
+    let events: Vec<Event> = events.into_iter().map(decode_event).collect::<Result<_, _>>()?;
+    let healthy_pools = known.well.into_iter().map(|name| (name, true));
     let known = ReportedState {
         last: known.last,
         holder: known.holder,
@@ -231,21 +231,23 @@ pub(super) fn read_standing(
         repaired: known
             .repaired
             .into_iter()
-            .map(|told| (NodeId(told.node), (told.run, told.count)))
+            .map(|entry| (NodeId(entry.node), (entry.run, entry.count)))
             .collect(),
         ending: known
             .ending
             .into_iter()
-            .map(|told| (NodeId(told.node), told.end_unix_ms))
+            .map(|entry| (NodeId(entry.node), entry.end_unix_ms))
             .collect(),
         without_quorum: known.without_quorum_unix_ms,
         told: known
             .told
             .into_iter()
-            .map(|told| (told.target, NotificationProgress { done: told.upto, begun: told.begun }))
+            .map(|entry| {
+                (entry.target, NotificationProgress { done: entry.upto, begun: entry.begun })
+            })
             .collect(),
         failing: known.failing.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
-        pools: well.chain(known.short.into_iter().map(|name| (name, false))).collect(),
+        pools: healthy_pools.chain(known.short.into_iter().map(|name| (name, false))).collect(),
     };
     Ok(Events::restored(events, known))
 }

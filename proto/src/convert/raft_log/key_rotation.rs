@@ -1,11 +1,11 @@
-//! Steps and state of the replacement of authorities and lease keys.
+//! Conversions for the rotation of CAs and lease keys.
 
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::ca_rotation::{Authorities, Authority, Rotation, RotationStep};
 use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep, LeaseKeys, NextKey};
 
 use super::error::DecodeError;
-use super::tokens::digest;
+use super::tokens::decode_digest;
 use crate::internal::v1 as internal;
 use crate::internal::v1::authority_turn::Turn as WireTurn;
 use crate::internal::v1::lease_key_step::Step as WireStep;
@@ -20,11 +20,11 @@ impl TryFrom<internal::Authority> for Authority {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Authority) -> Result<Self, DecodeError> {
-        Ok(Self { pin: digest("authority.pin", &wire.pin)?, certificate: wire.certificate })
+        Ok(Self { pin: decode_digest("authority.pin", &wire.pin)?, certificate: wire.certificate })
     }
 }
 
-fn authority(
+fn decode_required_ca(
     field: &'static str,
     wire: Option<internal::Authority>,
 ) -> Result<Authority, DecodeError> {
@@ -59,20 +59,20 @@ impl TryFrom<internal::AuthorityTurn> for RotationStep {
         let turn = wire.turn.ok_or(DecodeError::Missing { field: "authority.turn" })?;
         Ok(match turn {
             WireTurn::Begin(begin) => Self::Begin {
-                current: authority("begin.current", begin.current)?,
-                next: authority("begin.next", begin.next)?,
+                current: decode_required_ca("begin.current", begin.current)?,
+                next: decode_required_ca("begin.next", begin.next)?,
                 author: begin.author,
                 unix_ms: begin.unix_ms,
             },
             WireTurn::Without(nodes) => Self::Without(nodes.ids.into_iter().map(NodeId).collect()),
-            WireTurn::Sign(pin) => Self::Sign(digest("authority.sign", &pin)?),
-            WireTurn::Finish(pin) => Self::Finish(digest("authority.finish", &pin)?),
+            WireTurn::Sign(pin) => Self::Sign(decode_digest("authority.sign", &pin)?),
+            WireTurn::Finish(pin) => Self::Finish(decode_digest("authority.finish", &pin)?),
         })
     }
 }
 
-/// As a snapshot has them; nothing where none was ever replaced.
-pub(super) fn standing(authorities: &Authorities) -> Option<internal::Authorities> {
+/// Encodes the CA state for a snapshot. Returns `None` if the CA was never rotated.
+pub(super) fn encode_authorities(authorities: &Authorities) -> Option<internal::Authorities> {
     let rotation = |rotation: &Rotation| internal::Rotation {
         next: Some((&rotation.next).into()),
         signs: rotation.signs,
@@ -86,13 +86,13 @@ pub(super) fn standing(authorities: &Authorities) -> Option<internal::Authoritie
     })
 }
 
-pub(super) fn read_standing(
+pub(super) fn decode_authorities(
     wire: Option<internal::Authorities>,
 ) -> Result<Authorities, DecodeError> {
     let wire = wire.unwrap_or_default();
     let rotation = |wire: internal::Rotation| {
         Ok::<_, DecodeError>(Rotation {
-            next: authority("rotation.next", wire.next)?,
+            next: decode_required_ca("rotation.next", wire.next)?,
             signs: wire.signs,
             without: wire.without.into_iter().map(NodeId).collect(),
             author: wire.author,
@@ -105,18 +105,18 @@ pub(super) fn read_standing(
     })
 }
 
-fn key(key: KeyName) -> internal::LeaseKeyName {
+fn encode_key_name(key: KeyName) -> internal::LeaseKeyName {
     internal::LeaseKeyName { id: key.id, digest: key.digest.to_vec() }
 }
 
-fn read_key(wire: &internal::LeaseKeyName) -> Result<KeyName, DecodeError> {
-    Ok(KeyName { id: wire.id, digest: digest("lease_key.digest", &wire.digest)? })
+fn decode_key_name(wire: &internal::LeaseKeyName) -> Result<KeyName, DecodeError> {
+    Ok(KeyName { id: wire.id, digest: decode_digest("lease_key.digest", &wire.digest)? })
 }
 
 impl From<&KeyStep> for internal::LeaseKeyStep {
     fn from(step: &KeyStep) -> Self {
         let step = match *step {
-            KeyStep::Offer(offered) => WireStep::Offer(key(offered)),
+            KeyStep::Offer(offered) => WireStep::Offer(encode_key_name(offered)),
             KeyStep::Use(id) => WireStep::Use(id),
             KeyStep::Retire(id) => WireStep::Retire(id),
         };
@@ -129,36 +129,38 @@ impl TryFrom<internal::LeaseKeyStep> for KeyStep {
 
     fn try_from(wire: internal::LeaseKeyStep) -> Result<Self, DecodeError> {
         Ok(match wire.step.ok_or(DecodeError::Missing { field: "lease_key.step" })? {
-            WireStep::Offer(offered) => Self::Offer(read_key(&offered)?),
+            WireStep::Offer(offered) => Self::Offer(decode_key_name(&offered)?),
             WireStep::Use(id) => Self::Use(id),
             WireStep::Retire(id) => Self::Retire(id),
         })
     }
 }
 
-/// As a snapshot has them; nothing where none was ever replaced.
-pub(super) fn keys(keys: &LeaseKeys) -> Option<internal::LeaseKeys> {
-    let node = |id: Option<NodeId>| id.map_or(0, |id| id.0);
+/// Encodes the lease keys for a snapshot. Returns `None` if the key was never rotated.
+pub(super) fn encode_lease_keys(keys: &LeaseKeys) -> Option<internal::LeaseKeys> {
+    let id_or_zero = |id: Option<NodeId>| id.map_or(0, |id| id.0);
     (*keys != LeaseKeys::default()).then(|| internal::LeaseKeys {
-        current: keys.current.map(key),
-        made_after: node(keys.made_after),
-        next: keys.next.map(|next| key(next.key)),
+        current: keys.current.map(encode_key_name),
+        made_after: id_or_zero(keys.made_after),
+        next: keys.next.map(|next| encode_key_name(next.key)),
         next_seals: keys.next.is_some_and(|next| next.seals),
-        next_made_after: node(keys.next.and_then(|next| next.made_after)),
+        next_made_after: id_or_zero(keys.next.and_then(|next| next.made_after)),
     })
 }
 
-pub(super) fn read_keys(wire: Option<internal::LeaseKeys>) -> Result<LeaseKeys, DecodeError> {
+pub(super) fn decode_lease_keys(
+    wire: Option<internal::LeaseKeys>,
+) -> Result<LeaseKeys, DecodeError> {
     let wire = wire.unwrap_or_default();
-    let node = |id: u64| (id != 0).then_some(NodeId(id));
-    let next = wire.next.as_ref().map(read_key).transpose()?;
+    let non_zero_id = |id: u64| (id != 0).then_some(NodeId(id));
+    let next = wire.next.as_ref().map(decode_key_name).transpose()?;
     Ok(LeaseKeys {
-        current: wire.current.as_ref().map(read_key).transpose()?,
-        made_after: node(wire.made_after),
+        current: wire.current.as_ref().map(decode_key_name).transpose()?,
+        made_after: non_zero_id(wire.made_after),
         next: next.map(|key| NextKey {
             key,
             seals: wire.next_seals,
-            made_after: node(wire.next_made_after),
+            made_after: non_zero_id(wire.next_made_after),
         }),
     })
 }

@@ -1,8 +1,9 @@
-//! A snapshot that the `lvsctl` of both 0.1.0 releases accepts, whatever the fleet uses.
+//! A snapshot excerpt that the `lvsctl` of both 0.1.0 releases accepts, whichever features the fleet uses.
 //!
-//! Those clients decode what they save, and their calls cannot be told apart. The excerpt has the members and the current revision, with every key of
-//! level 3, so that a client of level 3 also restores all that it knows. A client of level 2 skips unknown fields, but fails at an unknown kind of
-//! health check or discovery source. Those two are therefore encoded so that it does not see them.
+//! Those clients decode the snapshot that they save, and the agent cannot distinguish their requests. The excerpt has
+//! the members and the current revision with all level 3 keys, so that a level 3 client can restore everything that it
+//! supports. A level 2 client skips unknown fields, but fails on an unknown kind of health check or discovery source.
+//! These two are therefore encoded in a form that a level 2 client ignores.
 
 use lvsmesh_core::document::feature_level::for_client;
 use lvsmesh_core::state::State;
@@ -15,11 +16,10 @@ use crate::v1;
 use crate::v1::discovery::Source;
 
 /// Field numbers of `Snapshot.history`, `StoredRevision.document` and `Document.pools`.
-const HISTORY: u32 = 4;
-const DOCUMENT: u32 = 2;
-const POOLS: u32 = 3;
+const HISTORY_TAG: u32 = 4;
+const DOCUMENT_TAG: u32 = 2;
+const POOLS_TAG: u32 = 3;
 
-/// Encodes the excerpt.
 pub(crate) fn encode_excerpt(state: &State) -> Vec<u8> {
     let mut snapshot = internal::Snapshot {
         applied: state.applied(),
@@ -36,16 +36,16 @@ pub(crate) fn encode_excerpt(state: &State) -> Vec<u8> {
     let pools = std::mem::take(&mut wire.pools);
     let mut document = wire.encode_to_vec();
     for wire in pools {
-        bytes::encode(POOLS, &pool(wire), &mut document);
+        bytes::encode(POOLS_TAG, &encode_pool(wire), &mut document);
     }
     let summary = Some(summary.into());
     let mut revision = internal::StoredRevision { summary, ..Default::default() }.encode_to_vec();
-    bytes::encode(DOCUMENT, &document, &mut revision);
-    bytes::encode(HISTORY, &revision, &mut snapshot);
+    bytes::encode(DOCUMENT_TAG, &document, &mut revision);
+    bytes::encode(HISTORY_TAG, &revision, &mut snapshot);
     snapshot
 }
 
-fn pool(mut pool: v1::Pool) -> Vec<u8> {
+fn encode_pool(mut pool: v1::Pool) -> Vec<u8> {
     // Level 3 reads `check` and `more_checks` as one list.
     if let Some(check) = pool.check.take_if(|check| check.kind() != v1::CheckKind::Tcp) {
         pool.more_checks.insert(0, check);
@@ -54,7 +54,7 @@ fn pool(mut pool: v1::Pool) -> Vec<u8> {
     if matches!(source, None | Some(Source::File(_) | Source::Dns(_))) {
         return pool.encode_to_vec();
     }
-    // Concatenated messages are merged, and of a `oneof` the last known member counts.
+    // Protobuf merges concatenated messages, and the last member of a `oneof` that the decoder recognizes wins.
     let file = v1::FileSource { path: "/needs-a-newer-lvsctl".to_owned(), ..Default::default() };
     let discovery = Some(v1::Discovery { source: Some(Source::File(file)), ..Default::default() });
     [v1::Pool { discovery, ..Default::default() }.encode_to_vec(), pool.encode_to_vec()].concat()

@@ -1,14 +1,14 @@
-//! Operators: their certificates, and what they did.
+//! Conversions for operator certificates, the audit log and the idempotency cache.
 
 use lvsmesh_core::command::AuditRecord;
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::CachedOutcome;
 
 use super::error::DecodeError;
-use super::tokens::digest;
+use super::tokens::decode_digest;
 use crate::{internal::v1 as internal, v1};
 
-/// What operators see: no key.
+/// The public API form, which omits the key.
 impl From<&Operator> for v1::Operator {
     fn from(operator: &Operator) -> Self {
         Self {
@@ -40,17 +40,17 @@ impl TryFrom<internal::Operator> for Operator {
     type Error = DecodeError;
 
     fn try_from(wire: internal::Operator) -> Result<Self, DecodeError> {
-        let unknown = || DecodeError::Field {
+        let unknown_role = || DecodeError::Field {
             field: "operator.role",
             value: wire.role.clone(),
             expected: "viewer, operator, editor or admin",
         };
         Ok(Self {
-            role: OperatorRole::named(&wire.role).ok_or_else(unknown)?,
-            key: digest("operator.key", &wire.key)?,
+            role: OperatorRole::named(&wire.role).ok_or_else(unknown_role)?,
+            key: decode_digest("operator.key", &wire.key)?,
             end_ms: wire.end_unix_ms,
             ahead_by: (!wire.ahead_by.is_empty())
-                .then(|| digest("operator.ahead_by", &wire.ahead_by))
+                .then(|| decode_digest("operator.ahead_by", &wire.ahead_by))
                 .transpose()?,
             name: wire.name,
             author: wire.author,
@@ -59,13 +59,14 @@ impl TryFrom<internal::Operator> for Operator {
     }
 }
 
-/// `revision`: that was in force, of an act that is remembered.
-pub(super) fn act(act: &AuditRecord, revision: u64) -> internal::Act {
+/// Encodes an audit record. `revision` is the revision that was current at the time in a snapshot, and 0 in a log
+/// entry.
+pub(super) fn encode_audit_record(act: &AuditRecord, revision: u64) -> internal::Act {
     let AuditRecord { author, from, unix_ms, what, request: request_id } = act.clone();
     internal::Act { author, from, unix_ms, what, revision, request_id }
 }
 
-pub(super) fn read_act(wire: internal::Act) -> (u64, AuditRecord) {
+pub(super) fn decode_audit_record(wire: internal::Act) -> (u64, AuditRecord) {
     let internal::Act { author, from, unix_ms, what, revision, request_id: request } = wire;
     (revision, AuditRecord { author, from, unix_ms, what, request })
 }

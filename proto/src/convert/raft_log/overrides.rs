@@ -1,14 +1,14 @@
-//! Overrides.
+//! Conversions for overrides.
 
 use lvsmesh_core::command::{Override, Place, Verdict};
 
-use super::drain::place;
+use super::drain::parse_target;
 use super::error::DecodeError;
 use crate::internal::v1 as internal;
 
 impl From<&Override> for internal::Override {
-    fn from(said: &Override) -> Self {
-        let Override { verdict, author, unix_ms, message, end_ms } = said.clone();
+    fn from(value: &Override) -> Self {
+        let Override { verdict, author, unix_ms, message, end_ms } = value.clone();
         let (weight, up) = match verdict {
             Verdict::Weight(weight) => (Some(weight), None),
             Verdict::Up => (None, Some(true)),
@@ -18,7 +18,7 @@ impl From<&Override> for internal::Override {
     }
 }
 
-pub(super) fn read(wire: internal::Override) -> Result<Override, DecodeError> {
+pub(super) fn decode_override(wire: internal::Override) -> Result<Override, DecodeError> {
     let internal::Override { weight, up, author, unix_ms, message, end_unix_ms: end_ms } = wire;
     let verdict = match (weight, up) {
         (Some(weight), _) => Verdict::Weight(weight),
@@ -29,12 +29,11 @@ pub(super) fn read(wire: internal::Override) -> Result<Override, DecodeError> {
     Ok(Override { verdict, author, unix_ms, message, end_ms })
 }
 
-/// One that stands, for a snapshot.
-pub(super) fn standing((place, said): &(Place, Override)) -> internal::Overridden {
-    internal::Overridden { place: super::drain::written(place), said: Some(said.into()) }
+pub(super) fn to_snapshot((place, value): &(Place, Override)) -> internal::Overridden {
+    internal::Overridden { place: super::drain::format_target(place), said: Some(value.into()) }
 }
 
-pub(super) fn read_standing(wire: internal::Overridden) -> Result<(Place, Override), DecodeError> {
-    let said = wire.said.ok_or(DecodeError::Missing { field: "overridden.said" })?;
-    Ok((place(&wire.place)?, read(said)?))
+pub(super) fn from_snapshot(wire: internal::Overridden) -> Result<(Place, Override), DecodeError> {
+    let value = wire.said.ok_or(DecodeError::Missing { field: "overridden.said" })?;
+    Ok((parse_target(&wire.place)?, decode_override(value)?))
 }

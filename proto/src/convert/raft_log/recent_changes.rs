@@ -1,8 +1,8 @@
-//! The part of a snapshot that journal merges are checked against.
+//! Conversions for the snapshot state that is used to detect conflicts in journal merges.
 
 use lvsmesh_core::state::{ChangeTarget, LastChange, RecentChanges};
 
-use super::common_types::{ADDRESS, parse};
+use super::common_types::{EXPECTED_ADDRESS, parse_field};
 use super::error::DecodeError;
 use crate::internal::v1 as internal;
 use crate::internal::v1::recent_changes::{Merged, Target};
@@ -23,7 +23,7 @@ pub(super) fn encode(recent: &RecentChanges) -> Option<internal::RecentChanges> 
 
 pub(super) fn decode(wire: internal::RecentChanges) -> Result<RecentChanges, DecodeError> {
     let target = |Target { address, overrides, index, journal }| {
-        let address = parse("recent_changes.address", &address, ADDRESS)?;
+        let address = parse_field("recent_changes.address", &address, EXPECTED_ADDRESS)?;
         Ok((ChangeTarget { address, overrides }, LastChange { index, journal }))
     };
     Ok(RecentChanges {

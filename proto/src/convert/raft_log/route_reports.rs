@@ -1,4 +1,4 @@
-//! Routes of routed VIP groups, and drained directors.
+//! Conversions for the routes of routed VIP groups, and for drained directors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl TryFrom<internal::RouteReport> for RouteReport {
 
     fn try_from(wire: internal::RouteReport) -> Result<Self, DecodeError> {
         let internal::RouteReport { group, announcement, export, reason } = wire;
-        let route = route(&announcement, &export).ok_or_else(|| DecodeError::Field {
+        let route = parse_route(&announcement, &export).ok_or_else(|| DecodeError::Field {
             field: "route",
             value: format!("{announcement}, {export}"),
             expected: "a valid announcement state and export state",
@@ -36,30 +36,29 @@ impl TryFrom<internal::RouteReport> for RouteReport {
 }
 
 impl v1::DirectorRoute {
-    /// `None` if the director is unreachable.
+    /// Returns the parsed route, or `None` if the director is unreachable.
     #[must_use]
     pub fn route(&self) -> Option<Route> {
-        route(&self.state, &self.exported)
+        parse_route(&self.state, &self.exported)
     }
 }
 
 impl v1::RoutedStatus {
-    /// Whether a director that is not drained is ready, so that routers ignore spare routes.
+    /// Returns whether an undrained director is ready, so that routers ignore spare routes.
     #[must_use]
     pub fn has_ready_director(&self) -> bool {
         self.directors.iter().any(|it| !it.drained && it.route().is_some_and(Route::is_dependable))
     }
 }
 
-fn route(announcement: &str, export: &str) -> Option<Route> {
+fn parse_route(announcement: &str, export: &str) -> Option<Route> {
     Some(Route {
         announcement: Announcement::ALL.into_iter().find(|it| it.name() == announcement)?,
         export: Export::ALL.into_iter().find(|it| it.name() == export)?,
     })
 }
 
-/// What a snapshot has of them.
-pub(super) fn stored(
+pub(super) fn to_snapshot(
     routes: &Routes,
 ) -> (Vec<internal::RecordedRoute>, Vec<internal::DirectorDrain>) {
     let recorded = routes.recorded.iter().flat_map(|(group, directors)| {
@@ -79,7 +78,7 @@ pub(super) fn stored(
     (recorded.collect(), drains.collect())
 }
 
-pub(super) fn read(
+pub(super) fn from_snapshot(
     routes: Vec<internal::RecordedRoute>,
     drains: Vec<internal::DirectorDrain>,
 ) -> Result<Routes, DecodeError> {

@@ -1,4 +1,4 @@
-//! Snapshots of the whole state.
+//! Encoding and decoding of snapshots of the replicated state.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use lvsmesh_core::state::{EarlierRevision, History, Inconsistent, Parts, Revisio
 use lvsmesh_core::version::{Feature, OLDEST};
 use prost::Message as _;
 
-use super::common_types::{ADDRESS, FLEET_ID, collect, parse};
-use super::error::{DecodeError, readable, said};
+use super::common_types::{EXPECTED_ADDRESS, EXPECTED_FLEET_ID, decode_all, parse_field};
+use super::error::{DecodeError, check_level, encode_level};
 use super::{
     change_confirmation, document_delta, drain, events, key_rotation, operators, overrides,
     recent_changes, route_reports, tokens,
@@ -20,49 +20,54 @@ use super::{
 use crate::convert::document;
 use crate::{internal::v1 as internal, v1};
 
-/// What the remembered revisions of a snapshot may take, in bytes: it travels to a new node in one message of 64 MiB at most.
-pub(super) const HISTORY_BYTES: usize = 32 << 20;
+/// Maximum size of a snapshot's revision history. A snapshot is sent to a new node in one message of at most 64 MiB.
+pub(super) const MAX_HISTORY_BYTES: usize = 32 << 20;
 
-/// Writes the whole state, but for revisions that do not fit into 32 MiB together with all newer ones. The last one is always there.
+/// Encodes the state. The oldest revisions are dropped if the history exceeds 32 MiB; the current revision is always
+/// kept.
 #[must_use]
 pub fn encode_snapshot(state: &State) -> Vec<u8> {
     encode_parts(state.parts())
 }
 
-/// Encodes as much of the state as a client of that feature level can decode. If any revision has a newer key, the
-/// history is reduced to the current revision, without such keys.
-pub(crate) fn encode_snapshot_at(client: u32, state: &State) -> Vec<u8> {
-    let events = state.events().clone().readable_at(client);
-    let mut parts = Parts { version: client, events, ..state.parts() };
+/// Encodes as much of the state as a client of feature level `client_level` can decode. If any revision has a newer
+/// key, the history is reduced to the current revision, without such keys.
+pub(crate) fn encode_snapshot_at(client_level: u32, state: &State) -> Vec<u8> {
+    let events = state.events().clone().readable_at(client_level);
+    let mut parts = Parts { version: client_level, events, ..state.parts() };
     let earlier = parts.history.earlier().map(|earlier| &earlier.document.new);
-    if earlier.chain([&**state.document()]).any(|document| level(document) > client) {
-        let document = Arc::new(for_client(state.document(), client));
+    if earlier.chain([&**state.document()]).any(|document| level(document) > client_level) {
+        let document = Arc::new(for_client(state.document(), client_level));
         let current = parts.history.revisions().next().map(|it| Revision { document, ..it });
         parts.history = History::from_revisions(current.into_iter().collect()).unwrap_or_default();
-        // It refers to an earlier revision.
+        // A pending confirmation refers to an earlier revision, which was just dropped.
         parts.trial = None;
     }
     encode_parts(parts)
 }
 
 fn encode_parts(parts: Parts) -> Vec<u8> {
-    let (history, newest) = if parts.version >= Feature::Deltas.level() {
-        remembered(changes(&parts.history), HISTORY_BYTES)
+    let (history, history_level) = if parts.version >= Feature::Deltas.level() {
+        truncate_history(delta_revisions(&parts.history), MAX_HISTORY_BYTES)
     } else {
-        remembered(documents(&parts.history), HISTORY_BYTES)
+        truncate_history(full_revisions(&parts.history), MAX_HISTORY_BYTES)
     };
-    let level = said(parts.version.max(newest));
-    internal::Snapshot { level, history, ..without_history(parts) }.encode_to_vec()
+    let level = encode_level(parts.version.max(history_level));
+    internal::Snapshot { level, history, ..snapshot_without_history(parts) }.encode_to_vec()
 }
 
-/// All of a snapshot but `history` and `level`.
-pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
-    let (authorities, lease_keys) =
-        (key_rotation::standing(&parts.authorities), key_rotation::keys(&parts.lease_keys));
-    let (routes, drained_directors) = route_reports::stored(&parts.routes);
-    let (told, known) = events::standing(&parts.events);
-    let trial =
-        parts.trial.as_ref().map(|it| change_confirmation::standing(it, parts.history.document()));
+/// Builds a snapshot with all fields except `history` and `level`.
+pub(super) fn snapshot_without_history(parts: Parts) -> internal::Snapshot {
+    let (authorities, lease_keys) = (
+        key_rotation::encode_authorities(&parts.authorities),
+        key_rotation::encode_lease_keys(&parts.lease_keys),
+    );
+    let (routes, drained_directors) = route_reports::to_snapshot(&parts.routes);
+    let (event_log, known) = events::to_snapshot(&parts.events);
+    let trial = parts
+        .trial
+        .as_ref()
+        .map(|it| change_confirmation::encode_pending(it, parts.history.document()));
     internal::Snapshot {
         level: 0,
         applied: parts.applied,
@@ -80,18 +85,22 @@ pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
         left: parts.left.iter().map(ToString::to_string).collect(),
         amended: parts.version >= Feature::Deltas.level(),
         cluster_version: if parts.version > Feature::Deltas.level() { parts.version } else { 0 },
-        drains: parts.drains.iter().map(drain::standing).collect(),
-        overrides: parts.overrides.iter().map(overrides::standing).collect(),
+        drains: parts.drains.iter().map(drain::to_snapshot).collect(),
+        overrides: parts.overrides.iter().map(overrides::to_snapshot).collect(),
         short: parts.short,
         shares: parts.shares.iter().map(Into::into).collect(),
         ratings: parts.ratings.iter().map(Into::into).collect(),
         tokens: parts.doors.tokens().map(Into::into).collect(),
-        keys: parts.doors.keys().map(tokens::key).collect(),
+        keys: parts.doors.keys().map(tokens::encode_node_key).collect(),
         authorities,
         lease_keys,
-        acts: parts.acts.all().map(|(revision, act)| operators::act(act, *revision)).collect(),
+        acts: parts
+            .acts
+            .all()
+            .map(|(revision, act)| operators::encode_audit_record(act, *revision))
+            .collect(),
         operators: parts.operators.all().map(Into::into).collect(),
-        events: told,
+        events: event_log,
         known,
         trial,
         routes,
@@ -100,17 +109,20 @@ pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
     }
 }
 
-/// A revision as it is stored, and the feature level that reads it.
-pub(super) type Stored = (internal::StoredRevision, u32);
+/// An encoded revision and the feature level needed to decode it.
+pub(super) type RevisionWithLevel = (internal::StoredRevision, u32);
 
-/// Every revision with its whole document, newest first.
-pub(super) fn documents(history: &History) -> impl Iterator<Item = Stored> {
-    history.revisions().map(|revision| whole(&revision.summary, &revision.document))
+/// Returns every revision with its full document, newest first.
+pub(super) fn full_revisions(history: &History) -> impl Iterator<Item = RevisionWithLevel> {
+    history.revisions().map(|revision| encode_full_revision(&revision.summary, &revision.document))
 }
 
-/// The last revision with its whole document, then each earlier one with how it differs from the next.
-fn changes(history: &History) -> impl Iterator<Item = Stored> {
-    let last = history.summaries().next_back().map(|summary| whole(summary, history.document()));
+/// Returns the current revision with its full document, then each earlier revision as a delta against its successor.
+fn delta_revisions(history: &History) -> impl Iterator<Item = RevisionWithLevel> {
+    let last = history
+        .summaries()
+        .next_back()
+        .map(|summary| encode_full_revision(summary, history.document()));
     let earlier = history.earlier().rev().map(|earlier| {
         let stored = internal::StoredRevision {
             summary: Some((&earlier.summary).into()),
@@ -122,7 +134,7 @@ fn changes(history: &History) -> impl Iterator<Item = Stored> {
     last.into_iter().chain(earlier)
 }
 
-fn whole(summary: &RevisionSummary, document: &Document) -> Stored {
+fn encode_full_revision(summary: &RevisionSummary, document: &Document) -> RevisionWithLevel {
     let stored = internal::StoredRevision {
         summary: Some(summary.into()),
         document: Some(document.into()),
@@ -131,88 +143,91 @@ fn whole(summary: &RevisionSummary, document: &Document) -> Stored {
     (stored, level(document))
 }
 
-/// The last revisions that take no more than that together, and at least the last one; oldest first. With the feature level that reads them all.
-pub(super) fn remembered(
-    newest_first: impl Iterator<Item = Stored>,
-    most: usize,
+/// Returns the newest revisions that fit into `max_bytes`, oldest first, and the feature level needed to decode them
+/// all. The newest revision is always included.
+pub(super) fn truncate_history(
+    newest_first: impl Iterator<Item = RevisionWithLevel>,
+    max_bytes: usize,
 ) -> (Vec<internal::StoredRevision>, u32) {
-    let mut left = most;
+    let mut remaining = max_bytes;
     let mut kept = Vec::new();
-    let mut newest = OLDEST;
+    let mut max_level = OLDEST;
     for (stored, level) in newest_first {
-        let rest = left.checked_sub(stored.encoded_len());
+        let rest = remaining.checked_sub(stored.encoded_len());
         if rest.is_none() && !kept.is_empty() {
             break;
         }
-        left = rest.unwrap_or(0);
-        newest = newest.max(level);
+        remaining = rest.unwrap_or(0);
+        max_level = max_level.max(level);
         kept.push(stored);
     }
     kept.reverse();
-    (kept, newest)
+    (kept, max_level)
 }
 
-/// Whether the snapshot's cluster version is at least 3.
+/// Returns whether an encoded snapshot may store its history as deltas, which is the case from cluster version 3.
 #[must_use]
-pub fn is_amended(bytes: &[u8]) -> bool {
-    Mark::decode(bytes).is_ok_and(|mark| mark.amended)
+pub fn uses_delta_history(bytes: &[u8]) -> bool {
+    DeltaFlag::decode(bytes).is_ok_and(|flag| flag.amended)
 }
 
-/// One field of a snapshot, read without the others.
+/// Decodes only `Snapshot.amended`, skipping the other fields.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-struct Mark {
+struct DeltaFlag {
     #[prost(bool, tag = "13")]
     amended: bool,
 }
 
-/// Reads a whole state.
+/// Decodes a snapshot.
 ///
 /// # Errors
 ///
-/// If this version cannot make sense of it, or its parts do not fit together.
+/// Fails if this version cannot decode the snapshot, or if its parts are inconsistent.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let snapshot = internal::Snapshot::decode(bytes)?;
-    readable(snapshot.level.max(snapshot.cluster_version))?;
-    let deltas = snapshot.amended || snapshot.history.iter().any(|it| it.change.is_some());
-    let implied = if deltas { Feature::Deltas.level() } else { OLDEST };
-    let history = history(snapshot.history)?;
+    check_level(snapshot.level.max(snapshot.cluster_version))?;
+    let has_deltas = snapshot.amended || snapshot.history.iter().any(|it| it.change.is_some());
+    let implied_version = if has_deltas { Feature::Deltas.level() } else { OLDEST };
+    let history = decode_history(snapshot.history)?;
     let trial = snapshot
         .trial
-        .map(|it| change_confirmation::read_standing(it, history.document()))
+        .map(|it| change_confirmation::decode_pending(it, history.document()))
         .transpose()?;
     let parts = Parts {
         applied: snapshot.applied,
         fleet: snapshot.fleet,
         fleet_id: (!snapshot.fleet_id.is_empty())
-            .then(|| parse("snapshot.fleet_id", &snapshot.fleet_id, FLEET_ID))
+            .then(|| parse_field("snapshot.fleet_id", &snapshot.fleet_id, EXPECTED_FLEET_ID))
             .transpose()?,
         recent_changes: recent_changes::decode(snapshot.recent_changes.unwrap_or_default())?,
         history,
         trial,
-        routes: route_reports::read(snapshot.routes, snapshot.drained_directors)?,
-        version: snapshot.cluster_version.max(implied),
-        members: collect(snapshot.members, TryInto::try_into)?,
-        departed: collect(snapshot.departed, TryInto::try_into)?,
+        routes: route_reports::from_snapshot(snapshot.routes, snapshot.drained_directors)?,
+        version: snapshot.cluster_version.max(implied_version),
+        members: decode_all(snapshot.members, TryInto::try_into)?,
+        departed: decode_all(snapshot.departed, TryInto::try_into)?,
         next_id: snapshot.next_id,
         readiness: snapshot.readiness.into_iter().map(Into::into).collect(),
-        health: collect(snapshot.health, TryInto::try_into)?,
-        discovered: collect(snapshot.discovered, TryInto::try_into)?,
-        drains: collect(snapshot.drains, drain::read_standing)?,
-        overrides: collect(snapshot.overrides, overrides::read_standing)?,
+        health: decode_all(snapshot.health, TryInto::try_into)?,
+        discovered: decode_all(snapshot.discovered, TryInto::try_into)?,
+        drains: decode_all(snapshot.drains, drain::from_snapshot)?,
+        overrides: decode_all(snapshot.overrides, overrides::from_snapshot)?,
         short: snapshot.short,
-        shares: collect(snapshot.shares, TryInto::try_into)?,
-        ratings: collect(snapshot.ratings, TryInto::try_into)?,
-        left: collect(snapshot.left, |text: String| parse("snapshot.left", &text, ADDRESS))?,
+        shares: decode_all(snapshot.shares, TryInto::try_into)?,
+        ratings: decode_all(snapshot.ratings, TryInto::try_into)?,
+        left: decode_all(snapshot.left, |text: String| {
+            parse_field("snapshot.left", &text, EXPECTED_ADDRESS)
+        })?,
         doors: JoinTokens::restored(
-            collect(snapshot.tokens, Token::try_from)?,
-            collect(snapshot.keys, tokens::read_key)?,
+            decode_all(snapshot.tokens, Token::try_from)?,
+            decode_all(snapshot.keys, tokens::decode_node_key)?,
         ),
-        authorities: key_rotation::read_standing(snapshot.authorities)?,
-        lease_keys: key_rotation::read_keys(snapshot.lease_keys)?,
-        operators: collect(snapshot.operators, Operator::try_from)?.into_iter().collect(),
+        authorities: key_rotation::decode_authorities(snapshot.authorities)?,
+        lease_keys: key_rotation::decode_lease_keys(snapshot.lease_keys)?,
+        operators: decode_all(snapshot.operators, Operator::try_from)?.into_iter().collect(),
         answered: snapshot.answered.into_iter().map(Into::into).collect(),
-        acts: snapshot.acts.into_iter().map(operators::read_act).collect(),
-        events: events::read_standing(snapshot.events, snapshot.known)?,
+        acts: snapshot.acts.into_iter().map(operators::decode_audit_record).collect(),
+        events: events::from_snapshot(snapshot.events, snapshot.known)?,
     };
     let state = State::from_parts(parts)?;
     if state.revision() != snapshot.revision {
@@ -222,29 +237,30 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     Ok(state)
 }
 
-/// Revisions, oldest first: each with its document, or all but the last with how they differ from the next.
-fn history(mut stored: Vec<internal::StoredRevision>) -> Result<History, DecodeError> {
+/// Decodes revisions, oldest first. Either each has a full document, or all but the last are deltas against their
+/// successor.
+fn decode_history(mut stored: Vec<internal::StoredRevision>) -> Result<History, DecodeError> {
     if stored.iter().all(|revision| revision.change.is_none()) {
-        return Ok(History::from_revisions(collect(stored, revision)?)?);
+        return Ok(History::from_revisions(decode_all(stored, decode_revision)?)?);
     }
     let missing = DecodeError::Missing { field: "snapshot.history" };
-    let last = revision(stored.pop().ok_or(missing)?)?;
-    let earlier = collect(stored, |stored| {
+    let last = decode_revision(stored.pop().ok_or(missing)?)?;
+    let earlier = decode_all(stored, |stored| {
         let change = stored.change.ok_or(DecodeError::Missing { field: "revision.change" })?;
         Ok::<_, DecodeError>(EarlierRevision {
-            summary: summary(stored.summary)?,
-            document: document_delta::read(change)?,
+            summary: decode_summary(stored.summary)?,
+            document: document_delta::decode_delta(change)?,
         })
     })?;
     Ok(History::from_deltas(earlier, last)?)
 }
 
-fn revision(stored: internal::StoredRevision) -> Result<Revision, DecodeError> {
+fn decode_revision(stored: internal::StoredRevision) -> Result<Revision, DecodeError> {
     let document = stored.document.ok_or(DecodeError::Missing { field: "revision.document" })?;
-    let document = Arc::new(document::committed(&document)?);
-    Ok(Revision { summary: summary(stored.summary)?, document })
+    let document = Arc::new(document::decode_committed(&document)?);
+    Ok(Revision { summary: decode_summary(stored.summary)?, document })
 }
 
-fn summary(wire: Option<v1::Revision>) -> Result<RevisionSummary, DecodeError> {
+fn decode_summary(wire: Option<v1::Revision>) -> Result<RevisionSummary, DecodeError> {
     wire.map(Into::into).ok_or(DecodeError::Missing { field: "revision.summary" })
 }

@@ -1,17 +1,18 @@
-//! Hashes of the replicated state, by which nodes find out that they disagree.
+//! Hashes of the replicated state, which nodes compare to detect divergence.
 
 use lvsmesh_core::state::State;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use super::snapshot::without_history;
+use super::snapshot::snapshot_without_history;
 use crate::internal::v1::Snapshot;
 use crate::v1;
 
-/// A hash of each part of the state, with the part's name. They are equal on nodes of one build that have applied the same entries.
+/// Returns the name and hash of each part of the state. The hashes are equal on nodes that run the same build and have
+/// applied the same entries.
 ///
-/// Left out is the text that an agent composes when it applies an entry. A node keeps that of the release that it ran then, so it may differ
-/// after an upgrade. So may the number of old revisions, which a snapshot limits.
+/// Text that an agent generates when it applies an entry is excluded: it depends on the release that ran at the time,
+/// so it may differ after an upgrade. Old revisions are excluded because snapshots limit their number.
 #[must_use]
 pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
     let Snapshot {
@@ -48,29 +49,29 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         answered,
         events,
         known,
-    } = without_history(state.parts());
+    } = snapshot_without_history(state.parts());
     health.iter_mut().for_each(|change| change.on_agent = None);
     discovered.iter_mut().for_each(|discovered| discovered.reason.clear());
-    let bare = |event| v1::Event {
+    let strip_text = |event| v1::Event {
         reason: String::new(),
         author: String::new(),
         message: String::new(),
         ..event
     };
-    let events = events.into_iter().map(bare).collect();
-    let none = Snapshot::default;
+    let events = events.into_iter().map(strip_text).collect();
+    let empty = Snapshot::default;
     let parts = [
-        ("cluster version", Snapshot { amended, cluster_version, fleet_id, ..none() }),
-        ("revision", Snapshot { fleet, revision, trial, ..none() }),
-        ("members", Snapshot { members, departed, next_id, ..none() }),
-        ("removed real servers", Snapshot { left, ..none() }),
-        ("readiness", Snapshot { readiness, ..none() }),
-        ("health", Snapshot { health, short, shares, ratings, ..none() }),
-        ("discovery", Snapshot { discovered, ..none() }),
-        ("drains and overrides", Snapshot { drains, overrides, drained_directors, ..none() }),
-        ("credentials", Snapshot { tokens, keys, authorities, lease_keys, operators, ..none() }),
-        ("audit log", Snapshot { acts, answered, recent_changes, ..none() }),
-        ("events", Snapshot { events, known, routes, ..none() }),
+        ("cluster version", Snapshot { amended, cluster_version, fleet_id, ..empty() }),
+        ("revision", Snapshot { fleet, revision, trial, ..empty() }),
+        ("members", Snapshot { members, departed, next_id, ..empty() }),
+        ("removed real servers", Snapshot { left, ..empty() }),
+        ("readiness", Snapshot { readiness, ..empty() }),
+        ("health", Snapshot { health, short, shares, ratings, ..empty() }),
+        ("discovery", Snapshot { discovered, ..empty() }),
+        ("drains and overrides", Snapshot { drains, overrides, drained_directors, ..empty() }),
+        ("credentials", Snapshot { tokens, keys, authorities, lease_keys, operators, ..empty() }),
+        ("audit log", Snapshot { acts, answered, recent_changes, ..empty() }),
+        ("events", Snapshot { events, known, routes, ..empty() }),
     ];
     let document = ("document", v1::Document::from(&**state.document()).encode_to_vec());
     let parts = [document].into_iter().chain(parts.map(|(name, it)| (name, it.encode_to_vec())));

@@ -23,32 +23,32 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message as _;
 
-use super::snapshot::{HISTORY_BYTES, documents, remembered};
+use super::snapshot::{MAX_HISTORY_BYTES, full_revisions, truncate_history};
 use super::*;
 use crate::convert::arbitrary;
 use crate::internal::v1 as internal;
 
-fn text() -> impl Strategy<Value = String> {
+fn arb_text() -> impl Strategy<Value = String> {
     ".{0,12}"
 }
 
-fn socket() -> impl Strategy<Value = SocketAddr> {
+fn arb_socket_addr() -> impl Strategy<Value = SocketAddr> {
     (any::<IpAddr>(), any::<u16>()).prop_map(SocketAddr::from)
 }
 
-fn real_server() -> impl Strategy<Value = RealServer> {
+fn arb_real_server() -> impl Strategy<Value = RealServer> {
     (any::<IpAddr>(), any::<u16>(), any::<u32>())
         .prop_map(|(address, port, weight)| RealServer::new(address, port, weight))
 }
 
-fn candidate() -> impl Strategy<Value = Candidate> {
+fn arb_candidate() -> impl Strategy<Value = Candidate> {
     let roles = prop_oneof![
         Just(vec![Role::Director]),
         Just(vec![Role::RealServer]),
         Just(vec![Role::Director, Role::RealServer]),
     ];
     let addresses = proptest::collection::vec(any::<IpAddr>(), 1..3);
-    ("[a-c]", roles, addresses, socket(), socket()).prop_map(
+    ("[a-c]", roles, addresses, arb_socket_addr(), arb_socket_addr()).prop_map(
         |(name, roles, addresses, grpc, lease)| Candidate {
             name,
             roles: roles.into_iter().collect(),
@@ -59,13 +59,13 @@ fn candidate() -> impl Strategy<Value = Candidate> {
     )
 }
 
-fn token() -> impl Strategy<Value = Token> {
+fn arb_token() -> impl Strategy<Value = Token> {
     let from = option::of((any::<std::net::Ipv4Addr>(), 0..=32_u8));
-    (candidate(), any::<[u8; 32]>(), any::<u32>(), any::<u64>(), text(), from).prop_map(
-        |(like, hash, uses, end_ms, names, from)| Token {
-            id: like.name,
+    (arb_candidate(), any::<[u8; 32]>(), any::<u32>(), any::<u64>(), arb_text(), from).prop_map(
+        |(candidate, hash, uses, end_ms, names, from)| Token {
+            id: candidate.name,
             hash,
-            roles: like.roles,
+            roles: candidate.roles,
             uses,
             end_ms,
             names,
@@ -75,13 +75,13 @@ fn token() -> impl Strategy<Value = Token> {
     )
 }
 
-fn authority() -> impl Strategy<Value = Authority> {
-    (any::<[u8; 20]>(), text()).prop_map(|(pin, certificate)| Authority { pin, certificate })
+fn arb_authority() -> impl Strategy<Value = Authority> {
+    (any::<[u8; 20]>(), arb_text()).prop_map(|(pin, certificate)| Authority { pin, certificate })
 }
 
-fn turn() -> impl Strategy<Value = RotationStep> {
+fn arb_rotation_step() -> impl Strategy<Value = RotationStep> {
     prop_oneof![
-        (authority(), authority(), text(), any::<u64>()).prop_map(
+        (arb_authority(), arb_authority(), arb_text(), any::<u64>()).prop_map(
             |(current, next, author, unix_ms)| RotationStep::Begin {
                 current,
                 next,
@@ -96,7 +96,7 @@ fn turn() -> impl Strategy<Value = RotationStep> {
     ]
 }
 
-fn key_step() -> impl Strategy<Value = KeyStep> {
+fn arb_key_step() -> impl Strategy<Value = KeyStep> {
     prop_oneof![
         (any::<u32>(), any::<[u8; 32]>())
             .prop_map(|(id, digest)| KeyStep::Offer(KeyName { id, digest })),
@@ -105,16 +105,16 @@ fn key_step() -> impl Strategy<Value = KeyStep> {
     ]
 }
 
-fn status() -> impl Strategy<Value = SourceStatus> {
+fn arb_source_status() -> impl Strategy<Value = SourceStatus> {
     prop_oneof![
         Just(SourceStatus::Synced),
-        text().prop_map(SourceStatus::Stale),
-        text().prop_map(SourceStatus::Lost),
+        arb_text().prop_map(SourceStatus::Stale),
+        arb_text().prop_map(SourceStatus::Lost),
     ]
 }
 
-fn operator() -> impl Strategy<Value = Operator> {
-    (text(), 0..4_usize, any::<[u8; 32]>(), any::<u64>(), text(), any::<bool>()).prop_map(
+fn arb_operator() -> impl Strategy<Value = Operator> {
+    (arb_text(), 0..4_usize, any::<[u8; 32]>(), any::<u64>(), arb_text(), any::<bool>()).prop_map(
         |(name, role, key, end_ms, author, outgoing)| {
             let role = OperatorRole::ALL[role];
             Operator { name, role, key, end_ms, author, outgoing, ahead_by: None }
@@ -122,94 +122,106 @@ fn operator() -> impl Strategy<Value = Operator> {
     )
 }
 
-fn act() -> impl Strategy<Value = AuditRecord> {
-    (text(), text(), any::<u64>(), text()).prop_map(|(author, from, unix_ms, what)| AuditRecord {
-        request: from.clone(),
-        author,
-        from,
-        unix_ms,
-        what,
+fn arb_audit_record() -> impl Strategy<Value = AuditRecord> {
+    (arb_text(), arb_text(), any::<u64>(), arb_text()).prop_map(|(author, from, unix_ms, what)| {
+        AuditRecord { request: from.clone(), author, from, unix_ms, what }
     })
 }
 
-fn fact() -> impl Strategy<Value = Fact> {
+fn arb_fact() -> impl Strategy<Value = Fact> {
     let node = || any::<u64>().prop_map(NodeId);
     prop_oneof![
-        (node(), text()).prop_map(|(node, why)| Fact::Holds { node, why }),
-        text().prop_map(|why| Fact::Yields { why }),
-        text().prop_map(|why| Fact::Unheld { why }),
+        (node(), arb_text()).prop_map(|(node, why)| Fact::Holds { node, why }),
+        arb_text().prop_map(|why| Fact::Yields { why }),
+        arb_text().prop_map(|why| Fact::Unheld { why }),
         node().prop_map(Fact::Silent),
         node().prop_map(Fact::Answers),
-        (node(), text()).prop_map(|(node, what)| Fact::Differs { node, what }),
+        (node(), arb_text()).prop_map(|(node, what)| Fact::Differs { node, what }),
         node().prop_map(Fact::Agrees),
-        (node(), any::<u64>(), any::<u64>(), text())
+        (node(), any::<u64>(), any::<u64>(), arb_text())
             .prop_map(|(node, run, count, last)| Fact::Repaired { node, run, count, last }),
-        (node(), any::<u64>(), text()).prop_map(|(node, end_ms, what)| Fact::Ends {
+        (node(), any::<u64>(), arb_text()).prop_map(|(node, end_ms, what)| Fact::Ends {
             node,
             end_ms,
             what
         }),
-        (text(), any::<u64>()).prop_map(|(target, upto)| Fact::Sending { target, upto }),
-        (text(), any::<u64>()).prop_map(|(target, upto)| Fact::Sent { target, upto }),
+        (arb_text(), any::<u64>()).prop_map(|(target, upto)| Fact::Sending { target, upto }),
+        (arb_text(), any::<u64>()).prop_map(|(target, upto)| Fact::Sent { target, upto }),
         any::<[u64; 2]>().prop_map(|[since_ms, span_ms]| Fact::Regained { since_ms, span_ms }),
     ]
 }
 
-fn fate() -> impl Strategy<Value = ConfirmationUpdate> {
+fn arb_fate() -> impl Strategy<Value = ConfirmationUpdate> {
     prop_oneof![
         any::<u64>().prop_map(ConfirmationUpdate::Left),
-        text().prop_map(|author| ConfirmationUpdate::Confirmed { author }),
-        (text(), text(), any::<u64>()).prop_map(|(author, why, unix_ms)| {
+        arb_text().prop_map(|author| ConfirmationUpdate::Confirmed { author }),
+        (arb_text(), arb_text(), any::<u64>()).prop_map(|(author, why, unix_ms)| {
             ConfirmationUpdate::TakenBack { author, why, unix_ms }
         }),
     ]
 }
 
-fn attempt(state: &State, document: &Document, within_ms: u64, well: String) -> TentativeChange {
+fn change_awaiting_confirmation(
+    state: &State,
+    document: &Document,
+    within_ms: u64,
+    healthy_service: String,
+) -> TentativeChange {
     let (base, amendment) = (state.revision(), DocumentDelta::between(state.document(), document));
     let (author, message) = ("operator/ann".into(), "why".into());
     TentativeChange {
         amend: Amend { base, amendment, author, message, unix_ms: 7 },
         within_ms,
-        well: vec![well],
+        well: vec![healthy_service],
     }
 }
 
-fn command() -> impl Strategy<Value = Command> {
+fn arb_command() -> impl Strategy<Value = Command> {
     let fault = prop_oneof![
         Just(Unhealthy::Unprobed),
         "(its agent)?.{0,9}".prop_map(Unhealthy::Failed),
         "(its agent)?.{0,9}".prop_map(Unhealthy::FailedOnAgent),
     ];
-    let change = (text(), socket(), option::of(fault))
+    let change = (arb_text(), arb_socket_addr(), option::of(fault))
         .prop_map(|(pool, real_server, fault)| HealthChange { pool, real_server, fault });
-    let apply = (arbitrary::document(), option::of(any::<u64>()), text(), text(), any::<u64>());
-    let servers = || proptest::collection::vec(real_server(), 0..4);
-    let amend = (arbitrary::document(), arbitrary::document(), any::<u64>(), text(), any::<u64>());
+    let apply =
+        (arbitrary::document(), option::of(any::<u64>()), arb_text(), arb_text(), any::<u64>());
+    let servers = || proptest::collection::vec(arb_real_server(), 0..4);
+    let amend =
+        (arbitrary::document(), arbitrary::document(), any::<u64>(), arb_text(), any::<u64>());
     let place = (any::<IpAddr>(), option::of(any::<u16>()), option::of("[a-z0-9-]{1,9}"))
         .prop_map(|(address, port, service)| Place { address, port, service });
-    let drain = (text(), any::<u64>(), text(), any::<bool>()).prop_map(
+    let drain = (arb_text(), any::<u64>(), arb_text(), any::<bool>()).prop_map(
         |(author, unix_ms, message, for_reboot)| Drain { author, unix_ms, message, for_reboot },
     );
-    let said = (option::of(any::<u32>()), any::<bool>(), text(), option::of(any::<u64>()))
-        .prop_map(|(weight, up, author, end_ms)| {
-            let health = if up { Verdict::Up } else { Verdict::Down };
-            let verdict = weight.map_or(health, Verdict::Weight);
-            Override { verdict, message: author.clone(), author, unix_ms: 7, end_ms }
-        });
+    let arb_override =
+        (option::of(any::<u32>()), any::<bool>(), arb_text(), option::of(any::<u64>())).prop_map(
+            |(weight, up, author, end_ms)| {
+                let health = if up { Verdict::Up } else { Verdict::Down };
+                let verdict = weight.map_or(health, Verdict::Weight);
+                Override { verdict, message: author.clone(), author, unix_ms: 7, end_ms }
+            },
+        );
     prop_oneof![
         proptest::collection::vec(place.clone(), 0..3)
             .prop_map(|places| Command::Rebooted { places }),
-        (proptest::collection::vec(place.clone(), 0..3), option::of(said))
-            .prop_map(|(places, said)| Command::Override { places, said }),
+        (proptest::collection::vec(place.clone(), 0..3), option::of(arb_override))
+            .prop_map(|(places, arb_override)| Command::Override { places, said: arb_override }),
         any::<u64>().prop_map(|unix_ms| Command::EndOverrides { unix_ms }),
-        (any::<u64>(), fate()).prop_map(|(revision, fate)| Command::Trial { revision, fate }),
-        (arbitrary::document(), text(), any::<u64>()).prop_map(|(document, well, within_ms)| {
-            Command::Try(attempt(&State::default(), &document, within_ms, well))
-        }),
-        turn().prop_map(Command::Authority),
-        key_step().prop_map(Command::LeaseKey),
-        proptest::collection::vec(fact(), 0..4).prop_map(Command::Seen),
+        (any::<u64>(), arb_fate()).prop_map(|(revision, fate)| Command::Trial { revision, fate }),
+        (arbitrary::document(), arb_text(), any::<u64>()).prop_map(
+            |(document, healthy_service, within_ms)| {
+                Command::Try(change_awaiting_confirmation(
+                    &State::default(),
+                    &document,
+                    within_ms,
+                    healthy_service,
+                ))
+            }
+        ),
+        arb_rotation_step().prop_map(Command::Authority),
+        arb_key_step().prop_map(Command::LeaseKey),
+        proptest::collection::vec(arb_fact(), 0..4).prop_map(Command::Seen),
         (proptest::collection::vec(place, 0..3), option::of(drain))
             .prop_map(|(places, drain)| Command::Drain { places, drain }),
         amend.prop_map(|(before, after, base, author, unix_ms)| {
@@ -219,31 +231,33 @@ fn command() -> impl Strategy<Value = Command> {
         apply.prop_map(|(document, expected_revision, author, message, unix_ms)| {
             Command::Apply(Apply { document, expected_revision, author, message, unix_ms })
         }),
-        candidate().prop_map(Command::Admit),
-        (candidate(), any::<[u8; 32]>(), option::of(any::<IpAddr>()), any::<u64>()).prop_map(
+        arb_candidate().prop_map(Command::Admit),
+        (arb_candidate(), any::<[u8; 32]>(), option::of(any::<IpAddr>()), any::<u64>()).prop_map(
             |(candidate, key, from, unix_ms)| {
                 Command::Enrol(Enrol { token: "abcd".into(), candidate, key, from, unix_ms })
             }
         ),
-        (token(), any::<u64>())
+        (arb_token(), any::<u64>())
             .prop_map(|(token, unix_ms)| Command::CreateToken { token, unix_ms }),
-        text().prop_map(|id| Command::RevokeToken { id }),
-        (operator(), any::<u64>())
+        arb_text().prop_map(|id| Command::RevokeToken { id }),
+        (arb_operator(), any::<u64>())
             .prop_map(|(operator, unix_ms)| Command::AddOperator { operator, unix_ms }),
-        text().prop_map(|which| Command::RevokeOperator { which }),
-        (act(), option::of(text())).prop_map(|(act, name)| Command::Asked {
+        arb_text().prop_map(|which| Command::RevokeOperator { which }),
+        (arb_audit_record(), option::of(arb_text())).prop_map(|(act, name)| Command::Asked {
             act,
             command: name.map(|name| Box::new(Command::Remove { name, vacates: true })),
         }),
-        text().prop_map(|name| Command::Remove { name, vacates: true }),
-        (any::<u64>(), any::<u64>(), option::of(text())).prop_map(|(node, digest, fault)| {
+        arb_text().prop_map(|name| Command::Remove { name, vacates: true }),
+        (any::<u64>(), any::<u64>(), option::of(arb_text())).prop_map(|(node, digest, fault)| {
             Command::Ready(Readiness { node: NodeId(node), digest, fault, items: None })
         }),
         proptest::collection::vec(change, 0..4).prop_map(Command::Health),
-        (text(), socket(), any::<Option<u32>>()).prop_map(|(pool, real_server, weight)| {
-            Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
-        }),
-        (text(), socket(), any::<u8>()).prop_map(|(pool, real_server, tenths)| {
+        (arb_text(), arb_socket_addr(), any::<Option<u32>>()).prop_map(
+            |(pool, real_server, weight)| {
+                Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
+            }
+        ),
+        (arb_text(), arb_socket_addr(), any::<u8>()).prop_map(|(pool, real_server, tenths)| {
             Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
         }),
         proptest::collection::vec(any::<u64>(), 0..4).prop_map(|nodes| {
@@ -251,23 +265,24 @@ fn command() -> impl Strategy<Value = Command> {
                 |node| Readiness { node: NodeId(node), digest: node, fault: None, items: None };
             Command::Reports(nodes.into_iter().map(report).collect())
         }),
-        (text(), status(), servers()).prop_map(|(pool, status, real_servers)| {
+        (arb_text(), arb_source_status(), servers()).prop_map(|(pool, status, real_servers)| {
             Command::Discovered(Discovered { pool, status, real_servers, unhealthy: [].into() })
         }),
     ]
 }
 
-/// A state that commands led to, with observations about everything that its document has.
-fn state() -> impl Strategy<Value = State> {
+/// Generates a state by applying commands, including observations for every object in its document.
+fn arb_state() -> impl Strategy<Value = State> {
     let documents = proptest::collection::vec(arbitrary::document(), 0..4);
-    let candidates = proptest::collection::vec(candidate(), 1..4);
-    let observed = (text(), proptest::collection::vec(real_server(), 1..3), status());
-    let facts = proptest::collection::vec(fact(), 0..4);
+    let candidates = proptest::collection::vec(arb_candidate(), 1..4);
+    let observed =
+        (arb_text(), proptest::collection::vec(arb_real_server(), 1..3), arb_source_status());
+    let facts = proptest::collection::vec(arb_fact(), 0..4);
     (documents, candidates, observed, facts).prop_map(|(documents, candidates, observed, facts)| {
         let mut candidates = candidates.into_iter();
         let mut state = State::init("blue", candidates.next().unwrap());
         let mut index = 0;
-        let mut run = |state: &mut State, command| {
+        let mut apply = |state: &mut State, command| {
             index += 1;
             state.apply(index, command)
         };
@@ -281,7 +296,7 @@ fn state() -> impl Strategy<Value = State> {
             from: None,
             author: String::new(),
         };
-        run(&mut state, Command::CreateToken { token, unix_ms: 0 });
+        apply(&mut state, Command::CreateToken { token, unix_ms: 0 });
         let operator = Operator {
             name: "ada".into(),
             role: OperatorRole::Editor,
@@ -291,7 +306,7 @@ fn state() -> impl Strategy<Value = State> {
             outgoing: false,
             ahead_by: None,
         };
-        run(&mut state, Command::AddOperator { operator, unix_ms: 0 });
+        apply(&mut state, Command::AddOperator { operator, unix_ms: 0 });
         for candidate in candidates {
             let enrol = Enrol {
                 token: "abcd".into(),
@@ -300,28 +315,28 @@ fn state() -> impl Strategy<Value = State> {
                 from: None,
                 unix_ms: 0,
             };
-            if matches!(run(&mut state, Command::Enrol(enrol)), Outcome::Rejected(_)) {
-                run(&mut state, Command::Admit(candidate));
+            if matches!(apply(&mut state, Command::Enrol(enrol)), Outcome::Rejected(_)) {
+                apply(&mut state, Command::Admit(candidate));
             }
         }
         for (unix_ms, mut document) in (0..).zip(documents) {
             document.fleet.name = "blue".into();
             let (author, message) = ("operator/ann".into(), "why".into());
-            let document_on_trial = document.clone();
+            let unconfirmed_document = document.clone();
             let command = if unix_ms == 1 {
                 let (base, amendment) =
                     (state.revision(), DocumentDelta::between(state.document(), &document));
-                let (by, from) = ("local/a".into(), "192.0.2.7".into());
+                let (act_author, from) = ("local/a".into(), "192.0.2.7".into());
                 let act = AuditRecord {
-                    author: by,
+                    author: act_author,
                     from,
                     unix_ms: 7,
                     what: "failover".into(),
                     request: "x".into(),
                 };
-                run(&mut state, Command::Asked { act: act.clone(), command: None });
+                apply(&mut state, Command::Asked { act: act.clone(), command: None });
                 let amend = Amend { base, amendment, author, message, unix_ms };
-                // The same request again would be made once.
+                // Use a new request ID, because the same ID would be deduplicated.
                 let act = AuditRecord { request: "y".into(), ..act };
                 Command::Asked { act, command: Some(Box::new(Command::Amend(amend))) }
             } else {
@@ -329,75 +344,81 @@ fn state() -> impl Strategy<Value = State> {
                 Command::Apply(Apply { document, expected_revision, author, message, unix_ms })
             };
             let command = match unix_ms {
-                2 => Command::Try(attempt(&state, &document_on_trial, 300_000, "web".into())),
+                2 => Command::Try(change_awaiting_confirmation(
+                    &state,
+                    &unconfirmed_document,
+                    300_000,
+                    "web".into(),
+                )),
                 _ => command,
             };
-            let outcome = run(&mut state, command);
+            let outcome = apply(&mut state, command);
             let changed = matches!(outcome, Outcome::Applied { .. } | Outcome::Unchanged { .. });
             assert!(changed, "{outcome:?}");
         }
-        let (fault, found, status) = observed;
+        let (fault, discovered_servers, status) = observed;
         let (author, message) = (fault.clone(), fault.clone());
         let drain = Drain { author, unix_ms: 7, message, for_reboot: true };
-        let places = found.iter().zip([None, Some(80)]);
+        let places = discovered_servers.iter().zip([None, Some(80)]);
         let places = places
             .map(|(real, port)| Place { port, service: None, ..Place::all_ports(real.address) })
             .collect();
-        run(&mut state, Command::Drain { places, drain: Some(drain) });
-        let places = found.iter().map(|real| Place::all_ports(real.address)).collect();
+        apply(&mut state, Command::Drain { places, drain: Some(drain) });
+        let places = discovered_servers.iter().map(|real| Place::all_ports(real.address)).collect();
         let verdict = Verdict::Weight(7);
         let (author, message) = (fault.clone(), fault.clone());
-        let said = Override { verdict, author, unix_ms: 7, message, end_ms: Some(9) };
-        run(&mut state, Command::Override { places, said: Some(said) });
-        let named = |number| Authority { pin: [number; 20], certificate: fault.clone() };
-        let (current, next, author) = (named(1), named(2), fault.clone());
+        let weight_override = Override { verdict, author, unix_ms: 7, message, end_ms: Some(9) };
+        apply(&mut state, Command::Override { places, said: Some(weight_override) });
+        let ca_with_pin = |number| Authority { pin: [number; 20], certificate: fault.clone() };
+        let (current, next, author) = (ca_with_pin(1), ca_with_pin(2), fault.clone());
         let key = KeyName { id: 2, digest: [2; 32] };
-        let turns = [
+        let rotation_steps = [
             RotationStep::Begin { current, next, author, unix_ms: 7 },
             RotationStep::Sign([2; 20]),
         ];
-        let steps = [KeyStep::Offer(key), KeyStep::Use(2), KeyStep::Retire(2), KeyStep::Offer(key)];
-        for turn in turns.into_iter().take(found.len()) {
-            run(&mut state, Command::Authority(turn));
+        let key_steps =
+            [KeyStep::Offer(key), KeyStep::Use(2), KeyStep::Retire(2), KeyStep::Offer(key)];
+        for rotation_step in rotation_steps.into_iter().take(discovered_servers.len()) {
+            apply(&mut state, Command::Authority(rotation_step));
         }
-        for step in steps.into_iter().take(found.len() * 2) {
-            run(&mut state, Command::LeaseKey(step));
+        for step in key_steps.into_iter().take(discovered_servers.len() * 2) {
+            apply(&mut state, Command::LeaseKey(step));
         }
         let members: Vec<_> = state.members().map(|member| member.id).collect();
         for node in members {
             let ready = Readiness { node, digest: node.0, fault: Some(fault.clone()), items: None };
-            run(&mut state, Command::Ready(ready));
+            apply(&mut state, Command::Ready(ready));
         }
-        let seen = facts.into_iter().chain([
+        let all_facts = facts.into_iter().chain([
             Fact::Holds { node: NodeId(1), why: String::new() },
             Fact::Silent(NodeId(1)),
             Fact::Repaired { node: NodeId(1), run: 7, count: 2, last: fault.clone() },
             Fact::Ends { node: NodeId(1), end_ms: 9, what: fault.clone() },
             Fact::Differs { node: NodeId(1), what: fault.clone() },
         ]);
-        run(&mut state, Command::Seen(seen.collect()));
+        apply(&mut state, Command::Seen(all_facts.collect()));
         for pool in state.document().pools.clone() {
             let listed = match pool.source {
                 PoolSource::Listed(listed) => listed,
-                PoolSource::Discovery(_) => found.clone(),
+                PoolSource::Discovery(_) => discovered_servers.clone(),
             };
             let discovered = Discovered {
                 pool: pool.name.clone(),
                 status: status.clone(),
-                real_servers: found.clone(),
+                real_servers: discovered_servers.clone(),
                 unhealthy: [].into(),
             };
-            run(&mut state, Command::Discovered(discovered));
+            apply(&mut state, Command::Discovered(discovered));
             let down = listed.iter().map(|server| HealthChange {
                 pool: pool.name.clone(),
                 real_server: server.socket_addr(),
                 fault: Some(fault.clone().into()),
             });
             let down: Vec<HealthChange> = down.collect();
-            // One is back, and starts slowly if its pool asks for it.
+            // One real server recovers, which begins a slow start if its pool has one configured.
             let up = down.first().map(|it| HealthChange { fault: None, ..it.clone() });
-            run(&mut state, Command::Health(down));
-            run(&mut state, Command::Health(up.into_iter().collect()));
+            apply(&mut state, Command::Health(down));
+            apply(&mut state, Command::Health(up.into_iter().collect()));
         }
         state
     })
@@ -405,8 +426,8 @@ fn state() -> impl Strategy<Value = State> {
 
 proptest! {
     #[test]
-    fn an_entry_survives_the_log(
-        command in command(), traceparent in text(), proposer: u64, request: u64, unix_ms: u64,
+    fn log_entry_round_trips(
+        command in arb_command(), traceparent in arb_text(), proposer: u64, request: u64, unix_ms: u64,
     ) {
         let bytes = encode_entry_at(unix_ms, &command, &traceparent, proposer, request);
         let entry = Entry { command, traceparent, proposer, request, unix_ms };
@@ -414,19 +435,19 @@ proptest! {
     }
 
     #[test]
-    fn a_state_survives_a_snapshot(state in state()) {
+    fn snapshot_round_trips(state in arb_state()) {
         // `snapshot save` of 0.2.0 rejects anything newer.
         prop_assert_eq!(internal::Snapshot::decode(&*encode_snapshot_at(4, &state)).unwrap().level, 4);
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)), Ok(state));
     }
 
     #[test]
-    fn no_bytes_bring_a_decoder_down(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        // Whatever is read can be written and read again.
+    fn decoders_do_not_panic_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        // Anything that decodes must also round-trip.
         if let Ok(entry) = decode_entry(&bytes) {
             let Entry { command, traceparent, proposer, request, unix_ms } = &entry;
-            let again = encode_entry_at(*unix_ms, command, traceparent, *proposer, *request);
-            prop_assert_eq!(decode_entry(&again), Ok(entry));
+            let reencoded = encode_entry_at(*unix_ms, command, traceparent, *proposer, *request);
+            prop_assert_eq!(decode_entry(&reencoded), Ok(entry));
         }
         if let Ok(state) = decode_snapshot(&bytes) {
             prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)), Ok(state));
@@ -435,7 +456,7 @@ proptest! {
 }
 
 #[test]
-fn a_snapshot_leaves_out_the_oldest_revisions_that_do_not_fit() {
+fn snapshot_drops_oldest_revisions_over_size_limit() {
     let mut document = Document::default();
     document.fleet.name = "blue".into();
     let document = Arc::new(document);
@@ -451,14 +472,16 @@ fn a_snapshot_leaves_out_the_oldest_revisions_that_do_not_fit() {
         Revision { summary, document: Arc::clone(&document) }
     };
     let history = |from| History::from_revisions((from..12).map(revision).collect()).unwrap();
-    let all = remembered(documents(&history(7)), HISTORY_BYTES).0;
+    let all = truncate_history(full_revisions(&history(7)), MAX_HISTORY_BYTES).0;
     assert_eq!(all.len(), 5);
     let size = |kept: &[internal::StoredRevision]| -> usize {
         kept.iter().map(internal::StoredRevision::encoded_len).sum()
     };
-    for (most, expected) in [(size(&all), 5), (size(&all) - 1, 4), (size(&all[3..]), 2), (0, 1)] {
-        let kept = remembered(documents(&history(7)), most).0;
-        assert_eq!(kept, all[5 - expected..], "{most} bytes");
+    for (max_bytes, expected) in
+        [(size(&all), 5), (size(&all) - 1, 4), (size(&all[3..]), 2), (0, 1)]
+    {
+        let kept = truncate_history(full_revisions(&history(7)), max_bytes).0;
+        assert_eq!(kept, all[5 - expected..], "{max_bytes} bytes");
     }
 
     for version in 2..=LEVEL {
@@ -468,8 +491,8 @@ fn a_snapshot_leaves_out_the_oldest_revisions_that_do_not_fit() {
     }
 }
 
-/// A thousand services, each with ten real servers, and the weight of one of them.
-fn large(weight: u32) -> Document {
+/// Builds a document with 1000 services of ten real servers each. One real server has `weight`.
+fn large_document(weight: u32) -> Document {
     let servers = |weight| {
         let server = |last| {
             let weight = if last == 5 { weight } else { 1 };
@@ -490,7 +513,7 @@ fn large(weight: u32) -> Document {
 }
 
 #[test]
-fn two_hundred_weights_take_the_room_of_weights() {
+fn history_of_200_weight_changes_is_stored_as_small_deltas() {
     let candidate = Candidate {
         name: "a".into(),
         roles: [Role::Director].into(),
@@ -500,12 +523,12 @@ fn two_hundred_weights_take_the_room_of_weights() {
     };
     let mut state = State::init("blue", candidate);
     let (author, message) = (String::new(), String::new());
-    let document = large(1);
+    let document = large_document(1);
     let first = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
-    let whole = encode_entry(&Command::Apply(first.clone()), "", 1, 1).len();
+    let full_entry_len = encode_entry(&Command::Apply(first.clone()), "", 1, 1).len();
     state.apply(1, Command::Apply(first));
     for change in 1..=200 {
-        let amendment = DocumentDelta::between(state.document(), &large(1 + change));
+        let amendment = DocumentDelta::between(state.document(), &large_document(1 + change));
         let (author, message) = ("operator/ann".into(), "a little more".into());
         let base = state.revision();
         let amend = Command::Amend(Amend { base, amendment, author, message, unix_ms: 0 });
@@ -515,25 +538,29 @@ fn two_hundred_weights_take_the_room_of_weights() {
         assert_eq!(outcome, Outcome::Applied { revision: 1 + u64::from(change) });
     }
     let snapshot = encode_snapshot(&state);
-    assert!(snapshot.len() < whole + 200 * 300, "{} bytes, {whole} for one", snapshot.len());
-    assert_eq!(state.get_revision(151).unwrap().document.pools, large(151).pools);
+    assert!(
+        snapshot.len() < full_entry_len + 200 * 300,
+        "{} bytes, {full_entry_len} for one",
+        snapshot.len()
+    );
+    assert_eq!(state.get_revision(151).unwrap().document.pools, large_document(151).pools);
     assert_eq!(decode_snapshot(&snapshot), Ok(state));
 }
 
 #[test]
-fn an_entry_without_a_command_that_is_known_is_an_error() {
+fn entry_without_known_command_is_rejected() {
     for bytes in [&b""[..], b"\x08\x01"] {
         assert!(decode_entry(bytes).is_err(), "{bytes:?}");
     }
-    // Field 200, which no command has.
+    // Field number 200 is not assigned to any command.
     let newer = [0xc2, 0x0c, 0x00];
     assert_eq!(decode_entry(&newer), Err(DecodeError::Missing { field: "entry.command" }));
 }
 
 #[test]
-fn a_candidate_is_refused_with_the_field_named() {
-    type Damage = fn(&mut internal::Candidate);
-    let good = internal::Candidate {
+fn invalid_candidate_is_rejected_with_field_name() {
+    type Corrupt = fn(&mut internal::Candidate);
+    let valid = internal::Candidate {
         name: "lvs-1".into(),
         director: true,
         real_server: false,
@@ -541,9 +568,9 @@ fn a_candidate_is_refused_with_the_field_named() {
         grpc: "192.0.2.1:7400".into(),
         lease: "192.0.2.1:7401".into(),
     };
-    assert!(Candidate::try_from(&good).is_ok());
+    assert!(Candidate::try_from(&valid).is_ok());
     #[rustfmt::skip]
-    let cases: [(Damage, &str); 6] = [
+    let cases: [(Corrupt, &str); 6] = [
         (|c| c.name = "LVS 1".into(),           r#"candidate.name: "LVS 1" is not a name of 1 to 63 characters of a-z, 0-9 and `-`"#),
         (|c| c.director = false,                "candidate.director: is missing, or of a kind that this version does not know"),
         (|c| c.addresses.clear(),               "candidate.addresses: is missing, or of a kind that this version does not know"),
@@ -551,15 +578,15 @@ fn a_candidate_is_refused_with_the_field_named() {
         (|c| c.grpc = "192.0.2.1".into(),       r#"candidate.grpc: "192.0.2.1" is not an IP address with a port"#),
         (|c| c.lease.clear(),                   r#"candidate.lease: "" is not an IP address with a port"#),
     ];
-    for (damage, expected) in cases {
-        let mut candidate = good.clone();
-        damage(&mut candidate);
+    for (corrupt, expected) in cases {
+        let mut candidate = valid.clone();
+        corrupt(&mut candidate);
         assert_eq!(Candidate::try_from(&candidate).unwrap_err().to_string(), expected);
     }
 }
 
 #[test]
-fn a_snapshot_whose_parts_do_not_fit_is_refused() {
+fn snapshot_with_mismatched_revision_is_rejected() {
     let candidate = Candidate {
         name: "a".into(),
         roles: [Role::Director].into(),
@@ -577,7 +604,7 @@ fn a_snapshot_whose_parts_do_not_fit_is_refused() {
 
 /// Found by `fuzz/run 120 snapshot`.
 #[test]
-fn a_history_of_deltas_implies_the_cluster_version_that_writes_them() {
+fn delta_history_implies_cluster_version_3() {
     let mut state =
         State::from_parts(Parts { fleet: "blue".into(), next_id: 1, ..Parts::default() }).unwrap();
     for index in 1..=3 {
@@ -596,26 +623,26 @@ fn a_history_of_deltas_implies_the_cluster_version_that_writes_them() {
 }
 
 #[test]
-fn what_was_written_for_newer_versions_is_not_half_understood() {
+fn entries_and_snapshots_of_newer_feature_level_are_rejected() {
     let command = Command::Remove { name: "web-1".into(), vacates: false };
     let mut entry = internal::LogEntry::decode(&*encode_entry(&command, "", 1, 1)).unwrap();
     assert_eq!(entry.level, 0, "every version reads it");
     for (level, expected) in [(LEVEL, None), (LEVEL + 1, Some(LEVEL + 1))] {
         entry.level = level;
-        let refused = decode_entry(&entry.encode_to_vec()).err();
-        assert_eq!(refused, expected.map(|needed| DecodeError::TooNew { needed }));
+        let error = decode_entry(&entry.encode_to_vec()).err();
+        assert_eq!(error, expected.map(|needed| DecodeError::TooNew { needed }));
     }
     let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&State::default())).unwrap();
     assert_eq!(snapshot.level, 0);
     snapshot.level = LEVEL + 1;
-    let refused = decode_snapshot(&snapshot.encode_to_vec()).unwrap_err();
-    assert_eq!(refused, DecodeError::TooNew { needed: LEVEL + 1 });
+    let error = decode_snapshot(&snapshot.encode_to_vec()).unwrap_err();
+    assert_eq!(error, DecodeError::TooNew { needed: LEVEL + 1 });
 }
 
 #[test]
-fn an_entry_says_which_level_its_words_need() {
+fn entry_records_feature_level_of_its_document_keys() {
     let mut document = Document::default();
-    let written = |document: &Document| {
+    let encoded_level = |document: &Document| {
         let command = Command::Apply(Apply {
             document: document.clone(),
             expected_revision: None,
@@ -625,14 +652,14 @@ fn an_entry_says_which_level_its_words_need() {
         });
         internal::LogEntry::decode(&*encode_entry(&command, "", 1, 1)).unwrap().level
     };
-    assert_eq!(written(&document), 0);
+    assert_eq!(encoded_level(&document), 0);
     let slow_start = Some(std::time::Duration::from_secs(30));
     document.pools.push(Pool { slow_start, ..Pool::new("web", vec![]) });
-    assert_eq!(written(&document), 3);
+    assert_eq!(encoded_level(&document), 3);
 }
 
 #[test]
-fn changes_of_one_weight_cost_what_they_change_and_not_the_document() {
+fn weight_changes_cost_less_than_one_full_document() {
     let pool = |index: usize| {
         let servers = (1..=10).map(|port| RealServer::new([10, 0, 0, 1].into(), port, 1)).collect();
         Pool::new(&format!("pool-{index}"), servers)
@@ -647,23 +674,23 @@ fn changes_of_one_weight_cost_what_they_change_and_not_the_document() {
         ..Document::default()
     };
     document.fleet.name = "blue".into();
-    let at = SocketAddr::from(([192, 0, 2, 1], 7400));
+    let address = SocketAddr::from(([192, 0, 2, 1], 7400));
     let first = Candidate {
         name: "a".into(),
         roles: [Role::Director].into(),
-        addresses: vec![at.ip()],
-        grpc: at,
-        lease: at,
+        addresses: vec![address.ip()],
+        grpc: address,
+        lease: address,
     };
     let mut state = State::init("blue", first);
     // Returns the size of the entry.
-    let run = |state: &mut State, command: Command| {
+    let apply = |state: &mut State, command: Command| {
         let size = encode_entry(&command, "", 1, 1).len();
         state.apply(state.applied() + 1, command);
         size
     };
     let (author, message) = (String::from("operator/ann"), String::new());
-    let whole = run(
+    let full_entry_len = apply(
         &mut state,
         Command::Apply(Apply {
             document: document.clone(),
@@ -674,7 +701,7 @@ fn changes_of_one_weight_cost_what_they_change_and_not_the_document() {
         }),
     );
     let before = encode_snapshot(&state).len();
-    let mut changes = 0;
+    let mut deltas_len = 0;
     for index in 0..200 {
         let mut next = document.clone();
         let PoolSource::Listed(listed) = &mut next.pools[index].source else { unreachable!() };
@@ -682,10 +709,13 @@ fn changes_of_one_weight_cost_what_they_change_and_not_the_document() {
         let amendment = DocumentDelta::between(&document, &next);
         let (base, author, message) = (state.revision(), author.clone(), message.clone());
         let amend = Amend { base, amendment, author, message, unix_ms: 0 };
-        changes += run(&mut state, Command::Amend(amend));
+        deltas_len += apply(&mut state, Command::Amend(amend));
         document = next;
     }
     assert_eq!((state.revision(), &**state.document()), (201, &document));
     let after = encode_snapshot(&state).len();
-    assert!(changes < whole && after < before + changes, "{changes} {whole} {before} {after}");
+    assert!(
+        deltas_len < full_entry_len && after < before + deltas_len,
+        "{deltas_len} {full_entry_len} {before} {after}"
+    );
 }

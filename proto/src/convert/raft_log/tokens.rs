@@ -1,4 +1,4 @@
-//! Tokens and keys of a fleet that makes its own certificates.
+//! Conversions for the join tokens and node keys of a fleet that uses the built-in CA.
 
 use std::collections::BTreeSet;
 
@@ -31,24 +31,24 @@ impl TryFrom<internal::Token> for Token {
     fn try_from(wire: internal::Token) -> Result<Self, DecodeError> {
         let roles = [(wire.director, Role::Director), (wire.real_server, Role::RealServer)];
         Ok(Self {
-            hash: digest("token.hash", &wire.hash)?,
+            hash: decode_digest("token.hash", &wire.hash)?,
             roles: roles.into_iter().filter_map(|(has, role)| has.then_some(role)).collect(),
             uses: wire.uses,
             end_ms: wire.end_unix_ms,
             names: wire.names,
-            from: given("token.from", &wire.from, "a network")?,
+            from: parse_optional("token.from", &wire.from, "a network")?,
             author: wire.author,
             id: wire.id,
         })
     }
 }
 
-/// What operators see: no hash.
+/// The public API form, which omits the hash.
 impl From<&Token> for v1::Token {
     fn from(token: &Token) -> Self {
         Self {
             id: token.id.clone(),
-            roles: names(&token.roles),
+            roles: role_names(&token.roles),
             uses: token.uses,
             end_unix_ms: token.end_ms,
             names: token.names.clone(),
@@ -58,7 +58,7 @@ impl From<&Token> for v1::Token {
     }
 }
 
-fn names(roles: &BTreeSet<Role>) -> Vec<String> {
+fn role_names(roles: &BTreeSet<Role>) -> Vec<String> {
     let name = |role: &Role| match role {
         Role::Director => "director".to_owned(),
         Role::RealServer => "realserver".to_owned(),
@@ -86,23 +86,24 @@ impl TryFrom<internal::Enrol> for Enrol {
         Ok(Self {
             token: wire.token,
             candidate: Candidate::try_from(&wire.candidate.ok_or(missing)?)?,
-            key: digest("enrol.key", &wire.key)?,
-            from: given("enrol.from", &wire.from, "an IP address")?,
+            key: decode_digest("enrol.key", &wire.key)?,
+            from: parse_optional("enrol.from", &wire.from, "an IP address")?,
             unix_ms: wire.unix_ms,
         })
     }
 }
 
-/// The key of a node.
-pub(super) fn key((node, key): (NodeId, &[u8; 32])) -> internal::KeyOnRecord {
+pub(super) fn encode_node_key((node, key): (NodeId, &[u8; 32])) -> internal::KeyOnRecord {
     internal::KeyOnRecord { node: node.0, key: key.to_vec() }
 }
 
-pub(super) fn read_key(wire: internal::KeyOnRecord) -> Result<(NodeId, [u8; 32]), DecodeError> {
-    Ok((NodeId(wire.node), digest("keys.key", &wire.key)?))
+pub(super) fn decode_node_key(
+    wire: internal::KeyOnRecord,
+) -> Result<(NodeId, [u8; 32]), DecodeError> {
+    Ok((NodeId(wire.node), decode_digest("keys.key", &wire.key)?))
 }
 
-pub(super) fn digest<const N: usize>(
+pub(super) fn decode_digest<const N: usize>(
     field: &'static str,
     bytes: &[u8],
 ) -> Result<[u8; N], DecodeError> {
@@ -113,8 +114,8 @@ pub(super) fn digest<const N: usize>(
     })
 }
 
-/// `None` where nothing is said.
-fn given<T: std::str::FromStr>(
+/// Parses a field, or returns `None` if it is empty.
+fn parse_optional<T: std::str::FromStr>(
     field: &'static str,
     text: &str,
     expected: &'static str,

@@ -1,4 +1,4 @@
-//! Logs that mix every kind of entry. They are about few pools, real servers and nodes, so that the entries meet.
+//! Replays logs that mix every kind of entry. They use few pools, real servers and nodes, so that entries interact.
 
 use lvsmesh_core::command::{Announcement, Export, LocalChange, Merge, Route, RouteReport};
 use lvsmesh_core::fleet_id::FleetId;
@@ -20,50 +20,64 @@ use super::*;
 
 const POOLS: [&str; 2] = ["a", "b"];
 
-fn real(last: u8) -> RealServer {
-    RealServer::new([192, 0, 2, last].into(), 80, 2)
+fn real_server_at(last_octet: u8) -> RealServer {
+    RealServer::new([192, 0, 2, last_octet].into(), 80, 2)
 }
 
-/// Node N has the address of real server N.
-fn node(last: u8) -> Candidate {
-    let at = real(last).socket_addr();
+/// Builds node N, which has the address of real server N.
+fn sample_node(last_octet: u8) -> Candidate {
+    let address = real_server_at(last_octet).socket_addr();
     let roles = [Role::Director, Role::RealServer].into();
-    Candidate { name: format!("n{last}"), roles, addresses: vec![at.ip()], grpc: at, lease: at }
+    Candidate {
+        name: format!("n{last_octet}"),
+        roles,
+        addresses: vec![address.ip()],
+        grpc: address,
+        lease: address,
+    }
 }
 
-fn last() -> impl Strategy<Value = u8> + Clone {
+fn last_octet() -> impl Strategy<Value = u8> + Clone {
     1..4_u8
 }
 
-fn servers() -> impl Strategy<Value = Vec<RealServer>> {
-    proptest::sample::subsequence(vec![real(1), real(2), real(3)], 0..=3)
+fn arb_servers() -> impl Strategy<Value = Vec<RealServer>> {
+    proptest::sample::subsequence(
+        vec![real_server_at(1), real_server_at(2), real_server_at(3)],
+        0..=3,
+    )
 }
 
-fn pool(name: &'static str) -> impl Strategy<Value = Pool> {
-    let often = || proptest::bool::weighted(0.8);
-    let switches = (often(), often(), any::<[bool; 3]>(), proptest::bool::weighted(0.2));
-    (servers(), switches).prop_map(
-        move |(servers, (checked, slow, [dynamic, waits, quorum], found))| {
+fn arb_pool(name: &'static str) -> impl Strategy<Value = Pool> {
+    let mostly_true = || proptest::bool::weighted(0.8);
+    let switches =
+        (mostly_true(), mostly_true(), any::<[bool; 3]>(), proptest::bool::weighted(0.2));
+    (arb_servers(), switches).prop_map(
+        move |(
+            servers,
+            (has_check, has_slow_start, [dynamic, starts_down, has_quorum], uses_discovery),
+        )| {
             let mut pool = Pool::new(name, servers);
-            if found {
+            if uses_discovery {
                 pool.source = PoolSource::Discovery(Discovery::Push);
             }
             let command = Some("probe".to_owned());
-            pool.checks.extend(checked.then(|| Check {
+            pool.checks.extend(has_check.then(|| Check {
                 command,
                 dynamic,
                 ..Check::new(CheckKind::Command)
             }));
-            pool.slow_start = slow.then_some(Duration::from_secs(3600));
-            pool.new_servers = if waits && checked { NewServers::Down } else { NewServers::Up };
-            pool.sorry = quorum.then_some(Sorry { pool: None, quorum: 3, hysteresis: 1 });
+            pool.slow_start = has_slow_start.then_some(Duration::from_secs(3600));
+            pool.new_servers =
+                if starts_down && has_check { NewServers::Down } else { NewServers::Up };
+            pool.sorry = has_quorum.then_some(Sorry { pool: None, quorum: 3, hysteresis: 1 });
             pool
         },
     )
 }
 
-fn document() -> impl Strategy<Value = Document> {
-    let parts = (pool(POOLS[0]), option::of(pool(POOLS[1])), 0..3_u16, any::<bool>());
+fn arb_document() -> impl Strategy<Value = Document> {
+    let parts = (arb_pool(POOLS[0]), option::of(arb_pool(POOLS[1])), 0..3_u16, any::<bool>());
     parts.prop_map(|(first, second, services, webhook)| {
         let mut document = Document::default();
         document.fleet.name = "blue".into();
@@ -84,11 +98,11 @@ fn document() -> impl Strategy<Value = Document> {
     })
 }
 
-fn places() -> impl Strategy<Value = Vec<Place>> {
-    let place = (last(), option::of(Just(80)), option::weighted(0.3, "s[01]"));
+fn arb_targets() -> impl Strategy<Value = Vec<Place>> {
+    let place = (last_octet(), option::of(Just(80)), option::weighted(0.3, "s[01]"));
     vec(
         place.prop_map(|(last, port, service)| Place {
-            address: real(last).address,
+            address: real_server_at(last).address,
             port,
             service,
         }),
@@ -96,43 +110,45 @@ fn places() -> impl Strategy<Value = Vec<Place>> {
     )
 }
 
-fn key() -> impl Strategy<Value = (String, SocketAddr)> {
-    (select(&POOLS[..]), last())
-        .prop_map(|(pool, last)| (pool.to_owned(), real(last).socket_addr()))
+fn arb_pool_member() -> impl Strategy<Value = (String, SocketAddr)> {
+    (select(&POOLS[..]), last_octet())
+        .prop_map(|(pool, last_octet)| (pool.to_owned(), real_server_at(last_octet).socket_addr()))
 }
 
-/// A command that depends on the state that it is proposed in.
+/// A command template that is resolved against the state in which it is proposed.
 #[derive(Clone, Debug)]
 enum Step {
     Plain(Command),
     Amend(Document),
     Try(Document),
     Trial(ConfirmationUpdate),
-    Asked(AuditRecord, Box<Self>),
+    Audited(AuditRecord, Box<Self>),
 }
 
 impl Step {
-    fn command(self, state: &State) -> Command {
+    fn into_command(self, state: &State) -> Command {
         match self {
             Self::Plain(command) => command,
-            Self::Amend(document) => {
-                Command::Amend(attempt(state, &document, 0, String::new()).amend)
+            Self::Amend(document) => Command::Amend(
+                change_awaiting_confirmation(state, &document, 0, String::new()).amend,
+            ),
+            Self::Try(document) => {
+                Command::Try(change_awaiting_confirmation(state, &document, 1000, "s0".into()))
             }
-            Self::Try(document) => Command::Try(attempt(state, &document, 1000, "s0".into())),
             Self::Trial(fate) => Command::Trial { revision: state.revision(), fate },
-            Self::Asked(act, step) => {
-                Command::Asked { act, command: Some(Box::new(step.command(state))) }
+            Self::Audited(act, step) => {
+                Command::Asked { act, command: Some(Box::new(step.into_command(state))) }
             }
         }
     }
 }
 
-fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
+fn real_server_commands() -> Vec<BoxedStrategy<Command>> {
     let fault = option::of(select(vec![
         Unhealthy::from("refused"),
         Unhealthy::FailedOnAgent("refused".into()),
     ]));
-    let health = (key(), fault).prop_map(|((pool, real_server), fault)| HealthChange {
+    let health = (arb_pool_member(), fault).prop_map(|((pool, real_server), fault)| HealthChange {
         pool,
         real_server,
         fault,
@@ -150,21 +166,24 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
         Verdict::Weight(0),
         Verdict::Weight(5),
     ]);
-    let said = (verdict, option::of(0..3_u64)).prop_map(|(verdict, end_ms)| Override {
+    let arb_override = (verdict, option::of(0..3_u64)).prop_map(|(verdict, end_ms)| Override {
         verdict,
         author: "ada".into(),
         unix_ms: 1,
         message: String::new(),
         end_ms,
     });
-    let whole = last().prop_map(|last| vec![Place::all_ports(real(last).address)]);
+    let whole_address = last_octet()
+        .prop_map(|last_octet| vec![Place::all_ports(real_server_at(last_octet).address)]);
     vec![
         vec(health, 0..5).prop_map(Command::Health).boxed(),
         (0..9_u128).prop_map(|id| Command::SetFleetId(FleetId::for_upgraded_fleet(id))).boxed(),
-        (0..3_u64, 1..9_u64, 0..60_u64, last(), option::of(drain.clone()))
-            .prop_map(|(journal, number, base, last, drain)| {
-                let command =
-                    Command::Drain { places: vec![Place::all_ports(real(last).address)], drain };
+        (0..3_u64, 1..9_u64, 0..60_u64, last_octet(), option::of(drain.clone()))
+            .prop_map(|(journal, number, base, last_octet, drain)| {
+                let command = Command::Drain {
+                    places: vec![Place::all_ports(real_server_at(last_octet).address)],
+                    drain,
+                };
                 Command::Merge(Merge {
                     journal,
                     changes: vec![LocalChange { number, base, unix_ms: 3, command }],
@@ -172,7 +191,7 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
             })
             .boxed(),
         (1..5_u8, option::of(drain.clone()))
-            .prop_map(|(id, drain)| Command::DrainDirector { name: node(id).name, drain })
+            .prop_map(|(id, drain)| Command::DrainDirector { name: sample_node(id).name, drain })
             .boxed(),
         (1..5_u64, select(&Announcement::ALL[..]), select(&Export::ALL[..]))
             .prop_map(|(id, announcement, export)| {
@@ -184,81 +203,84 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
                 Command::Routes { node: NodeId(id), reports: vec![report] }
             })
             .boxed(),
-        (places(), option::of(drain))
+        (arb_targets(), option::of(drain))
             .prop_map(|(places, drain)| Command::Drain { places, drain })
             .boxed(),
-        places().prop_map(|places| Command::Rebooted { places }).boxed(),
-        (whole, option::weighted(0.8, said))
-            .prop_map(|(places, said)| Command::Override { places, said })
+        arb_targets().prop_map(|places| Command::Rebooted { places }).boxed(),
+        (whole_address, option::weighted(0.8, arb_override))
+            .prop_map(|(places, arb_override)| Command::Override { places, said: arb_override })
             .boxed(),
         (0..3_u64).prop_map(|unix_ms| Command::EndOverrides { unix_ms }).boxed(),
-        (key(), 0..12_u8)
+        (arb_pool_member(), 0..12_u8)
             .prop_map(|((pool, real_server), tenths)| {
                 Command::Shares(vec![SlowStartStep { pool, real_server, tenths }])
             })
             .boxed(),
-        (key(), option::of(0..4_u32))
+        (arb_pool_member(), option::of(0..4_u32))
             .prop_map(|((pool, real_server), weight)| {
                 Command::Ratings(vec![DynamicWeight { pool, real_server, weight }])
             })
             .boxed(),
-        (key(), status(), servers())
+        (arb_pool_member(), arb_source_status(), arb_servers())
             .prop_map(|((pool, _), status, real_servers)| {
                 Command::Discovered(Discovered { pool, status, real_servers, unhealthy: [].into() })
             })
             .boxed(),
-        last().prop_map(|last| Command::Admit(node(last))).boxed(),
-        (last(), proptest::bool::weighted(0.8))
-            .prop_map(|(last, vacates)| Command::Remove { name: node(last).name, vacates })
+        last_octet().prop_map(|last_octet| Command::Admit(sample_node(last_octet))).boxed(),
+        (last_octet(), proptest::bool::weighted(0.8))
+            .prop_map(|(last_octet, vacates)| Command::Remove {
+                name: sample_node(last_octet).name,
+                vacates,
+            })
             .boxed(),
     ]
 }
 
-fn about_the_fleet() -> Vec<BoxedStrategy<Command>> {
+fn fleet_commands() -> Vec<BoxedStrategy<Command>> {
     let id = || (1..8_u64).prop_map(NodeId);
     let ready = || {
         (
             id(),
-            option::of(text()),
-            option::of(proptest::collection::btree_map(0..3_u64, option::of(text()), 0..3)),
+            option::of(arb_text()),
+            option::of(proptest::collection::btree_map(0..3_u64, option::of(arb_text()), 0..3)),
         )
             .prop_map(|(node, fault, items)| Readiness { node, digest: 1, fault, items })
     };
-    let told = || (Just("/etc/chat".to_owned()), 0..9_u64);
+    let delivery_progress = || (Just("/etc/chat".to_owned()), 0..9_u64);
     let facts = prop_oneof![
-        fact(),
+        arb_fact(),
         id().prop_map(|node| Fact::Holds { node, why: String::new() }),
         id().prop_map(Fact::Silent),
         id().prop_map(|node| Fact::Differs { node, what: String::new() }),
         id().prop_map(|node| Fact::Repaired { node, run: 1, count: 2, last: String::new() }),
         id().prop_map(|node| Fact::Ends { node, end_ms: 3, what: String::new() }),
-        told().prop_map(|(target, upto)| Fact::Sending { target, upto }),
-        told().prop_map(|(target, upto)| Fact::Sent { target, upto }),
+        delivery_progress().prop_map(|(target, upto)| Fact::Sending { target, upto }),
+        delivery_progress().prop_map(|(target, upto)| Fact::Sent { target, upto }),
     ];
     let ca = |pin| Authority { pin: [pin; 20], certificate: "pem".into() };
-    let turns = vec![
+    let rotation_steps = vec![
         RotationStep::Begin { current: ca(1), next: ca(2), author: "ada".into(), unix_ms: 1 },
         RotationStep::Without([NodeId(2)].into()),
         RotationStep::Sign([2; 20]),
         RotationStep::Finish([2; 20]),
     ];
-    let steps = vec![
+    let key_steps = vec![
         KeyStep::Offer(KeyName { id: 2, digest: [2; 32] }),
         KeyStep::Use(2),
         KeyStep::Retire(2),
     ];
-    let open = |token| Token {
+    let unrestricted = |token| Token {
         id: "t".into(),
-        roles: node(1).roles,
+        roles: sample_node(1).roles,
         end_ms: 9,
         names: String::new(),
         from: None,
         ..token
     };
-    let enrol = |last| Enrol {
+    let enrol = |last_octet| Enrol {
         token: "t".into(),
-        candidate: node(last),
-        key: [last; 32],
+        candidate: sample_node(last_octet),
+        key: [last_octet; 32],
         from: None,
         unix_ms: 0,
     };
@@ -270,18 +292,18 @@ fn about_the_fleet() -> Vec<BoxedStrategy<Command>> {
         unix_ms: 1,
     };
     vec![
-        document().prop_map(move |document| Command::Apply(apply(document))).boxed(),
+        arb_document().prop_map(move |document| Command::Apply(apply(document))).boxed(),
         ready().prop_map(Command::Ready).boxed(),
         vec(ready(), 0..3).prop_map(Command::Reports).boxed(),
         vec(facts, 0..3).prop_map(Command::Seen).boxed(),
-        select(turns).prop_map(Command::Authority).boxed(),
-        select(steps).prop_map(Command::LeaseKey).boxed(),
-        token()
-            .prop_map(move |token| Command::CreateToken { token: open(token), unix_ms: 0 })
+        select(rotation_steps).prop_map(Command::Authority).boxed(),
+        select(key_steps).prop_map(Command::LeaseKey).boxed(),
+        arb_token()
+            .prop_map(move |token| Command::CreateToken { token: unrestricted(token), unix_ms: 0 })
             .boxed(),
         Just(Command::RevokeToken { id: "t".into() }).boxed(),
-        last().prop_map(move |last| Command::Enrol(enrol(last))).boxed(),
-        operator()
+        last_octet().prop_map(move |last_octet| Command::Enrol(enrol(last_octet))).boxed(),
+        arb_operator()
             .prop_map(|it| Command::AddOperator {
                 operator: Operator { name: "ada".into(), ..it },
                 unix_ms: 0,
@@ -292,22 +314,23 @@ fn about_the_fleet() -> Vec<BoxedStrategy<Command>> {
     ]
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn arb_step() -> impl Strategy<Value = Step> {
     let step = prop_oneof![
-        20 => Union::new(about_real_servers()).prop_map(Step::Plain),
-        8 => Union::new(about_the_fleet()).prop_map(Step::Plain),
-        2 => document().prop_map(Step::Amend),
-        1 => document().prop_map(Step::Try),
-        1 => fate().prop_map(Step::Trial),
+        20 => Union::new(real_server_commands()).prop_map(Step::Plain),
+        8 => Union::new(fleet_commands()).prop_map(Step::Plain),
+        2 => arb_document().prop_map(Step::Amend),
+        1 => arb_document().prop_map(Step::Try),
+        1 => arb_fate().prop_map(Step::Trial),
     ];
-    (option::weighted(0.2, act()), step).prop_map(|(act, step)| match act {
-        Some(act) => Step::Asked(act, Box::new(step)),
+    (option::weighted(0.2, arb_audit_record()), step).prop_map(|(act, step)| match act {
+        Some(act) => Step::Audited(act, Box::new(step)),
         None => step,
     })
 }
 
-/// A new kind of entry does not compile until it is counted here, and the test fails until it is generated.
-const fn kind(command: &Command) -> usize {
+/// Numbers each kind of command. A new kind fails to compile until it is listed here, and fails the test until it is
+/// generated.
+const fn command_kind(command: &Command) -> usize {
     match command {
         Command::Apply(_) => 0,
         Command::Amend(_) => 1,
@@ -338,40 +361,43 @@ const fn kind(command: &Command) -> usize {
         Command::DrainDirector { .. } => 26,
         Command::SetFleetId(_) => 27,
         Command::Merge(_) => 28,
-        Command::Finalize { .. } => KINDS - 1,
+        Command::Finalize { .. } => COMMAND_KINDS - 1,
     }
 }
 
-const KINDS: usize = 30;
+const COMMAND_KINDS: usize = 30;
 
-fn fleet(version: u32) -> State {
-    let mut state = State::init("blue", node(1));
-    state.apply(1, Command::Admit(node(2)));
-    state.apply(2, Command::Admit(node(3)));
+fn three_node_fleet(version: u32) -> State {
+    let mut state = State::init("blue", sample_node(1));
+    state.apply(1, Command::Admit(sample_node(2)));
+    state.apply(2, Command::Admit(sample_node(3)));
     State::from_parts(Parts { version, ..state.parts() }).unwrap()
 }
 
 #[test]
-fn the_state_survives_a_snapshot_after_every_entry_of_a_mixed_log() {
-    let seen = std::cell::RefCell::new(BTreeSet::new());
+fn snapshot_round_trips_after_every_entry_of_mixed_log() {
+    let seen_kinds = std::cell::RefCell::new(BTreeSet::new());
     let mut config = Config { failure_persistence: None, ..Config::default() };
     if config.rng_seed == RngSeed::Random {
         config.rng_seed = RngSeed::Fixed(28);
     }
-    let logs = (OLDEST..=LEVEL, document(), vec(step(), 40..80));
+    let logs = (OLDEST..=LEVEL, arb_document(), vec(arb_step(), 40..80));
     let result = TestRunner::new(config).run(&logs, |(version, first, steps)| {
-        let mut state = fleet(version);
+        let mut state = three_node_fleet(version);
         for step in [Step::Amend(first)].into_iter().chain(steps) {
-            let (command, before) = (step.command(&state), state.cluster_version());
-            if !command.is_allowed_at(before) {
+            let (command, version_before) = (step.into_command(&state), state.cluster_version());
+            if !command.is_allowed_at(version_before) {
                 continue;
             }
-            seen.borrow_mut().insert(kind(&command));
+            seen_kinds.borrow_mut().insert(command_kind(&command));
             let entry = decode_entry(&encode_entry(&command, "", 1, 1)).unwrap();
             prop_assert_eq!(&entry.command, &command);
-            let finalizes = command.level() > before;
+            let finalizes = command.level() > version_before;
             state.apply_at(state.applied() + 1, 7, command);
-            prop_assert!(finalizes || state.cluster_version() == before, "it raised the version");
+            prop_assert!(
+                finalizes || state.cluster_version() == version_before,
+                "it raised the version"
+            );
 
             let snapshot = encode_snapshot(&state);
             let level = internal::Snapshot::decode(&*snapshot).unwrap().level;
@@ -381,70 +407,77 @@ fn the_state_survives_a_snapshot_after_every_entry_of_a_mixed_log() {
         Ok(())
     });
     result.unwrap();
-    assert_eq!(seen.into_inner(), (0..KINDS).collect());
+    assert_eq!(seen_kinds.into_inner(), (0..COMMAND_KINDS).collect());
 }
 
-/// A server that fails its check is overridden to be up, starts slowly, and its node is removed.
-fn slow_start_of_a_removed_node() -> State {
-    let mut pool = Pool::new("a", vec![real(3)]);
+/// Builds a state in which an unhealthy real server is forced up and begins a slow start, and its node is then removed.
+fn state_with_node_removed_during_slow_start() -> State {
+    let mut pool = Pool::new("a", vec![real_server_at(3)]);
     pool.checks.push(Check::new(CheckKind::Tcp));
     pool.slow_start = Some(Duration::from_secs(3600));
     let mut document = Document { pools: vec![pool], ..Document::default() };
     document.fleet.name = "blue".into();
-    let (pool, real_server) = ("a".to_owned(), real(3).socket_addr());
+    let (pool, real_server) = ("a".to_owned(), real_server_at(3).socket_addr());
     let (author, message) = (String::new(), String::new());
     let up = Override { verdict: Verdict::Up, author, unix_ms: 0, message, end_ms: None };
-    let mut state = fleet(3);
+    let mut state = three_node_fleet(3);
     for command in [
-        Step::Amend(document).command(&state),
+        Step::Amend(document).into_command(&state),
         Command::Health(vec![HealthChange { pool, real_server, fault: Some("refused".into()) }]),
-        Command::Override { places: vec![Place::all_ports(real(3).address)], said: Some(up) },
+        Command::Override {
+            places: vec![Place::all_ports(real_server_at(3).address)],
+            said: Some(up),
+        },
     ] {
         state.apply(state.applied() + 1, command);
     }
     assert_eq!(state.slow_starts().count(), 1);
-    state.apply(state.applied() + 1, Command::Remove { name: node(3).name, vacates: true });
+    state.apply(state.applied() + 1, Command::Remove { name: sample_node(3).name, vacates: true });
     state
 }
 
 #[test]
-fn a_slow_start_that_the_previous_release_left_in_a_snapshot_is_dropped() {
-    let state = slow_start_of_a_removed_node();
+fn stale_slow_start_in_previous_release_snapshot_is_dropped() {
+    let state = state_with_node_removed_during_slow_start();
     let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
-    let share = SlowStartStep { pool: "a".into(), real_server: real(3).socket_addr(), tenths: 1 };
+    let share =
+        SlowStartStep { pool: "a".into(), real_server: real_server_at(3).socket_addr(), tenths: 1 };
     snapshot.shares = vec![(&share).into()];
     assert_eq!(decode_snapshot(&snapshot.encode_to_vec()), Ok(state));
 }
 
 #[test]
-fn hashes_differ_in_the_part_that_differs_and_ignore_wording() {
-    let state = slow_start_of_a_removed_node();
-    let differing = |change: fn(&mut internal::Snapshot)| {
+fn state_hashes_identify_changed_part_and_ignore_generated_text() {
+    let state = state_with_node_removed_during_slow_start();
+    let differing_parts = |change: fn(&mut internal::Snapshot)| {
         let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
         change(&mut snapshot);
         let other = hash_state(&decode_snapshot(&snapshot.encode_to_vec()).unwrap());
         let parts = hash_state(&state).into_iter().zip(other);
-        parts.filter(|(one, other)| one != other).map(|((name, _), _)| name).collect::<Vec<_>>()
+        parts
+            .filter(|(original, other)| original != other)
+            .map(|((name, _), _)| name)
+            .collect::<Vec<_>>()
     };
-    assert_eq!(differing(|it| it.left.clear()), ["removed real servers"]);
-    assert_eq!(differing(|it| it.health.clear()), ["health"]);
-    assert_eq!(differing(|it| it.events[0].reason = "in other words".into()), [""; 0]);
+    assert_eq!(differing_parts(|it| it.left.clear()), ["removed real servers"]);
+    assert_eq!(differing_parts(|it| it.health.clear()), ["health"]);
+    assert_eq!(differing_parts(|it| it.events[0].reason = "in other words".into()), [""; 0]);
 }
 
 #[test]
-fn what_level_3_stored_as_sentences_is_read_as_types() {
-    let read = |fault: &str| {
+fn level_3_text_markers_decode_to_typed_values() {
+    let decode_fault = |fault: &str| {
         let (real_server, fault) = ("192.0.2.3:80".to_owned(), Some(fault.to_owned()));
         let wire = internal::HealthChange { real_server, fault, ..Default::default() };
         let change = HealthChange::try_from(wire.clone()).unwrap();
         assert_eq!(internal::HealthChange::from(&change), wire, "written as level 3 wrote it");
         change.fault.unwrap()
     };
-    assert_eq!(read("no check has passed yet"), Unhealthy::Unprobed);
-    assert!(matches!(read("http: its agent: refused"), Unhealthy::FailedOnAgent(_)));
-    assert!(matches!(read("refused (4 probes in a row)"), Unhealthy::Failed(_)));
+    assert_eq!(decode_fault("no check has passed yet"), Unhealthy::Unprobed);
+    assert!(matches!(decode_fault("http: its agent: refused"), Unhealthy::FailedOnAgent(_)));
+    assert!(matches!(decode_fault("refused (4 probes in a row)"), Unhealthy::Failed(_)));
 
-    let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&fleet(3))).unwrap();
+    let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&three_node_fleet(3))).unwrap();
     let (kind, reason) = ("drained".into(), "drained by operator/ada: kernel: 6.1".into());
     snapshot.events = vec![crate::v1::Event { number: 1, kind, reason, ..Default::default() }];
     snapshot.known = Some(internal::Known { last: 1, ..Default::default() });
