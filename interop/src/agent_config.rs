@@ -1,13 +1,13 @@
-//! The parts of a director's `agent.toml` that stand for keepalived's scripts and tracking. The agent has its own, strict reader.
+//! The script and tracking sections of a director's `agent.toml`. The agent has its own, strict parser.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Entries by name.
+/// Scripts or tracked items, by name.
 pub type Entries = BTreeMap<String, Entry>;
 
-/// One director's file.
+/// One director's `agent.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AgentFile {
@@ -23,14 +23,14 @@ pub struct AgentFile {
     pub notify: Section,
 }
 
-/// `checks`, `track` or `notify`; each has some of these keys.
+/// The `checks`, `track` or `notify` section. Each section uses a subset of these keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Section {
     pub priority: Option<u8>,
     pub fifo: Option<String>,
     pub wait: Option<String>,
-    /// `user`, the timing, and `notify.command`.
+    /// Section-level keys: the default `user` and timing, and `notify.command`.
     #[serde(flatten)]
     pub usual: Entry,
     #[serde(skip_serializing_if = "is_default")]
@@ -49,7 +49,7 @@ pub struct Section {
     pub port: Entries,
 }
 
-/// A script or a tracked thing; each kind has some of these keys.
+/// A script or a tracked item. Each kind uses a subset of these keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entry {
@@ -79,12 +79,12 @@ pub struct Entry {
     pub ensure: Option<String>,
 }
 
-/// Whom a script runs as.
+/// The user account that runs a script.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum User {
     One(String),
-    /// The first that exists.
+    /// Candidate users, of which the first that exists is used.
     First(Vec<String>),
 }
 
@@ -93,20 +93,20 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl AgentFile {
-    /// Whether the director needs it.
+    /// Whether the file has any settings besides the name and the roles.
     pub fn is_needed(&self) -> bool {
         !(self.interfaces.is_empty()
             && [&self.checks, &self.track, &self.notify].into_iter().all(is_default))
     }
 
     pub fn text(&self) -> Result<String, toml::ser::Error> {
-        let head = "# Written by lvsctl import keepalived. Install it as /etc/lvsmesh/agent.toml; `lvs-agent init` or `join` adds what is missing.";
-        Ok(format!("{head}\n\n{}", toml::to_string(self)?))
+        let header = "# Written by lvsctl import keepalived. Install it as /etc/lvsmesh/agent.toml; `lvs-agent init` or `join` adds what is missing.";
+        Ok(format!("{header}\n\n{}", toml::to_string(self)?))
     }
 }
 
 impl Section {
-    /// The names of all its entries.
+    /// Returns the names of the section's scripts and tracked items.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         [&self.script, &self.process, &self.file, &self.interface, &self.port]
             .into_iter()

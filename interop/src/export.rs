@@ -1,13 +1,12 @@
-//! A document becomes another program's configuration.
+//! Exports a document as a keepalived configuration or as ipvsadm rules.
 
 pub mod ipvsadm;
 pub mod keepalived;
 
-/// A configuration, and what of the document it cannot say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exported {
     pub text: String,
-    /// A line each.
+    /// One-line warnings about settings that the target format cannot express.
     pub notes: Vec<String>,
 }
 

@@ -8,13 +8,11 @@ use lvsmesh_core::model::Document;
 
 use super::export;
 use super::import::Import;
-use super::import::build_document::Names;
+use super::import::build_document::ImportSettings;
 use super::import::keepalived::{Files, Source, Text};
 
-/// The result of an import.
 #[derive(Debug)]
 pub struct Imported {
-    /// The imported document.
     pub document: Document,
     /// The document as `lvsctl import` prints it; `None` if it cannot be printed.
     pub yaml: Option<String>,
@@ -41,7 +39,8 @@ impl Imported {
 
 /// Imports one keepalived configuration per director. Directors are named `lvs-1`, `lvs-2`, … if `named` is set.
 ///
-/// The file system is never read: `include` finds only the texts in `included`, as `0.conf`, `1.conf`, … or all of them as `*`.
+/// The file system is never read: `include` finds only the texts in `included`, as `0.conf`, `1.conf`, … or all of them
+/// as `*`.
 #[must_use]
 pub fn import_keepalived(
     directors: &[&str],
@@ -51,21 +50,25 @@ pub fn import_keepalived(
 ) -> Imported {
     let sources = (1..).zip(directors).map(|(number, text)| Source {
         name: named.then(|| format!("lvs-{number}")),
-        text: file(format!("lvs-{number}.conf"), text),
+        text: in_memory_file(format!("lvs-{number}.conf"), text),
     });
     let sources: Vec<Source> = sources.collect();
-    let files = (0..).zip(included).map(|(number, text)| file(format!("{number}.conf"), text));
-    let files = Memory(files.collect());
-    Imported::new(super::import::keepalived::import(&sources, &files, None, &names(interface)))
+    let files =
+        (0..).zip(included).map(|(number, text)| in_memory_file(format!("{number}.conf"), text));
+    let files = InMemoryFiles(files.collect());
+    Imported::new(super::import::keepalived::import(
+        &sources,
+        &files,
+        None,
+        &fuzz_settings(interface),
+    ))
 }
 
-/// Imports ipvsadm rules.
 #[must_use]
 pub fn import_ipvsadm(text: &str) -> Imported {
-    Imported::new(super::import::ipvsadm::import("rules", text, &names(Some("eth0"))))
+    Imported::new(super::import::ipvsadm::import("rules", text, &fuzz_settings(Some("eth0"))))
 }
 
-/// Exports a document as ipvsadm rules.
 #[must_use]
 pub fn export_ipvsadm(document: &Document) -> String {
     export::ipvsadm::export(document).text
@@ -77,11 +80,11 @@ pub fn is_restorable(text: &str) -> bool {
     crate::ipvsadm::read(text).is_ok()
 }
 
-fn names(interface: Option<&str>) -> Names {
-    Names { fleet: "fuzz".to_owned(), interface: interface.map(str::to_owned), vrid: None }
+fn fuzz_settings(interface: Option<&str>) -> ImportSettings {
+    ImportSettings { fleet: "fuzz".to_owned(), interface: interface.map(str::to_owned), vrid: None }
 }
 
-fn file(name: String, text: &str) -> Text {
+fn in_memory_file(name: String, text: &str) -> Text {
     Text {
         path: name.as_str().into(),
         identity: name.as_str().into(),
@@ -91,9 +94,9 @@ fn file(name: String, text: &str) -> Text {
     }
 }
 
-struct Memory(Vec<Text>);
+struct InMemoryFiles(Vec<Text>);
 
-impl Files for Memory {
+impl Files for InMemoryFiles {
     fn matching(&self, _: &Path, pattern: &str) -> Result<Vec<Text>, String> {
         Ok(self.0.iter().filter(|file| pattern == "*" || pattern == file.name).cloned().collect())
     }

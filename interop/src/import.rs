@@ -1,13 +1,12 @@
-//! Other programs' configurations become a document, and a document becomes theirs.
+//! Imports keepalived configurations, ipvsadm rules and live IPVS tables into a document.
 //!
 //! ```text
-//!   keepalived.conf ─▶ keepalived: read ─▶ take ─▶ merge, translate ─┐
-//!   ipvsadm -Sn ─────▶ ipvsadm ─────────────────▶ Table ─────────────┼▶ Draft ─▶ assemble ─▶ Document, Report
-//!   a live kernel ───▶ table ───────────────────▶ Table ─────────────┘
-//!   Document ────────▶ export ─▶ keepalived.conf, ipvsadm -Sn
+//!   keepalived.conf ─▶ preprocess ─▶ interpret ─▶ merge ─┐
+//!   ipvsadm -Sn ─────▶ ipvsadm ─────────▶ ipvs_table ────┼▶ Draft ─▶ assemble ─▶ Document, Report
+//!   a live kernel ───▶ live_ipvs_table ─▶ ipvs_table ────┘
 //! ```
 //!
-//! Pure: files are read and agents are asked in `command/`.
+//! This module does no I/O: `lvsctl` reads the files and queries the agents.
 
 #[cfg(test)]
 #[path = "../../core/src/document/arbitrary.rs"]
@@ -24,18 +23,17 @@ pub mod report;
 mod statement_results;
 
 use lvsmesh_core::model::Document;
-// `arbitrary` looks for it beside itself.
+// `arbitrary` imports `model` from its parent module.
 #[cfg(test)]
 use lvsmesh_core::model;
 
 use report::Report;
 
-/// What an import gives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
-    /// It keeps every rule of the document, unless a remark says otherwise.
+    /// The imported document. It is valid unless a remark in the report states otherwise.
     pub document: Document,
     pub report: Report,
-    /// For each keepalived director, a name for its directory and its `agent.toml`.
+    /// For each keepalived director, the name of its output directory and its `agent.toml`.
     pub agents: Vec<(String, crate::agent_config::AgentFile)>,
 }

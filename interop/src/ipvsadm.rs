@@ -1,8 +1,7 @@
-//! Lines of `ipvsadm -S` and `lvsctl ipvs save`, read.
+//! Parses the output of `ipvsadm -S` and `lvsctl ipvs save` into services and their destinations.
 //!
-//! *In*: text, one command a line. *Out*: services with their destinations, or every fault with its line. Only `-A` and `-a` are taken:
-//! what else `ipvsadm -R` would do, a saved table does not say. Names of hosts, and of ports that are not well known, are refused: what they mean differs
-//! between machines.
+//! Only `-A` and `-a` are accepted, because a saved table has no other commands. Host names, and port names that are
+//! not well known, are rejected because they resolve differently on different machines.
 
 pub mod listing;
 pub mod normalize;
@@ -18,16 +17,16 @@ use normalize::Rule;
 #[cfg(test)]
 mod tests;
 
-/// `ipvsadm -p` without a number (1.31).
-const PERSISTENCE: u32 = 360;
-/// What the kernel takes for weights at most; ipvsadm stops at 65535, and at 31 days of persistence.
-const HIGHEST: u32 = i32::MAX.cast_unsigned();
+/// Timeout in seconds for `-p` without a value, as in ipvsadm 1.31.
+const DEFAULT_PERSISTENCE_SECS: u32 = 360;
+/// Maximum weight or persistence timeout. It is the kernel's limit for weights: ipvsadm stops at 65535 and at 31 days.
+const MAX_WEIGHT_OR_TIMEOUT: u32 = i32::MAX.cast_unsigned();
 
-/// Reads a saved table.
+/// Parses a saved table.
 ///
 /// # Errors
 ///
-/// Every fault, as `line 3: …`.
+/// Returns all errors, each in the form `line 3: …`.
 pub fn read(text: &str) -> Result<Vec<IpvsService>, Vec<String>> {
     let (mut rules, mut faults) = (Rules::default(), Vec::new());
     for (number, line) in (1..).zip(text.lines()) {
@@ -46,74 +45,75 @@ pub fn read(text: &str) -> Result<Vec<IpvsService>, Vec<String>> {
     if faults.is_empty() { Ok(rules.services) } else { Err(faults) }
 }
 
-/// Reads what names a service: `-t 192.0.2.1:80`, `-f 8 -6`.
-pub fn named(text: &str) -> Result<IpvsService, String> {
-    let options = Options::read(text.split_ascii_whitespace().collect())?;
-    options.only(&IDENTITY)?;
-    identity(&options)
+/// Parses the options that identify a service, such as `-t 192.0.2.1:80` or `-f 8 -6`.
+pub fn parse_service_selector(text: &str) -> Result<IpvsService, String> {
+    let options = Options::parse(text.split_ascii_whitespace().collect())?;
+    options.allow_only(&SELECTOR_OPTIONS)?;
+    parse_selector_options(&options)
 }
 
-/// The services of the lines so far.
+/// Accumulates services from ipvsadm rules, one line at a time.
 #[derive(Debug, Default)]
 pub struct Rules {
     pub services: Vec<IpvsService>,
-    /// Where each service stands.
-    places: BTreeMap<Identity, usize>,
-    /// Where each service's real servers stand.
-    servers: BTreeMap<(usize, String, u32), usize>,
+    service_indexes: BTreeMap<ServiceIdentity, usize>,
+    /// Index of each real server within its service, by service index, address and port.
+    destination_indexes: BTreeMap<(usize, String, u32), usize>,
 }
 
-/// Protocol, address, port, mark, and whether it is of IPv6.
-type Identity = (u32, String, u32, u32, bool);
+/// Protocol, address, port, fwmark, and whether the service is IPv6.
+type ServiceIdentity = (u32, String, u32, u32, bool);
 
-/// What a line added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Added {
     Service,
-    /// To the service at that place.
+    /// A real server, added to the service at this index.
     Server(usize),
 }
 
 impl Rules {
-    /// Reads one line.
+    /// Parses one `-A` or `-a` rule and adds its service or real server.
     pub fn add(&mut self, line: &str) -> Result<Added, String> {
         let mut words: Words = line.split_ascii_whitespace().collect();
         let command = words.next().unwrap_or_default();
         match command.as_str() {
             "-A" | "--add-service" => {
-                let service = service(&Options::read(words)?)?;
-                let place = self.services.len();
-                if *self.places.entry(whose(&service)).or_insert(place) != place {
+                let service = parse_service(&Options::parse(words)?)?;
+                let index = self.services.len();
+                if *self.service_indexes.entry(service_identity(&service)).or_insert(index) != index
+                {
                     return Err("this service was already added".to_owned());
                 }
                 self.services.push(service);
                 Ok(Added::Service)
             }
             "-a" | "--add-server" => {
-                let options = Options::read(words)?;
-                let named = identity(&options)?;
-                let &place =
-                    self.places.get(&whose(&named)).ok_or("its service has not been added")?;
-                let service = &mut self.services[place];
-                let destination = destination(&options, service)?;
-                let at = (place, destination.address.clone(), destination.port);
-                let next = service.destinations.len();
-                if *self.servers.entry(at).or_insert(next) != next {
+                let options = Options::parse(words)?;
+                let selector = parse_selector_options(&options)?;
+                let &index = self
+                    .service_indexes
+                    .get(&service_identity(&selector))
+                    .ok_or("its service has not been added")?;
+                let service = &mut self.services[index];
+                let destination = parse_destination(&options, service)?;
+                let key = (index, destination.address.clone(), destination.port);
+                let next_index = service.destinations.len();
+                if *self.destination_indexes.entry(key).or_insert(next_index) != next_index {
                     return Err("this real server was already added to the service".to_owned());
                 }
                 service.destinations.push(destination);
-                Ok(Added::Server(place))
+                Ok(Added::Server(index))
             }
             other => Err(format!("only -A and -a can be restored, not `{other}`")),
         }
     }
 }
 
-fn whose(service: &IpvsService) -> Identity {
+fn service_identity(service: &IpvsService) -> ServiceIdentity {
     (service.protocol, service.address.clone(), service.port, service.mark, service.ipv6)
 }
 
-/// What is left of a line, last word first.
+/// The remaining words of a line, in reverse order.
 struct Words(Vec<String>);
 
 impl Words {
@@ -121,8 +121,8 @@ impl Words {
         self.0.pop()
     }
 
-    fn next_if(&mut self, wanted: impl FnOnce(&str) -> bool) -> Option<String> {
-        if self.0.last().is_some_and(|word| wanted(word)) { self.0.pop() } else { None }
+    fn next_if(&mut self, predicate: impl FnOnce(&str) -> bool) -> Option<String> {
+        if self.0.last().is_some_and(|word| predicate(word)) { self.0.pop() } else { None }
     }
 }
 
@@ -134,64 +134,64 @@ impl<'a> FromIterator<&'a str> for Words {
     }
 }
 
-/// An option's long name, its short one, and whether a value follows.
-const OPTIONS: [(&str, &str, Value); 23] = [
-    ("--tcp-service", "-t", Value::Needed),
-    ("--udp-service", "-u", Value::Needed),
-    ("--sctp-service", "", Value::Needed),
-    ("--fwmark-service", "-f", Value::Needed),
-    ("--ipv6", "-6", Value::None),
-    ("--scheduler", "-s", Value::Needed),
-    ("--persistent", "-p", Value::Number),
-    ("--netmask", "-M", Value::Needed),
-    ("--pe", "", Value::Needed),
-    ("--sched-flags", "-b", Value::Needed),
-    ("--ops", "-o", Value::None),
-    ("--real-server", "-r", Value::Needed),
-    ("--gatewaying", "-g", Value::None),
-    ("--ipip", "-i", Value::None),
-    ("--masquerading", "-m", Value::None),
-    ("--weight", "-w", Value::Needed),
-    ("--u-threshold", "-x", Value::Needed),
-    ("--l-threshold", "-y", Value::Needed),
-    ("--tun-type", "", Value::Needed),
-    ("--tun-port", "", Value::Needed),
-    ("--tun-nocsum", "", Value::None),
-    ("--tun-csum", "", Value::None),
-    ("--tun-remcsum", "", Value::None),
+/// The supported options: long name, short name, and whether a value follows.
+const OPTIONS: [(&str, &str, OptionValue); 23] = [
+    ("--tcp-service", "-t", OptionValue::Required),
+    ("--udp-service", "-u", OptionValue::Required),
+    ("--sctp-service", "", OptionValue::Required),
+    ("--fwmark-service", "-f", OptionValue::Required),
+    ("--ipv6", "-6", OptionValue::None),
+    ("--scheduler", "-s", OptionValue::Required),
+    ("--persistent", "-p", OptionValue::OptionalNumber),
+    ("--netmask", "-M", OptionValue::Required),
+    ("--pe", "", OptionValue::Required),
+    ("--sched-flags", "-b", OptionValue::Required),
+    ("--ops", "-o", OptionValue::None),
+    ("--real-server", "-r", OptionValue::Required),
+    ("--gatewaying", "-g", OptionValue::None),
+    ("--ipip", "-i", OptionValue::None),
+    ("--masquerading", "-m", OptionValue::None),
+    ("--weight", "-w", OptionValue::Required),
+    ("--u-threshold", "-x", OptionValue::Required),
+    ("--l-threshold", "-y", OptionValue::Required),
+    ("--tun-type", "", OptionValue::Required),
+    ("--tun-port", "", OptionValue::Required),
+    ("--tun-nocsum", "", OptionValue::None),
+    ("--tun-csum", "", OptionValue::None),
+    ("--tun-remcsum", "", OptionValue::None),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Value {
+enum OptionValue {
     None,
-    Needed,
-    /// Only if a number follows.
-    Number,
+    Required,
+    /// The next word is the value only if it is a number.
+    OptionalNumber,
 }
 
 /// The options of a line, by their long names.
 struct Options(Vec<(&'static str, String)>);
 
 impl Options {
-    fn read(mut words: Words) -> Result<Self, String> {
+    fn parse(mut words: Words) -> Result<Self, String> {
         let mut options = Self(Vec::new());
         while let Some(word) = words.next() {
-            let (name, attached) = match word.split_once('=') {
+            let (name, inline_value) = match word.split_once('=') {
                 Some((name, value)) if name.starts_with("--") => (name, Some(value.to_owned())),
                 Some(_) | None => (word.as_str(), None),
             };
-            let known = OPTIONS
+            let definition = OPTIONS
                 .iter()
                 .find(|(long, short, _)| *long == name || (!short.is_empty() && *short == name));
-            let &(long, _, value) = known.ok_or_else(|| format!("unknown option `{word}`"))?;
-            let value = match (value, attached) {
-                (Value::None, None) => String::new(),
-                (Value::None, Some(_)) => return Err(format!("{long} takes no value")),
-                (Value::Needed | Value::Number, Some(value)) => value,
-                (Value::Needed, None) => {
+            let &(long, _, value) = definition.ok_or_else(|| format!("unknown option `{word}`"))?;
+            let value = match (value, inline_value) {
+                (OptionValue::None, None) => String::new(),
+                (OptionValue::None, Some(_)) => return Err(format!("{long} takes no value")),
+                (OptionValue::Required | OptionValue::OptionalNumber, Some(value)) => value,
+                (OptionValue::Required, None) => {
                     words.next().ok_or_else(|| format!("{word} needs a value"))?
                 }
-                (Value::Number, None) => words
+                (OptionValue::OptionalNumber, None) => words
                     .next_if(|word| word.bytes().all(|byte| byte.is_ascii_digit()))
                     .unwrap_or_default(),
             };
@@ -211,18 +211,16 @@ impl Options {
         self.get(long).is_some()
     }
 
-    fn number(&self, long: &str, least: u32, most: u32) -> Result<Option<u32>, String> {
+    fn get_number(&self, long: &str, min: u32, max: u32) -> Result<Option<u32>, String> {
         let Some(text) = self.get(long) else { return Ok(None) };
         match text.parse() {
-            Ok(number) if (least..=most).contains(&number) => Ok(Some(number)),
-            Ok(_) | Err(_) => {
-                Err(format!("{long}: `{text}` is not a number from {least} to {most}"))
-            }
+            Ok(number) if (min..=max).contains(&number) => Ok(Some(number)),
+            Ok(_) | Err(_) => Err(format!("{long}: `{text}` is not a number from {min} to {max}")),
         }
     }
 
-    /// Refuses what has no meaning here.
-    fn only(&self, allowed: &[&str]) -> Result<(), String> {
+    /// Returns an error if an option is not in `allowed`.
+    fn allow_only(&self, allowed: &[&str]) -> Result<(), String> {
         match self.0.iter().find(|(name, _)| !allowed.contains(name)) {
             Some((name, _)) => Err(format!("{name} is not valid in this command")),
             None => Ok(()),
@@ -230,23 +228,23 @@ impl Options {
     }
 }
 
-const IDENTITY: [&str; 5] =
+const SELECTOR_OPTIONS: [&str; 5] =
     ["--tcp-service", "--udp-service", "--sctp-service", "--fwmark-service", "--ipv6"];
 
-fn identity(options: &Options) -> Result<IpvsService, String> {
-    let mut named = IDENTITY[..4].iter().filter(|name| options.has(name));
-    let (Some(&kind), None) = (named.next(), named.next()) else {
+fn parse_selector_options(options: &Options) -> Result<IpvsService, String> {
+    let mut given = SELECTOR_OPTIONS[..4].iter().filter(|name| options.has(name));
+    let (Some(&kind), None) = (given.next(), given.next()) else {
         return Err("specify the service with one of -t, -u, --sctp-service and -f".to_owned());
     };
     if kind == "--fwmark-service" {
-        let mark = options.number(kind, 1, u32::MAX)?.unwrap_or_default();
+        let mark = options.get_number(kind, 1, u32::MAX)?.unwrap_or_default();
         return Ok(IpvsService { mark, ipv6: options.has("--ipv6"), ..IpvsService::default() });
     }
     if options.has("--ipv6") {
         return Err("-6 is only valid with a firewall mark".to_owned());
     }
     let text = options.get(kind).unwrap_or_default();
-    let (address, port) = endpoint(text)?;
+    let (address, port) = parse_endpoint(text)?;
     Ok(IpvsService {
         protocol: match kind {
             "--udp-service" => 17,
@@ -260,19 +258,20 @@ fn identity(options: &Options) -> Result<IpvsService, String> {
     })
 }
 
-fn service(options: &Options) -> Result<IpvsService, String> {
-    let service = identity(options)?;
-    let own = ["--scheduler", "--persistent", "--netmask", "--pe", "--sched-flags", "--ops"];
-    options.only(&[&IDENTITY[..], &own].concat())?;
+fn parse_service(options: &Options) -> Result<IpvsService, String> {
+    let service = parse_selector_options(options)?;
+    let service_options =
+        ["--scheduler", "--persistent", "--netmask", "--pe", "--sched-flags", "--ops"];
+    options.allow_only(&[&SELECTOR_OPTIONS[..], &service_options].concat())?;
     let scheduler = options.get("--scheduler").unwrap_or("wlc").to_owned();
     let mut flags = 0;
     for name in options.get("--sched-flags").iter().flat_map(|names| names.split(',')) {
-        flags |= scheduler_flag(&scheduler, name)?;
+        flags |= parse_scheduler_flag(&scheduler, name)?;
     }
     let timeout = match options.get("--persistent") {
         None => None,
-        Some("") => Some(PERSISTENCE),
-        Some(_) => options.number("--persistent", 1, HIGHEST)?,
+        Some("") => Some(DEFAULT_PERSISTENCE_SECS),
+        Some(_) => options.get_number("--persistent", 1, MAX_WEIGHT_OR_TIMEOUT)?,
     };
     if timeout.is_some() {
         flags |= ServiceSpec::PERSISTENT;
@@ -283,16 +282,16 @@ fn service(options: &Options) -> Result<IpvsService, String> {
     Ok(IpvsService {
         flags,
         timeout: timeout.unwrap_or_default(),
-        netmask: netmask(options, service.ipv6)?,
+        netmask: parse_netmask(options, service.ipv6)?,
         engine: options.get("--pe").unwrap_or_default().to_owned(),
         scheduler,
         ..service
     })
 }
 
-fn netmask(options: &Options, ipv6: bool) -> Result<u32, String> {
+fn parse_netmask(options: &Options, ipv6: bool) -> Result<u32, String> {
     if ipv6 {
-        return Ok(options.number("--netmask", 1, 128)?.unwrap_or(128));
+        return Ok(options.get_number("--netmask", 1, 128)?.unwrap_or(128));
     }
     let Some(text) = options.get("--netmask") else { return Ok(u32::MAX) };
     let mask: Result<Ipv4Addr, _> = text.parse();
@@ -300,8 +299,8 @@ fn netmask(options: &Options, ipv6: bool) -> Result<u32, String> {
         .map_err(|_| format!("--netmask: `{text}` is not a mask such as 255.255.255.0"))
 }
 
-fn scheduler_flag(scheduler: &str, name: &str) -> Result<u32, String> {
-    let own = match scheduler {
+fn parse_scheduler_flag(scheduler: &str, name: &str) -> Result<u32, String> {
+    let flag_names = match scheduler {
         "sh" => ["sh-fallback", "sh-port"],
         "mh" => ["mh-fallback", "mh-port"],
         _ => ["flag-1", "flag-2"],
@@ -310,24 +309,24 @@ fn scheduler_flag(scheduler: &str, name: &str) -> Result<u32, String> {
         "flag-1" => Ok(0x8),
         "flag-2" => Ok(0x10),
         "flag-3" => Ok(0x20),
-        name if name == own[0] => Ok(0x8),
-        name if name == own[1] => Ok(0x10),
+        name if name == flag_names[0] => Ok(0x8),
+        name if name == flag_names[1] => Ok(0x10),
         name => Err(format!("--sched-flags: scheduler `{scheduler}` has no flag `{name}`")),
     }
 }
 
-fn destination(options: &Options, service: &IpvsService) -> Result<IpvsDestination, String> {
+fn parse_destination(options: &Options, service: &IpvsService) -> Result<IpvsDestination, String> {
     #[rustfmt::skip]
-    let own = [
+    let destination_options = [
         "--real-server", "--gatewaying", "--ipip", "--masquerading", "--weight", "--u-threshold", "--l-threshold",
         "--tun-type", "--tun-port", "--tun-nocsum", "--tun-csum", "--tun-remcsum",
     ];
-    options.only(&[&IDENTITY[..], &own].concat())?;
+    options.allow_only(&[&SELECTOR_OPTIONS[..], &destination_options].concat())?;
     let text = options.get("--real-server").ok_or("specify the real server with -r")?;
-    let (address, port) = endpoint(text)?;
+    let (address, port) = parse_endpoint(text)?;
     let methods = [("--masquerading", 0), ("--ipip", 2), ("--gatewaying", 3)];
-    let mut chosen = methods.iter().filter(|(name, _)| options.has(name));
-    let method = match (chosen.next(), chosen.next()) {
+    let mut given = methods.iter().filter(|(name, _)| options.has(name));
+    let method = match (given.next(), given.next()) {
         (None, _) => 3,
         (Some((_, method)), None) => *method,
         (Some(_), Some(_)) => return Err("-g, -i and -m are mutually exclusive".to_owned()),
@@ -337,14 +336,14 @@ fn destination(options: &Options, service: &IpvsService) -> Result<IpvsDestinati
             "only a tunnel (-i) can reach a real server of another address family".to_owned()
         );
     }
-    let (tunnel_type, tunnel_port, tunnel_flags) = tunnel(options, method == 2)?;
+    let (tunnel_type, tunnel_port, tunnel_flags) = parse_tunnel_options(options, method == 2)?;
     Ok(IpvsDestination {
         address: address.to_string(),
         port: port.map_or(service.port, u32::from),
         method,
-        weight: options.number("--weight", 0, HIGHEST)?.unwrap_or(1),
-        upper_threshold: options.number("--u-threshold", 0, u32::MAX)?.unwrap_or_default(),
-        lower_threshold: options.number("--l-threshold", 0, u32::MAX)?.unwrap_or_default(),
+        weight: options.get_number("--weight", 0, MAX_WEIGHT_OR_TIMEOUT)?.unwrap_or(1),
+        upper_threshold: options.get_number("--u-threshold", 0, u32::MAX)?.unwrap_or_default(),
+        lower_threshold: options.get_number("--l-threshold", 0, u32::MAX)?.unwrap_or_default(),
         tunnel_type,
         tunnel_port,
         tunnel_flags,
@@ -352,15 +351,15 @@ fn destination(options: &Options, service: &IpvsService) -> Result<IpvsDestinati
     })
 }
 
-/// Type, port and flags.
-fn tunnel(options: &Options, is_tunnel: bool) -> Result<(u32, u32, u32), String> {
+/// Parses the `--tun-…` options into the tunnel type, port and flags.
+fn parse_tunnel_options(options: &Options, is_tunnel: bool) -> Result<(u32, u32, u32), String> {
     let checksums = [("--tun-nocsum", 0), ("--tun-csum", 1), ("--tun-remcsum", 2)];
-    let mut chosen = checksums.iter().filter(|(name, _)| options.has(name));
-    let checksum = match (chosen.next(), chosen.next()) {
+    let mut given = checksums.iter().filter(|(name, _)| options.has(name));
+    let checksum = match (given.next(), given.next()) {
         (checksum, None) => checksum.copied(),
         (_, Some(_)) => return Err("the --tun-…csum options are mutually exclusive".to_owned()),
     };
-    let port = options.number("--tun-port", 1, 65_535)?;
+    let port = options.get_number("--tun-port", 1, 65_535)?;
     let name = options.get("--tun-type");
     if !is_tunnel {
         return match (name, port, checksum) {
@@ -380,29 +379,32 @@ fn tunnel(options: &Options, is_tunnel: bool) -> Result<(u32, u32, u32), String>
     }
 }
 
-/// `192.0.2.1:80`, `192.0.2.1`, `[2001:db8::1]:80`.
-fn endpoint(text: &str) -> Result<(IpAddr, Option<u16>), String> {
-    let wrong = || {
+/// Parses `192.0.2.1:80`, `192.0.2.1` or `[2001:db8::1]:80`.
+fn parse_endpoint(text: &str) -> Result<(IpAddr, Option<u16>), String> {
+    let invalid = || {
         format!("invalid `{text}`: expected ADDRESS:PORT, such as 192.0.2.1:80 or [2001:db8::1]:80")
     };
     let (address, port) = match text.strip_prefix('[') {
         Some(rest) => {
-            let (address, rest) = rest.split_once(']').ok_or_else(wrong)?;
+            let (address, rest) = rest.split_once(']').ok_or_else(invalid)?;
             let port = match rest.strip_prefix(':') {
                 Some(port) => Some(port),
                 None if rest.is_empty() => None,
-                None => return Err(wrong()),
+                None => return Err(invalid()),
             };
-            (address.parse().map(IpAddr::V6).map_err(|_| wrong())?, port)
+            (address.parse().map(IpAddr::V6).map_err(|_| invalid())?, port)
         }
         None => {
             let (address, port) = match text.split_once(':') {
                 Some((address, port)) => (address, Some(port)),
                 None => (text, None),
             };
-            (address.parse().map(IpAddr::V4).map_err(|_| wrong())?, port)
+            (address.parse().map(IpAddr::V4).map_err(|_| invalid())?, port)
         }
     };
-    let port = port.map(str::parse).transpose().map_err(|_| wrong())?;
+    let port = port.map(str::parse).transpose().map_err(|_| invalid())?;
     Ok((address, port))
 }
+
+#[doc(hidden)]
+pub use parse_service_selector as named;

@@ -1,4 +1,5 @@
-//! The formats of keepalived and ipvsadm: [`import`] turns them into a document, [`export`] does the reverse, and [`ipvsadm`] reads and prints IPVS tables.
+//! Support for the keepalived and ipvsadm formats. [`import`] converts them to a document, [`export`] does the reverse,
+//! and [`ipvsadm`] parses and prints IPVS tables.
 //!
 //! # Stability
 //!
@@ -10,3 +11,5 @@ pub mod export;
 pub mod fuzzing;
 pub mod import;
 pub mod ipvsadm;
+#[doc(hidden)]
+mod released_paths;

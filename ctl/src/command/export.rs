@@ -12,7 +12,7 @@ use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::Done;
-use lvsmesh_interop::export::keepalived::Known;
+use lvsmesh_interop::export::keepalived::ExportContext;
 use lvsmesh_interop::export::{Exported, ipvsadm, keepalived};
 
 /// Convert the document to a keepalived or ipvsadm configuration.
@@ -39,7 +39,7 @@ pub(crate) enum Export {
 
 impl Export {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let mut known = Known::default();
+        let mut known = ExportContext::default();
         if let Self::Keepalived { agent_config: Some(file), .. } = &self {
             let (_, text) = manifest::text(file)?;
             let invalid = |error| Failure::usage(format!("invalid {}: {error}", file.display()));
@@ -85,7 +85,7 @@ pub(crate) struct ExportSource {
     file: Option<PathBuf>,
 }
 
-fn print(export: &Export, document: &Document, known: &Known) -> Result<Done, Failure> {
+fn print(export: &Export, document: &Document, known: &ExportContext) -> Result<Done, Failure> {
     let Exported { text, notes } = match export {
         Export::Keepalived { node, .. } => {
             if let Some(node) = node {

@@ -14,7 +14,7 @@ use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present, yaml};
 use lvsmesh_interop::import;
-use lvsmesh_interop::import::build_document::Names;
+use lvsmesh_interop::import::build_document::ImportSettings;
 use lvsmesh_interop::import::keepalived::{Source, Text};
 
 use files::Disk;
@@ -141,7 +141,7 @@ fn keepalived(format: Option<Format>, import: &Keepalived) -> Result<Done, Failu
     let Some(directory) = import.out.as_ref().filter(|_| !made.document.vips.is_empty()) else {
         if made.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
             let why = "scripts and tracking need an `agent.toml` on each director: import with --out DIR to generate them";
-            made.report.lead_differences(vec![why.to_owned()]);
+            made.report.prepend_differences(vec![why.to_owned()]);
         }
         return print(format, made, &import.given);
     };
@@ -169,13 +169,13 @@ fn needs_interface(given: &ImportOptions) -> Result<(), Failure> {
         .hint("specify the directors' interface: --vip-interface eth0"))
 }
 
-fn names(given: &ImportOptions) -> Result<Names, Failure> {
+fn names(given: &ImportOptions) -> Result<ImportSettings, Failure> {
     if !lvsmesh_core::model::text::is_name(&given.fleet) {
         let fleet = &given.fleet;
         return Err(Failure::usage(format!("--fleet: `{fleet}` is not a valid name"))
             .hint("use 1 to 63 characters of a-z, 0-9 and `-`"));
     }
-    Ok(Names {
+    Ok(ImportSettings {
         fleet: given.fleet.clone(),
         interface: given.vip_interface.clone(),
         vrid: given.vip_vrid,

@@ -1,4 +1,4 @@
-//! A document becomes rules for `ipvsadm -R`, in the form of `ipvsadm -Sn`.
+//! Exports a document as rules for `ipvsadm -R`, in the format of `ipvsadm -Sn`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,10 +10,10 @@ use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
 
 use super::Exported;
-use crate::import::ipvs_table::listing;
+use crate::import::ipvs_table::to_list_response;
 use crate::ipvsadm::listing::{Saved, save};
 
-/// The rules of the table that a director which holds every VIP has, with every real server well.
+/// Returns the rules for the IPVS table of a director that holds all VIPs, assuming that all real servers are healthy.
 pub fn export(document: &Document) -> Exported {
     let mut notes: Vec<String> = document
         .pools
@@ -26,34 +26,34 @@ pub fn export(document: &Document) -> Exported {
             )
         })
         .collect();
-    let marked = document
+    let marking_services = document
         .services
         .iter()
         .filter(|service| matches!(service.listen, Listen::Mark { marking: Some(_), .. }));
-    notes.extend(marked.map(|service| {
+    notes.extend(marking_services.map(|service| {
         format!(
             "service {}: ipvsadm rules do not mark packets; add firewall rules for that",
             service.name
         )
     }));
-    let Saved { text, unsaid, refused } = save(&listing(&table(document)), false);
+    let Saved { text, unsaid, refused } = save(&to_list_response(&table(document)), false);
     notes.extend(unsaid);
-    notes.extend(refused.iter().map(|why| format!("`ipvsadm -R` would fail at {why}")));
+    notes.extend(refused.iter().map(|reason| format!("`ipvsadm -R` would fail at {reason}")));
     Exported { text, notes }
 }
 
-/// What the planner makes of the document for a director that is no real server of it.
+/// Returns the IPVS table that the planner computes for a holder that is not also a real server.
 pub fn table(document: &Document) -> Table {
-    let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+    let unspecified = SocketAddr::from(([0, 0, 0, 0], 0));
     let director = Candidate {
         name: "director".to_owned(),
         roles: BTreeSet::from([Role::Director]),
-        addresses: vec![nowhere.ip()],
-        grpc: nowhere,
-        lease: nowhere,
+        addresses: vec![unspecified.ip()],
+        grpc: unspecified,
+        lease: unspecified,
     };
     let mut state = State::init(document.fleet.name.clone(), director);
-    // Whatever it answers, the state's document is what the planner looks at; one that is refused gives an empty table.
+    // The result can be ignored: a rejected document is not stored, so the planner returns an empty table.
     let _outcome = state.apply(
         1,
         Command::Apply(Apply {

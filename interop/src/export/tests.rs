@@ -11,20 +11,20 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::import::arbitrary;
-use crate::import::build_document::Names;
+use crate::import::build_document::ImportSettings;
 use crate::import::keepalived::{Files, Source, Text, import};
 
-struct Alone;
+struct NoIncludes;
 
-impl Files for Alone {
+impl Files for NoIncludes {
     fn matching(&self, _: &Path, pattern: &str) -> Result<Vec<Text>, String> {
         Err(format!("`{pattern}` is not here"))
     }
 }
 
-/// Documents with every kind of forwarding, real servers listed. Of IPv4: neither form has one service for two families, so that a group of
-/// both comes back as two services.
-fn documents() -> impl Strategy<Value = Document> {
+/// Generates documents with static pools and every forwarding method. They are IPv4-only because neither format has
+/// dual-stack services, so such a service would be imported back as two.
+fn exportable_documents() -> impl Strategy<Value = Document> {
     arbitrary::document().prop_map(|mut document| {
         for vip in &mut document.vips {
             let excluded = vip.addresses[vip.advertised().len()..].iter();
@@ -43,18 +43,18 @@ fn documents() -> impl Strategy<Value = Document> {
         }
         let vips: BTreeSet<String> = document.vips.iter().map(|vip| vip.name.clone()).collect();
         document.services.retain(|service| vips.contains(&service.vip));
-        let copy = document.clone();
+        let snapshot = document.clone();
         for service in &mut document.services {
-            // What was on IPv6 alone is on every address: the port may be another service's there.
-            let alone =
+            // An IPv6-only service would now listen on all addresses and could conflict with another service's port.
+            let is_ipv6_only =
                 service.addresses.iter().all(IpAddr::is_ipv6) && !service.addresses.is_empty();
             service.addresses.retain(IpAddr::is_ipv4);
-            if alone {
+            if is_ipv6_only {
                 service.vip.clear();
             }
         }
-        document.services.retain(|service| copy.vip(&service.vip).is_some());
-        let kinds = [
+        document.services.retain(|service| snapshot.vip(&service.vip).is_some());
+        let methods = [
             Forwarding::Dr,
             Forwarding::Nat,
             Forwarding::Tunnel(Encapsulation::Ipip),
@@ -65,7 +65,7 @@ fn documents() -> impl Strategy<Value = Document> {
             Forwarding::Tunnel(Encapsulation::Gre { checksum: TunnelChecksum::Csum }),
         ];
         for (index, service) in document.services.iter_mut().enumerate() {
-            service.forwarding = kinds[index % kinds.len()];
+            service.forwarding = methods[index % methods.len()];
         }
         // ipvsadm reads thresholds as signed numbers.
         for pool in &mut document.pools {
@@ -82,9 +82,9 @@ fn documents() -> impl Strategy<Value = Document> {
                 PoolSource::Discovery(_) => false,
             })
         };
-        let copy = document.clone();
-        document.services.retain(|service| listed(&service.pool, &copy));
-        // A mark has no address: rules that have nothing else make no VIP group for it.
+        let snapshot = document.clone();
+        document.services.retain(|service| listed(&service.pool, &snapshot));
+        // A fwmark service has no address, so rules with only such services yield no VIP group.
         if document.services.iter().all(|service| matches!(service.listen, Listen::Mark { .. })) {
             document.services.clear();
         }
@@ -92,56 +92,61 @@ fn documents() -> impl Strategy<Value = Document> {
     })
 }
 
-/// What a service is on one address, whatever its objects are called: its interface, settings and pool. A mark has no address.
-type Meaning = (Option<IpAddr>, String, Service, Vec<RealServer>, Checked, Instead);
+/// A service on one address, without object names: address (`None` for a fwmark), interface, settings and pool.
+type NormalizedService =
+    (Option<IpAddr>, String, Service, Vec<RealServer>, HealthSettings, SorrySettings);
 
-type Checked = (Vec<Check>, OnFailure, NewServers);
+type HealthSettings = (Vec<Check>, OnFailure, NewServers);
 
 /// The sorry server, the quorum and the hysteresis.
-type Instead = Option<(Option<RealServer>, u32, u32)>;
+type SorrySettings = Option<(Option<RealServer>, u32, u32)>;
 
-/// Of the pool that stands in keepalived has the first real server, which has every default; and it knows what quorum can be reached.
-fn instead(document: &Document, service: &Service, pool: &Pool) -> Instead {
+/// Returns the sorry settings that survive an export. keepalived keeps only the first real server of the sorry pool,
+/// with default settings, and limits the quorum to the total weight.
+fn exportable_sorry_settings(document: &Document, service: &Service, pool: &Pool) -> SorrySettings {
     let sorry = pool.sorry.as_ref()?;
-    let first = |pool: &Pool| match &pool.source {
+    let first_real_server = |pool: &Pool| match &pool.source {
         PoolSource::Listed(listed) => listed.first().copied(),
         PoolSource::Discovery(_) => None,
     };
-    let real_server = pool.sorry_pool().and_then(|name| document.pool(name)).and_then(first);
+    let real_server =
+        pool.sorry_pool().and_then(|name| document.pool(name)).and_then(first_real_server);
     let real_server = real_server.map(|RealServer { address, port, forwarding, .. }| {
         let forwarding = forwarding.filter(|own| *own != service.forwarding);
         RealServer { forwarding, ..RealServer::new(address, port, 1) }
     });
     let PoolSource::Listed(listed) = &pool.source else { panic!("listed above") };
-    let all: u64 = listed.iter().map(|it| u64::from(it.weight)).sum();
-    let quorum = sorry.quorum.min(u32::try_from(all.max(1)).unwrap_or(u32::MAX));
+    let total_weight: u64 = listed.iter().map(|it| u64::from(it.weight)).sum();
+    let quorum = sorry.quorum.min(u32::try_from(total_weight.max(1)).unwrap_or(u32::MAX));
     Some((real_server, quorum, sorry.hysteresis.min(quorum - 1)))
 }
 
-fn meanings(document: &Document) -> Vec<Meaning> {
-    let mut all: Vec<Meaning> = document
+fn normalized_services(document: &Document) -> Vec<NormalizedService> {
+    let mut services: Vec<NormalizedService> = document
         .services
         .iter()
         .flat_map(|service| {
             let vip = document.vip(&service.vip).unwrap();
             let pool = document.pool(&service.pool).unwrap();
-            let instead = instead(document, service, pool);
+            let sorry_settings = exportable_sorry_settings(document, service, pool);
             let Pool { source, checks, on_failure, new_servers, .. } = pool;
-            let PoolSource::Listed(listed) = source else { panic!("listed above") };
-            let mut listed = listed.clone();
-            for real_server in &mut listed {
+            let PoolSource::Listed(real_servers) = source else { panic!("listed above") };
+            let mut real_servers = real_servers.clone();
+            for real_server in &mut real_servers {
                 real_server.forwarding =
                     real_server.forwarding.filter(|own| *own != service.forwarding);
             }
-            // Of programs and files it is said that somebody has to write them down.
-            let known = checks
+            // Command and file checks do not survive the round trip: the operator must add them.
+            let exportable_checks = checks
                 .iter()
                 .filter(|check| !matches!(check.kind, CheckKind::Command | CheckKind::File));
             let mut checks: Vec<Check> = Vec::new();
-            for check in known {
+            for check in exportable_checks {
                 let mut check = check.clone();
-                check.port = check.port.filter(|port| listed.iter().any(|it| it.port != *port));
-                // keepalived makes no handshake alone, looks at no certificate, asks by GET at the real server's own address, and takes one success for enough.
+                check.port =
+                    check.port.filter(|port| real_servers.iter().any(|it| it.port != *port));
+                // keepalived has no TLS-only or gRPC check, does not verify certificates, always sends GET to the real
+                // server's own address, and needs only one success.
                 if check.kind == CheckKind::Tls || check.kind.is_grpc() {
                     (check.kind, check.host, check.service) = (CheckKind::Tcp, None, None);
                 }
@@ -154,7 +159,7 @@ fn meanings(document: &Document) -> Vec<Meaning> {
                     page.http2 = false;
                     page.headers.clear();
                 }
-                // It knows digits alone.
+                // keepalived supports only hexadecimal payloads.
                 if let Some(Exchange { payload, reply }) = &mut check.exchange {
                     for text in std::iter::once(payload).chain(reply).filter(|it| !it.is_empty()) {
                         *text = format!("0x{}", Pattern::read(text).unwrap());
@@ -164,12 +169,12 @@ fn meanings(document: &Document) -> Vec<Meaning> {
                     checks.push(check);
                 }
             }
-            let checked = match checks.is_empty() {
+            let health_settings = match checks.is_empty() {
                 true => (checks, OnFailure::default(), NewServers::default()),
                 false => (checks, *on_failure, *new_servers),
             };
-            // A mark belongs to any group.
-            let places: Vec<(Option<IpAddr>, String)> = match service.listen {
+            // A fwmark service is not tied to an address or interface.
+            let endpoints: Vec<(Option<IpAddr>, String)> = match service.listen {
                 Listen::Port { .. } => {
                     service.served(vip).map(|it| (Some(it), vip.interface.clone())).collect()
                 }
@@ -183,45 +188,52 @@ fn meanings(document: &Document) -> Vec<Meaning> {
                 ..service.clone()
             };
             service.persistence.prefix = 128;
-            // The export says that somebody else has to mark.
+            // keepalived does not mark packets. The export only adds a note about that.
             if let Listen::Mark { marking, .. } = &mut service.listen {
                 *marking = None;
             }
-            places.into_iter().map(move |(address, interface)| {
-                (address, interface, service.clone(), listed.clone(), checked.clone(), instead)
+            endpoints.into_iter().map(move |(address, interface)| {
+                (
+                    address,
+                    interface,
+                    service.clone(),
+                    real_servers.clone(),
+                    health_settings.clone(),
+                    sorry_settings,
+                )
             })
         })
         .collect();
-    all.sort_by_key(|(address, _, service, ..)| (*address, service.listen.clone()));
-    all
+    services.sort_by_key(|(address, _, service, ..)| (*address, service.listen.clone()));
+    services
 }
 
-/// Groups without names, priorities, preferences, arbiters and ways to attach, which one director's file does not have.
-fn groups(document: &Document) -> Vec<Vip> {
-    let bare = |vip: &Vip| {
+/// Returns the VIP groups without the settings that one director's keepalived.conf does not preserve.
+fn normalized_vip_groups(document: &Document) -> Vec<Vip> {
+    let normalize = |vip: &Vip| {
         let mut vip = Vip { name: String::new(), preference: Vec::new(), ..vip.clone() };
         vip.vrrp.priority = 0;
         vip.vrrp.checksum = lvsmesh_core::model::Checksum::default();
-        // It has no word for the one, and one pace for all groups.
+        // keepalived has no `coexist` setting, and one gratuitous ARP interval for all groups.
         vip.vrrp.coexist = lvsmesh_core::model::Coexist::default();
         vip.garp.interval = std::time::Duration::ZERO;
         vip.attach = lvsmesh_core::model::Attach::default();
-        // keepalived asks nobody.
+        // keepalived has no arbiters.
         vip.arbiters.clear();
         vip
     };
-    document.vips.iter().map(bare).collect()
+    document.vips.iter().map(normalize).collect()
 }
 
-/// Without encryption and whoever the server knows: keepalived has no words for them.
-fn mail(document: &Document) -> Option<Mail> {
+/// Returns the mail settings without TLS and authentication, which keepalived does not support.
+fn normalized_mail(document: &Document) -> Option<Mail> {
     let mail = document.fleet.notifications.mail.clone()?;
     let port = Some(mail.port());
     let (user, password_file) = (None, None);
     Some(Mail { port, tls: MailTls::None, verify: true, user, password_file, ..mail })
 }
 
-fn read_back(text: &str) -> Document {
+fn import_keepalived_conf(text: &str) -> Document {
     let text = Text {
         name: "k".into(),
         path: "k".into(),
@@ -229,48 +241,49 @@ fn read_back(text: &str) -> Document {
         text: text.to_owned(),
         replaced: false,
     };
-    let names = Names { fleet: "f".into(), interface: None, vrid: None };
-    let made = import(&[Source { name: None, text }], &Alone, None, &names);
-    assert!(!made.report.has_loss(), "{}", made.report.text());
-    made.document
+    let names = ImportSettings { fleet: "f".into(), interface: None, vrid: None };
+    let imported = import(&[Source { name: None, text }], &NoIncludes, None, &names);
+    assert!(!imported.report.has_loss(), "{}", imported.report.text());
+    imported.document
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_document_comes_back_from_keepalived(document in documents()) {
-        let text = keepalived::export(&document, None, &keepalived::Known::default()).text;
-        let back = read_back(&text);
-        prop_assert_eq!(meanings(&back), meanings(&document), "{}", text);
-        prop_assert_eq!(groups(&back), groups(&document), "{}", text);
-        prop_assert_eq!(mail(&back), mail(&document), "{}", text);
+    fn document_round_trips_through_keepalived_conf(document in exportable_documents()) {
+        let text = keepalived::export(&document, None, &keepalived::ExportContext::default()).text;
+        let reimported = import_keepalived_conf(&text);
+        prop_assert_eq!(normalized_services(&reimported), normalized_services(&document), "{}", text);
+        prop_assert_eq!(normalized_vip_groups(&reimported), normalized_vip_groups(&document), "{}", text);
+        prop_assert_eq!(normalized_mail(&reimported), normalized_mail(&document), "{}", text);
     }
 
     #[test]
-    fn a_table_comes_back_from_ipvsadm(document in documents()) {
+    fn ipvs_table_round_trips_through_ipvsadm_rules(document in exportable_documents()) {
         let text = ipvsadm::export(&document).text;
-        let names = Names { fleet: "f".into(), interface: Some("eth0".into()), vrid: None };
-        let back = crate::import::ipvsadm::import("rules", &text, &names);
-        let wanted = ipvsadm::table(&document);
-        prop_assert!(!back.report.has_loss(), "{}\n{}", text, back.report.text());
-        prop_assert_eq!(ipvsadm::table(&back.document), wanted);
+        let names = ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), vrid: None };
+        let reimported = crate::import::ipvsadm::import("rules", &text, &names);
+        let expected = ipvsadm::table(&document);
+        prop_assert!(!reimported.report.has_loss(), "{}\n{}", text, reimported.report.text());
+        prop_assert_eq!(ipvsadm::table(&reimported.document), expected);
     }
 }
 
 #[test]
-fn two_directors_files_differ_in_name_and_priority() {
+fn exports_for_two_directors_differ_only_in_router_id_and_priority() {
     let mut document = Document::default();
     document.fleet.name = "f".into();
-    document.vips.push(reference_vip());
-    let of =
-        |node: &str| keepalived::export(&document, Some(node), &keepalived::Known::default()).text;
-    insta::assert_snapshot!("keepalived_of_lvs_1", of("lvs-1"));
-    let second = of("lvs-2").replace("router_id lvs-2", "router_id lvs-1");
-    assert_eq!(second.replace("priority 99", "priority 100"), of("lvs-1"));
+    document.vips.push(sample_vip_group());
+    let export_for = |node: &str| {
+        keepalived::export(&document, Some(node), &keepalived::ExportContext::default()).text
+    };
+    insta::assert_snapshot!("keepalived_of_lvs_1", export_for("lvs-1"));
+    let second = export_for("lvs-2").replace("router_id lvs-2", "router_id lvs-1");
+    assert_eq!(second.replace("priority 99", "priority 100"), export_for("lvs-1"));
 }
 
-fn reference_vip() -> Vip {
+fn sample_vip_group() -> Vip {
     let vrrp = lvsmesh_core::model::Vrrp {
         virtual_mac: false,
         vrid: 51,
@@ -302,15 +315,15 @@ fn reference_vip() -> Vip {
 }
 
 #[test]
-fn what_keepalived_cannot_say_is_said() {
+fn setting_unsupported_by_keepalived_is_reported_in_a_note() {
     let mut document = Document::default();
-    document.vips.push(reference_vip());
+    document.vips.push(sample_vip_group());
     document.pools.push(Pool {
         min_healthy: 2,
         ..Pool::new("web", vec![RealServer::new("10.0.0.1".parse().unwrap(), 80, 1)])
     });
     document.services.push(Service::new("web", "web", 80, "web"));
-    let exported = keepalived::export(&document, None, &keepalived::Known::default());
+    let exported = keepalived::export(&document, None, &keepalived::ExportContext::default());
     assert_eq!(exported.notes, ["pool web: keepalived has no min_healthy"]);
     assert!(exported.text.contains("# pool web: keepalived has no min_healthy"));
     let table = ipvsadm::table(&document);

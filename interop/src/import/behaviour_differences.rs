@@ -1,56 +1,55 @@
-//! What the programs that are replaced did and the fleet will not: said first, and in a few lines.
+//! Short remarks, shown at the top of the report, on how the fleet will behave differently from the imported setup.
 
 use std::collections::BTreeSet;
 
 use lvsmesh_core::model::{Document, Pool, PoolSource};
 
-/// What the document alone tells, wherever it came from.
-pub(super) fn document(document: &Document) -> Vec<String> {
-    unprobed(document).into_iter().collect()
+pub(super) fn document_remarks(document: &Document) -> Vec<String> {
+    unchecked_pools_remark(document).into_iter().collect()
 }
 
-fn unprobed(document: &Document) -> Option<String> {
-    // Nothing is behind a sorry server that could take its place.
-    let last = document.pools.iter().filter_map(Pool::sorry_pool);
-    let last: BTreeSet<&str> = last.collect();
-    let bare = document.pools.iter().filter(|pool| {
+fn unchecked_pools_remark(document: &Document) -> Option<String> {
+    // Sorry pools are exempt, because there is no further fallback if a sorry server fails.
+    let sorry_pools = document.pools.iter().filter_map(Pool::sorry_pool);
+    let sorry_pools: BTreeSet<&str> = sorry_pools.collect();
+    let unchecked = document.pools.iter().filter(|pool| {
         pool.checks.is_empty()
-            && !last.contains(pool.name.as_str())
+            && !sorry_pools.contains(pool.name.as_str())
             && matches!(&pool.source, PoolSource::Listed(listed) if !listed.is_empty())
     });
-    let names: Vec<&str> = bare.map(|pool| pool.name.as_str()).collect();
+    let names: Vec<&str> = unchecked.map(|pool| pool.name.as_str()).collect();
     let (pools, have) = if names.len() == 1 { ("pool", "has") } else { ("pools", "have") };
     (!names.is_empty()).then(|| {
         format!(
             "{pools} {} {have} no `check`: a dead real server keeps getting traffic",
-            some(&names)
+            abbreviate_list(&names)
         )
     })
 }
 
-/// Groups that were on different machines are on one.
-pub(super) fn torn(document: &Document) -> Option<String> {
-    let first = |name: Option<&String>| {
-        let of = document.vips.iter().filter(|vip| vip.preference.first() == name);
-        of.map(|vip| vip.name.as_str()).collect::<Vec<_>>()
+/// Returns a remark if the VIP groups prefer different directors, because one director will hold them all.
+pub(super) fn conflicting_preferences_remark(document: &Document) -> Option<String> {
+    let groups_preferring = |name: Option<&String>| {
+        let groups = document.vips.iter().filter(|vip| vip.preference.first() == name);
+        groups.map(|vip| vip.name.as_str()).collect::<Vec<_>>()
     };
     let mut preferred = document.vips.iter().filter_map(|vip| vip.preference.first());
-    let one = preferred.next()?;
-    let other = preferred.find(|name| *name != one)?;
+    let first_director = preferred.next()?;
+    let other_director = preferred.find(|name| *name != first_director)?;
     Some(format!(
-        "the VIP groups prefer different directors, but one director holds them all: `{one}` is preferred by {}, `{other}` by {}",
-        some(&first(Some(one))),
-        some(&first(Some(other)))
+        "the VIP groups prefer different directors, but one director holds them all: `{first_director}` is preferred by {}, `{other_director}` by {}",
+        abbreviate_list(&groups_preferring(Some(first_director))),
+        abbreviate_list(&groups_preferring(Some(other_director)))
     ))
 }
 
-/// `a`, `a, b`, `a, b, c and 7 more`.
-pub(super) fn some(names: &[impl AsRef<str>]) -> String {
-    const MOST: usize = 3;
-    let shown: Vec<&str> = names.iter().take(MOST).map(AsRef::as_ref).collect();
-    match names.len().saturating_sub(MOST) {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
+/// Joins up to three names and counts the rest: `a`, `a, b`, `a, b, c and 7 more`.
+pub(super) fn abbreviate_list(names: &[impl AsRef<str>]) -> String {
+    const MAX_LISTED: usize = 3;
+    let listed: Vec<&str> = names.iter().take(MAX_LISTED).map(AsRef::as_ref).collect();
+    match names.len().saturating_sub(MAX_LISTED) {
+        0 => listed.join(", "),
+        more => format!("{} and {more} more", listed.join(", ")),
     }
 }
 
@@ -61,34 +60,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pools_without_a_check_are_named() {
-        let said = |count: u8| {
-            let mut made = Document::default();
-            for last in 0..count {
-                let real_servers = vec![RealServer::new([10, 0, 0, last].into(), 80, 1)];
-                made.pools.push(Pool::new(&format!("p{last}"), real_servers));
+    fn pools_without_health_check_are_reported() {
+        let remarks_for = |count: u8| {
+            let mut doc = Document::default();
+            for index in 0..count {
+                let real_servers = vec![RealServer::new([10, 0, 0, index].into(), 80, 1)];
+                doc.pools.push(Pool::new(&format!("p{index}"), real_servers));
             }
             let checks = vec![Check::new(CheckKind::Tcp)];
-            made.pools.push(Pool { checks, ..Pool::new("probed", Vec::new()) });
-            document(&made).join("\n")
+            doc.pools.push(Pool { checks, ..Pool::new("probed", Vec::new()) });
+            document_remarks(&doc).join("\n")
         };
-        assert_eq!(said(0), "");
-        assert!(said(1).starts_with("pool p0 has no `check`"), "{}", said(1));
-        assert!(said(5).starts_with("pools p0, p1, p2 and 2 more have no `check`"), "{}", said(5));
+        assert_eq!(remarks_for(0), "");
+        assert!(remarks_for(1).starts_with("pool p0 has no `check`"), "{}", remarks_for(1));
+        assert!(
+            remarks_for(5).starts_with("pools p0, p1, p2 and 2 more have no `check`"),
+            "{}",
+            remarks_for(5)
+        );
     }
 
     #[test]
-    fn groups_that_were_apart_are_named() {
-        let said = |preferences: [&str; 3]| {
+    fn vip_groups_preferring_different_directors_are_reported() {
+        let remark_for = |preferences: [&str; 3]| {
             let vips = preferences.iter().zip(1..).map(|(names, vrid)| {
                 let preference = names.split_whitespace().map(str::to_owned).collect();
                 Vip { preference, ..Vip::new(&format!("v{vrid}"), "eth0", vrid, Vec::new()) }
             });
-            torn(&Document { vips: vips.collect(), ..Document::default() }).unwrap_or_default()
+            conflicting_preferences_remark(&Document {
+                vips: vips.collect(),
+                ..Document::default()
+            })
+            .unwrap_or_default()
         };
-        assert_eq!(said(["a b", "a", ""]), "");
+        assert_eq!(remark_for(["a b", "a", ""]), "");
         assert_eq!(
-            said(["a b", "b a", "a b"]),
+            remark_for(["a b", "b a", "a b"]),
             "the VIP groups prefer different directors, but one director holds them all: `a` is preferred by v1, v3, `b` by v2"
         );
     }

@@ -1,4 +1,4 @@
-//! A draft gets names and becomes a document; what the document's own rules refuse is left out, and said.
+//! Builds a document from a draft: names its objects, then drops and reports those that fail validation.
 
 mod document_builder;
 mod drop_invalid_objects;
@@ -15,78 +15,79 @@ use super::intermediate_model::{Draft, Entry, Group};
 use super::object_names;
 use super::report::Report;
 use super::statement_results::Outcomes;
-use document_builder::{BuiltDocument, Used, VipOrigin};
-use drop_invalid_objects::prune;
-use split_vip_groups::{Part, parts};
+use document_builder::{BuilderIndex, BuiltDocument, VipOrigin};
+use drop_invalid_objects::drop_invalid_objects;
+use split_vip_groups::{GroupPart, split_group};
 
-/// What an import cannot find in what it reads.
+/// Inputs of an import that the source configuration does not contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Names {
-    /// Name of the fleet, as `lvs-agent init` was told.
+pub struct ImportSettings {
+    /// Name of the fleet, as passed to `lvs-agent init`.
     pub fleet: String,
-    /// The interface of addresses that no VIP group has.
+    /// Interface of the VIP group that is created for service addresses that belong to no group.
     pub interface: Option<String>,
-    /// Virtual router id of such a group; the lowest that is free if none is given.
+    /// VRID of the VIP group that is created for ungrouped addresses. Defaults to the lowest free VRID.
     pub vrid: Option<u8>,
 }
 
-/// Names everything and leaves out what cannot stand.
+/// Builds a document from `draft`: names all objects and drops the invalid ones.
 pub fn assemble(
     draft: Draft,
-    names: &Names,
+    settings: &ImportSettings,
     outcomes: &mut Outcomes,
     report: &mut Report,
 ) -> Document {
     let Draft { mut fleet, mut groups, mut entries } = draft;
-    fleet.name.clone_from(&names.fleet);
-    homeless(&mut groups, &mut entries, names, outcomes);
-    let mut made = build(groups, &entries, outcomes, report);
-    made.document.fleet = fleet;
-    prune(&mut made, outcomes, report);
-    let Document { vips, services, .. } = &mut made.document;
+    fleet.name.clone_from(&settings.fleet);
+    group_orphan_addresses(&mut groups, &mut entries, settings, outcomes);
+    let mut built = build_vips_and_services(groups, &entries, outcomes, report);
+    built.document.fleet = fleet;
+    drop_invalid_objects(&mut built, outcomes, report);
+    let Document { vips, services, .. } = &mut built.document;
     for vip in vips {
         vip.prefixes.retain(|address, _| vip.addresses.contains(address));
-        // Programs on a standby must reach the holder, and on a link without another address the kernel needs the VIP for its own ARP requests.
-        let serves = services.iter().any(|service| service.vip == vip.name);
-        if (!serves || vip.unnumbered) && !vip.vrrp.virtual_mac {
+        // Without services, programs on a standby must reach the holder at the VIP. On a link without another address,
+        // the kernel needs the VIP for its own ARP requests.
+        let has_services = services.iter().any(|service| service.vip == vip.name);
+        if (!has_services || vip.unnumbered) && !vip.vrrp.virtual_mac {
             vip.attach = Attach::Address;
         }
     }
-    // What serves comes before what stands in.
-    let pools = &mut made.document.pools;
-    let behind = pools.iter().filter_map(|pool| pool.sorry_pool().map(ToOwned::to_owned));
-    let behind: BTreeSet<String> = behind.collect();
-    pools.sort_by_key(|pool| behind.contains(&pool.name));
-    report.lead(behaviour_differences::document(&made.document));
-    made.document
+    // List primary pools before sorry pools.
+    let pools = &mut built.document.pools;
+    let sorry_pools = pools.iter().filter_map(|pool| pool.sorry_pool().map(ToOwned::to_owned));
+    let sorry_pools: BTreeSet<String> = sorry_pools.collect();
+    pools.sort_by_key(|pool| sorry_pools.contains(&pool.name));
+    report.prepend_remarks(behaviour_differences::document_remarks(&built.document));
+    built.document
 }
 
-/// Gives addresses that no group has a group of their own, or leaves their services out.
-fn homeless(
+/// Creates VIP groups for service addresses that belong to none. If no interface is given, drops their services.
+fn group_orphan_addresses(
     groups: &mut Vec<Group>,
     entries: &mut Vec<Entry>,
-    names: &Names,
+    settings: &ImportSettings,
     outcomes: &mut Outcomes,
 ) {
-    let known: BTreeSet<IpAddr> =
+    let grouped: BTreeSet<IpAddr> =
         groups.iter().flat_map(|group| &group.addresses).map(|&(address, _)| address).collect();
-    let Some(interface) = &names.interface else {
+    let Some(interface) = &settings.interface else {
         entries.retain(|entry| {
             let Some(address) = entry.address else { return true };
-            let at_home = known.contains(&address);
-            if !at_home {
-                let why = format!(
+            let has_group = grouped.contains(&address);
+            if !has_group {
+                let reason = format!(
                     "skipped: no VIP group has {address}; specify its interface with --vip-interface"
                 );
-                outcomes.unsupported(entry.listen, why.clone());
-                outcomes.unsupported(entry.origin, why);
+                outcomes.mark_unsupported(entry.listen, reason.clone());
+                outcomes.mark_unsupported(entry.origin, reason);
             }
-            at_home
+            has_group
         });
         return;
     };
     let mut addresses: Vec<(IpAddr, usize)> = Vec::new();
-    let mut seen = known;
+    let mut seen = grouped;
     let mut origin = None;
     for entry in entries.iter() {
         let Some(address) = entry.address else { continue };
@@ -95,20 +96,21 @@ fn homeless(
             origin = origin.or(Some(entry.origin));
         }
     }
-    // One family in one group, as adverts carry them.
+    // One group per address family, because an advert carries only one family.
     let (v4, v6): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|(address, _)| address.is_ipv4());
     for (addresses, version) in [(v4, VrrpVersion::V2), (v6, VrrpVersion::V3)] {
         let (Some(origin), false) = (origin, addresses.is_empty()) else { continue };
-        let vrid = free_vrid(groups, interface, names.vrid.unwrap_or(1));
-        let mut group = Group { addresses, ..Group::bare("imported", interface, vrid, origin) };
+        let vrid = find_free_vrid(groups, interface, settings.vrid.unwrap_or(1));
+        let mut group =
+            Group { addresses, ..Group::with_defaults("imported", interface, vrid, origin) };
         group.vrrp.version = version;
         groups.push(group);
     }
 }
 
-/// The first id from `from` on that no group of the interface has.
-fn free_vrid(groups: &[Group], interface: &str, from: u8) -> u8 {
+/// Returns the first VRID that is unused on `interface`, starting at `from` and wrapping around.
+fn find_free_vrid(groups: &[Group], interface: &str, from: u8) -> u8 {
     let used: BTreeSet<u8> = groups
         .iter()
         .filter(|group| group.interface == interface)
@@ -117,8 +119,8 @@ fn free_vrid(groups: &[Group], interface: &str, from: u8) -> u8 {
     (from..=u8::MAX).chain(1..from).find(|vrid| !used.contains(vrid)).unwrap_or(from)
 }
 
-/// Makes a VIP group of each group, with the services of its addresses; of one that has too many addresses several.
-fn build(
+/// Builds a VIP group and its services from each draft group. Splits a group that has too many addresses.
+fn build_vips_and_services(
     groups: Vec<Group>,
     entries: &[Entry],
     outcomes: &mut Outcomes,
@@ -130,17 +132,24 @@ fn build(
             by_address.entry(address).or_default().push(entry);
         }
     }
-    let mut made = BuiltDocument::default();
-    let mut vip_names = object_names::Taken::new();
-    let mut used = Used::default();
-    let mut taken: Vec<Group> = groups.clone();
+    let mut built = BuiltDocument::default();
+    let mut vip_names = object_names::UsedNames::new();
+    let mut builder_index = BuilderIndex::default();
+    let mut groups_with_vrids: Vec<Group> = groups.clone();
     for group in groups {
-        for (index, Part { addresses, excluded }) in parts(&group).into_iter().enumerate() {
+        for (index, GroupPart { addresses, excluded }) in
+            split_group(&group).into_iter().enumerate()
+        {
             let mut vrrp = group.vrrp.clone();
             if index > 0 {
-                vrrp.vrid = free_vrid(&taken, &group.interface, vrrp.vrid);
+                vrrp.vrid = find_free_vrid(&groups_with_vrids, &group.interface, vrrp.vrid);
                 // Only the VRID matters here; a copy of all addresses for each part would be quadratic.
-                taken.push(Group::bare(&group.name, &group.interface, vrrp.vrid, group.origin));
+                groups_with_vrids.push(Group::with_defaults(
+                    &group.name,
+                    &group.interface,
+                    vrrp.vrid,
+                    group.origin,
+                ));
                 report.remark(format!(
                     "{}: too many addresses for one VIP group; {} of them were moved to a new group with VRID {}, which no other router on that network may use",
                     group.name,
@@ -148,15 +157,16 @@ fn build(
                     vrrp.vrid
                 ));
             }
-            let (all, named) = (addresses.len(), addresses.len() - excluded);
-            if addresses[named..].iter().any(|(address, _)| !group.excluded.contains(address)) {
+            let (total, advertised) = (addresses.len(), addresses.len() - excluded);
+            if addresses[advertised..].iter().any(|(address, _)| !group.excluded.contains(address))
+            {
                 report.remark(format!(
-                    "{}: adverts list {named} of {all} addresses; the others are in `vips[].excluded`",
+                    "{}: adverts list {advertised} of {total} addresses; the others are in `vips[].excluded`",
                     group.name
                 ));
             }
             let vip = Vip {
-                name: object_names::unique(&group.name, "vip", &mut vip_names),
+                name: object_names::unique_name(&group.name, "vip", &mut vip_names),
                 addresses: addresses.iter().map(|&(address, _)| address).collect(),
                 excluded,
                 interface: group.interface.clone(),
@@ -175,17 +185,20 @@ fn build(
                 rules: if index == 0 { group.rules.clone() } else { Vec::new() },
                 vrrp,
             };
-            made.vips.push(VipOrigin {
+            built.vip_origins.push(VipOrigin {
                 group: group.origin,
                 addresses: addresses.iter().map(|&(_, origin)| origin).collect(),
             });
-            made.services(&vip, &by_address, &mut used);
-            made.document.vips.push(vip);
+            built.add_services(&vip, &by_address, &mut builder_index);
+            built.document.vips.push(vip);
         }
     }
-    made.marks(entries, &mut used, outcomes);
-    made
+    built.add_fwmark_services(entries, &mut builder_index, outcomes);
+    built
 }
+
+#[doc(hidden)]
+pub use ImportSettings as Names;
 
 #[cfg(test)]
 mod tests;

@@ -1,46 +1,46 @@
-//! What every importer finds, before it has names: VIP groups, and services on addresses.
+//! The common output of all importers: VIP groups and per-address services, before they get document names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::model::{Fleet, Garp, Pool, RealServer, Service, VipRoute, VipRule, Vrrp};
 
-/// Everything that one import found.
+/// The parsed input of one import, from which the document is built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Draft {
-    /// Without a name.
+    /// Fleet settings. The name is not set yet.
     pub fleet: Fleet,
     pub groups: Vec<Group>,
     pub entries: Vec<Entry>,
 }
 
-/// Addresses that move together.
+/// A draft VIP group: addresses that fail over together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// As the other program calls it; becomes a name of ours.
+    /// The name in the source configuration, from which the VIP group's name is derived.
     pub name: String,
     pub interface: String,
     pub vrrp: Vrrp,
-    /// Each with the statement that names it.
+    /// Each address with the ID of its statement.
     pub addresses: Vec<(IpAddr, usize)>,
-    /// Those of them that adverts do not name.
+    /// The subset of `addresses` that adverts omit.
     pub excluded: BTreeSet<IpAddr>,
-    /// The prefix lengths of addresses, perhaps of others too.
+    /// Prefix lengths by address. May include addresses of other groups.
     pub prefixes: BTreeMap<IpAddr, u8>,
-    /// keepalived sent no adverts on its interface, which so needed no address.
+    /// Whether `interface` may lack an address of its own, because keepalived sent no adverts on it.
     pub unnumbered: bool,
     pub routes: Vec<VipRoute>,
     pub rules: Vec<VipRule>,
     pub garp: Garp,
     /// Directors, most preferred first.
     pub preference: Vec<String>,
-    /// The statement that it comes from.
+    /// ID of the statement that defines the group.
     pub origin: usize,
 }
 
 impl Group {
-    /// A group without addresses, with every default.
-    pub fn bare(name: &str, interface: &str, vrid: u8, origin: usize) -> Self {
+    /// Creates a group with default settings and no addresses.
+    pub fn with_defaults(name: &str, interface: &str, vrid: u8, origin: usize) -> Self {
         Self {
             name: name.to_owned(),
             interface: interface.to_owned(),
@@ -61,20 +61,20 @@ impl Group {
 /// One service on one address, or for one firewall mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// `None`: a firewall mark.
+    /// The service's address, or `None` for a fwmark service.
     pub address: Option<IpAddr>,
-    /// The family, which of a mark nothing else tells.
+    /// Whether the service is IPv6. A fwmark service has no address to derive that from.
     pub ipv6: bool,
-    /// Its names are empty.
+    /// Service settings. The service, VIP group and pool names are not set yet.
     pub service: Service,
-    /// Its name is empty.
+    /// The service's pool. The name is not set yet.
     pub pool: Pool,
-    /// The statement that it comes from.
+    /// ID of the statement that defines the service.
     pub origin: usize,
-    /// The statement that names the address, where that is another one.
+    /// ID of the statement with the address or fwmark. Differs from `origin` for a `virtual_server_group` member.
     pub listen: usize,
-    /// The statement of each real server, in the pool's order.
+    /// Statement ID of each real server, in the pool's order.
     pub real_servers: Vec<usize>,
-    /// What stands in for the pool, and its statement; the pool says when.
+    /// The sorry server and its statement ID. `pool.sorry` has the quorum that activates it.
     pub sorry: Option<(RealServer, usize)>,
 }

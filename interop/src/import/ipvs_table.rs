@@ -1,4 +1,4 @@
-//! An IPVS table becomes services and pools.
+//! Converts an IPVS table to a draft, and to the form of a `ListIpvs` response.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,23 +14,23 @@ use lvsmesh_proto::v1;
 use super::intermediate_model::{Draft, Entry};
 use super::statement_results::Outcomes;
 
-/// One service of a table, with the lines that it and its real servers come from.
+/// One IPVS service, with the line numbers of its own rule and of its real servers' rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct ServiceRow {
     pub key: ServiceKey,
     pub spec: ServiceSpec,
     pub origin: usize,
     pub destinations: Vec<(SocketAddr, Destination, usize)>,
 }
 
-/// Every service that can be taken; the others are said.
-pub(crate) fn draft(rows: &[Row], outcomes: &mut Outcomes) -> Draft {
-    let entries = rows.iter().filter_map(|row| entry(row, outcomes)).collect();
+/// Builds a draft from the supported services, and reports the others.
+pub(crate) fn build_draft(rows: &[ServiceRow], outcomes: &mut Outcomes) -> Draft {
+    let entries = rows.iter().filter_map(|row| row_to_entry(row, outcomes)).collect();
     Draft { fleet: Fleet::default(), groups: Vec::new(), entries }
 }
 
-fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
-    let Row { key, spec, origin, destinations } = row;
+fn row_to_entry(row: &ServiceRow, outcomes: &mut Outcomes) -> Option<Entry> {
+    let ServiceRow { key, spec, origin, destinations } = row;
     let (address, listen) = match *key {
         ServiceKey::Address { protocol, address, port } => {
             (Some(address), Listen::Port { protocol, port })
@@ -41,9 +41,9 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
         ServiceKey::Address { address, .. } => address.is_ipv6(),
         ServiceKey::Mark { ipv6, .. } => ipv6,
     };
-    let named = |scheduler: &Scheduler| scheduler.name() == spec.scheduler;
-    let Some(scheduler) = Scheduler::ALL.into_iter().find(named) else {
-        lose(row, &format!("unknown scheduler `{}`", spec.scheduler), outcomes);
+    let matches_name = |scheduler: &Scheduler| scheduler.name() == spec.scheduler;
+    let Some(scheduler) = Scheduler::ALL.into_iter().find(matches_name) else {
+        skip_service(row, &format!("unknown scheduler `{}`", spec.scheduler), outcomes);
         return None;
     };
     let engine = match &spec.engine {
@@ -51,7 +51,7 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
         Some(name) => match Engine::ALL.into_iter().find(|engine| engine.name() == name) {
             Some(engine) => Some(engine),
             None => {
-                lose(row, &format!("unknown persistence engine `{name}`"), outcomes);
+                skip_service(row, &format!("unknown persistence engine `{name}`"), outcomes);
                 return None;
             }
         },
@@ -71,24 +71,26 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
         }
         persistence
     };
-    let mut listed = Vec::new();
+    let mut real_servers = Vec::new();
     let mut origins = Vec::new();
-    let methods: Vec<Option<Forwarding>> =
-        destinations.iter().map(|(_, destination, _)| forwarding(destination.method)).collect();
-    let usual = methods.iter().flatten().next().copied().unwrap_or_default();
-    for ((at, destination, origin), method) in destinations.iter().zip(methods) {
+    let methods: Vec<Option<Forwarding>> = destinations
+        .iter()
+        .map(|(_, destination, _)| method_to_forwarding(destination.method))
+        .collect();
+    let service_forwarding = methods.iter().flatten().next().copied().unwrap_or_default();
+    for ((socket_addr, destination, origin), method) in destinations.iter().zip(methods) {
         let Some(method) = method else {
-            let why = format!("unknown forwarding method {}", destination.method);
-            outcomes.unsupported(*origin, why);
+            let reason = format!("unknown forwarding method {}", destination.method);
+            outcomes.mark_unsupported(*origin, reason);
             continue;
         };
-        listed.push(RealServer {
-            address: at.ip(),
-            port: at.port(),
+        real_servers.push(RealServer {
+            address: socket_addr.ip(),
+            port: socket_addr.port(),
             weight: destination.weight,
             upper_threshold: destination.upper,
             lower_threshold: destination.lower,
-            forwarding: (method != usual).then_some(method),
+            forwarding: (method != service_forwarding).then_some(method),
         });
         origins.push(*origin);
     }
@@ -101,23 +103,23 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
         scheduler,
         flags,
         one_packet: spec.flags & ServiceSpec::ONE_PACKET != 0,
-        forwarding: usual,
+        forwarding: service_forwarding,
         persistence,
         ..Service::new("", "", 0, "")
     };
-    let pool = Pool::new("", listed);
+    let pool = Pool::new("", real_servers);
     let (origin, listen) = (*origin, *origin);
     Some(Entry { address, ipv6, service, pool, origin, listen, real_servers: origins, sorry: None })
 }
 
-fn lose(row: &Row, why: &str, outcomes: &mut Outcomes) {
-    outcomes.unsupported(row.origin, why);
+fn skip_service(row: &ServiceRow, reason: &str, outcomes: &mut Outcomes) {
+    outcomes.mark_unsupported(row.origin, reason);
     for (_, _, origin) in &row.destinations {
-        outcomes.unsupported(*origin, format!("its service was skipped: {why}"));
+        outcomes.mark_unsupported(*origin, format!("its service was skipped: {reason}"));
     }
 }
 
-const fn forwarding(method: Method) -> Option<Forwarding> {
+const fn method_to_forwarding(method: Method) -> Option<Forwarding> {
     match method {
         Method::Masq => Some(Forwarding::Nat),
         Method::Tunnel(encapsulation) => Some(Forwarding::Tunnel(encapsulation)),
@@ -126,10 +128,10 @@ const fn forwarding(method: Method) -> Option<Forwarding> {
     }
 }
 
-/// A table in the form in which agents answer.
-pub(crate) fn listing(table: &Table) -> v1::ListIpvsResponse {
+/// Converts a table to the response that an agent would return for it.
+pub(crate) fn to_list_response(table: &Table) -> v1::ListIpvsResponse {
     let services = table.iter().map(|(key, service)| {
-        let named = match *key {
+        let identity = match *key {
             ServiceKey::Address { protocol, address, port } => v1::IpvsService {
                 protocol: protocol.number().into(),
                 address: address.to_string(),
@@ -146,15 +148,17 @@ pub(crate) fn listing(table: &Table) -> v1::ListIpvsResponse {
             timeout: spec.timeout,
             netmask: spec.netmask,
             engine: spec.engine.clone().unwrap_or_default(),
-            destinations: service.destinations.iter().map(destination).collect(),
-            ..named
+            destinations: service.destinations.iter().map(destination_to_proto).collect(),
+            ..identity
         }
     });
     v1::ListIpvsResponse { services: services.collect(), ..Default::default() }
 }
 
-fn destination((at, destination): (&SocketAddr, &Destination)) -> v1::IpvsDestination {
-    let flags = |checksum: TunnelChecksum| match checksum {
+fn destination_to_proto(
+    (socket_addr, destination): (&SocketAddr, &Destination),
+) -> v1::IpvsDestination {
+    let checksum_flags = |checksum: TunnelChecksum| match checksum {
         TunnelChecksum::None => 0,
         TunnelChecksum::Csum => 1,
         TunnelChecksum::Remcsum => 2,
@@ -164,15 +168,15 @@ fn destination((at, destination): (&SocketAddr, &Destination)) -> v1::IpvsDestin
         Method::Local => (1, 0, 0, 0),
         Method::Tunnel(Encapsulation::Ipip) => (2, 0, 0, 0),
         Method::Tunnel(Encapsulation::Gue { port, checksum }) => {
-            (2, 1, port.into(), flags(checksum))
+            (2, 1, port.into(), checksum_flags(checksum))
         }
-        Method::Tunnel(Encapsulation::Gre { checksum }) => (2, 2, 0, flags(checksum)),
+        Method::Tunnel(Encapsulation::Gre { checksum }) => (2, 2, 0, checksum_flags(checksum)),
         Method::Route => (3, 0, 0, 0),
         Method::Bypass => (4, 0, 0, 0),
     };
     v1::IpvsDestination {
-        address: at.ip().to_string(),
-        port: at.port().into(),
+        address: socket_addr.ip().to_string(),
+        port: socket_addr.port().into(),
         method,
         weight: destination.weight,
         upper_threshold: destination.upper,

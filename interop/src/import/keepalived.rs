@@ -1,4 +1,4 @@
-//! keepalived's configuration, of any age.
+//! Imports keepalived configurations of any keepalived version.
 
 mod agent_configs;
 mod behaviour_differences;
@@ -19,139 +19,178 @@ pub use lex::without_comment;
 pub use preprocess::{Files, Text};
 
 use super::Import;
-use super::build_document::{Names, assemble};
+use super::build_document::{ImportSettings, assemble};
 use super::report::{Outcome, Place, Report};
 use super::statement_results::Outcomes;
-use keywords::{Context, Inner};
-use source_positions::Places;
+use keywords::{BlockContent, Context};
+use source_positions::SourcePositions;
 use syntax_tree::Node;
 
-/// One director's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// As the fleet calls the director, if that is known.
+    /// The director's node name in the fleet, if known.
     pub name: Option<String>,
     pub text: Text,
 }
 
 /// Turns one configuration, or those of several directors of one cluster, into a document.
 ///
-/// `id` is what keepalived is started with as `--config-id`. Without one it is the director's name, as keepalived takes the host's.
-pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &Names) -> Import {
+/// `id` is keepalived's `--config-id`. It defaults to the director's name, as keepalived defaults to the host name.
+pub fn import(
+    sources: &[Source],
+    files: &dyn Files,
+    id: Option<&str>,
+    settings: &ImportSettings,
+) -> Import {
     let mut report = Report::default();
     let mut outcomes = Outcomes::default();
     let mut directors = Vec::new();
     let mut trees = Vec::new();
-    let mut order: Vec<Arc<str>> = Vec::new();
-    let mut next = 0;
-    let mut scripts = BTreeSet::new();
+    let mut file_order: Vec<Arc<str>> = Vec::new();
+    let mut next_id = 0;
+    let mut seen_scripts = BTreeSet::new();
     for source in sources {
         let id = id.or(source.name.as_deref());
-        let reader = preprocess::Reader::new(files, id, next, &mut report);
-        let (nodes, opened, after) = reader.read(&source.text);
-        next = after;
+        let reader = preprocess::Reader::new(files, id, next_id, &mut report);
+        let (nodes, opened_files, end_id) = reader.read(&source.text);
+        next_id = end_id;
         let label: Arc<str> = source.text.name.as_str().into();
-        directors.push(interpret::director(source.name.clone(), &label, &nodes, &mut outcomes));
-        script_contents::inspect(&nodes, files, &mut scripts, &mut outcomes);
+        directors.push(interpret::parse_director_config(
+            source.name.clone(),
+            &label,
+            &nodes,
+            &mut outcomes,
+        ));
+        script_contents::report_scripts_stopping_keepalived(
+            &nodes,
+            files,
+            &mut seen_scripts,
+            &mut outcomes,
+        );
         trees.push(nodes);
-        order.extend(opened.into_iter().filter(|file| !order.contains(file)).collect::<Vec<_>>());
+        file_order.extend(
+            opened_files.into_iter().filter(|file| !file_order.contains(file)).collect::<Vec<_>>(),
+        );
     }
-    let places = Places::of(&trees);
-    agent_configs::track_own_servers(&mut directors, &mut outcomes);
-    let checks = agent_configs::name_checks(&mut directors);
-    let draft = merge_director_configs::merge(&mut directors, &places, &mut outcomes, &mut report);
-    let document = assemble(draft, names, &mut outcomes, &mut report);
-    report.lead(behaviour_differences::directors(&directors, &document));
+    let positions = SourcePositions::from_trees(&trees);
+    agent_configs::track_local_real_servers(&mut directors, &mut outcomes);
+    let checks = agent_configs::name_check_scripts(&mut directors);
+    let draft =
+        merge_director_configs::merge(&mut directors, &positions, &mut outcomes, &mut report);
+    let document = assemble(draft, settings, &mut outcomes, &mut report);
+    report.prepend_remarks(behaviour_differences::keepalived_remarks(&directors, &document));
     for nodes in &trees {
-        settle(nodes, Inner::Words(Context::Top), None, None, &outcomes, &mut report);
+        report_statements(
+            nodes,
+            BlockContent::Keywords(Context::Top),
+            None,
+            None,
+            &outcomes,
+            &mut report,
+        );
     }
-    report.arrange(&order);
-    let differences =
-        outcomes.differences().into_iter().map(|(id, note)| format!("{}: {note}", places.name(id)));
-    report.lead_differences(
-        super::behaviour_differences::torn(&document).into_iter().chain(differences).collect(),
+    report.sort_lines(&file_order);
+    let differences = outcomes
+        .behaviour_changes()
+        .into_iter()
+        .map(|(id, note)| format!("{}: {note}", positions.describe(id)));
+    report.prepend_differences(
+        super::behaviour_differences::conflicting_preferences_remark(&document)
+            .into_iter()
+            .chain(differences)
+            .collect(),
     );
-    report.lead_losses();
-    let agents = agent_configs::files(&directors, &checks, &document);
+    report.prepend_loss_summary();
+    let agents = agent_configs::build_agent_files(&directors, &checks, &document);
     Import { document, report, agents }
 }
 
-/// Puts every statement into the report: with what was found out about it, else with what its word says, else as unknown.
+/// Adds every statement to the report. Its outcome is the one recorded in `outcomes`, else its keyword's default, else
+/// `Unknown`.
 ///
-/// `above` is a block's fate that its lines share, unless they have a worse one of their own; `lost` the outermost block around them that was
-/// not taken.
-fn settle(
+/// `inherited` is the enclosing block's outcome, which applies unless the statement's own is at least as severe.
+/// `skipped_block` is the outermost enclosing block that was not imported.
+fn report_statements(
     nodes: &[Node],
-    inner: Inner,
-    above: Option<(Outcome, &str)>,
-    lost: Option<&Place>,
+    content: BlockContent,
+    inherited: Option<(Outcome, &str)>,
+    skipped_block: Option<&Place>,
     outcomes: &Outcomes,
     report: &mut Report,
 ) {
     for node in nodes {
-        let word = match inner {
-            Inner::Words(context) => context.word(node.keyword()),
-            Inner::Nothing | Inner::Lines => None,
+        let keyword = match content {
+            BlockContent::Keywords(context) => context.find_keyword(node.keyword()),
+            BlockContent::NoBlock | BlockContent::List => None,
         };
-        let own = outcomes.get(node.id);
-        let unknown = match inner {
-            Inner::Words(context) if word.is_none() => {
-                let meant = context.nearest(node.keyword());
-                let meant = meant.map(|word| format!("; did you mean `{word}`?"));
-                format!("unknown keepalived keyword here{}", meant.unwrap_or_default())
+        let recorded = outcomes.get(node.id);
+        let unknown_note = match content {
+            BlockContent::Keywords(context) if keyword.is_none() => {
+                let suggestion = context.suggest_keyword(node.keyword());
+                let suggestion = suggestion.map(|keyword| format!("; did you mean `{keyword}`?"));
+                format!("unknown keepalived keyword here{}", suggestion.unwrap_or_default())
             }
-            Inner::Words(_) | Inner::Nothing | Inner::Lines => String::new(),
+            BlockContent::Keywords(_) | BlockContent::NoBlock | BlockContent::List => String::new(),
         };
-        let stated = match (word, inner) {
-            (Some(word), _) => (word.fate, word.note),
-            (None, Inner::Lines) => (Outcome::Taken, ""),
-            (None, Inner::Nothing) => (Outcome::Unknown, "unexpected block"),
-            (None, Inner::Words(_)) => (Outcome::Unknown, unknown.as_str()),
+        let default_outcome = match (keyword, content) {
+            (Some(keyword), _) => (keyword.outcome, keyword.note),
+            (None, BlockContent::List) => (Outcome::Taken, ""),
+            (None, BlockContent::NoBlock) => (Outcome::Unknown, "unexpected block"),
+            (None, BlockContent::Keywords(_)) => (Outcome::Unknown, unknown_note.as_str()),
         };
-        let (fate, note) = match (own, above) {
-            (Some(own), None) => own,
-            (Some(own), Some(above)) => {
-                if own.0 >= above.0 {
-                    own
+        let (outcome, note) = match (recorded, inherited) {
+            (Some(recorded), None) => recorded,
+            (Some(recorded), Some(inherited)) => {
+                if recorded.0 >= inherited.0 {
+                    recorded
                 } else {
-                    above
+                    inherited
                 }
             }
-            (None, Some(above)) => {
-                if stated.0 >= above.0 {
-                    stated
+            (None, Some(inherited)) => {
+                if default_outcome.0 >= inherited.0 {
+                    default_outcome
                 } else {
-                    above
+                    inherited
                 }
             }
-            (None, None) => stated,
+            (None, None) => default_outcome,
         };
-        match lost {
-            // It may be why the block is lost.
-            Some(_) if !unknown.is_empty() => {
-                report.add(node.place.clone(), node.text(), stated.0, stated.1);
+        match skipped_block {
+            // Show an unknown keyword on its own line, because it may be why the block was skipped.
+            Some(_) if !unknown_note.is_empty() => {
+                report.add(node.place.clone(), node.text(), default_outcome.0, default_outcome.1);
             }
-            Some(_) if own.is_some_and(|own| own.0 == Outcome::Wrong) => {
-                report.add(node.place.clone(), node.text(), fate, note);
+            Some(_) if recorded.is_some_and(|recorded| recorded.0 == Outcome::Wrong) => {
+                report.add(node.place.clone(), node.text(), outcome, note);
             }
-            Some(block) => report.add_inside(block, node.place.clone(), node.text(), fate, note),
-            None => report.add(node.place.clone(), node.text(), fate, note),
+            Some(block) => report.add_inside(block, node.place.clone(), node.text(), outcome, note),
+            None => report.add(node.place.clone(), node.text(), outcome, note),
         }
-        if !node.block {
+        if !node.has_block {
             continue;
         }
-        let inside = word.map_or(Inner::Lines, |word| word.inner);
-        let why = format!("belongs to line {}", node.place.line);
-        let shared = match inside {
-            // Lines of a list have no word of their own that says anything.
-            Inner::Lines if fate != Outcome::Taken => Some((fate, note)),
-            _ if fate.is_loss() && (own.is_some() || above.is_some() || word.is_none()) => {
-                Some((fate, why.as_str()))
+        let child_content = keyword.map_or(BlockContent::List, |keyword| keyword.content);
+        let parent_note = format!("belongs to line {}", node.place.line);
+        let child_outcome = match child_content {
+            // List items are not keywords, so they share the list's outcome and note.
+            BlockContent::List if outcome != Outcome::Taken => Some((outcome, note)),
+            _ if outcome.is_loss()
+                && (recorded.is_some() || inherited.is_some() || keyword.is_none()) =>
+            {
+                Some((outcome, parent_note.as_str()))
             }
-            Inner::Lines | Inner::Nothing | Inner::Words(_) => None,
+            BlockContent::List | BlockContent::NoBlock | BlockContent::Keywords(_) => None,
         };
-        let lost = lost.or_else(|| fate.is_loss().then_some(&node.place));
-        settle(&node.children, inside, shared, lost, outcomes, report);
+        let skipped_block = skipped_block.or_else(|| outcome.is_loss().then_some(&node.place));
+        report_statements(
+            &node.children,
+            child_content,
+            child_outcome,
+            skipped_block,
+            outcomes,
+            report,
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! A live IPVS table, as an agent reads it, becomes a document.
+//! Imports a live IPVS table that an agent read from the kernel.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec};
 use lvsmesh_proto::v1;
 
 use super::Import;
-use super::build_document::{Names, assemble};
-use super::ipvs_table::{Row, draft};
+use super::build_document::{ImportSettings, assemble};
+use super::ipvs_table::{ServiceRow, build_draft};
 use super::report::{Outcome, Place, Report};
 use super::statement_results::Outcomes;
 use crate::ipvsadm::listing::save;
 
-/// Makes a document of a node's table. The report's lines are the rules that make the table.
-pub fn import(table: &v1::ListIpvsResponse, names: &Names) -> Import {
+/// Imports a node's IPVS table. The report has one line for each equivalent ipvsadm rule.
+pub fn import(table: &v1::ListIpvsResponse, settings: &ImportSettings) -> Import {
     let file: Arc<str> = table.node.as_str().into();
     let mut outcomes = Outcomes::default();
     let mut report = Report::default();
@@ -23,31 +23,32 @@ pub fn import(table: &v1::ListIpvsResponse, names: &Names) -> Import {
     let mut lines: Vec<String> = vec![String::new()];
     for service in &table.services {
         let origin = lines.len();
-        lines.push(rule(service, None));
+        lines.push(format_rule(service, None));
         let mut destinations = Vec::new();
         for destination in &service.destinations {
             destinations.push(lines.len());
-            lines.push(rule(service, Some(destination)));
+            lines.push(format_rule(service, Some(destination)));
         }
-        match row(service, origin, &destinations) {
+        match service_to_row(service, origin, &destinations) {
             Ok(row) => rows.push(row),
-            Err(why) => {
+            Err(reason) => {
                 for line in [origin].into_iter().chain(destinations) {
-                    outcomes.unsupported(line, why.clone());
+                    outcomes.mark_unsupported(line, reason.clone());
                 }
             }
         }
     }
-    let document = assemble(draft(&rows, &mut outcomes), names, &mut outcomes, &mut report);
+    let document =
+        assemble(build_draft(&rows, &mut outcomes), settings, &mut outcomes, &mut report);
     for (number, line) in lines.into_iter().enumerate().skip(1) {
-        let (fate, note) = outcomes.get(number).unwrap_or((Outcome::Taken, ""));
-        report.add(Place::new(&file, number), line, fate, note);
+        let (outcome, note) = outcomes.get(number).unwrap_or((Outcome::Taken, ""));
+        report.add(Place::new(&file, number), line, outcome, note);
     }
     Import { document, report, agents: Vec::new() }
 }
 
-/// The rule that makes a service, or one of its destinations.
-fn rule(service: &v1::IpvsService, destination: Option<&v1::IpvsDestination>) -> String {
+/// Formats the ipvsadm rule that adds `service`, or that adds `destination` to it.
+fn format_rule(service: &v1::IpvsService, destination: Option<&v1::IpvsDestination>) -> String {
     let service = v1::IpvsService {
         destinations: destination.cloned().into_iter().collect(),
         ..service.clone()
@@ -62,13 +63,13 @@ fn rule(service: &v1::IpvsService, destination: Option<&v1::IpvsDestination>) ->
     }
 }
 
-/// One service, with the lines that it and its destinations come from; the error is one line.
-pub(super) fn row(
+/// Converts a service. `origin` and `destination_lines` are line numbers in the report. Errors are one line long.
+pub(super) fn service_to_row(
     service: &v1::IpvsService,
     origin: usize,
-    lines: &[usize],
-) -> Result<Row, String> {
-    let key = key(service)?;
+    destination_lines: &[usize],
+) -> Result<ServiceRow, String> {
+    let key = parse_service_key(service)?;
     let spec = ServiceSpec {
         scheduler: service.scheduler.clone(),
         flags: service.flags,
@@ -77,52 +78,54 @@ pub(super) fn row(
         engine: (!service.engine.is_empty()).then(|| service.engine.clone()),
     };
     let mut destinations = Vec::new();
-    for (destination, &line) in service.destinations.iter().zip(lines) {
-        let (at, made) = read(destination)?;
-        destinations.push((at, made, line));
+    for (destination, &line) in service.destinations.iter().zip(destination_lines) {
+        let (socket_addr, parsed) = parse_destination(destination)?;
+        destinations.push((socket_addr, parsed, line));
     }
-    Ok(Row { key, spec, origin, destinations })
+    Ok(ServiceRow { key, spec, origin, destinations })
 }
 
-fn key(service: &v1::IpvsService) -> Result<ServiceKey, String> {
+fn parse_service_key(service: &v1::IpvsService) -> Result<ServiceKey, String> {
     if service.mark != 0 {
         return Ok(ServiceKey::Mark { ipv6: service.ipv6, mark: service.mark });
     }
-    let number = |protocol: &Protocol| u32::from(protocol.number()) == service.protocol;
+    let matches_number = |protocol: &Protocol| u32::from(protocol.number()) == service.protocol;
     let protocol = Protocol::ALL
         .into_iter()
-        .find(number)
+        .find(matches_number)
         .ok_or_else(|| format!("unknown protocol {}", service.protocol))?;
     let text = &service.address;
     let address = text.parse().map_err(|_| format!("invalid address `{text}`"))?;
-    Ok(ServiceKey::Address { protocol, address, port: port(service.port)? })
+    Ok(ServiceKey::Address { protocol, address, port: checked_port(service.port)? })
 }
 
-fn port(number: u32) -> Result<u16, String> {
+fn checked_port(number: u32) -> Result<u16, String> {
     u16::try_from(number).map_err(|_| format!("invalid port {number}"))
 }
 
-fn read(destination: &v1::IpvsDestination) -> Result<(SocketAddr, Destination), String> {
+fn parse_destination(
+    destination: &v1::IpvsDestination,
+) -> Result<(SocketAddr, Destination), String> {
     let text = &destination.address;
     let address = text.parse().map_err(|_| format!("invalid address `{text}`"))?;
     let method = match destination.method {
         0 => Method::Masq,
         1 => Method::Local,
-        2 => Method::Tunnel(encapsulation(destination)?),
+        2 => Method::Tunnel(parse_encapsulation(destination)?),
         3 => Method::Route,
         4 => Method::Bypass,
         other => return Err(format!("unknown forwarding method {other}")),
     };
-    let made = Destination {
+    let parsed = Destination {
         weight: destination.weight,
         method,
         upper: destination.upper_threshold,
         lower: destination.lower_threshold,
     };
-    Ok((SocketAddr::new(address, port(destination.port)?), made))
+    Ok((SocketAddr::new(address, checked_port(destination.port)?), parsed))
 }
 
-fn encapsulation(destination: &v1::IpvsDestination) -> Result<Encapsulation, String> {
+fn parse_encapsulation(destination: &v1::IpvsDestination) -> Result<Encapsulation, String> {
     let checksum = match destination.tunnel_flags {
         0 => TunnelChecksum::None,
         1 => TunnelChecksum::Csum,
@@ -131,7 +134,7 @@ fn encapsulation(destination: &v1::IpvsDestination) -> Result<Encapsulation, Str
     };
     match destination.tunnel_type {
         0 => Ok(Encapsulation::Ipip),
-        1 => Ok(Encapsulation::Gue { port: port(destination.tunnel_port)?, checksum }),
+        1 => Ok(Encapsulation::Gue { port: checked_port(destination.tunnel_port)?, checksum }),
         2 => Ok(Encapsulation::Gre { checksum }),
         other => Err(format!("unknown tunnel type {other}")),
     }

@@ -1,11 +1,11 @@
-//! Names that other programs gave become names of ours.
+//! Derives valid, unique document names from the names in an imported configuration.
 
 use std::collections::BTreeMap;
 
 use lvsmesh_core::document::limits;
 
-/// The nearest name of ours: lower case, everything else than letters and digits becomes one dash. Empty if nothing is left.
-pub(super) fn of(text: &str) -> String {
+/// Lowercases `text` and replaces each run of non-alphanumeric characters with one dash. The result may be empty.
+pub(super) fn sanitize(text: &str) -> String {
     let mut name = String::new();
     for c in text.chars() {
         if c.is_ascii_alphanumeric() {
@@ -21,23 +21,23 @@ pub(super) fn of(text: &str) -> String {
 }
 
 /// Names in use, each with the last suffix that was tried for it.
-pub(super) type Taken = BTreeMap<String, u32>;
+pub(super) type UsedNames = BTreeMap<String, u32>;
 
-/// The same, made different from every name in `taken`, which it then joins.
-pub(super) fn unique(text: &str, fallback: &str, taken: &mut Taken) -> String {
-    let base = of(text);
+/// Sanitizes `text`, adds a numeric suffix if the name is in use, and records it. Uses `fallback` for an empty name.
+pub(super) fn unique_name(text: &str, fallback: &str, used_names: &mut UsedNames) -> String {
+    let base = sanitize(text);
     let base = if base.is_empty() { fallback.to_owned() } else { base };
     let mut name = base.clone();
-    let mut count = taken.get(&base).copied().unwrap_or(1);
-    while taken.contains_key(&name) {
+    let mut count = used_names.get(&base).copied().unwrap_or(1);
+    while used_names.contains_key(&name) {
         count += 1;
         let suffix = format!("-{count}");
-        let room = limits::NAME.end().saturating_sub(suffix.len());
-        let short: String = base.chars().take(room).collect();
-        name = format!("{}{suffix}", short.trim_end_matches('-'));
+        let max_base_len = limits::NAME.end().saturating_sub(suffix.len());
+        let truncated: String = base.chars().take(max_base_len).collect();
+        name = format!("{}{suffix}", truncated.trim_end_matches('-'));
     }
-    taken.insert(name.clone(), 1);
-    taken.insert(base, count);
+    used_names.insert(name.clone(), 1);
+    used_names.insert(base, count);
     name
 }
 
@@ -46,33 +46,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_made_legal_and_unique() {
+    fn generated_names_are_valid_and_unique() {
         #[rustfmt::skip]
         let cases = [
             ("VI_1", "vi-1"), ("LVS_DEVEL", "lvs-devel"), ("__x__y__", "x-y"), ("192.168.3.100", "192-168-3-100"),
             ("fe80::1", "fe80-1"), ("\u{1f600}", ""), ("", ""),
         ];
         for (text, expected) in cases {
-            assert_eq!(of(text), expected, "{text}");
+            assert_eq!(sanitize(text), expected, "{text}");
         }
         let long = "a".repeat(100);
-        let mut taken = Taken::new();
+        let mut used_names = UsedNames::new();
         for text in ["a", "A", "", "", &long, &long] {
-            let name = unique(text, "vip", &mut taken);
+            let name = unique_name(text, "vip", &mut used_names);
             assert!(lvsmesh_core::model::text::is_name(&name), "{name}");
         }
-        let shown: Vec<_> = taken.keys().map(String::len).collect();
-        assert_eq!(taken.len(), 6, "{shown:?}");
+        let lengths: Vec<_> = used_names.keys().map(String::len).collect();
+        assert_eq!(used_names.len(), 6, "{lengths:?}");
     }
 
     #[test]
-    fn the_search_for_a_suffix_continues_where_it_ended() {
-        let mut taken = Taken::new();
+    fn suffix_search_resumes_after_the_last_suffix_tried() {
+        let mut used_names = UsedNames::new();
         assert_eq!(
-            ["a", "a-3", "a", "a"].map(|text| unique(text, "", &mut taken)),
+            ["a", "a-3", "a", "a"].map(|text| unique_name(text, "", &mut used_names)),
             ["a", "a-3", "a-2", "a-4"]
         );
-        taken.remove("a-2");
-        assert_eq!(unique("a", "", &mut taken), "a-5");
+        used_names.remove("a-2");
+        assert_eq!(unique_name("a", "", &mut used_names), "a-5");
     }
 }

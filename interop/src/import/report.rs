@@ -1,36 +1,33 @@
-//! What became of every line that was read: nothing is dropped in silence.
+//! The import report, which gives the outcome of every line so that nothing is dropped silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
 
-/// What became of a keyword, or of a whole line.
-///
-/// Ordered by how much an operator should care.
+/// The result of importing a keyword or a line, ordered by severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Outcome {
-    /// The document says the same.
+    /// Imported with the same effect.
     Taken,
-    /// Nothing in the document stands for it and nothing is lost: the note says why.
+    /// Not needed: the document has no equivalent, but nothing is lost. The note gives the reason.
     Idle,
-    /// The document says something near: the note says what.
+    /// Imported approximately. The note describes the difference.
     Changed,
-    /// lvsmesh has nothing like it: the note says why, or what to do instead.
+    /// lvsmesh has no equivalent. The note gives the reason or an alternative.
     Unsupported,
-    /// No keepalived that is known here has such a word in this place.
+    /// Not a keyword in this block in any known keepalived version.
     Unknown,
-    /// It cannot be read, or contradicts itself.
+    /// Invalid or self-contradictory.
     Wrong,
 }
 
 impl Outcome {
-    /// All of them.
     pub const ALL: [Self; 6] =
         [Self::Taken, Self::Idle, Self::Changed, Self::Unsupported, Self::Unknown, Self::Wrong];
 
-    /// For people.
-    pub const fn words(self) -> &'static str {
+    /// Returns the label used in the text report.
+    pub const fn label(self) -> &'static str {
         match self {
             Self::Taken => "taken",
             Self::Idle => "not needed",
@@ -41,8 +38,7 @@ impl Outcome {
         }
     }
 
-    /// For programs.
-    const fn name(self) -> &'static str {
+    const fn json_name(self) -> &'static str {
         match self {
             Self::Taken => "taken",
             Self::Idle => "not_needed",
@@ -53,7 +49,7 @@ impl Outcome {
         }
     }
 
-    /// Whether something that the text asked for is not in the document.
+    /// Whether the outcome leaves a configured setting out of the document.
     pub const fn is_loss(self) -> bool {
         match self {
             Self::Taken | Self::Idle | Self::Changed => false,
@@ -62,12 +58,12 @@ impl Outcome {
     }
 }
 
-/// Where something was read.
+/// A source position: a file and a line.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The file as it was named, or `-`.
+    /// The file name as given, or `-` for standard input.
     pub file: Arc<str>,
-    /// From 1; 0 for the file as a whole.
+    /// The line number, from 1. 0 refers to the whole file.
     pub line: usize,
 }
 
@@ -86,27 +82,28 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// What became of one line.
+/// The outcome of one imported line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
     pub place: Place,
-    /// The line's words, cut where they are very long, passwords left out.
+    /// The line's text, truncated if very long, with passwords redacted.
     pub words: String,
+    /// The outcome of importing the line.
     pub fate: Outcome,
-    /// Why, or what instead; may be empty.
+    /// The reason for the outcome, or an alternative. May be empty.
     pub note: String,
-    /// The block that was not taken and that this line merely belongs to.
+    /// Position of the enclosing block, if the line was skipped as part of that block.
     pub inside: Option<Place>,
 }
 
-/// What became of everything.
+/// The outcomes of all imported lines, and remarks on the import as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// In the order of the files and their lines.
+    /// The outcome of each line, in file and line order.
     pub lines: Vec<Line>,
-    /// What concerns the whole import, the most important first.
+    /// Remarks on the whole import, most important first.
     pub remarks: Vec<String>,
-    /// A remark says that the holder, a check's result or a script call may differ.
+    /// Whether a remark warns that the choice of holder, a health check result or a script call may differ.
     pub differs: bool,
 }
 
@@ -118,11 +115,12 @@ impl Report {
         fate: Outcome,
         note: impl Into<String>,
     ) {
-        let (words, note) = (shorten(words.as_ref()), printable(&note.into()));
+        let (words, note) =
+            (truncate_for_display(words.as_ref()), replace_control_chars(&note.into()));
         self.lines.push(Line { place, words, fate, note, inside: None });
     }
 
-    /// The same of a line in a block that was not taken as a whole.
+    /// Adds a line that belongs to `block`, which was skipped as a whole.
     pub fn add_inside(
         &mut self,
         block: &Place,
@@ -131,84 +129,86 @@ impl Report {
         fate: Outcome,
         note: impl Into<String>,
     ) {
-        let (words, note) = (shorten(words.as_ref()), printable(&note.into()));
+        let (words, note) =
+            (truncate_for_display(words.as_ref()), replace_control_chars(&note.into()));
         self.lines.push(Line { place, words, fate, note, inside: Some(block.clone()) });
     }
 
-    /// Puts these before all that was remarked so far.
-    pub fn lead(&mut self, remarks: impl IntoIterator<Item = String>) {
-        self.remarks.splice(0..0, remarks.into_iter().map(|text| printable(&text)));
+    pub fn prepend_remarks(&mut self, remarks: impl IntoIterator<Item = String>) {
+        self.remarks.splice(0..0, remarks.into_iter().map(|text| replace_control_chars(&text)));
     }
 
-    /// Puts first what the fleet does differently.
-    pub fn lead_differences(&mut self, differences: Vec<String>) {
+    /// Inserts remarks on differences in behaviour before the existing remarks, and sets `differs` if there are any.
+    pub fn prepend_differences(&mut self, differences: Vec<String>) {
         self.differs |= !differences.is_empty();
-        self.lead(differences.iter().map(|text| format!("behaves differently: {text}")));
+        self.prepend_remarks(differences.iter().map(|text| format!("behaves differently: {text}")));
     }
 
-    /// Puts first which statements are not imported.
-    pub fn lead_losses(&mut self) {
+    /// Inserts a first remark that lists the keywords of the statements that were not imported.
+    pub fn prepend_loss_summary(&mut self) {
         let lost = self.lines.iter().filter(|line| line.fate.is_loss() && line.inside.is_none());
-        let word = |line: &Line| format!("`{}`", line.words.split(' ').next().unwrap_or_default());
-        let words: BTreeSet<String> = lost.map(word).collect();
-        if !words.is_empty() {
-            let shown: Vec<&str> = words.iter().take(12).map(String::as_str).collect();
-            let more = if words.len() > shown.len() { " and more" } else { "" };
-            self.lead([format!("not imported, see below: {}{more}", shown.join(", "))]);
+        let quoted_keyword =
+            |line: &Line| format!("`{}`", line.words.split(' ').next().unwrap_or_default());
+        let keywords: BTreeSet<String> = lost.map(quoted_keyword).collect();
+        if !keywords.is_empty() {
+            let listed: Vec<&str> = keywords.iter().take(12).map(String::as_str).collect();
+            let more = if keywords.len() > listed.len() { " and more" } else { "" };
+            self.prepend_remarks([format!("not imported, see below: {}{more}", listed.join(", "))]);
         }
     }
 
-    /// Something that is said once.
+    /// Appends a remark unless the report already has it.
     pub fn remark(&mut self, text: impl Into<String>) {
-        let text = printable(&text.into());
+        let text = replace_control_chars(&text.into());
         if !self.remarks.contains(&text) {
             self.remarks.push(text);
         }
     }
 
-    /// Puts the lines in order. Lines of a multi-line definition that was used several times come several times; those that are alike
-    /// are kept once.
-    pub fn arrange(&mut self, files: &[Arc<str>]) {
+    /// Sorts the lines by the order of `files` and by line number. Removes duplicates, which occur when a multi-line
+    /// definition is used several times.
+    pub fn sort_lines(&mut self, files: &[Arc<str>]) {
         let ranks: BTreeMap<&Arc<str>, usize> = files.iter().zip(0..).collect();
         let rank = |file: &Arc<str>| ranks.get(file);
-        self.lines.sort_by(|one, other| {
-            (rank(&one.place.file), one.place.line)
-                .cmp(&(rank(&other.place.file), other.place.line))
+        self.lines.sort_by(|left, right| {
+            (rank(&left.place.file), left.place.line)
+                .cmp(&(rank(&right.place.file), right.place.line))
         });
         self.lines.dedup();
-        // A line that one director skips and another reads was read.
+        // A conditional line counts as imported if it applies to any director.
         let is_skipped = |line: &Line| line.fate == Outcome::Idle && line.words.starts_with('@');
-        let read = self.lines.iter().filter(|line| !is_skipped(line));
-        let read: BTreeSet<Place> = read.map(|line| line.place.clone()).collect();
-        self.lines.retain(|line| !(is_skipped(line) && read.contains(&line.place)));
+        let applied = self.lines.iter().filter(|line| !is_skipped(line));
+        let applied: BTreeSet<Place> = applied.map(|line| line.place.clone()).collect();
+        self.lines.retain(|line| !(is_skipped(line) && applied.contains(&line.place)));
     }
 
-    /// Whether something that the text asked for is not in the document.
+    /// Whether any configured setting is missing from the document.
     pub fn has_loss(&self) -> bool {
         self.lines.iter().any(|line| line.fate.is_loss())
     }
 
-    /// Why a service or a VIP group is not in the document; of several reasons the first.
+    /// Describes the first skipped service or VIP group, or else the first skipped line.
     pub fn reason(&self) -> Option<String> {
         let lost = || self.lines.iter().filter(|line| line.fate.is_loss() && line.inside.is_none());
-        let matters = |line: &&Line| {
+        let is_service_or_vip_group = |line: &&Line| {
             ["vrrp_instance ", "virtual_server ", "-A "].iter().any(|it| line.words.starts_with(it))
         };
-        let Line { place, words, note, .. } = lost().find(matters).or_else(|| lost().next())?;
+        let Line { place, words, note, .. } =
+            lost().find(is_service_or_vip_group).or_else(|| lost().next())?;
         Some(format!("{place}: {words}: {note}"))
     }
 
-    fn count(&self, fate: Outcome) -> usize {
-        self.lines.iter().filter(|line| line.fate == fate).count()
+    fn count(&self, outcome: Outcome) -> usize {
+        self.lines.iter().filter(|line| line.fate == outcome).count()
     }
 
-    /// `57 lines: 30 taken, 5 changed`.
+    /// Returns the totals, such as `57 lines: 30 taken, 5 changed`.
     fn summary(&self) -> String {
         let counts: Vec<String> = Outcome::ALL
             .into_iter()
-            .map(|fate| (fate, self.count(fate)))
+            .map(|outcome| (outcome, self.count(outcome)))
             .filter(|&(_, count)| count > 0)
-            .map(|(fate, count)| format!("{count} {}", fate.words()))
+            .map(|(outcome, count)| format!("{count} {}", outcome.label()))
             .collect();
         match counts.as_slice() {
             [] => "the input is empty".to_owned(),
@@ -216,36 +216,36 @@ impl Report {
         }
     }
 
-    /// For people: remarks, a line each, the sum. The inside of a block that was not taken is a number behind the block's line.
+    /// Renders the remarks, lines and totals as text. The contents of a skipped block appear only as a count.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for remark in &self.remarks {
             text += &format!("note: {remark}\n");
         }
-        let mut inside: BTreeMap<&Place, usize> = BTreeMap::new();
+        let mut nested_counts: BTreeMap<&Place, usize> = BTreeMap::new();
         for block in self.lines.iter().filter_map(|line| line.inside.as_ref()) {
-            *inside.entry(block).or_default() += 1;
+            *nested_counts.entry(block).or_default() += 1;
         }
-        let shown = || self.lines.iter().filter(|line| line.inside.is_none());
-        let places: Vec<String> = shown().map(|line| line.place.to_string()).collect();
+        let visible_lines = || self.lines.iter().filter(|line| line.inside.is_none());
+        let places: Vec<String> = visible_lines().map(|line| line.place.to_string()).collect();
         let width = places.iter().map(|place| place.chars().count()).max().unwrap_or_default();
-        for (line, place) in shown().zip(&places) {
+        for (line, place) in visible_lines().zip(&places) {
             let Line { words, fate, note, .. } = line;
             let mut note = if note.is_empty() { String::new() } else { format!("  # {note}") };
             if fate.is_loss()
-                && let Some(count) = inside.remove(&line.place)
+                && let Some(count) = nested_counts.remove(&line.place)
             {
                 note +=
                     &format!(" (with {count} line{} inside)", if count == 1 { "" } else { "s" });
             }
-            let fate = fate.words();
+            let fate = fate.label();
             text += format!("{place:<width$}  {fate:<13}  {words}{note}").trim_end();
             text.push('\n');
         }
         text + &self.summary() + "\n"
     }
 
-    /// For `-o json`.
+    /// Returns the report in the form that `-o json` prints.
     pub fn json(&self) -> impl Serialize {
         #[derive(Serialize)]
         struct Json<'a> {
@@ -262,14 +262,14 @@ impl Report {
         }
 
         let lines = self.lines.iter().map(|Line { place, words, fate, note, inside: _ }| {
-            LineJson { file: &place.file, line: place.line, words, fate: fate.name(), note }
+            LineJson { file: &place.file, line: place.line, words, fate: fate.json_name(), note }
         });
         Json { lines: lines.collect(), remarks: &self.remarks }
     }
 }
 
-/// The text without control characters. Notes and remarks quote the imported file, which must not control the terminal.
-fn printable(text: &str) -> String {
+/// Replaces control characters. Notes and remarks quote the imported file, which must not control the terminal.
+fn replace_control_chars(text: &str) -> String {
     let clean = |c: char| match c {
         '\t' => ' ',
         c if c.is_control() => '\u{fffd}',
@@ -278,9 +278,9 @@ fn printable(text: &str) -> String {
     text.chars().map(clean).collect()
 }
 
-/// At most 100 characters, and none that would move a cursor.
-fn shorten(words: &str) -> String {
-    let mut kept = printable(&words.chars().take(100).collect::<String>());
+/// Truncates a line to 100 characters and replaces control characters.
+fn truncate_for_display(words: &str) -> String {
+    let mut kept = replace_control_chars(&words.chars().take(100).collect::<String>());
     if words.chars().nth(100).is_some() {
         kept.push('…');
     }
@@ -292,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_where_what_and_why() {
+    fn text_report_is_sorted_deduplicated_and_shows_position_outcome_and_note() {
         let file: Arc<str> = "a.conf".into();
         let mut report = Report::default();
         report.add(Place::new(&file, 12), "smtp_alert", Outcome::Unsupported, "no mail");
@@ -300,7 +300,7 @@ mod tests {
         report.add(Place::new(&file, 2), "priority 100", Outcome::Taken, "");
         report.remark("nothing moves back by itself");
         report.remark("nothing moves back by itself");
-        report.arrange(&[file]);
+        report.sort_lines(&[file]);
         assert_eq!(
             report.text(),
             "note: nothing moves back by itself\n\
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn the_inside_of_a_lost_block_is_a_number() {
+    fn contents_of_a_skipped_block_are_shown_as_a_line_count() {
         let file: Arc<str> = "a.conf".into();
         let block = Place::new(&file, 1);
         let mut report = Report::default();
@@ -335,14 +335,14 @@ mod tests {
         report.add(place.clone(), "x", Outcome::Wrong, quoted);
         report.add_inside(&place, place.clone(), "x", Outcome::Wrong, quoted);
         report.remark(quoted);
-        report.lead([quoted.to_owned()]);
+        report.prepend_remarks([quoted.to_owned()]);
         for text in report.lines.iter().map(|line| &line.note).chain(&report.remarks) {
             assert_eq!(text, "invalid address `x\u{fffd}\u{fffd}[2J`");
         }
     }
 
     #[test]
-    fn a_line_cannot_forge_another() {
+    fn line_text_is_truncated_and_has_no_control_characters() {
         let mut report = Report::default();
         let file: Arc<str> = "a.conf".into();
         report.add(

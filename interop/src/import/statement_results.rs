@@ -1,52 +1,52 @@
-//! What became of each statement, by its id, while it is still being found out.
+//! Collects the outcome of each statement, by statement ID, during an import.
 
 use std::collections::BTreeMap;
 
 use super::report::Outcome;
 
-/// Fates that differ from what a statement's word says.
+/// Outcomes that override a keyword's default, by statement ID, and the first statement ID of each behaviour change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes(BTreeMap<usize, (Outcome, String)>, BTreeMap<String, usize>);
 
 impl Outcomes {
-    /// Says what became of a statement. Of several sayings the one that an operator should care about most stands, the first of equals.
-    pub fn set(&mut self, id: usize, fate: Outcome, note: impl Into<String>) {
+    /// Records the outcome of statement `id`. The most severe outcome wins, and the first one on a tie.
+    pub fn set(&mut self, id: usize, outcome: Outcome, note: impl Into<String>) {
         match self.0.get(&id) {
-            Some((before, _)) if *before >= fate => {}
+            Some((existing, _)) if *existing >= outcome => {}
             Some(_) | None => {
-                self.0.insert(id, (fate, note.into()));
+                self.0.insert(id, (outcome, note.into()));
             }
         }
     }
 
-    pub fn wrong(&mut self, id: usize, note: impl Into<String>) {
+    pub fn mark_invalid(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Wrong, note);
     }
 
-    pub fn changed(&mut self, id: usize, note: impl Into<String>) {
+    pub fn mark_changed(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Changed, note);
     }
 
-    /// A change after which the holder, a check's result or a script call may differ.
-    pub fn differs(&mut self, id: usize, note: impl Into<String>) {
+    /// Records a change that may affect the choice of holder, a health check result or a script call.
+    pub fn mark_behaviour_change(&mut self, id: usize, note: impl Into<String>) {
         let note = note.into();
         self.1.entry(note.clone()).or_insert(id);
-        self.changed(id, note);
+        self.mark_changed(id, note);
     }
 
-    /// Those changes, each once and with its first statement.
-    pub fn differences(&self) -> Vec<(usize, &str)> {
-        let mut all: Vec<(usize, &str)> =
+    /// Returns each distinct behaviour change with the ID of its first statement, sorted by ID.
+    pub fn behaviour_changes(&self) -> Vec<(usize, &str)> {
+        let mut changes: Vec<(usize, &str)> =
             self.1.iter().map(|(note, id)| (*id, note.as_str())).collect();
-        all.sort_unstable();
-        all
+        changes.sort_unstable();
+        changes
     }
 
-    pub fn unsupported(&mut self, id: usize, note: impl Into<String>) {
+    pub fn mark_unsupported(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Outcome::Unsupported, note);
     }
 
     pub fn get(&self, id: usize) -> Option<(Outcome, &str)> {
-        self.0.get(&id).map(|(fate, note)| (*fate, note.as_str()))
+        self.0.get(&id).map(|(outcome, note)| (*outcome, note.as_str()))
     }
 }

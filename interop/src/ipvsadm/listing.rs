@@ -1,4 +1,4 @@
-//! IPVS, byte for byte as ipvsadm 1.31 prints it with `-n`, blanks at the ends of lines included.
+//! Formats IPVS tables byte for byte as ipvsadm 1.31 does with `-n`, including trailing spaces.
 
 mod connections;
 mod counter_format;
@@ -16,18 +16,18 @@ pub use connections::connections;
 pub use save::{Saved, save};
 pub use sort_order::in_order;
 
-use counter_format::counter;
-use sort_order::{compare_destinations, compare_services, sorted};
+use counter_format::format_counter;
+use sort_order::{compare_destinations, compare_services, merge_sort};
 
-/// `IP_VS_SVC_F_SCHED1` to `3` of `<linux/ip_vs.h>`: what they mean depends on the scheduler.
+/// `IP_VS_SVC_F_SCHED1` to `3` of `<linux/ip_vs.h>`. Their effect depends on the scheduler.
 const SCHEDULER_FLAGS: [u32; 3] = [0x8, 0x10, 0x20];
 
-/// Which columns a listing has.
+/// Selects the columns of a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View {
     /// `ipvsadm -Ln`.
     Table,
-    /// All columns of the next three, and whose each service is.
+    /// The columns of `Thresholds`, `PersistentConnections` and `Tunnels`, and a label on foreign services.
     Wide,
     /// `ipvsadm -Ln --thresholds`.
     Thresholds,
@@ -42,7 +42,6 @@ pub enum View {
 }
 
 impl View {
-    /// The two lines that name the columns.
     const fn headings(self) -> &'static str {
         match self {
             Self::Table => {
@@ -76,28 +75,34 @@ impl View {
         }
     }
 
-    /// The numbers of a line of counters; `None` in a view without. ipvsadm never rounds the connections and packets a second of real servers.
-    fn counters(self, counted: Option<&IpvsStatistics>, real_server: bool) -> Option<String> {
-        let counted = counted.copied().unwrap_or_default();
-        let whole = if real_server && matches!(self, Self::Rates { .. }) { 3 } else { 0 };
+    /// Formats the counter columns, or returns `None` if the view has none. ipvsadm never rounds the connection and
+    /// packet rates of real servers.
+    fn format_counters(
+        self,
+        statistics: Option<&IpvsStatistics>,
+        is_real_server: bool,
+    ) -> Option<String> {
+        let statistics = statistics.copied().unwrap_or_default();
+        let exact_columns =
+            if is_real_server && matches!(self, Self::Rates { .. }) { 3 } else { 0 };
         let (numbers, exact) = match self {
             Self::Statistics { exact } => (
                 [
-                    counted.connections,
-                    counted.packets_in,
-                    counted.packets_out,
-                    counted.bytes_in,
-                    counted.bytes_out,
+                    statistics.connections,
+                    statistics.packets_in,
+                    statistics.packets_out,
+                    statistics.bytes_in,
+                    statistics.bytes_out,
                 ],
                 exact,
             ),
             Self::Rates { exact } => (
                 [
-                    counted.connections_per_second,
-                    counted.packets_in_per_second,
-                    counted.packets_out_per_second,
-                    counted.bytes_in_per_second,
-                    counted.bytes_out_per_second,
+                    statistics.connections_per_second,
+                    statistics.packets_in_per_second,
+                    statistics.packets_out_per_second,
+                    statistics.bytes_in_per_second,
+                    statistics.bytes_out_per_second,
                 ],
                 exact,
             ),
@@ -108,11 +113,15 @@ impl View {
             | Self::Tunnels => return None,
         };
         let columns = numbers.into_iter().enumerate();
-        Some(columns.map(|(place, number)| counter(number, exact || place < whole)).collect())
+        Some(
+            columns
+                .map(|(column, number)| format_counter(number, exact || column < exact_columns))
+                .collect(),
+        )
     }
 }
 
-/// The whole listing.
+/// Formats the table as `ipvsadm -Ln` does, with the columns of `view`.
 pub fn listing(table: &ListIpvsResponse, view: View) -> String {
     let mut text = format!(
         "IP Virtual Server version {} (size={})\n{}",
@@ -120,16 +129,16 @@ pub fn listing(table: &ListIpvsResponse, view: View) -> String {
         table.connection_table_size,
         view.headings()
     );
-    for service in sorted(&table.services, compare_services) {
-        text += &service_line(service, view);
-        for destination in sorted(&service.destinations, compare_destinations) {
-            text += &destination_line(destination, view);
+    for service in merge_sort(&table.services, compare_services) {
+        text += &format_service_line(service, view);
+        for destination in merge_sort(&service.destinations, compare_destinations) {
+            text += &format_destination_line(destination, view);
         }
     }
     text
 }
 
-fn service_line(service: &IpvsService, view: View) -> String {
+fn format_service_line(service: &IpvsService, view: View) -> String {
     let (protocol, name) = if service.mark == 0 {
         let protocol = match service.protocol {
             6 => "TCP ",
@@ -137,27 +146,27 @@ fn service_line(service: &IpvsService, view: View) -> String {
             132 => "SCTP",
             _ => "??? ",
         };
-        (protocol, endpoint(&service.address, service.port))
+        (protocol, format_endpoint(&service.address, service.port))
     } else {
         // ipvsadm prints marks as signed numbers.
         let family = if service.ipv6 { " IPv6" } else { "" };
         ("FWM ", format!("{}{family}", service.mark.cast_signed()))
     };
-    match view.counters(service.statistics.as_ref(), false) {
+    match view.format_counters(service.statistics.as_ref(), false) {
         Some(counters) => format!("{protocol} {name:<28}{counters}\n"),
         None => {
             let foreign = if view == View::Wide && !service.owned { " (foreign)" } else { "" };
-            format!("{protocol} {name} {}{foreign}\n", settings(service))
+            format!("{protocol} {name} {}{foreign}\n", format_service_settings(service))
         }
     }
 }
 
-/// `wlc persistent 50 mask 255.255.255.0`.
-fn settings(service: &IpvsService) -> String {
+/// Formats a service's scheduler, flags and persistence, such as `wlc persistent 50 mask 255.255.255.0`.
+fn format_service_settings(service: &IpvsService) -> String {
     let mut text = service.scheduler.clone();
     if SCHEDULER_FLAGS.iter().any(|flag| service.flags & flag != 0) {
-        let mut flags = scheduler_flags(&service.scheduler, service.flags);
-        // ipvsadm has no name for the third flag of these two.
+        let mut flags = scheduler_flag_names(&service.scheduler, service.flags);
+        // ipvsadm does not list the third flag of `sh` and `mh`.
         flags.retain(|name| {
             *name != "flag-3" || !["sh", "mh"].contains(&service.scheduler.as_str())
         });
@@ -165,7 +174,7 @@ fn settings(service: &IpvsService) -> String {
     }
     if service.flags & ServiceSpec::PERSISTENT != 0 {
         text += &format!(" persistent {}", service.timeout);
-        if let Some(mask) = mask(service) {
+        if let Some(mask) = format_persistence_mask(service) {
             text += &format!(" mask {mask}");
         }
         if !service.engine.is_empty() {
@@ -178,15 +187,15 @@ fn settings(service: &IpvsService) -> String {
     text
 }
 
-/// The granularity of persistence, unless each client is taken by itself.
-fn mask(service: &IpvsService) -> Option<String> {
+/// Formats the persistence netmask or prefix length. Returns `None` if it covers a single client address.
+fn format_persistence_mask(service: &IpvsService) -> Option<String> {
     match service.ipv6 {
         true => (service.netmask != 128).then(|| service.netmask.to_string()),
         false => (service.netmask != u32::MAX).then(|| Ipv4Addr::from(service.netmask).to_string()),
     }
 }
 
-fn scheduler_flags(scheduler: &str, flags: u32) -> Vec<&'static str> {
+fn scheduler_flag_names(scheduler: &str, flags: u32) -> Vec<&'static str> {
     let names = match scheduler {
         "sh" => ["sh-fallback", "sh-port", "flag-3"],
         "mh" => ["mh-fallback", "mh-port", "flag-3"],
@@ -196,7 +205,7 @@ fn scheduler_flags(scheduler: &str, flags: u32) -> Vec<&'static str> {
     set.map(|(_, name)| name).collect()
 }
 
-fn destination_line(destination: &IpvsDestination, view: View) -> String {
+fn format_destination_line(destination: &IpvsDestination, view: View) -> String {
     let method = match destination.method {
         0 => "Masq",
         1 => "Local",
@@ -205,7 +214,7 @@ fn destination_line(destination: &IpvsDestination, view: View) -> String {
         4 => "Bypass",
         _ => "????",
     };
-    let mut text = format!("  -> {:<28}", endpoint(&destination.address, destination.port));
+    let mut text = format!("  -> {:<28}", format_endpoint(&destination.address, destination.port));
     let IpvsDestination { weight, upper_threshold, lower_threshold, persistent, .. } = destination;
     // Writing to a String does not fail.
     let _ = match view {
@@ -213,14 +222,16 @@ fn destination_line(destination: &IpvsDestination, view: View) -> String {
         View::Wide => write!(
             text,
             " {method:<7} {:<13} {weight:<6} {upper_threshold:<10} {lower_threshold:<10} {persistent:<11}",
-            tunnel(destination)
+            format_tunnel_info(destination)
         ),
         View::Thresholds => write!(text, " {upper_threshold:<10} {lower_threshold:<10}"),
         View::PersistentConnections => write!(text, " {weight:<9} {persistent:<11}"),
-        View::Tunnels => write!(text, " {method:<7} {:<13} {weight:<6}", tunnel(destination)),
+        View::Tunnels => {
+            write!(text, " {method:<7} {:<13} {weight:<6}", format_tunnel_info(destination))
+        }
         View::Statistics { .. } | View::Rates { .. } => Ok(()),
     };
-    match view.counters(destination.statistics.as_ref(), true) {
+    match view.format_counters(destination.statistics.as_ref(), true) {
         Some(counters) => text + &counters + "\n",
         None => {
             let IpvsDestination { active, inactive, .. } = destination;
@@ -229,8 +240,8 @@ fn destination_line(destination: &IpvsDestination, view: View) -> String {
     }
 }
 
-/// `n/a`, `ipip`, `gue:6080:r+c`, `gre:-c`.
-fn tunnel(destination: &IpvsDestination) -> String {
+/// Formats the TunnelInfo column, such as `n/a`, `ipip`, `gue:6080:r+c` or `gre:-c`.
+fn format_tunnel_info(destination: &IpvsDestination) -> String {
     // IP_VS_TUNNEL_ENCAP_FLAG_*
     let checksum = match destination.tunnel_flags {
         flags if flags & 1 != 0 => "+c",
@@ -246,15 +257,15 @@ fn tunnel(destination: &IpvsDestination) -> String {
     }
 }
 
-fn endpoint(address: &str, port: u32) -> String {
+fn format_endpoint(address: &str, port: u32) -> String {
     match address.parse() {
-        Ok(IpAddr::V6(address)) => format!("[{}]:{port}", six(address)),
+        Ok(IpAddr::V6(address)) => format!("[{}]:{port}", format_ipv6(address)),
         Ok(IpAddr::V4(_)) | Err(_) => format!("{address}:{port}"),
     }
 }
 
-/// As `inet_ntop`: an address below `::/96` ends in dots, as a mapped one does (RFC 4291 §2.5.5).
-fn six(address: Ipv6Addr) -> String {
+/// Formats like `inet_ntop`: an address in `::/96` ends in a dotted quad, like a mapped one (RFC 4291 §2.5.5).
+fn format_ipv6(address: Ipv6Addr) -> String {
     match address.segments() {
         [0, 0, 0, 0, 0, 0, high, low] if high != 0 => {
             format!("::{}", Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)))

@@ -1,23 +1,22 @@
-//! Lines of scripts, and with names of ports, in the form of `ipvsadm -Sn`.
+//! Normalizes ipvsadm command lines from scripts, including port names, to the format of `ipvsadm -Sn`.
 
-/// What a line is.
+/// The result of normalizing one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// As `ipvsadm -Sn` would print it, if it is one of its lines at all.
+    /// The line in the format of `ipvsadm -Sn`. It has not been validated.
     Command(String),
-    /// It empties the table before others fill it.
+    /// A command that clears the table (`-C`).
     Clear,
-    /// It has a name that means what each machine takes it for: says so.
+    /// An error message: the line has a host or port name that may resolve differently on each machine.
     Named(String),
 }
 
-/// Options that an address and a port follow.
-const ENDPOINTS: [&str; 7] =
+const ENDPOINT_OPTIONS: [&str; 7] =
     ["-t", "--tcp-service", "-u", "--udp-service", "--sctp-service", "-r", "--real-server"];
 
-/// Ports that are often balanced, by the names that `/etc/services` gives them on every distribution.
+/// Commonly load-balanced ports, by the names that `/etc/services` gives them on every distribution.
 #[rustfmt::skip]
-const PORTS: [(&str, u16); 42] = [
+const WELL_KNOWN_PORTS: [(&str, u16); 42] = [
     ("ftp", 21), ("ssh", 22), ("telnet", 23), ("smtp", 25), ("domain", 53), ("tftp", 69), ("http", 80), ("www", 80),
     ("kerberos", 88), ("pop3", 110), ("sunrpc", 111), ("nntp", 119), ("ntp", 123), ("imap2", 143), ("imap", 143),
     ("snmp", 161), ("ldap", 389), ("https", 443), ("submissions", 465), ("smtps", 465), ("syslog", 514),
@@ -27,11 +26,12 @@ const PORTS: [(&str, u16); 42] = [
     ("amqps", 5671), ("amqp", 5672), ("http-alt", 8080), ("webcache", 8080),
 ];
 
+/// Normalizes a line: strips the program name, splits combined flags, and resolves well-known port names.
 pub fn rule(line: &str) -> Rule {
-    let mut given = line.split_ascii_whitespace().peekable();
-    given.next_if(|word| word.rsplit('/').next() == Some("ipvsadm"));
+    let mut input = line.split_ascii_whitespace().peekable();
+    input.next_if(|word| word.rsplit('/').next() == Some("ipvsadm"));
     let mut words: Vec<String> = Vec::new();
-    match given.next() {
+    match input.next() {
         None | Some("-C" | "--clear") => {
             return Rule::Clear;
         }
@@ -45,9 +45,9 @@ pub fn rule(line: &str) -> Rule {
             Some(_) | None => words.push(first.to_owned()),
         },
     }
-    for word in given {
-        if words.last().is_some_and(|option| ENDPOINTS.contains(&option.as_str())) {
-            match numbered(word) {
+    for word in input {
+        if words.last().is_some_and(|option| ENDPOINT_OPTIONS.contains(&option.as_str())) {
+            match resolve_port_name(word) {
                 Some(endpoint) => words.push(endpoint),
                 None => {
                     return Rule::Named(format!(
@@ -62,8 +62,8 @@ pub fn rule(line: &str) -> Rule {
     Rule::Command(words.join(" "))
 }
 
-/// The same with a number for the port; `None` if there is a name that not every machine knows.
-fn numbered(endpoint: &str) -> Option<String> {
+/// Replaces a well-known port name with its number. Returns `None` for a host name or any other port name.
+fn resolve_port_name(endpoint: &str) -> Option<String> {
     let is_name =
         |text: &str| text.starts_with(|c: char| c.is_ascii_alphabetic()) && !text.contains(':');
     let (address, port) = match endpoint.rsplit_once(':') {
@@ -76,7 +76,7 @@ fn numbered(endpoint: &str) -> Option<String> {
     match port.filter(|port| is_name(port)) {
         None => Some(endpoint.to_owned()),
         Some(name) => {
-            let (_, port) = PORTS.iter().find(|(known, _)| *known == name)?;
+            let (_, port) = WELL_KNOWN_PORTS.iter().find(|(known, _)| *known == name)?;
             Some(format!("{address}:{port}"))
         }
     }
@@ -87,9 +87,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_says_what_a_saved_table_says() {
+    fn script_lines_are_normalized_to_saved_table_format() {
         let command = |line: &str| Rule::Command(line.to_owned());
-        let named = |word| {
+        let name_error = |word| {
             Rule::Named(format!(
                 "`{word}` is a name, not a number: save the table with `ipvsadm -Sn`"
             ))
@@ -102,8 +102,8 @@ mod tests {
             ("-a -t [2001:db8::5]:imaps -r [2001:db8::6]:993", command("-a -t [2001:db8::5]:993 -r [2001:db8::6]:993")),
             ("ipvsadm --add-service -f 7",            command("--add-service -f 7")),
             ("ipvsadm -C",                            Rule::Clear),
-            ("-A -t mail.example:25",                 named("mail.example:25")),
-            ("-A -t 192.0.2.5:gopher",                named("192.0.2.5:gopher")),
+            ("-A -t mail.example:25",                 name_error("mail.example:25")),
+            ("-A -t 192.0.2.5:gopher",                name_error("192.0.2.5:gopher")),
         ];
         for (line, expected) in cases {
             assert_eq!(rule(line), expected, "{line}");

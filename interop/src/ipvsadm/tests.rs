@@ -3,8 +3,8 @@ use lvsmesh_proto::v1::ListIpvsResponse;
 use super::listing::{Saved, save};
 use super::*;
 
-/// `ipvsadm -Sn` (1.31, Linux 6.1), with thresholds, a mask without persistence and a mark of the upper half put in.
-const SAVED: &str = "\
+/// Output of `ipvsadm -Sn` (1.31, Linux 6.1), with thresholds and a netmask without persistence added.
+const SAVED_RULES: &str = "\
 -A -t 10.9.0.100:80 -s wlc -p 300
 -a -t 10.9.0.100:80 -r 10.9.0.2:80 -g -w 1
 -a -t 10.9.0.100:80 -r 10.9.0.3:80 -g -w 5 -x 1000 -y 800
@@ -29,49 +29,53 @@ const SAVED: &str = "\
 -a -f 8 -6 -r [2001:db8::7]:0 -g -w 1 -x 4 -y 3
 ";
 
-fn table(services: Vec<IpvsService>) -> ListIpvsResponse {
+fn table_with_services(services: Vec<IpvsService>) -> ListIpvsResponse {
     ListIpvsResponse { services, ..ListIpvsResponse::default() }
 }
 
-fn reading(text: &str) -> Vec<IpvsService> {
+fn parse_rules(text: &str) -> Vec<IpvsService> {
     read(text).unwrap_or_else(|faults| panic!("{text}: {faults:?}"))
 }
 
 #[test]
-fn what_is_saved_is_what_was_read() {
-    let services = reading(SAVED);
+fn saved_rules_round_trip_through_parse_and_save() {
+    let services = parse_rules(SAVED_RULES);
     assert_eq!(services.len(), 11);
     assert_eq!(services[0].destinations[1].upper_threshold, 1000);
-    assert_eq!(save(&table(services), false), Saved { text: SAVED.to_owned(), ..Saved::default() });
-    // ipvsadm's order has the upper half of the marks first.
-    let high = "-A -f 4294967295 -s rr\n";
-    assert_eq!(save(&table(reading(high)), false).text, high);
+    assert_eq!(
+        save(&table_with_services(services), false),
+        Saved { text: SAVED_RULES.to_owned(), ..Saved::default() }
+    );
+    // Tested separately, because ipvsadm's order puts marks from 2^31 first.
+    let high_mark = "-A -f 4294967295 -s rr\n";
+    assert_eq!(save(&table_with_services(parse_rules(high_mark)), false).text, high_mark);
 }
 
 #[test]
-fn short_and_long_options_mean_the_same_and_defaults_are_ipvsadms() {
+fn short_and_long_options_are_equivalent_and_defaults_match_ipvsadm() {
     let short = "-A -t 10.0.0.1:80 -s wlc -p 360\n-a -t 10.0.0.1:80 -r 10.0.0.2:80 -g -w 1\n";
     let long = "--add-service --tcp-service=10.0.0.1:80 --persistent\n\n# a remark\n \
                 --add-server --tcp-service 10.0.0.1:80 --real-server 10.0.0.2";
-    assert_eq!(reading(short), reading(long));
+    assert_eq!(parse_rules(short), parse_rules(long));
     let script =
         "/sbin/ipvsadm -At 10.0.0.1:http -s wlc -p\nipvsadm -at 10.0.0.1:http -r 10.0.0.2:80\n";
-    assert_eq!(reading(short), reading(script));
+    assert_eq!(parse_rules(short), parse_rules(script));
 }
 
 #[test]
-fn only_what_is_not_lvsmeshs_own_is_saved_if_that_is_asked() {
-    let mut services = reading(SAVED);
+fn save_with_only_foreign_omits_owned_services() {
+    let mut services = parse_rules(SAVED_RULES);
     services[0].owned = true;
-    let text = save(&table(services), true).text;
+    let text = save(&table_with_services(services), true).text;
     assert!(!text.contains("10.9.0.100:80 ") && text.contains("-u 10.9.0.100:53"), "{text}");
 }
 
 #[test]
-fn what_the_lines_cannot_say_is_told() {
-    let mut services = reading("-A -t 10.0.0.1:80 -s rr\n-a -t 10.0.0.1:80 -r 10.0.0.2:80 -g -w 1");
+fn real_servers_that_rules_cannot_express_are_reported() {
+    let mut services =
+        parse_rules("-A -t 10.0.0.1:80 -s rr\n-a -t 10.0.0.1:80 -r 10.0.0.2:80 -g -w 1");
     services[0].destinations[0].method = 4;
-    let saved = save(&table(services.clone()), false);
+    let saved = save(&table_with_services(services.clone()), false);
     assert_eq!(saved.text, "-A -t 10.0.0.1:80 -s rr\n");
     assert_eq!(
         saved.unsaid,
@@ -79,12 +83,12 @@ fn what_the_lines_cannot_say_is_told() {
     );
     services[0].destinations[0].method = 2;
     services[0].destinations[0].tunnel_type = 3;
-    assert_eq!(save(&table(services), false).unsaid.len(), 1);
+    assert_eq!(save(&table_with_services(services), false).unsaid.len(), 1);
 }
 
-/// The limits of ipvsadm 1.31: `parse_options` and `process_options`. It ends at the first line that it refuses.
+/// The limits are from `parse_options` and `process_options` in ipvsadm 1.31, which stops at the first rejected line.
 #[test]
-fn what_ipvsadm_refuses_comes_last_and_is_told() {
+fn rules_that_ipvsadm_rejects_are_saved_last_and_reported() {
     let text = "\
 -A -t 10.0.0.1:0 -s rr
 -a -t 10.0.0.1:0 -r 10.0.0.9:0 -g -w 1
@@ -95,7 +99,7 @@ fn what_ipvsadm_refuses_comes_last_and_is_told() {
 -A -t 10.0.0.3:80 -s rr -p 2678401
 -A -t 10.0.0.4:80 -s rr -p 2678400
 ";
-    let saved = save(&table(reading(text)), false);
+    let saved = save(&table_with_services(parse_rules(text)), false);
     let lines: Vec<&str> = text.lines().collect();
     let order: Vec<usize> =
         saved.text.lines().map(|line| lines.iter().position(|it| *it == line).unwrap()).collect();
@@ -109,19 +113,19 @@ fn what_ipvsadm_refuses_comes_last_and_is_told() {
             "-t 10.0.0.3:80: -p 2678401 is not between 1 and 2678400",
         ]
     );
-    assert_eq!(reading(&saved.text).len(), 4, "and `lvsctl ipvs restore` takes it all");
+    assert_eq!(parse_rules(&saved.text).len(), 4, "and `lvsctl ipvs restore` takes it all");
 }
 
 #[test]
-fn one_packet_scheduling_is_saved_where_it_means_something() {
+fn one_packet_flag_is_saved_only_for_udp_and_fwmark_services() {
     let services =
-        reading("-A -t 10.0.0.1:80 -s rr -o\n-A -u 10.0.0.1:80 -s rr -o\n-A -f 1 -s rr -o");
+        parse_rules("-A -t 10.0.0.1:80 -s rr -o\n-A -u 10.0.0.1:80 -s rr -o\n-A -f 1 -s rr -o");
     let expected = "-A -t 10.0.0.1:80 -s rr\n-A -u 10.0.0.1:80 -s rr -o\n-A -f 1 -s rr -o\n";
-    assert_eq!(save(&table(services), false).text, expected);
+    assert_eq!(save(&table_with_services(services), false).text, expected);
 }
 
 #[test]
-fn every_fault_is_told_with_its_line() {
+fn every_parse_error_is_reported_with_its_line_number() {
     let text = "-A -t 10.0.0.1:80 -s rr\nnonsense\n\n-a -t 10.0.0.9:80 -r 10.0.0.2:80\n";
     assert_eq!(
         read(text).unwrap_err(),
@@ -133,7 +137,7 @@ fn every_fault_is_told_with_its_line() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_name() {
+fn invalid_rules_are_rejected_with_specific_errors() {
     let add = "-A -t 10.0.0.1:80 -s rr\n";
     #[rustfmt::skip]
     let cases = [

@@ -82,5 +82,5 @@ fn named(named: &Named) -> Result<Option<v1::IpvsService>, Failure> {
     let given = words
         .iter()
         .find_map(|(option, value, more)| Some(format!("{option} {}{more}", value.as_ref()?)));
-    given.map(|given| ipvsadm::named(&given)).transpose().map_err(Failure::usage)
+    given.map(|given| ipvsadm::parse_service_selector(&given)).transpose().map_err(Failure::usage)
 }

@@ -1,130 +1,149 @@
-//! How real servers are checked.
+//! Exports health checks as keepalived checker blocks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::{By, Check, CheckKind, HeaderValue, HttpCheck, Method, Pattern, Through};
 
-use super::writer::{Writer, quoted, seconds};
+use super::writer::{Writer, format_seconds, quote_if_needed};
 
 impl Writer {
-    /// The block inside a real server. `usual`: the interval that the virtual server says.
-    pub(super) fn check(&mut self, check: &Check, at: SocketAddr, usual: Duration) {
+    /// Writes a checker block inside a `real_server`. `default_interval` is the virtual server's `delay_loop`.
+    pub(super) fn write_check(
+        &mut self,
+        check: &Check,
+        real_server: SocketAddr,
+        default_interval: Duration,
+    ) {
         let page = check.page.clone().unwrap_or_default();
         match check.kind {
             CheckKind::Tcp | CheckKind::Tls | CheckKind::Grpc | CheckKind::Grpcs => {
-                self.block("TCP_CHECK", |out| out.timing(check, usual));
+                self.write_block("TCP_CHECK", |out| {
+                    out.write_common_check_options(check, default_interval)
+                });
             }
-            CheckKind::Ping => self.block("PING_CHECK", |out| out.timing(check, usual)),
-            CheckKind::Http => self.block("HTTP_GET", |out| out.page_check(check, &page, usual)),
-            CheckKind::Https => self.block("SSL_GET", |out| out.page_check(check, &page, usual)),
-            CheckKind::Command => self.misc_check(check, at, usual),
-            CheckKind::File => self.file_check(check),
-            CheckKind::Smtp => self.block("SMTP_CHECK", |out| {
-                if let Some(helo) = &check.helo {
-                    out.line(format_args!("helo_name {helo}"));
-                }
-                out.timing(check, usual);
+            CheckKind::Ping => self.write_block("PING_CHECK", |out| {
+                out.write_common_check_options(check, default_interval)
             }),
-            CheckKind::Udp => self.block("UDP_CHECK", |out| {
+            CheckKind::Http => self.write_block("HTTP_GET", |out| {
+                out.write_http_check(check, &page, default_interval)
+            }),
+            CheckKind::Https => self
+                .write_block("SSL_GET", |out| out.write_http_check(check, &page, default_interval)),
+            CheckKind::Command => self.write_misc_check(check, real_server, default_interval),
+            CheckKind::File => self.write_file_check(check),
+            CheckKind::Smtp => self.write_block("SMTP_CHECK", |out| {
+                if let Some(helo) = &check.helo {
+                    out.write_line(format_args!("helo_name {helo}"));
+                }
+                out.write_common_check_options(check, default_interval);
+            }),
+            CheckKind::Udp => self.write_block("UDP_CHECK", |out| {
                 let exchange = check.exchange.clone().unwrap_or_default();
                 let payload = Pattern::read(&exchange.payload).unwrap_or_default();
-                out.line(format_args!("payload {payload}"));
+                out.write_line(format_args!("payload {payload}"));
                 if let Some(reply) = &exchange.reply {
                     let reply = Pattern::read(reply).unwrap_or_default();
-                    out.line(format!("require_reply {reply}").trim_end());
-                    // It would take a shorter answer for one that begins so, and refuse more than 255 bytes.
-                    out.line(format_args!("min_reply_length {}", reply.len()));
-                    out.line("max_reply_length 65535");
+                    out.write_line(format!("require_reply {reply}").trim_end());
+                    // By default keepalived accepts a truncated reply, and rejects one over 255 bytes.
+                    out.write_line(format_args!("min_reply_length {}", reply.len()));
+                    out.write_line("max_reply_length 65535");
                 }
-                out.timing(check, usual);
+                out.write_common_check_options(check, default_interval);
             }),
-            CheckKind::Dns => self.block("DNS_CHECK", |out| {
+            CheckKind::Dns => self.write_block("DNS_CHECK", |out| {
                 let lookup = check.lookup.clone().unwrap_or_default();
-                out.line(format_args!("type {}", lookup.record.name().to_uppercase()));
-                out.line(format_args!("name {}", lookup.name));
-                out.timing(check, usual);
+                out.write_line(format_args!("type {}", lookup.record.name().to_uppercase()));
+                out.write_line(format_args!("name {}", lookup.name));
+                out.write_common_check_options(check, default_interval);
             }),
         }
     }
 
-    /// What keepalived does differently.
-    pub(super) fn check_notes(&mut self, pool: &str, check: &Check) {
-        let unknown = check.command.as_ref().filter(|name| self.check_script(name).is_none());
-        let mut note = |applies: bool, what: &str| {
+    /// Adds a note for each setting of `check` that keepalived lacks or handles differently.
+    pub(super) fn add_check_notes(&mut self, pool: &str, check: &Check) {
+        let undefined_command =
+            check.command.as_ref().filter(|name| self.find_check_script(name).is_none());
+        let mut note_if = |applies: bool, message: &str| {
             if applies {
-                self.note(format!("pool {pool}: {what}"));
+                self.add_note(format!("pool {pool}: {message}"));
             }
         };
-        note(check.kind == CheckKind::Tls, "keepalived has no TLS-only health check");
-        note(check.kind.is_grpc(), "keepalived checks gRPC servers only with a TCP connection");
-        if let Some(command) = unknown {
-            let what = format!(
+        note_if(check.kind == CheckKind::Tls, "keepalived has no TLS-only health check");
+        note_if(check.kind.is_grpc(), "keepalived checks gRPC servers only with a TCP connection");
+        if let Some(command) = undefined_command {
+            let message = format!(
                 "add a MISC_CHECK with the program named `{command}` in `agent.toml`, or export with --agent-config"
             );
-            note(true, &what);
+            note_if(true, &message);
         }
-        note(check.dynamic && unknown.is_some(), "add `misc_dynamic` to that MISC_CHECK");
-        note(check.source.is_some(), "add `bindto` with the director's own address");
-        note(
+        note_if(
+            check.dynamic && undefined_command.is_some(),
+            "add `misc_dynamic` to that MISC_CHECK",
+        );
+        note_if(check.source.is_some(), "add `bindto` with the director's own address");
+        note_if(
             check.kind == CheckKind::Https && check.verify,
             "keepalived does not verify certificates",
         );
-        let head = check.page.as_ref().is_some_and(|page| page.method == Method::Head);
-        note(head, "keepalived always uses GET");
-        note(
+        let uses_head = check.page.as_ref().is_some_and(|page| page.method == Method::Head);
+        note_if(uses_head, "keepalived always uses GET");
+        note_if(
             check.page.as_ref().is_some_and(|page| page.http2),
             "keepalived does not support HTTP/2",
         );
-        let headers = check
+        let has_custom_headers = check
             .page
             .as_ref()
             .is_some_and(|page| page.headers.len() > check.host_header().iter().len());
-        note(headers, "keepalived cannot send custom headers");
-        note(
+        note_if(has_custom_headers, "keepalived cannot send custom headers");
+        note_if(
             check.through == Through::Vip,
             "keepalived cannot probe a real server through the VIP",
         );
-        note(check.by != By::Director, "keepalived cannot run health checks on the real server");
-        note(check.rise > 1, "keepalived has no `rise`: one success is enough");
+        note_if(check.by != By::Director, "keepalived cannot run health checks on the real server");
+        note_if(check.rise > 1, "keepalived has no `rise`: one success is enough");
     }
 
-    fn page_check(&mut self, check: &Check, page: &HttpCheck, usual: Duration) {
-        self.block("url", |out| {
-            out.line(format_args!("path {}", quoted(&page.path)));
+    fn write_http_check(&mut self, check: &Check, page: &HttpCheck, default_interval: Duration) {
+        self.write_block("url", |out| {
+            out.write_line(format_args!("path {}", quote_if_needed(&page.path)));
             let status: Vec<String> = page.status.iter().map(ToString::to_string).collect();
-            out.line(format_args!("status_code {}", status.join(" ")));
+            out.write_line(format_args!("status_code {}", status.join(" ")));
             let header = check.host_header().and_then(|it| {
                 if let HeaderValue::Text(text) = &it.value { Some(text) } else { None }
             });
             if let Some(host) = header.or(check.host.as_ref()) {
-                out.line(format_args!("virtualhost {}", quoted(host)));
+                out.write_line(format_args!("virtualhost {}", quote_if_needed(host)));
             }
             if let Some(digest) = &page.digest {
-                out.line(format_args!("digest {digest}"));
+                out.write_line(format_args!("digest {digest}"));
             }
             if let Some(body) = &page.body {
-                out.line(format_args!("regex {}", quoted(body)));
+                out.write_line(format_args!("regex {}", quote_if_needed(body)));
             }
         });
         if check.kind == CheckKind::Https && check.host.is_some() {
-            self.line("enable_sni");
+            self.write_line("enable_sni");
         }
-        self.timing(check, usual);
+        self.write_common_check_options(check, default_interval);
     }
 
-    fn timing(&mut self, check: &Check, usual: Duration) {
+    fn write_common_check_options(&mut self, check: &Check, default_interval: Duration) {
         if let Some(port) = check.port {
-            self.line(format_args!("connect_port {port}"));
+            self.write_line(format_args!("connect_port {port}"));
         }
         if let Some(fwmark) = check.fwmark {
-            self.line(format_args!("fwmark {fwmark}"));
+            self.write_line(format_args!("fwmark {fwmark}"));
         }
-        if check.interval != usual {
-            self.line(format_args!("delay_loop {}", seconds(check.interval)));
+        if check.interval != default_interval {
+            self.write_line(format_args!("delay_loop {}", format_seconds(check.interval)));
         }
-        self.line(format_args!("connect_timeout {}", seconds(check.timeout)));
-        self.line(format_args!("retry {}", check.retries));
-        self.line(format_args!("delay_before_retry {}", seconds(check.delay_before_retry)));
+        self.write_line(format_args!("connect_timeout {}", format_seconds(check.timeout)));
+        self.write_line(format_args!("retry {}", check.retries));
+        self.write_line(format_args!(
+            "delay_before_retry {}",
+            format_seconds(check.delay_before_retry)
+        ));
     }
 }

@@ -1,31 +1,34 @@
-//! What a director's `agent.toml` and checks by file become: scripts and tracking.
+//! Exports the scripts and tracked items of a director's `agent.toml`, and command and file health checks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::{By, Check, Document, text};
 
-use super::writer::{Writer, quoted, seconds};
+use super::writer::{Writer, format_seconds, quote_if_needed};
 use crate::agent_config::{Entries, Entry, Section, User};
 
-/// What keepalived adds to the arguments of a `notify` script.
-const APPENDED: [&str; 4] = ["INSTANCE", "{instance}", "{state}", "{priority}"];
+const APPENDED_NOTIFY_ARGS: [&str; 4] = ["INSTANCE", "{instance}", "{state}", "{priority}"];
 
-const STATES: [&str; 5] = ["master", "backup", "fault", "stop", "deleted"];
+const NOTIFY_STATES: [&str; 5] = ["master", "backup", "fault", "stop", "deleted"];
 
-/// A command as one value, with its placeholders filled in.
-fn command(words: &[String], values: &[(&str, &str)]) -> String {
+/// Formats a command as a single quoted value, with its placeholders substituted.
+fn format_command(words: &[String], substitutions: &[(&str, &str)]) -> String {
     let word = |word: &String| {
-        let word = values
+        let word = substitutions
             .iter()
             .fold(word.clone(), |word, (placeholder, value)| word.replace(placeholder, value));
-        if quoted(&word) == word { word } else { format!("'{}'", word.replace('\'', "'\"'\"'")) }
+        if quote_if_needed(&word) == word {
+            word
+        } else {
+            format!("'{}'", word.replace('\'', "'\"'\"'"))
+        }
     };
-    quoted(&words.iter().map(word).collect::<Vec<_>>().join(" "))
+    quote_if_needed(&words.iter().map(word).collect::<Vec<_>>().join(" "))
 }
 
-/// `USER [GROUP]`; empty for keepalived's own default.
-fn user(entry: &Entry) -> String {
+/// Formats a script's user as `USER [GROUP]`. Returns an empty string for keepalived's default user.
+fn format_user(entry: &Entry) -> String {
     let name = match &entry.user {
         None => "nobody",
         Some(User::One(name)) => name,
@@ -37,16 +40,19 @@ fn user(entry: &Entry) -> String {
     [Some(name), entry.group.as_deref()]
         .into_iter()
         .flatten()
-        .map(quoted)
+        .map(quote_if_needed)
         .collect::<Vec<_>>()
         .join(" ")
 }
 
-/// A section's scripts, and its `commands` with these last arguments.
-fn scripts(section: &Section, last: &[&str]) -> Entries {
+/// Returns a section's `script` entries and its `commands`, the latter with `trailing_args` appended.
+fn section_scripts(section: &Section, trailing_args: &[&str]) -> Entries {
     let commands = section.commands.iter().map(|(name, words)| {
-        let command =
-            words.iter().map(String::as_str).chain(last.iter().copied()).map(str::to_owned);
+        let command = words
+            .iter()
+            .map(String::as_str)
+            .chain(trailing_args.iter().copied())
+            .map(str::to_owned);
         (
             name.clone(),
             Entry {
@@ -59,7 +65,7 @@ fn scripts(section: &Section, last: &[&str]) -> Entries {
     commands.chain(section.script.clone()).collect()
 }
 
-fn is_for(entry: &Entry, state: &str) -> bool {
+fn runs_in_state(entry: &Entry, state: &str) -> bool {
     entry.on.as_ref().is_none_or(|on| on.iter().any(|it| it.eq_ignore_ascii_case(state)))
 }
 
@@ -68,129 +74,137 @@ impl Writer {
         self.agent.notify.instances.get(group).map_or(group, String::as_str)
     }
 
-    pub(super) fn script_globals(&mut self) {
+    pub(super) fn write_script_globals(&mut self) {
         if self.agent.is_needed() {
-            self.line("enable_script_security");
+            self.write_line("enable_script_security");
         }
         if let Some(fifo) = self.agent.notify.fifo.clone() {
-            self.line(format_args!("notify_fifo {}", quoted(&fifo)));
+            self.write_line(format_args!("notify_fifo {}", quote_if_needed(&fifo)));
         }
     }
 
-    /// The blocks that instances and real servers refer to.
-    pub(super) fn definitions(&mut self, document: &Document) {
+    /// Writes the `vrrp_script`, `vrrp_track_process` and `track_file` blocks that instances and real servers refer to.
+    pub(super) fn write_track_definitions(&mut self, document: &Document) {
         let track = self.agent.track.clone();
-        let span = |own: &Option<String>, usual: &Option<String>, default| {
-            own.as_ref()
-                .or(usual.as_ref())
-                .and_then(|it| text::parse_duration(it))
-                .unwrap_or(Duration::from_secs(default))
-        };
-        let interval = |entry: &Entry| span(&entry.interval, &track.usual.interval, 1);
-        let counts = |entry: &Entry| {
+        let resolve_duration =
+            |entry_value: &Option<String>, section_value: &Option<String>, default_secs| {
+                entry_value
+                    .as_ref()
+                    .or(section_value.as_ref())
+                    .and_then(|it| text::parse_duration(it))
+                    .unwrap_or(Duration::from_secs(default_secs))
+            };
+        let interval = |entry: &Entry| resolve_duration(&entry.interval, &track.usual.interval, 1);
+        let fall_and_rise = |entry: &Entry| {
             [entry.fall.or(track.usual.fall), entry.rise.or(track.usual.rise)]
                 .map(|it| it.unwrap_or(2))
         };
-        for (name, entry) in &scripts(&track, &[]) {
-            self.block(format_args!("vrrp_script {name}"), |out| {
-                out.line(format_args!(
+        for (name, entry) in &section_scripts(&track, &[]) {
+            self.write_block(format_args!("vrrp_script {name}"), |out| {
+                out.write_line(format_args!(
                     "script {}",
-                    command(entry.command.as_deref().unwrap_or_default(), &[])
+                    format_command(entry.command.as_deref().unwrap_or_default(), &[])
                 ));
-                // keepalived takes whole seconds, and no timeout beyond the interval.
+                // keepalived requires whole seconds, and a timeout no longer than the interval.
                 let interval = interval(entry).as_secs().max(1);
-                let timeout =
-                    span(&entry.timeout, &track.usual.timeout, 3).as_secs().clamp(1, interval);
-                let [fall, rise] = counts(entry);
-                for (word, value) in [
+                let timeout = resolve_duration(&entry.timeout, &track.usual.timeout, 3)
+                    .as_secs()
+                    .clamp(1, interval);
+                let [fall, rise] = fall_and_rise(entry);
+                for (keyword, value) in [
                     ("interval", interval),
                     ("timeout", timeout),
                     ("fall", fall.into()),
                     ("rise", rise.into()),
                 ] {
-                    out.line(format_args!("{word} {value}"));
+                    out.write_line(format_args!("{keyword} {value}"));
                 }
-                out.user(entry);
+                out.write_script_user(entry);
             });
         }
         for (name, entry) in &track.process {
-            self.block(format_args!("vrrp_track_process {name}"), |out| {
+            self.write_block(format_args!("vrrp_track_process {name}"), |out| {
                 let words = entry.process.iter().chain(entry.arguments.iter().flatten());
-                out.line(format_args!(
+                out.write_line(format_args!(
                     "process {}",
-                    words.map(|it| quoted(it)).collect::<Vec<_>>().join(" ")
+                    words.map(|it| quote_if_needed(it)).collect::<Vec<_>>().join(" ")
                 ));
-                let [fall, rise] = counts(entry)
-                    .map(|count| (count > 1).then(|| seconds(interval(entry) * (count - 1))));
-                for (word, value) in [
+                let [fall, rise] = fall_and_rise(entry).map(|count| {
+                    (count > 1).then(|| format_seconds(interval(entry) * (count - 1)))
+                });
+                for (keyword, value) in [
                     ("param_match", entry.matching.clone().filter(|it| it != "exact")),
                     ("quorum", entry.quorum.filter(|it| *it > 0).map(|it| it.to_string())),
                     ("quorum_max", entry.quorum_max.map(|it| it.to_string())),
                     ("terminate_delay", fall),
                     ("fork_delay", rise),
                 ] {
-                    value.iter().for_each(|value| out.line(format_args!("{word} {value}")));
+                    value
+                        .iter()
+                        .for_each(|value| out.write_line(format_args!("{keyword} {value}")));
                 }
                 if entry.full_command == Some(true) {
-                    out.line("full_command");
+                    out.write_line("full_command");
                 }
             });
         }
         let checks =
             document.pools.iter().flat_map(|pool| &pool.checks).filter(|it| it.by != By::Agent);
-        self.files = checks.filter_map(|check| check.file.clone()).collect();
-        self.files.sort();
-        self.files.dedup();
-        let of_checks = self
-            .files
+        self.check_files = checks.filter_map(|check| check.file.clone()).collect();
+        self.check_files.sort();
+        self.check_files.dedup();
+        let check_files = self
+            .check_files
             .clone()
             .into_iter()
             .enumerate()
             .map(|(index, path)| (format!("check_{index}"), path));
-        let tracked =
+        let tracked_files =
             track.file.iter().map(|(name, it)| (name.clone(), it.path.clone().unwrap_or_default()));
-        for (name, path) in tracked.chain(of_checks) {
-            self.block(format_args!("track_file {name}"), |out| {
-                out.line(format_args!("file {}", quoted(&path)));
+        for (name, path) in tracked_files.chain(check_files) {
+            self.write_block(format_args!("track_file {name}"), |out| {
+                out.write_line(format_args!("file {}", quote_if_needed(&path)));
             });
         }
         for name in track.port.keys() {
-            self.note(format!(
+            self.add_note(format!(
                 "track.port.{name}: keepalived cannot track a port; use a vrrp_script"
             ));
         }
     }
 
-    fn user(&mut self, entry: &Entry) {
-        let user = user(entry);
+    fn write_script_user(&mut self, entry: &Entry) {
+        let user = format_user(entry);
         if !user.is_empty() {
-            self.line(format_args!("user {user}"));
+            self.write_line(format_args!("user {user}"));
         }
         if !matches!(user.as_str(), "" | "root") {
-            self.note("`keepalived -t` 2.2.7 kills itself if a script's `user` is not root; 2.2.8 does not".to_owned());
+            self.add_note("`keepalived -t` 2.2.7 kills itself if a script's `user` is not root; 2.2.8 does not".to_owned());
         }
     }
 
-    /// Inside an instance.
-    pub(super) fn instance_scripts(&mut self, group: &str, priority: u8) {
+    pub(super) fn write_instance_scripts(&mut self, group: &str, priority: u8) {
         let (track, notify) = (self.agent.track.clone(), self.agent.notify.clone());
-        let lists = [
-            ("script", &scripts(&track, &[])),
+        let track_lists = [
+            ("script", &section_scripts(&track, &[])),
             ("process", &track.process),
             ("file", &track.file),
             ("interface", &track.interface),
         ];
-        for (kind, entries) in lists.into_iter().filter(|(_, entries)| !entries.is_empty()) {
-            self.block(format_args!("track_{kind}"), |out| {
+        for (kind, entries) in track_lists.into_iter().filter(|(_, entries)| !entries.is_empty()) {
+            self.write_block(format_args!("track_{kind}"), |out| {
                 for (name, entry) in entries {
-                    let name = quoted(entry.interface.as_ref().unwrap_or(name));
-                    out.line(format_args!("{name} weight {}", entry.weight.unwrap_or_default()));
+                    let name = quote_if_needed(entry.interface.as_ref().unwrap_or(name));
+                    out.write_line(format_args!(
+                        "{name} weight {}",
+                        entry.weight.unwrap_or_default()
+                    ));
                 }
             });
         }
         let (instance, priority) = (self.instance_name(group).to_owned(), priority.to_string());
-        let (mut general, mut single) = (Vec::new(), Vec::new());
-        general.extend(
+        let (mut generic_scripts, mut per_state_scripts) = (Vec::new(), Vec::new());
+        generic_scripts.extend(
             notify
                 .usual
                 .command
@@ -199,112 +213,128 @@ impl Writer {
         );
         for mut entry in notify.script.into_values().filter(|it| it.vip.as_deref() == Some(group)) {
             if entry.ensure.is_some() {
-                self.note(format!(
+                self.add_note(format!(
                     "VIP group {group}: keepalived has no `ensure`, and runs the script once"
                 ));
             }
             match &mut entry.command {
                 Some(words)
-                    if entry.on.is_none() && words.ends_with(&APPENDED.map(str::to_owned)) =>
+                    if entry.on.is_none()
+                        && words.ends_with(&APPENDED_NOTIFY_ARGS.map(str::to_owned)) =>
                 {
-                    words.truncate(words.len() - APPENDED.len());
-                    general.push(entry);
+                    words.truncate(words.len() - APPENDED_NOTIFY_ARGS.len());
+                    generic_scripts.push(entry);
                 }
-                Some(_) | None => single.push(entry),
+                Some(_) | None => per_state_scripts.push(entry),
             }
         }
-        self.notify("notify", general.iter(), &[]);
-        for state in STATES {
-            let values = [
+        self.write_notify_script("notify", generic_scripts.iter(), &[]);
+        for state in NOTIFY_STATES {
+            let substitutions = [
                 ("{state}", &*state.to_uppercase()),
                 ("{instance}", &instance),
                 ("{priority}", &priority),
             ];
-            self.notify(
+            self.write_notify_script(
                 &format!("notify_{state}"),
-                single.iter().filter(|it| is_for(it, state)),
-                &values,
+                per_state_scripts.iter().filter(|it| runs_in_state(it, state)),
+                &substitutions,
             );
         }
     }
 
-    /// Inside a virtual server, or one of its real servers.
-    pub(super) fn server_scripts(&mut self, prefix: &str, service: &str, at: Option<SocketAddr>) {
-        let is = |named: &String, at: SocketAddr| {
-            named.starts_with(&format!("[{}]:", at.ip()))
-                && named.ends_with(&format!(":{}", at.port()))
+    /// Writes the up and down scripts of a virtual server, or of its real server `real_server` if that is given.
+    pub(super) fn write_server_scripts(
+        &mut self,
+        prefix: &str,
+        service: &str,
+        real_server: Option<SocketAddr>,
+    ) {
+        let names_address = |name: &String, real_server: SocketAddr| {
+            name.starts_with(&format!("[{}]:", real_server.ip()))
+                && name.ends_with(&format!(":{}", real_server.port()))
         };
-        let about = |it: &&Entry| {
-            let same = it
-                .real_server
-                .as_ref()
-                .zip(at)
-                .map_or(it.real_server.is_none() && at.is_none(), |(named, at)| is(named, at));
-            same && it.service.as_deref() == Some(service)
+        let is_for_server = |it: &&Entry| {
+            let same_real_server = it.real_server.as_ref().zip(real_server).map_or(
+                it.real_server.is_none() && real_server.is_none(),
+                |(name, real_server)| names_address(name, real_server),
+            );
+            same_real_server && it.service.as_deref() == Some(service)
         };
         let scripts: Vec<Entry> =
-            self.agent.notify.script.values().filter(about).cloned().collect();
+            self.agent.notify.script.values().filter(is_for_server).cloned().collect();
         for state in ["up", "down"] {
-            let values = [("{state}", &*state.to_uppercase())];
-            self.notify(
+            let substitutions = [("{state}", &*state.to_uppercase())];
+            self.write_notify_script(
                 &format!("{prefix}_{state}"),
-                scripts.iter().filter(|it| is_for(it, state)),
-                &values,
+                scripts.iter().filter(|it| runs_in_state(it, state)),
+                &substitutions,
             );
         }
     }
 
-    fn notify<'a>(
+    fn write_notify_script<'a>(
         &mut self,
-        word: &str,
+        keyword: &str,
         mut scripts: impl Iterator<Item = &'a Entry>,
-        values: &[(&str, &str)],
+        substitutions: &[(&str, &str)],
     ) {
         let Some(entry) = scripts.next() else { return };
-        let command = command(entry.command.as_deref().unwrap_or_default(), values);
-        self.line(format!("{word} {command} {}", user(entry)).trim_end());
+        let command = format_command(entry.command.as_deref().unwrap_or_default(), substitutions);
+        self.write_line(format!("{keyword} {command} {}", format_user(entry)).trim_end());
         if scripts.next().is_some() {
-            self.note(format!(
-                "keepalived allows one {word} script per block: only the first is exported"
+            self.add_note(format!(
+                "keepalived allows one {keyword} script per block: only the first is exported"
             ));
         }
     }
 
-    pub(super) fn check_script(&self, name: &str) -> Option<Entry> {
-        scripts(&self.agent.checks, &["{address}", "{port}"]).remove(name)
+    pub(super) fn find_check_script(&self, name: &str) -> Option<Entry> {
+        section_scripts(&self.agent.checks, &["{address}", "{port}"]).remove(name)
     }
 
-    pub(super) fn misc_check(&mut self, check: &Check, at: SocketAddr, usual: Duration) {
-        let Some(entry) = check.command.as_ref().and_then(|name| self.check_script(name)) else {
+    pub(super) fn write_misc_check(
+        &mut self,
+        check: &Check,
+        real_server: SocketAddr,
+        default_interval: Duration,
+    ) {
+        let Some(entry) = check.command.as_ref().and_then(|name| self.find_check_script(name))
+        else {
             return;
         };
-        let (address, port) = (at.ip().to_string(), check.port.unwrap_or(at.port()).to_string());
-        let values = [("{address}", address.as_str()), ("{port}", &port)];
-        self.block("MISC_CHECK", |out| {
-            out.line(format_args!(
+        let (address, port) =
+            (real_server.ip().to_string(), check.port.unwrap_or(real_server.port()).to_string());
+        let substitutions = [("{address}", address.as_str()), ("{port}", &port)];
+        self.write_block("MISC_CHECK", |out| {
+            out.write_line(format_args!(
                 "misc_path {}",
-                command(entry.command.as_deref().unwrap_or_default(), &values)
+                format_command(entry.command.as_deref().unwrap_or_default(), &substitutions)
             ));
-            out.line(format_args!("misc_timeout {}", check.timeout.as_secs().max(1)));
-            if check.interval != usual {
-                out.line(format_args!("delay_loop {}", seconds(check.interval)));
+            out.write_line(format_args!("misc_timeout {}", check.timeout.as_secs().max(1)));
+            if check.interval != default_interval {
+                out.write_line(format_args!("delay_loop {}", format_seconds(check.interval)));
             }
-            out.line(format_args!("retry {}", check.retries));
-            out.line(format_args!("delay_before_retry {}", seconds(check.delay_before_retry)));
+            out.write_line(format_args!("retry {}", check.retries));
+            out.write_line(format_args!(
+                "delay_before_retry {}",
+                format_seconds(check.delay_before_retry)
+            ));
             if check.dynamic {
-                out.line("misc_dynamic");
+                out.write_line("misc_dynamic");
             }
-            out.user(&entry);
+            out.write_script_user(&entry);
         });
     }
 
-    pub(super) fn file_check(&mut self, check: &Check) {
-        let Some(index) = self.files.iter().position(|it| Some(it) == check.file.as_ref()) else {
+    pub(super) fn write_file_check(&mut self, check: &Check) {
+        let Some(index) = self.check_files.iter().position(|it| Some(it) == check.file.as_ref())
+        else {
             return;
         };
-        self.block("FILE_CHECK", |out| {
-            out.line(format_args!("track_file check_{index}"));
-            out.line("weight 0");
+        self.write_block("FILE_CHECK", |out| {
+            out.write_line(format_args!("track_file check_{index}"));
+            out.write_line("weight 0");
         });
     }
 }

@@ -1,19 +1,18 @@
-//! The text of a keepalived.conf, line by line.
+//! Writes indented lines and blocks in keepalived.conf syntax.
 
 use std::fmt::Write as _;
 
 use crate::agent_config::AgentFile;
 
-/// Lines at their depth, and what they cannot say.
+/// Accumulates the configuration text, and notes about settings that keepalived cannot express.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     pub(super) text: String,
     depth: usize,
     pub(super) notes: Vec<String>,
-    /// The director's scripts and tracking.
     pub(super) agent: AgentFile,
-    /// The files of checks. Their `track_file` blocks are numbered in this order.
-    pub(super) files: Vec<String>,
+    /// Paths that file checks read. Their `track_file` blocks are numbered in this order.
+    pub(super) check_files: Vec<String>,
 }
 
 impl Writer {
@@ -21,43 +20,47 @@ impl Writer {
         Self { agent, ..Self::default() }
     }
 
-    pub(super) fn line(&mut self, line: impl std::fmt::Display) {
-        let depth = self.depth * 4;
+    pub(super) fn write_line(&mut self, line: impl std::fmt::Display) {
+        let indent = self.depth * 4;
         // Writing to a string cannot fail.
-        let _ok = writeln!(self.text, "{:depth$}{line}", "");
+        let _ok = writeln!(self.text, "{:indent$}{line}", "");
     }
 
-    pub(super) fn block(&mut self, head: impl std::fmt::Display, inside: impl FnOnce(&mut Self)) {
-        self.line(format_args!("{head} {{"));
+    pub(super) fn write_block(
+        &mut self,
+        header: impl std::fmt::Display,
+        write_body: impl FnOnce(&mut Self),
+    ) {
+        self.write_line(format_args!("{header} {{"));
         self.depth += 1;
-        inside(self);
+        write_body(self);
         self.depth -= 1;
-        self.line("}");
+        self.write_line("}");
         if self.depth == 0 {
             self.text.push('\n');
         }
     }
 
-    pub(super) fn note(&mut self, note: String) {
+    pub(super) fn add_note(&mut self, note: String) {
         if !self.notes.contains(&note) {
             self.notes.push(note);
         }
     }
 }
 
-/// Seconds with as many decimals as are needed.
-pub(super) fn seconds(span: std::time::Duration) -> String {
-    let (whole, millis) = (span.as_secs(), span.subsec_millis());
+/// Formats a duration as seconds, with up to three decimals and no trailing zeros.
+pub(super) fn format_seconds(duration: std::time::Duration) -> String {
+    let (whole, millis) = (duration.as_secs(), duration.subsec_millis());
     if millis == 0 {
         return whole.to_string();
     }
     format!("{whole}.{millis:03}").trim_end_matches('0').to_owned()
 }
 
-/// A value that may have blanks or comment signs in it.
-pub(super) fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@+=%,".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
+/// Quotes and escapes a value if it is empty or contains special characters, such as spaces or comment characters.
+pub(super) fn quote_if_needed(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@+=%,".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();
     }
     let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");

@@ -1,4 +1,4 @@
-//! The document as it grows: services, and the pools that they share.
+//! Adds services, and the pools that they share, to the document under construction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,15 +9,15 @@ use crate::import::intermediate_model::Entry;
 use crate::import::object_names;
 use crate::import::statement_results::Outcomes;
 
-/// A document with the statements that its objects come from.
+/// A document with the IDs of the source statements of its objects.
 #[derive(Debug, Default)]
 pub(super) struct BuiltDocument {
     pub(super) document: Document,
-    pub(super) vips: Vec<VipOrigin>,
-    /// Statements of each pool's real servers.
-    pub(super) pools: Vec<Vec<BTreeSet<usize>>>,
-    /// Statements of each service.
-    pub(super) services: Vec<BTreeSet<usize>>,
+    pub(super) vip_origins: Vec<VipOrigin>,
+    /// Statement IDs, indexed by pool and then by real server.
+    pub(super) real_server_origins: Vec<Vec<BTreeSet<usize>>>,
+    /// Statement IDs, indexed by service.
+    pub(super) service_origins: Vec<BTreeSet<usize>>,
 }
 
 #[derive(Debug)]
@@ -26,24 +26,24 @@ pub(super) struct VipOrigin {
     pub(super) addresses: Vec<usize>,
 }
 
-/// What is there already.
+/// Names in use and existing pools, for generating unique names and sharing identical pools.
 #[derive(Debug, Default)]
-pub(super) struct Used {
-    services: object_names::Taken,
-    pools: object_names::Taken,
-    /// Places of the pools that have these real servers.
-    alike: BTreeMap<Vec<RealServer>, Vec<usize>>,
+pub(super) struct BuilderIndex {
+    service_names: object_names::UsedNames,
+    pool_names: object_names::UsedNames,
+    /// Indexes into the document's pools.
+    pools_by_real_servers: BTreeMap<Vec<RealServer>, Vec<usize>>,
 }
 
-/// A service, while the addresses that it is on are still being found.
-struct Found<'a> {
+/// A service whose addresses are still being collected.
+struct PendingService<'a> {
     entry: &'a Entry,
-    pool: usize,
+    pool_index: usize,
     addresses: Vec<IpAddr>,
     origins: BTreeSet<usize>,
 }
 
-/// `web-80`, `web-53-udp`, `web-all`, `mark-7`.
+/// Returns a service name such as `web-80`, `web-53-udp`, `web-all` or `mark-7`.
 fn service_name(vip: &str, service: &Service) -> String {
     let (protocol, port) = match &service.listen {
         Listen::Mark { mark, .. } => return format!("mark-{mark}"),
@@ -57,115 +57,155 @@ fn service_name(vip: &str, service: &Service) -> String {
 }
 
 impl BuiltDocument {
-    /// Adds the services of a VIP group. What is alike on several of its addresses is one service.
-    pub(super) fn services(
+    /// Adds the services of a VIP group. Entries that differ only in their address become one service.
+    pub(super) fn add_services(
         &mut self,
         vip: &Vip,
         by_address: &BTreeMap<IpAddr, Vec<&Entry>>,
-        used: &mut Used,
+        builder_index: &mut BuilderIndex,
     ) {
-        let mut all: Vec<Found<'_>> = Vec::new();
-        let mut alike: BTreeMap<(&Listen, usize), Vec<usize>> = BTreeMap::new();
+        let mut pending_services: Vec<PendingService<'_>> = Vec::new();
+        let mut by_listen_and_pool: BTreeMap<(&Listen, usize), Vec<usize>> = BTreeMap::new();
         for address in &vip.addresses {
             for &entry in by_address.get(address).into_iter().flatten() {
-                let pool = self.pool(entry, &service_name(&vip.name, &entry.service), used);
-                let known = alike.entry((&entry.service.listen, pool)).or_default();
-                let same = known.iter().find(|&&at| all[at].entry.service == entry.service);
-                let at = same.copied().unwrap_or_else(|| {
-                    known.push(all.len());
-                    all.push(Found {
+                let pool_index =
+                    self.add_pools(entry, &service_name(&vip.name, &entry.service), builder_index);
+                let candidates =
+                    by_listen_and_pool.entry((&entry.service.listen, pool_index)).or_default();
+                let existing = candidates
+                    .iter()
+                    .find(|&&index| pending_services[index].entry.service == entry.service);
+                let index = existing.copied().unwrap_or_else(|| {
+                    candidates.push(pending_services.len());
+                    pending_services.push(PendingService {
                         entry,
-                        pool,
+                        pool_index,
                         addresses: Vec::new(),
                         origins: BTreeSet::new(),
                     });
-                    all.len() - 1
+                    pending_services.len() - 1
                 });
-                all[at].addresses.push(*address);
-                all[at].origins.extend([entry.origin, entry.listen]);
+                pending_services[index].addresses.push(*address);
+                pending_services[index].origins.extend([entry.origin, entry.listen]);
             }
         }
-        for found in all {
-            self.service(vip, found, used);
+        for pending in pending_services {
+            self.add_service(vip, pending, builder_index);
         }
     }
 
-    /// Adds one service; it names its addresses unless they are all that the group serves.
-    fn service(&mut self, vip: &Vip, found: Found<'_>, used: &mut Used) {
-        let Found { entry, pool, mut addresses, origins } = found;
+    /// Adds one service. It lists its addresses only if they are a subset of those that the VIP group serves.
+    fn add_service(
+        &mut self,
+        vip: &Vip,
+        pending: PendingService<'_>,
+        builder_index: &mut BuilderIndex,
+    ) {
+        let PendingService { entry, pool_index, mut addresses, origins } = pending;
         if vip.served().all(|address| addresses.contains(&address)) {
             addresses.clear();
         }
-        let wanted = service_name(&vip.name, &entry.service);
-        self.services.push(origins);
+        let base_name = service_name(&vip.name, &entry.service);
+        self.service_origins.push(origins);
         self.document.services.push(Service {
-            name: object_names::unique(&wanted, "service", &mut used.services),
+            name: object_names::unique_name(
+                &base_name,
+                "service",
+                &mut builder_index.service_names,
+            ),
             vip: vip.name.clone(),
             addresses,
-            pool: self.document.pools[pool].name.clone(),
+            pool: self.document.pools[pool_index].name.clone(),
             ..entry.service.clone()
         });
     }
 
-    /// Services of firewall marks have no address; they go to the first VIP group that has one of their family, with which all others move.
-    pub(super) fn marks(&mut self, entries: &[Entry], used: &mut Used, outcomes: &mut Outcomes) {
+    /// Adds the fwmark services. They have no address, so each goes to the first VIP group that serves its address
+    /// family. Any such group works, because all groups fail over together.
+    pub(super) fn add_fwmark_services(
+        &mut self,
+        entries: &[Entry],
+        builder_index: &mut BuilderIndex,
+        outcomes: &mut Outcomes,
+    ) {
         for entry in entries.iter().filter(|entry| entry.address.is_none()) {
-            let of_family = |vip: &&Vip| vip.served().any(|it| it.is_ipv6() == entry.ipv6);
-            let mut possible = self.document.vips.iter().filter(of_family);
-            let (first, another) = (possible.next().cloned(), possible.next().is_some());
+            let serves_family = |vip: &&Vip| vip.served().any(|it| it.is_ipv6() == entry.ipv6);
+            let mut candidates = self.document.vips.iter().filter(serves_family);
+            let (first, is_ambiguous) = (candidates.next().cloned(), candidates.next().is_some());
             let Some(vip) = first else {
                 let family = if entry.ipv6 { "IPv6" } else { "IPv4" };
-                let why =
+                let reason =
                     format!("a fwmark service needs a VIP group, and none has an {family} address");
-                outcomes.unsupported(entry.origin, why.clone());
-                outcomes.unsupported(entry.listen, why);
+                outcomes.mark_unsupported(entry.origin, reason.clone());
+                outcomes.mark_unsupported(entry.listen, reason);
                 continue;
             };
-            if another {
+            if is_ambiguous {
                 let name = &vip.name;
-                let why = format!(
+                let reason = format!(
                     "the service was assigned to VIP group {name}; all VIP groups fail over together"
                 );
-                outcomes.changed(entry.listen, why);
+                outcomes.mark_changed(entry.listen, reason);
             }
-            let pool = self.pool(entry, &service_name(&vip.name, &entry.service), used);
+            let pool_index =
+                self.add_pools(entry, &service_name(&vip.name, &entry.service), builder_index);
             let addresses = vip.served().filter(|it| it.is_ipv6() == entry.ipv6).collect();
             let origins = BTreeSet::from([entry.origin, entry.listen]);
-            self.service(&vip, Found { entry, pool, addresses, origins }, used);
+            self.add_service(
+                &vip,
+                PendingService { entry, pool_index, addresses, origins },
+                builder_index,
+            );
         }
     }
 
-    /// The place of an entry's pool, with one behind it for its sorry server.
-    fn pool(&mut self, entry: &Entry, wanted: &str, used: &mut Used) -> usize {
+    /// Adds or reuses the pool of `entry`, and a pool for its sorry server. Returns the index of the primary pool.
+    fn add_pools(
+        &mut self,
+        entry: &Entry,
+        base_name: &str,
+        builder_index: &mut BuilderIndex,
+    ) -> usize {
         let mut pool = entry.pool.clone();
         if let (Some(sorry), Some((real_server, origin))) = (&mut pool.sorry, &entry.sorry) {
-            let page = Pool::new("", vec![*real_server]);
-            let place = self.place(page, &[*origin], &format!("{wanted}-sorry"), used);
-            sorry.pool = Some(self.document.pools[place].name.clone());
+            let sorry_pool = Pool::new("", vec![*real_server]);
+            let sorry_index = self.find_or_add_pool(
+                sorry_pool,
+                &[*origin],
+                &format!("{base_name}-sorry"),
+                builder_index,
+            );
+            sorry.pool = Some(self.document.pools[sorry_index].name.clone());
         }
-        self.place(pool, &entry.real_servers, wanted, used)
+        self.find_or_add_pool(pool, &entry.real_servers, base_name, builder_index)
     }
 
-    /// The place of a pool: one that is there already, or a new one.
-    fn place(&mut self, pool: Pool, origins: &[usize], wanted: &str, used: &mut Used) -> usize {
-        let listed = match &pool.source {
-            PoolSource::Listed(listed) => listed.clone(),
+    /// Returns the index of an identical existing pool, or adds `pool` and returns its index.
+    fn find_or_add_pool(
+        &mut self,
+        pool: Pool,
+        origins: &[usize],
+        base_name: &str,
+        builder_index: &mut BuilderIndex,
+    ) -> usize {
+        let real_servers = match &pool.source {
+            PoolSource::Listed(real_servers) => real_servers.clone(),
             PoolSource::Discovery(_) => Vec::new(),
         };
-        let alike = used.alike.entry(listed).or_default();
-        let same = |&&at: &&usize| {
-            let known = &self.document.pools[at];
-            *known == Pool { name: known.name.clone(), ..pool.clone() }
+        let candidates = builder_index.pools_by_real_servers.entry(real_servers).or_default();
+        let is_identical = |&&candidate: &&usize| {
+            let existing = &self.document.pools[candidate];
+            *existing == Pool { name: existing.name.clone(), ..pool.clone() }
         };
-        let index = alike.iter().find(same).copied().unwrap_or_else(|| {
-            let name = object_names::unique(wanted, "pool", &mut used.pools);
+        let index = candidates.iter().find(is_identical).copied().unwrap_or_else(|| {
+            let name = object_names::unique_name(base_name, "pool", &mut builder_index.pool_names);
             self.document.pools.push(Pool { name, ..pool });
-            self.pools.push(vec![BTreeSet::new(); origins.len()]);
-            alike.push(self.pools.len() - 1);
-            self.pools.len() - 1
+            self.real_server_origins.push(vec![BTreeSet::new(); origins.len()]);
+            candidates.push(self.real_server_origins.len() - 1);
+            self.real_server_origins.len() - 1
         });
-        for (known, &origin) in self.pools[index].iter_mut().zip(origins) {
-            known.insert(origin);
+        for (existing, &origin) in self.real_server_origins[index].iter_mut().zip(origins) {
+            existing.insert(origin);
         }
         index
     }

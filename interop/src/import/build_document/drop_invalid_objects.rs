@@ -1,4 +1,4 @@
-//! Leaves out what the document's own rules refuse, and says so.
+//! Drops and reports the objects that fail document validation.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,73 +10,86 @@ use super::document_builder::BuiltDocument;
 use crate::import::report::{Outcome, Report};
 use crate::import::statement_results::Outcomes;
 
-/// Leaves out what the document's rules refuse, until what is left keeps them all.
-pub(super) fn prune(made: &mut BuiltDocument, outcomes: &mut Outcomes, report: &mut Report) {
+/// Drops invalid objects until the document is valid. Faults that refer to no droppable object become remarks.
+pub(super) fn drop_invalid_objects(
+    built: &mut BuiltDocument,
+    outcomes: &mut Outcomes,
+    report: &mut Report,
+) {
     loop {
-        made.drop_unused_pools();
-        let faults = faults(&made.document);
-        let found = faults.iter().rev().filter_map(|fault| Some((target(&fault.path)?, fault)));
-        let mut targets: Vec<(Target, &Fault)> = found.collect();
-        // Of several faults of one object the last is said.
-        targets.sort_by(|(one, _), (other, _)| other.cmp(one));
-        targets.dedup_by(|(one, _), (other, _)| one == other);
+        built.drop_unused_pools();
+        let faults = faults(&built.document);
+        let located_faults =
+            faults.iter().rev().filter_map(|fault| Some((parse_fault_target(&fault.path)?, fault)));
+        let mut targets: Vec<(FaultTarget, &Fault)> = located_faults.collect();
+        // If an object has several faults, report the last.
+        targets.sort_by(|(left, _), (right, _)| right.cmp(left));
+        targets.dedup_by(|(left, _), (right, _)| left == right);
         let Some((first, _)) = targets.first() else {
             for fault in faults {
                 report.remark(format!("the document has an error: {fault}"));
             }
             return;
         };
-        // Of one kind at a time, because the others may be sound without them; the last first, so that no place changes before its turn.
-        let together = match first {
-            Target::Vip(_) | Target::Address(..) | Target::Excluded(..) => 1,
-            Target::Pool(_) | Target::RealServer(..) | Target::Service(_) => {
+        // Drop one kind of object per pass, because that may make the others valid. Drop the highest index first, so
+        // that the remaining indexes stay valid.
+        let batch_len = match first {
+            FaultTarget::Vip(_) | FaultTarget::Address(..) | FaultTarget::Excluded(..) => 1,
+            FaultTarget::Pool(_) | FaultTarget::RealServer(..) | FaultTarget::Service(_) => {
                 let kind = std::mem::discriminant(first);
                 targets.partition_point(|(it, _)| std::mem::discriminant(it) == kind)
             }
         };
-        for (target, fault) in &targets[..together] {
-            made.leave_out(target, fault, outcomes, report);
+        for (target, fault) in &targets[..batch_len] {
+            built.drop_object(target, fault, outcomes, report);
         }
     }
 }
 
-/// An object that a fault is about. Ordered by what has to stand for the other: the greatest is left out first.
+/// The object that a fault refers to. Ordered by dependency: the greatest is dropped first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Target {
+pub(super) enum FaultTarget {
     Vip(usize),
     Address(usize, usize),
-    /// One of those that adverts do not name.
+    /// An address in the VIP group's `excluded` list, which adverts omit.
     Excluded(usize, usize),
     Pool(usize),
     RealServer(usize, usize),
     Service(usize),
 }
 
-pub(super) fn target(path: &str) -> Option<Target> {
+pub(super) fn parse_fault_target(path: &str) -> Option<FaultTarget> {
     let (list, rest) = path.split_once('[')?;
     let (index, rest) = rest.split_once(']')?;
     let index: usize = index.parse().ok()?;
-    let inner = |list: &str| -> Option<usize> {
+    let nested_index = |list: &str| -> Option<usize> {
         let (index, _) = rest.strip_prefix(list)?.split_once(']')?;
         index.parse().ok()
     };
     match list {
         "vips" => {
-            let address = inner(".addresses[").map(|at| Target::Address(index, at));
-            let excluded = || inner(".excluded[").map(|at| Target::Excluded(index, at));
-            address.or_else(excluded).or(Some(Target::Vip(index)))
+            let address =
+                nested_index(".addresses[").map(|position| FaultTarget::Address(index, position));
+            let excluded = || {
+                nested_index(".excluded[").map(|position| FaultTarget::Excluded(index, position))
+            };
+            address.or_else(excluded).or(Some(FaultTarget::Vip(index)))
         }
-        "pools" => Some(
-            inner(".real_servers[").map_or(Target::Pool(index), |at| Target::RealServer(index, at)),
-        ),
-        "services" => Some(Target::Service(index)),
+        "pools" => {
+            Some(nested_index(".real_servers[").map_or(FaultTarget::Pool(index), |position| {
+                FaultTarget::RealServer(index, position)
+            }))
+        }
+        "services" => Some(FaultTarget::Service(index)),
         _ => None,
     }
 }
 
 impl BuiltDocument {
     fn drop_unused_pools(&mut self) {
-        let Self { document: Document { pools, services, .. }, pools: origins, .. } = self;
+        let Self {
+            document: Document { pools, services, .. }, real_server_origins: origins, ..
+        } = self;
         let is_empty = |pool: &&Pool| pool.source == PoolSource::Listed(Vec::new());
         let empty: BTreeSet<String> =
             pools.iter().filter(is_empty).map(|pool| pool.name.clone()).collect();
@@ -86,9 +99,10 @@ impl BuiltDocument {
             }
         }
         let used: BTreeSet<&str> = services.iter().map(|service| service.pool.as_str()).collect();
-        let fronts = pools.iter().filter(|pool| used.contains(pool.name.as_str()));
-        let behind: BTreeSet<&str> = fronts.filter_map(Pool::sorry_pool).collect();
-        let used = |pool: &Pool| [&used, &behind].iter().any(|it| it.contains(pool.name.as_str()));
+        let primary_pools = pools.iter().filter(|pool| used.contains(pool.name.as_str()));
+        let sorry_pools: BTreeSet<&str> = primary_pools.filter_map(Pool::sorry_pool).collect();
+        let used =
+            |pool: &Pool| [&used, &sorry_pools].iter().any(|it| it.contains(pool.name.as_str()));
         let kept: Vec<bool> = pools.iter().map(used).collect();
         let mut flags = kept.iter();
         pools.retain(|_| flags.next().is_some_and(|kept| *kept));
@@ -96,99 +110,111 @@ impl BuiltDocument {
         origins.retain(|_| flags.next().is_some_and(|kept| *kept));
     }
 
-    fn leave_out(
+    fn drop_object(
         &mut self,
-        target: &Target,
+        target: &FaultTarget,
         fault: &Fault,
         outcomes: &mut Outcomes,
         report: &mut Report,
     ) {
         let Fault { message, hint, .. } = fault;
-        let why = hint.as_ref().map_or(message.clone(), |hint| format!("{message}; {hint}"));
-        let mut say = |origins: &[usize], what: &str| {
+        let reason = hint.as_ref().map_or(message.clone(), |hint| format!("{message}; {hint}"));
+        let mut report_skipped = |origins: &[usize], kind: &str| {
             for &origin in origins {
-                outcomes.set(origin, Outcome::Unsupported, format!("{what} skipped: {why}"));
+                outcomes.set(origin, Outcome::Unsupported, format!("{kind} skipped: {reason}"));
             }
         };
         match *target {
-            Target::Vip(vip) => {
-                let gone = self.document.vips.remove(vip);
-                let origin = self.vips.remove(vip);
-                say(&[origin.group], "VIP group");
-                say(&origin.addresses, "VIP group");
-                report.remark(format!("VIP group {} skipped: {why}", gone.name));
-                self.leave_services(&why, outcomes, |service| service.vip == gone.name);
+            FaultTarget::Vip(vip) => {
+                let removed = self.document.vips.remove(vip);
+                let origin = self.vip_origins.remove(vip);
+                report_skipped(&[origin.group], "VIP group");
+                report_skipped(&origin.addresses, "VIP group");
+                report.remark(format!("VIP group {} skipped: {reason}", removed.name));
+                self.drop_services(&reason, outcomes, |service| service.vip == removed.name);
             }
-            Target::Excluded(vip, at) => {
+            FaultTarget::Excluded(vip, index) => {
                 let group = &mut self.document.vips[vip];
-                let at = group.advertised().len() + at;
+                let index = group.advertised().len() + index;
                 group.excluded -= 1;
-                let gone = group.addresses.remove(at);
+                let removed = group.addresses.remove(index);
                 let name = group.name.clone();
-                say(&[self.vips[vip].addresses.remove(at)], "address");
-                self.leave_address(&name, gone, &why, outcomes);
+                report_skipped(&[self.vip_origins[vip].addresses.remove(index)], "address");
+                self.remove_address_from_services(&name, removed, &reason, outcomes);
             }
-            Target::Address(vip, at) => {
+            FaultTarget::Address(vip, index) => {
                 let group = &mut self.document.vips[vip];
-                let gone = group.addresses.remove(at);
-                let (name, empty) = (group.name.clone(), group.addresses.is_empty());
-                say(&[self.vips[vip].addresses.remove(at)], "address");
-                if empty {
+                let removed = group.addresses.remove(index);
+                let (name, is_now_empty) = (group.name.clone(), group.addresses.is_empty());
+                report_skipped(&[self.vip_origins[vip].addresses.remove(index)], "address");
+                if is_now_empty {
                     self.document.vips.remove(vip);
-                    self.vips.remove(vip);
-                    self.leave_services(&why, outcomes, |service| service.vip == name);
+                    self.vip_origins.remove(vip);
+                    self.drop_services(&reason, outcomes, |service| service.vip == name);
                 } else {
-                    self.leave_address(&name, gone, &why, outcomes);
+                    self.remove_address_from_services(&name, removed, &reason, outcomes);
                 }
             }
-            Target::Pool(pool) => {
+            FaultTarget::Pool(pool) => {
                 let name = self.document.pools[pool].name.clone();
-                self.leave_services(&why, outcomes, |service| service.pool == name);
+                self.drop_services(&reason, outcomes, |service| service.pool == name);
             }
-            Target::RealServer(pool, at) => {
-                let PoolSource::Listed(listed) = &mut self.document.pools[pool].source else {
+            FaultTarget::RealServer(pool, index) => {
+                let PoolSource::Listed(real_servers) = &mut self.document.pools[pool].source else {
                     return;
                 };
-                if at < listed.len() {
-                    listed.remove(at);
+                if index < real_servers.len() {
+                    real_servers.remove(index);
                 }
-                let origins: Vec<usize> = self.pools[pool].remove(at).into_iter().collect();
-                say(&origins, "real server");
+                let origins: Vec<usize> =
+                    self.real_server_origins[pool].remove(index).into_iter().collect();
+                report_skipped(&origins, "real server");
             }
-            Target::Service(service) => {
+            FaultTarget::Service(service) => {
                 self.document.services.remove(service);
-                let origins: Vec<usize> = self.services.remove(service).into_iter().collect();
-                say(&origins, "service");
+                let origins: Vec<usize> =
+                    self.service_origins.remove(service).into_iter().collect();
+                report_skipped(&origins, "service");
             }
         }
     }
 
-    /// Takes an address of that VIP group from the services that name it, and leaves out those that named no other.
-    fn leave_address(&mut self, vip: &str, address: IpAddr, why: &str, outcomes: &mut Outcomes) {
-        let on_it_alone =
+    /// Removes `address` from the services of VIP group `vip`, and drops the services that had no other address.
+    fn remove_address_from_services(
+        &mut self,
+        vip: &str,
+        address: IpAddr,
+        reason: &str,
+        outcomes: &mut Outcomes,
+    ) {
+        let has_only_this_address =
             |service: &Service| service.vip == vip && service.addresses.as_slice() == [address];
-        self.leave_services(why, outcomes, on_it_alone);
+        self.drop_services(reason, outcomes, has_only_this_address);
         for service in self.document.services.iter_mut().filter(|service| service.vip == vip) {
             service.addresses.retain(|other| *other != address);
         }
     }
 
-    fn leave_services(
+    fn drop_services(
         &mut self,
-        why: &str,
+        reason: &str,
         outcomes: &mut Outcomes,
-        which: impl Fn(&Service) -> bool,
+        should_drop: impl Fn(&Service) -> bool,
     ) {
         let services = std::mem::take(&mut self.document.services);
-        let origins = std::mem::take(&mut self.services);
+        let origins = std::mem::take(&mut self.service_origins);
         for (service, origins) in services.into_iter().zip(origins) {
-            if which(&service) {
+            if should_drop(&service) {
                 for origin in origins {
-                    outcomes.set(origin, Outcome::Unsupported, format!("service skipped: {why}"));
+                    outcomes.set(
+                        origin,
+                        Outcome::Unsupported,
+                        format!("service skipped: {reason}"),
+                    );
                 }
             } else {
                 self.document.services.push(service);
-                self.services.push(origins);
+                self.service_origins.push(origins);
             }
         }
     }

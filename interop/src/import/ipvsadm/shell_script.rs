@@ -1,64 +1,68 @@
-//! Shell scripts that call ipvsadm. Plain variables and `for` loops over plain words are filled in; nothing is executed.
+//! Extracts ipvsadm rules from shell scripts. Expands simple variables and `for` loops, and executes nothing.
 
 use std::collections::BTreeMap;
 
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-const ADVICE: &str = "run the script, and import the output of `ipvsadm -Sn`";
+const RUN_SCRIPT_HINT: &str = "run the script, and import the output of `ipvsadm -Sn`";
 
-/// Loops may make so many rules, and a variable may be so long.
-const MOST: usize = 100_000;
+/// Maximum number of extra lines that loops may produce, and maximum length of an expanded text in bytes.
+const MAX_EXPANSION: usize = 100_000;
 
-/// Words that change no table.
-const INERT: [&str; 11] =
+const IGNORED_COMMANDS: [&str; 11] =
     ["do", "done", "fi", "esac", ";;", "echo", "exit", "set", "case", "sleep", "modprobe"];
 
-/// A line with its number.
-type Line<'a> = (usize, &'a str);
+type NumberedLine<'a> = (usize, &'a str);
 
-/// The rules that the lines stand for, each with its line's number. What else they have is said.
-pub(super) fn rules(lines: &[Line<'_>], outcomes: &mut Outcomes) -> Vec<(usize, String)> {
-    let mut script = Script {
+/// Returns the ipvsadm rules in a script, each with its line number. Other lines are recorded in `outcomes`.
+pub(super) fn extract_rules(
+    lines: &[NumberedLine<'_>],
+    outcomes: &mut Outcomes,
+) -> Vec<(usize, String)> {
+    let mut expander = ScriptExpander {
         variables: BTreeMap::new(),
         rules: Vec::new(),
-        steps: MOST + lines.len(),
+        remaining_steps: MAX_EXPANSION + lines.len(),
         outcomes,
     };
-    script.run(lines, 0);
-    script.rules
+    expander.process_lines(lines, 0);
+    expander.rules
 }
 
-struct Script<'a> {
-    /// `None`: only a shell knows its value.
+struct ScriptExpander<'a> {
+    /// Shell variables. A value is `None` if only a real shell could compute it.
     variables: BTreeMap<String, Option<String>>,
     rules: Vec<(usize, String)>,
-    steps: usize,
+    remaining_steps: usize,
     outcomes: &'a mut Outcomes,
 }
 
-fn is_name(text: &str) -> bool {
+fn is_variable_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-impl Script<'_> {
-    fn run(&mut self, mut lines: &[Line<'_>], depth: usize) {
+impl ScriptExpander<'_> {
+    fn process_lines(&mut self, mut lines: &[NumberedLine<'_>], depth: usize) {
         while let Some((&(number, line), rest)) = lines.split_first() {
             lines = rest;
-            if self.steps == 0 || depth > 8 {
-                return self.outcomes.unsupported(number, format!("too many loops: {ADVICE}"));
+            if self.remaining_steps == 0 || depth > 8 {
+                return self
+                    .outcomes
+                    .mark_unsupported(number, format!("too many loops: {RUN_SCRIPT_HINT}"));
             }
-            self.steps -= 1;
+            self.remaining_steps -= 1;
             let line = line.split(" #").next().unwrap_or_default().trim();
             let Some((name, list)) = line.strip_prefix("for ").and_then(|it| it.split_once(" in "))
             else {
-                self.command(number, line);
+                self.process_command(number, line);
                 continue;
             };
-            let mut open = 1;
+            let mut open_loops = 1;
             let end = lines.iter().position(|(_, line)| {
-                open += i32::from(line.starts_with("for ")) - i32::from(line.starts_with("done"));
-                open == 0
+                open_loops +=
+                    i32::from(line.starts_with("for ")) - i32::from(line.starts_with("done"));
+                open_loops == 0
             });
             let (body, rest) = lines.split_at(end.unwrap_or(0));
             lines = rest;
@@ -66,29 +70,31 @@ impl Script<'_> {
             let values: Vec<Option<String>> = match self.expand(list).filter(|_| end.is_some()) {
                 Some(words) => words.split_whitespace().map(|it| Some(it.to_owned())).collect(),
                 None => {
-                    self.outcomes.unsupported(
+                    self.outcomes.mark_unsupported(
                         number,
-                        format!("this list needs a shell to expand: write it out, or {ADVICE}"),
+                        format!(
+                            "this list needs a shell to expand: write it out, or {RUN_SCRIPT_HINT}"
+                        ),
                     );
                     vec![None]
                 }
             };
             for value in values {
                 self.variables.insert(name.trim().to_owned(), value);
-                self.run(body, depth + 1);
+                self.process_lines(body, depth + 1);
             }
         }
     }
 
-    fn command(&mut self, number: usize, line: &str) {
+    fn process_command(&mut self, number: usize, line: &str) {
         let assignment = line.trim_start_matches("export ").split_once('=');
-        if let Some((name, value)) = assignment.filter(|(name, _)| is_name(name)) {
+        if let Some((name, value)) = assignment.filter(|(name, _)| is_variable_name(name)) {
             let value = self.expand(value);
             self.variables.insert(name.to_owned(), value);
             return self.outcomes.set(number, Outcome::Idle, "a variable");
         }
-        let first = line.split_whitespace().next().unwrap_or_default();
-        if INERT.contains(&first) || line.ends_with(')') && !line.contains(' ') {
+        let first_word = line.split_whitespace().next().unwrap_or_default();
+        if IGNORED_COMMANDS.contains(&first_word) || line.ends_with(')') && !line.contains(' ') {
             return self.outcomes.set(number, Outcome::Idle, "it does not change the table");
         }
         match self.expand(line) {
@@ -98,23 +104,23 @@ impl Script<'_> {
             {
                 self.rules.push((number, line));
             }
-            None if first.starts_with('$') || first.ends_with("ipvsadm") => {
-                self.outcomes.unsupported(
+            None if first_word.starts_with('$') || first_word.ends_with("ipvsadm") => {
+                self.outcomes.mark_unsupported(
                     number,
-                    format!("a value in it needs a shell to expand: {ADVICE}"),
+                    format!("a value in it needs a shell to expand: {RUN_SCRIPT_HINT}"),
                 );
             }
             Some(_) | None if self.variables.is_empty() => {
                 self.rules.push((number, line.to_owned()));
             }
-            Some(_) | None => self.outcomes.unsupported(
+            Some(_) | None => self.outcomes.mark_unsupported(
                 number,
                 "not an ipvsadm command; commands are not run, and conditions are not evaluated",
             ),
         }
     }
 
-    /// The text with its variables filled in and without quotes; `None` if that takes a shell.
+    /// Substitutes variables in `text` and removes quotes. Returns `None` if that needs a real shell.
     fn expand(&self, text: &str) -> Option<String> {
         if text.contains(['`', '|', ';', '(', '{']) && !text.contains("${")
             || text.contains('\'') && text.contains('$')
@@ -122,7 +128,7 @@ impl Script<'_> {
             return None;
         }
         let mut parts = text.split('$');
-        let mut done = parts.next()?.to_owned();
+        let mut expanded = parts.next()?.to_owned();
         for part in parts {
             let (name, rest) = match part.strip_prefix('{') {
                 Some(braced) => braced.split_once('}')?,
@@ -131,11 +137,11 @@ impl Script<'_> {
                         .unwrap_or(part.len()),
                 ),
             };
-            done = done + self.variables.get(name)?.as_ref()? + rest;
-            if done.len() > MOST {
+            expanded = expanded + self.variables.get(name)?.as_ref()? + rest;
+            if expanded.len() > MAX_EXPANSION {
                 return None;
             }
         }
-        (!done.contains(['`', '|', ';'])).then(|| done.replace(['"', '\''], ""))
+        (!expanded.contains(['`', '|', ';'])).then(|| expanded.replace(['"', '\''], ""))
     }
 }

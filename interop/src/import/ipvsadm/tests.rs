@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::export::ipvsadm;
 
-/// In the order of the listing.
+/// Rules in the order in which `ipvsadm -Sn` prints them.
 const RULES: &str = "\
 -A -t 192.168.3.100:80 -s wlc -p 50
 -a -t 192.168.3.100:80 -r 192.168.3.3:80 -g -w 3
@@ -20,29 +20,29 @@ const RULES: &str = "\
 -a -f 7 -r 192.168.3.3:0 -g -w 1
 ";
 
-fn names() -> Names {
-    Names { fleet: "f".into(), interface: Some("eth0".into()), vrid: Some(51) }
+fn sample_settings() -> ImportSettings {
+    ImportSettings { fleet: "f".into(), interface: Some("eth0".into()), vrid: Some(51) }
 }
 
 #[test]
-fn rules_become_a_document_that_makes_them() {
-    let made = import("rules", RULES, &names());
-    assert!(!made.report.has_loss(), "{}", made.report.text());
-    assert_eq!(faults(&made.document), []);
-    assert_eq!(ipvsadm::export(&made.document).text, RULES);
+fn imported_rules_are_exported_unchanged() {
+    let imported = import("rules", RULES, &sample_settings());
+    assert!(!imported.report.has_loss(), "{}", imported.report.text());
+    assert_eq!(faults(&imported.document), []);
+    assert_eq!(ipvsadm::export(&imported.document).text, RULES);
 }
 
 #[test]
-fn rules_that_cannot_be_read_are_said_and_the_others_taken() {
+fn invalid_rules_are_reported_and_the_rest_imported() {
     let text = "# saved\n-A -t 192.0.2.1:80 -s wlc\n-A -t www:http\n-a -t 192.0.2.1:80 -r 192.0.2.2:80\n\
                 -a -t 192.0.2.9:80 -r 192.0.2.2:80\n-A -t 192.0.2.1:81 -s warp\n-a -t 192.0.2.1:80 -r 192.0.2.3:80\n";
-    let made = import("r", text, &names());
+    let imported = import("r", text, &sample_settings());
     assert_eq!(
-        ipvsadm::export(&made.document).text,
+        ipvsadm::export(&imported.document).text,
         "-A -t 192.0.2.1:80 -s wlc\n-a -t 192.0.2.1:80 -r 192.0.2.2:80 -g -w 1\n-a -t 192.0.2.1:80 -r 192.0.2.3:80 -g -w 1\n"
     );
     let outcomes: Vec<_> =
-        made.report.lines.iter().map(|line| (line.place.line, line.fate)).collect();
+        imported.report.lines.iter().map(|line| (line.place.line, line.fate)).collect();
     assert_eq!(
         outcomes,
         [
@@ -54,55 +54,64 @@ fn rules_that_cannot_be_read_are_said_and_the_others_taken() {
             (7, Outcome::Taken),
         ],
         "{}",
-        made.report.text()
+        imported.report.text()
     );
 }
 
 proptest! {
     #[test]
-    fn no_text_makes_it_panic(text in "(-[AatrugmiwpxMsbo] |192\\.0\\.2\\.[1-3]:?[0-9]{0,3} |[a-z0-9:=.-]{0,9} |\n){0,60}") {
-        let made = import("r", &text, &names());
-        prop_assert_eq!(faults(&made.document), []);
+    fn arbitrary_rules_import_as_a_valid_document(text in "(-[AatrugmiwpxMsbo] |192\\.0\\.2\\.[1-3]:?[0-9]{0,3} |[a-z0-9:=.-]{0,9} |\n){0,60}") {
+        let imported = import("r", &text, &sample_settings());
+        prop_assert_eq!(faults(&imported.document), []);
     }
 }
 
 #[test]
-fn a_script_is_read_as_the_table_that_it_makes() {
+fn shell_script_is_imported_as_the_table_it_builds() {
     let script = "#!/bin/sh\n/sbin/ipvsadm --clear\n/sbin/ipvsadm -At 198.51.100.9:imaps -s sed\n\
                   /sbin/ipvsadm -at 198.51.100.9:imaps -r 198.51.100.20:imaps -m -w 2\n";
-    let made = import("r", script, &names());
-    assert!(!made.report.has_loss(), "{}", made.report.text());
+    let imported = import("r", script, &sample_settings());
+    assert!(!imported.report.has_loss(), "{}", imported.report.text());
     assert_eq!(
-        ipvsadm::export(&made.document).text,
+        ipvsadm::export(&imported.document).text,
         "-A -t 198.51.100.9:993 -s sed\n-a -t 198.51.100.9:993 -r 198.51.100.20:993 -m -w 2\n"
     );
-    let named = import("r", "-A -t shop.example:80\n", &names());
-    assert!(named.report.text().contains("`ipvsadm -Sn`"), "{}", named.report.text());
+    let with_host_name = import("r", "-A -t shop.example:80\n", &sample_settings());
+    assert!(
+        with_host_name.report.text().contains("`ipvsadm -Sn`"),
+        "{}",
+        with_host_name.report.text()
+    );
 }
 
 #[test]
-fn a_mark_without_a_vip_of_its_ip_version_is_reported_as_lost() {
-    let made = import("r", "-A -f 8 -6 -s rr\n-A -u 192.0.2.1:53 -s rr\n", &names());
-    assert!(made.report.has_loss() && made.report.text().contains("none has an IPv6 address"));
+fn fwmark_service_without_vip_of_its_family_is_reported_as_lost() {
+    let imported = import("r", "-A -f 8 -6 -s rr\n-A -u 192.0.2.1:53 -s rr\n", &sample_settings());
+    assert!(
+        imported.report.has_loss() && imported.report.text().contains("none has an IPv6 address")
+    );
 }
 
 #[test]
-fn plain_variables_and_loops_are_filled_in_and_the_rest_gets_advice() {
-    let names = Names { fleet: "a".into(), interface: Some("eth0".into()), vrid: None };
-    let script = |list: &str| {
+fn simple_variables_and_loops_are_expanded_and_other_syntax_gets_a_hint() {
+    let names = ImportSettings { fleet: "a".into(), interface: Some("eth0".into()), vrid: None };
+    let import_script = |list: &str| {
         let text = format!(
             "#!/bin/sh\nLB=/sbin/ipvsadm\nVIP=192.0.2.100 # front\nRIPS=\"192.0.2.11 192.0.2.12\"\ncase $1 in\nstart)\n$LB -A -t $VIP:80 -s rr\n\
              for RIP in {list}\ndo\n$LB -a -t ${{VIP}}:80 -r \"$RIP\":80 -g\ndone\n;;\nesac"
         );
         import("lvsdr", &text, &names)
     };
-    let made = script("$RIPS");
-    assert!(!made.report.has_loss(), "{}", made.report.text());
+    let imported = import_script("$RIPS");
+    assert!(!imported.report.has_loss(), "{}", imported.report.text());
     assert_eq!(
-        ipvsadm::export(&made.document).text.matches("-a -t 192.0.2.100:80 -r 192.0.2.1").count(),
+        ipvsadm::export(&imported.document)
+            .text
+            .matches("-a -t 192.0.2.100:80 -r 192.0.2.1")
+            .count(),
         2
     );
-    let report = script("`echo $RIPS | sed -e 's/,/ /g'`").report.text();
+    let report = import_script("`echo $RIPS | sed -e 's/,/ /g'`").report.text();
     assert!(
         report.contains("write it out, or run the script, and import the output of `ipvsadm -Sn`"),
         "{report}"

@@ -1,23 +1,31 @@
-//! Each director's `agent.toml`: what keepalived ran and tracked there.
+//! Builds each director's `agent.toml` from the scripts and tracking in its keepalived configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::model::{CheckKind, Document, Vip};
 
-use super::interpret::{Director, Instance, Listen, Virtual, generalise, span};
+use super::interpret::{
+    DirectorConfig, Listen, VirtualServerConfig, VrrpInstance, format_agent_duration,
+    insert_placeholders,
+};
 use crate::agent_config::{AgentFile, Entries, Entry, Section};
 use crate::import::object_names;
 use crate::import::statement_results::Outcomes;
 
-/// Gives the scripts of all checks their names: a program's own, without its arguments, which may be secrets. Every director gets them all.
-pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
-    let (mut names, mut taken) = (BTreeMap::<Entry, String>::new(), object_names::Taken::new());
-    let reals = directors.iter_mut().flat_map(|it| &mut it.virtuals).flat_map(|it| &mut it.reals);
-    for real in reals {
-        for check in &mut real.checks {
+/// Names the script of every `MISC_CHECK` after its program, and returns the scripts, which all directors get. Names
+/// omit the arguments, because those may contain secrets.
+pub(super) fn name_check_scripts(directors: &mut [DirectorConfig]) -> Entries {
+    let (mut names, mut used_names) =
+        (BTreeMap::<Entry, String>::new(), object_names::UsedNames::new());
+    let real_servers = directors
+        .iter_mut()
+        .flat_map(|it| &mut it.virtual_servers)
+        .flat_map(|it| &mut it.real_servers);
+    for real_server in real_servers {
+        for check in &mut real_server.checks {
             let Some(mut script) = check.script.clone() else { continue };
-            let port = check.settings.port.or(real.port).map(|port| port.to_string());
-            generalise(&mut script, &real.address.to_string(), port.as_deref());
+            let port = check.settings.port.or(real_server.port).map(|port| port.to_string());
+            insert_placeholders(&mut script, &real_server.address.to_string(), port.as_deref());
             let program = script.command.iter().flatten().next().cloned().unwrap_or_default();
             let stem = program
                 .rsplit('/')
@@ -26,60 +34,73 @@ pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
                 .unwrap_or_default();
             let name = names
                 .entry(script)
-                .or_insert_with(|| object_names::unique(stem, "check", &mut taken));
+                .or_insert_with(|| object_names::unique_name(stem, "check", &mut used_names));
             check.settings.command = Some(name.clone());
         }
     }
     names.into_iter().map(|(script, name)| (name, script)).collect()
 }
 
-/// A virtual server whose only real server differs from file to file is each director's own: a database pair, usually. A pool would balance between
-/// them, so the holder serves by itself and tracks that server.
-pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outcomes) {
-    let listens = |server: &Virtual| {
+/// Replaces a virtual server with tracking if each director's file gives it a different single real server.
+///
+/// That real server is assumed to be the director itself, typically in a database pair. A pool would balance between
+/// the directors, so the holder instead serves the VIP directly and tracks its local server.
+pub(super) fn track_local_real_servers(directors: &mut [DirectorConfig], outcomes: &mut Outcomes) {
+    let service_key = |server: &VirtualServerConfig| {
         (server.listens.iter().map(|(it, _)| *it).collect::<Vec<_>>(), server.protocol)
     };
-    let own = |server: &Virtual| match (server.listens.as_slice(), server.reals.as_slice()) {
-        ([(Listen::Address(_, port), _)], [real])
-            if real.port.is_none_or(|it| it == *port) && server.sorry.is_none() =>
+    let sole_real_server = |server: &VirtualServerConfig| match (
+        server.listens.as_slice(),
+        server.real_servers.as_slice(),
+    ) {
+        ([(Listen::Address(_, port), _)], [real_server])
+            if real_server.port.is_none_or(|it| it == *port) && server.sorry_server.is_none() =>
         {
-            Some((real.address, *port))
+            Some((real_server.address, *port))
         }
         _ => None,
     };
     let mut candidates = BTreeMap::<_, BTreeSet<_>>::new();
     for director in &*directors {
-        let servers: BTreeMap<_, _> =
-            director.virtuals.iter().filter_map(|it| Some((listens(it), own(it)?))).collect();
+        let servers: BTreeMap<_, _> = director
+            .virtual_servers
+            .iter()
+            .filter_map(|it| Some((service_key(it), sole_real_server(it)?)))
+            .collect();
         for (key, server) in servers {
             candidates.entry(key).or_default().insert(server);
         }
     }
     candidates.retain(|_, servers| servers.len() == directors.len() && servers.len() > 1);
     for key in candidates.into_keys() {
-        let place = |director: &Director| {
-            director.virtuals.iter().position(|it| own(it).is_some() && listens(it) == key)
+        let find_index = |director: &DirectorConfig| {
+            director
+                .virtual_servers
+                .iter()
+                .position(|it| sole_real_server(it).is_some() && service_key(it) == key)
         };
         for director in directors.iter_mut() {
-            let Some(server) = place(director).map(|at| director.virtuals.remove(at)) else {
+            let Some(server) =
+                find_index(director).map(|index| director.virtual_servers.remove(index))
+            else {
                 continue;
             };
-            let Some((address, port)) = own(&server) else { continue };
-            let why = format!(
+            let Some((address, port)) = sole_real_server(&server) else { continue };
+            let reason = format!(
                 "each file has a different single real server on port {port}, assumed to be the director itself: no service is created, the holder serves the VIP directly and tracks that server, and notify_up and notify_down are not run"
             );
-            outcomes.differs(server.origin, why);
-            director.notifies.retain(|notify| notify.owner != server.origin);
-            let mut names: object_names::Taken =
+            outcomes.mark_behaviour_change(server.origin, reason);
+            director.notify_scripts.retain(|notify| notify.block_origin != server.origin);
+            let mut used_names: object_names::UsedNames =
                 director.track.names().map(|name| (name.clone(), 1)).collect();
-            for check in server.reals.iter().flat_map(|real| &real.checks) {
+            for check in server.real_servers.iter().flat_map(|real_server| &real_server.checks) {
                 let (settings, name) = (
                     &check.settings,
-                    object_names::unique(&format!("server-{port}"), "", &mut names),
+                    object_names::unique_name(&format!("server-{port}"), "", &mut used_names),
                 );
                 let entry = Entry {
-                    interval: Some(span(settings.interval)),
-                    timeout: Some(span(settings.timeout)),
+                    interval: Some(format_agent_duration(settings.interval)),
+                    timeout: Some(format_agent_duration(settings.timeout)),
                     fall: Some(settings.retries.min(99) + 1),
                     rise: Some(1),
                     ..check.script.clone().unwrap_or_default()
@@ -93,13 +114,13 @@ pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outco
                         .port
                         .insert(name, Entry { address: Some(address.to_string()), ..entry });
                     if settings.kind != CheckKind::Tcp {
-                        outcomes.differs(
+                        outcomes.mark_behaviour_change(
                             check.origin,
                             "a real server on the director itself is checked only with a TCP connection",
                         );
                     }
                 } else {
-                    outcomes.unsupported(
+                    outcomes.mark_unsupported(
                         check.origin,
                         "a real server on the director itself can be checked only by TCP or by a script",
                     );
@@ -109,50 +130,50 @@ pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outco
     }
 }
 
-/// The files, each with a name for its directory.
-pub(super) fn files(
-    directors: &[Director],
+/// Returns each director's `agent.toml`, with the name of its output directory.
+pub(super) fn build_agent_files(
+    directors: &[DirectorConfig],
     checks: &Entries,
     document: &Document,
 ) -> Vec<(String, AgentFile)> {
-    let used: BTreeSet<&String> = document
+    let used_commands: BTreeSet<&String> = document
         .pools
         .iter()
         .flat_map(|pool| &pool.checks)
         .filter_map(|check| check.command.as_ref())
         .collect();
     let mut checks = Section { script: checks.clone(), ..Section::default() };
-    checks.script.retain(|name, _| used.contains(name));
-    // Priorities matter to weights, and are an argument of notify scripts.
-    let weighs = |track: &Section| {
+    checks.script.retain(|name, _| used_commands.contains(name));
+    // The VRRP priority is needed only for tracking weights and for notify scripts, which get it as an argument.
+    let has_weights = |track: &Section| {
         [&track.script, &track.process, &track.file, &track.interface]
             .into_iter()
             .flat_map(BTreeMap::values)
             .any(|it| it.weight.is_some())
     };
-    let ranked = directors
-        .iter()
-        .any(|it| weighs(&it.track) || it.fifo.is_some() || !it.notifies.is_empty());
-    let mut directories = object_names::Taken::new();
-    let file = |(index, director): (usize, &Director)| {
+    let needs_priority = directors.iter().any(|it| {
+        has_weights(&it.track) || it.notify_fifo.is_some() || !it.notify_scripts.is_empty()
+    });
+    let mut directories = object_names::UsedNames::new();
+    let file = |(index, director): (usize, &DirectorConfig)| {
         let file = AgentFile {
             name: director.name.clone(),
             roles: vec!["director".to_owned()],
-            interfaces: interfaces(director, document),
+            interfaces: interface_mapping(director, document),
             checks: checks.clone(),
             track: Section {
-                priority: director.track.priority.filter(|_| ranked),
+                priority: director.track.priority.filter(|_| needs_priority),
                 ..director.track.clone()
             },
-            notify: notify(director, document),
+            notify: build_notify_section(director, document),
         };
-        let wanted = director.name.clone().unwrap_or_else(|| format!("director-{}", index + 1));
-        (object_names::unique(&wanted, "director", &mut directories), file)
+        let base_name = director.name.clone().unwrap_or_else(|| format!("director-{}", index + 1));
+        (object_names::unique_name(&base_name, "director", &mut directories), file)
     };
     directors.iter().enumerate().map(file).collect()
 }
 
-fn group_of<'a>(instance: &Instance, document: &'a Document) -> Option<&'a Vip> {
+fn find_vip_group<'a>(instance: &VrrpInstance, document: &'a Document) -> Option<&'a Vip> {
     let groups = document.vips.iter().filter(|vip| match instance.main_address() {
         Some(address) => vip.addresses.contains(&address),
         None => vip.addresses.is_empty() && vip.vrrp.vrid == instance.vrrp.vrid,
@@ -160,40 +181,47 @@ fn group_of<'a>(instance: &Instance, document: &'a Document) -> Option<&'a Vip> 
     groups.min_by_key(|vip| vip.interface != instance.interface)
 }
 
-/// The document has the first file's names.
-fn interfaces(director: &Director, document: &Document) -> BTreeMap<String, String> {
-    let own = |instance: &Instance| {
-        let elsewhere =
+/// Maps the document's interface names, which come from the first file, to this director's names where they differ.
+fn interface_mapping(director: &DirectorConfig, document: &Document) -> BTreeMap<String, String> {
+    let mapping_for = |instance: &VrrpInstance| {
+        let all_on_other_interfaces =
             instance.addresses.iter().map(|it| it.interface.is_some()).min() == Some(true);
-        let vip = group_of(instance, document).filter(|_| !elsewhere)?;
+        let vip = find_vip_group(instance, document).filter(|_| !all_on_other_interfaces)?;
         (vip.interface != instance.interface)
             .then(|| (vip.interface.clone(), instance.interface.clone()))
     };
-    director.instances.iter().filter_map(own).collect()
+    director.instances.iter().filter_map(mapping_for).collect()
 }
 
-fn notify(director: &Director, document: &Document) -> Section {
-    let group = |instance: &Instance| Some(group_of(instance, document)?.name.clone());
-    let (mut section, mut names) =
-        (Section { fifo: director.fifo.clone(), ..Section::default() }, object_names::Taken::new());
-    for notify in &director.notifies {
-        let vip =
-            director.instances.iter().find(|it| Some(it.origin) == notify.instance).and_then(group);
-        if vip.is_some() == notify.instance.is_some() {
+fn build_notify_section(director: &DirectorConfig, document: &Document) -> Section {
+    let group = |instance: &VrrpInstance| Some(find_vip_group(instance, document)?.name.clone());
+    let (mut section, mut used_names) = (
+        Section { fifo: director.notify_fifo.clone(), ..Section::default() },
+        object_names::UsedNames::new(),
+    );
+    for notify in &director.notify_scripts {
+        let vip = director
+            .instances
+            .iter()
+            .find(|it| Some(it.origin) == notify.instance_origin)
+            .and_then(group);
+        if vip.is_some() == notify.instance_origin.is_some() {
             section.script.insert(
-                object_names::unique(&notify.label, "notify", &mut names),
+                object_names::unique_name(&notify.label, "notify", &mut used_names),
                 Entry { vip, ..notify.entry.clone() },
             );
         }
     }
-    // keepalived waits for no script. A second keeps quick ones in order.
+    // keepalived does not wait for scripts. Waiting one second keeps fast scripts in order.
     section.wait = (!section.script.is_empty()).then(|| "1s".to_owned());
     if section != Section::default() {
-        let named = director.instances.iter().filter_map(|it| Some((group(it)?, it.name.clone())));
-        let plain =
+        let instance_names =
+            director.instances.iter().filter_map(|it| Some((group(it)?, it.name.clone())));
+        let is_plain =
             |name: &str| !name.is_empty() && !name.chars().any(|c| c.is_control() || c == '"');
-        section.instances =
-            named.filter(|(group, instance)| group != instance && plain(instance)).collect();
+        section.instances = instance_names
+            .filter(|(group, instance)| group != instance && is_plain(instance))
+            .collect();
     }
     section
 }

@@ -1,56 +1,56 @@
-//! What a keepalived did on its own directors, and the fleet will not or does otherwise.
+//! Remarks on how the fleet will behave differently from the imported keepalived setup.
 
 use std::collections::BTreeSet;
 
 use lvsmesh_core::model::{Attach, CheckKind, Document, NoQuorum};
 
-use super::interpret::Director;
+use super::interpret::DirectorConfig;
 use crate::agent_config::Section;
-use crate::import::behaviour_differences::some;
+use crate::import::behaviour_differences::abbreviate_list;
 
-/// A line for each.
-pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<String> {
+pub(super) fn keepalived_remarks(directors: &[DirectorConfig], document: &Document) -> Vec<String> {
     if document.vips.is_empty() {
         return Vec::new();
     }
-    let mut lines = Vec::new();
+    let mut remarks = Vec::new();
     if document.fleet.no_quorum == NoQuorum::Auto {
-        lines.push(
+        remarks.push(
             "two directors lose quorum when one fails: `fleet.no_quorum: auto` lets the other hold the VIPs; with a third voter, use `strict`"
                 .to_owned(),
         );
     }
     if directors.len() == 1 {
-        lines.push(
+        remarks.push(
             "a single file does not describe the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
         );
     }
-    lines.extend(links(directors));
-    lines.extend(ineffective_weights(directors));
-    if directors.iter().any(|it| !it.notifies.is_empty()) {
-        lines.push(
+    remarks.extend(advert_interface_remarks(directors));
+    remarks.extend(ineffective_weights_remark(directors));
+    if directors.iter().any(|it| !it.notify_scripts.is_empty()) {
+        remarks.push(
             "a notify script waits up to `notify.wait` (1s) for that of the previous state"
                 .to_owned(),
         );
     }
     if document.fleet.no_quorum == NoQuorum::VrrpFallback {
-        lines.push("`fleet.no_quorum: vrrp-fallback` lets the last surviving director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
+        remarks.push("`fleet.no_quorum: vrrp-fallback` lets the last surviving director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
     }
     let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
     if !tracked.is_empty() {
-        lines.push(format!(
+        remarks.push(format!(
             "tracked: {}. A script must report through its exit status: stopping keepalived has no effect. Only \
              scripts on this machine were checked for that",
-            some(&Vec::from_iter(tracked))
+            abbreviate_list(&Vec::from_iter(tracked))
         ));
     }
     let on_lo = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
     let on_lo: Vec<&String> = on_lo.map(|vip| &vip.name).collect();
-    let scripts = directors.iter().any(|it| !it.notifies.is_empty() || !it.track.script.is_empty());
-    if !on_lo.is_empty() && (scripts || document.vips.iter().any(|vip| vip.vrrp.virtual_mac)) {
-        lines.push(format!(
+    let has_scripts =
+        directors.iter().any(|it| !it.notify_scripts.is_empty() || !it.track.script.is_empty());
+    if !on_lo.is_empty() && (has_scripts || document.vips.iter().any(|vip| vip.vrrp.virtual_mac)) {
+        remarks.push(format!(
             "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and connections from a standby to these VIPs are delivered locally",
-            some(&on_lo)
+            abbreviate_list(&on_lo)
         ));
     }
     if document
@@ -59,54 +59,60 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
         .flat_map(|pool| &pool.checks)
         .any(|check| check.kind == CheckKind::Https)
     {
-        lines.push("HTTPS checks need TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20; for a server with only CBC, RSA or DHE suites use a check of kind `tcp` or `command`".to_owned());
+        remarks.push("HTTPS checks need TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20; for a server with only CBC, RSA or DHE suites use a check of kind `tcp` or `command`".to_owned());
     }
-    let guessed: Vec<&String> =
-        directors.iter().filter(|it| it.guessed).filter_map(|it| it.name.as_ref()).collect();
-    if !guessed.is_empty() {
-        lines.push(format!(
+    let guessed_names: Vec<&String> = directors
+        .iter()
+        .filter(|it| it.is_name_guessed)
+        .filter_map(|it| it.name.as_ref())
+        .collect();
+    if !guessed_names.is_empty() {
+        remarks.push(format!(
             "`vips[].preference` uses names from router_id: {}; if the nodes have other names, use --node NAME=FILE",
-            some(&guessed)
+            abbreviate_list(&guessed_names)
         ));
     }
-    lines
+    remarks
 }
 
-/// Weights that cannot bridge the lead of the preferred director.
-fn ineffective_weights(directors: &[Director]) -> Option<String> {
+/// Returns a remark if tracking weights can never overcome the preferred director's lead in priority.
+fn ineffective_weights_remark(directors: &[DirectorConfig]) -> Option<String> {
     let weights = |track: &Section| -> Vec<i32> {
         let entries = [&track.script, &track.process, &track.interface].into_iter().flatten();
-        // A file's weight is multiplied by any number.
+        // A tracked file's weight is multiplied by the file's value, so it can reach either extreme.
         let files = track.file.values().filter(|it| it.weight.is_some()).flat_map(|_| [-254, 254]);
         entries.filter_map(|(_, it)| it.weight).chain(files).collect()
     };
-    let mut all: Vec<(i32, Vec<i32>)> = directors
+    let mut by_priority: Vec<(i32, Vec<i32>)> = directors
         .iter()
         .filter_map(|it| Some((it.track.priority?.into(), weights(&it.track))))
         .collect();
-    all.sort();
-    let (priority, own) = all.pop().filter(|(_, own)| !own.is_empty())?;
-    let lowest = priority + own.iter().filter(|it| **it < 0).sum::<i32>();
-    let highest = all
+    by_priority.sort();
+    let (priority, master_weights) =
+        by_priority.pop().filter(|(_, master_weights)| !master_weights.is_empty())?;
+    let master_min = priority + master_weights.iter().filter(|it| **it < 0).sum::<i32>();
+    let backup_max = by_priority
         .iter()
-        .map(|(priority, its)| priority + its.iter().filter(|it| **it > 0).sum::<i32>())
+        .map(|(priority, backup_weights)| {
+            priority + backup_weights.iter().filter(|it| **it > 0).sum::<i32>()
+        })
         .max()?;
-    (lowest >= highest).then(|| format!(
-        "the weights can never move the VIPs: the master keeps at least {lowest}, a backup reaches {highest}"
+    (master_min >= backup_max).then(|| format!(
+        "the weights can never move the VIPs: the master keeps at least {master_min}, a backup reaches {backup_max}"
     ))
 }
 
-/// Instances that announce their addresses on another link than that of the addresses.
-fn links(directors: &[Director]) -> Vec<String> {
-    let mut lines = BTreeSet::new();
+/// Returns a remark for each instance that sends adverts on one interface and has VIPs on another.
+fn advert_interface_remarks(directors: &[DirectorConfig]) -> Vec<String> {
+    let mut remarks = BTreeSet::new();
     for instance in directors.iter().flat_map(|director| &director.instances) {
-        let elsewhere = instance.addresses.iter().filter_map(|it| it.interface.as_deref());
-        for interface in elsewhere.collect::<BTreeSet<_>>() {
-            lines.insert(format!(
+        let other_interfaces = instance.addresses.iter().filter_map(|it| it.interface.as_deref());
+        for interface in other_interfaces.collect::<BTreeSet<_>>() {
+            remarks.insert(format!(
                 "{}: keepalived advertises its VIPs for {interface} on {}, but the fleet advertises on {interface}: neither receives the other's adverts, so stop keepalived before the fleet takes over",
                 instance.name, instance.interface
             ));
         }
     }
-    lines.into_iter().collect()
+    remarks.into_iter().collect()
 }

@@ -1,4 +1,4 @@
-//! One director's statements become what they ask for.
+//! Interprets the syntax tree of one director's configuration as typed settings.
 
 mod check;
 mod forwarding;
@@ -23,38 +23,36 @@ pub(super) use check::Check;
 pub(super) use inherited_flags::InheritedFlag;
 pub(super) use listen::Listen;
 pub(super) use mail::MailSettings;
-pub(super) use notify::Notify;
-pub(super) use real_server::Real;
-pub(super) use script::generalise;
-pub(super) use track::span;
-pub(super) use virtual_server::{Netmask, Virtual};
-pub(super) use vrrp::Instance;
+pub(super) use notify::NotifyScript;
+pub(super) use real_server::RealServerConfig;
+pub(super) use script::insert_placeholders;
+pub(super) use track::format_agent_duration;
+pub(super) use virtual_server::{Netmask, VirtualServerConfig};
+pub(super) use vrrp::VrrpInstance;
 
 use super::syntax_tree::Node;
 use crate::agent_config::Section;
 use crate::import::statement_results::Outcomes;
 
-/// What one director's configuration asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Director {
-    /// As the operator calls it.
+pub(super) struct DirectorConfig {
+    /// The node name, given by the operator or derived from `router_id`.
     pub name: Option<String>,
-    /// Its first file, for notes.
+    /// Name of the director's main configuration file.
     pub label: String,
-    /// Whether the name is made from its `router_id`.
-    pub guessed: bool,
-    /// What its instances track.
+    pub is_name_guessed: bool,
+    /// The items that the director's VRRP instances track.
     pub track: Section,
-    pub notifies: Vec<Notify>,
-    /// The first of its notify FIFOs.
-    pub fifo: Option<String>,
-    /// `router_id`, with its statement.
+    pub notify_scripts: Vec<NotifyScript>,
+    /// Path of the first notify FIFO.
+    pub notify_fifo: Option<String>,
+    /// The value of `router_id` and its statement ID.
     pub router_id: Option<(String, usize)>,
-    pub instances: Vec<Instance>,
-    pub virtuals: Vec<Virtual>,
+    pub instances: Vec<VrrpInstance>,
+    pub virtual_servers: Vec<VirtualServerConfig>,
     pub timeouts: Option<Timeouts>,
-    pub sync: Option<Sync>,
-    pub letters: MailSettings,
+    pub sync_daemon: Option<SyncDaemon>,
+    pub mail_settings: MailSettings,
 }
 
 /// `lvs_timeouts`, in seconds.
@@ -66,9 +64,8 @@ pub(super) struct Timeouts {
     pub origin: usize,
 }
 
-/// `lvs_sync_daemon`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Sync {
+pub(super) struct SyncDaemon {
     pub interface: String,
     pub id: Option<u32>,
     pub max_length: Option<u32>,
@@ -78,137 +75,156 @@ pub(super) struct Sync {
     pub origin: usize,
 }
 
-/// Takes one director's statements.
-pub(super) fn director(
+pub(super) fn parse_director_config(
     name: Option<String>,
     label: &Arc<str>,
     nodes: &[Node],
     outcomes: &mut Outcomes,
-) -> Director {
-    let mut director = Director { name, label: label.to_string(), ..Director::default() };
-    let mut defaults = vrrp::Defaults::default();
+) -> DirectorConfig {
+    let mut director =
+        DirectorConfig { name, label: label.to_string(), ..DirectorConfig::default() };
+    let mut defaults = vrrp::InstanceDefaults::default();
     for node in nodes.iter().filter(|node| node.keyword() == "global_defs") {
-        globals(node, &mut director, &mut defaults, outcomes);
+        parse_global_defs(node, &mut director, &mut defaults, outcomes);
     }
-    let mut groups = listen::Groups::of(nodes);
+    let mut groups = listen::VirtualServerGroups::from_nodes(nodes);
     for node in nodes {
         match node.keyword() {
             "vrrp_instance" => {
-                let instance = vrrp::instance(node, &defaults, outcomes);
+                let instance = vrrp::parse_instance(node, &defaults, outcomes);
                 if let Some(instance) = &instance {
-                    old_sync(node, instance.vrrp.vrid, &mut director, outcomes);
+                    parse_legacy_sync_daemon(node, instance.vrrp.vrid, &mut director, outcomes);
                 }
                 director.instances.extend(instance);
             }
             "virtual_server" => {
-                director.virtuals.extend(virtual_server::virtual_server(
+                director.virtual_servers.extend(virtual_server::parse_virtual_server(
                     node,
                     &mut groups,
                     outcomes,
                 ));
             }
-            // The words' own fates say the rest.
+            // Other statements are handled below, or keep their keyword's default outcome.
             _ => {}
         }
     }
-    director.letters.drop_if_dormant(nodes, outcomes);
-    scripts(nodes, &mut director, outcomes);
-    unused_groups(nodes, outcomes);
+    director.mail_settings.discard_if_alerts_disabled(nodes, outcomes);
+    collect_scripts_and_tracking(nodes, &mut director, outcomes);
+    report_unused_groups(nodes, outcomes);
     director
 }
 
-fn globals(
+fn parse_global_defs(
     block: &Node,
-    director: &mut Director,
-    defaults: &mut vrrp::Defaults,
+    director: &mut DirectorConfig,
+    defaults: &mut vrrp::InstanceDefaults,
     outcomes: &mut Outcomes,
 ) {
     for node in &block.children {
-        director.letters.take(node, outcomes);
+        director.mail_settings.apply_statement(node, outcomes);
         match node.keyword() {
             "router_id" | "lvs_id" => match node.value(1) {
                 Some(id) => director.router_id = Some((id.to_owned(), node.id)),
-                None => outcomes.wrong(node.id, "missing value"),
+                None => outcomes.mark_invalid(node.id, "missing value"),
             },
-            word if word.starts_with("vrrp_garp_") || word == "vrrp_gna_interval" => {
-                defaults.garp.take(node, outcomes);
+            keyword if keyword.starts_with("vrrp_garp_") || keyword == "vrrp_gna_interval" => {
+                defaults.garp.apply_statement(node, outcomes);
             }
             "notify_fifo" | "vrrp_notify_fifo" | "lvs_notify_fifo" => {
-                fifo(node, director, outcomes);
+                parse_notify_fifo(node, director, outcomes);
             }
-            "vrrp_version" => defaults.version = value::version(node, outcomes),
-            "default_interface" => defaults.interface = value::interface(node, outcomes),
-            "lvs_timeouts" => director.timeouts = timeouts(node, outcomes),
-            "lvs_sync_daemon" => director.sync = sync(node, outcomes),
+            "vrrp_version" => defaults.version = value::parse_vrrp_version(node, outcomes),
+            "default_interface" => defaults.interface = value::parse_interface(node, outcomes),
+            "lvs_timeouts" => director.timeouts = parse_lvs_timeouts(node, outcomes),
+            "lvs_sync_daemon" => director.sync_daemon = parse_sync_daemon(node, outcomes),
             _ => {}
         }
     }
 }
 
-/// What belongs into the director's `agent.toml`.
-fn scripts(nodes: &[Node], director: &mut Director, outcomes: &mut Outcomes) {
+/// Collects the tracked items, notify scripts and check scripts for the director's `agent.toml`.
+fn collect_scripts_and_tracking(
+    nodes: &[Node],
+    director: &mut DirectorConfig,
+    outcomes: &mut Outcomes,
+) {
     let globals = nodes.iter().filter(|node| node.keyword() == "global_defs");
     let script_user = globals.filter_map(|block| block.child("script_user")).next_back();
-    let blocks =
-        track::Blocks { nodes, script_user: script_user.map_or(&[], |node| &node.words[1..]) };
+    let blocks = track::TopLevelBlocks {
+        nodes,
+        script_user: script_user.map_or(&[], |node| &node.words[1..]),
+    };
     let by_id: BTreeMap<usize, &Node> = nodes.iter().map(|node| (node.id, node)).collect();
     let instances = director.instances.iter().filter_map(|it| Some((it, *by_id.get(&it.origin)?)));
-    let instances: Vec<(&Instance, &Node)> = instances.collect();
-    director.track = track::section(&blocks, &instances, outcomes);
-    director.notifies = notify::of_instances(&blocks, &instances, outcomes);
-    for server in &mut director.virtuals {
-        for real in &mut server.reals {
-            real.checks.retain_mut(|check| check.complete(&blocks, outcomes));
+    let instances: Vec<(&VrrpInstance, &Node)> = instances.collect();
+    director.track = track::build_track_section(&blocks, &instances, outcomes);
+    director.notify_scripts = notify::parse_instance_scripts(&blocks, &instances, outcomes);
+    for server in &mut director.virtual_servers {
+        for real_server in &mut server.real_servers {
+            real_server.checks.retain_mut(|check| check.resolve_references(&blocks, outcomes));
         }
         if let Some(block) = by_id.get(&server.origin) {
-            director.notifies.extend(notify::of_virtual(&blocks, server, block, outcomes));
+            director
+                .notify_scripts
+                .extend(notify::parse_server_scripts(&blocks, server, block, outcomes));
         }
     }
 }
 
-fn fifo(node: &Node, director: &mut Director, outcomes: &mut Outcomes) {
-    let path = node.value(1).filter(|path| path.starts_with('/') && director.fifo.is_none());
+fn parse_notify_fifo(node: &Node, director: &mut DirectorConfig, outcomes: &mut Outcomes) {
+    let path = node.value(1).filter(|path| path.starts_with('/') && director.notify_fifo.is_none());
     let Some(path) = path.filter(|path| !path.starts_with("/tmp/")) else {
         return outcomes
-            .unsupported(node.id, "`notify.fifo` must be one absolute path outside /tmp");
+            .mark_unsupported(node.id, "`notify.fifo` must be one absolute path outside /tmp");
     };
     if node.keyword() != "notify_fifo" || node.value(2).is_some() {
-        outcomes
-            .differs(node.id, "the FIFO gets both VRRP and LVS events, and only root can read it");
+        outcomes.mark_behaviour_change(
+            node.id,
+            "the FIFO gets both VRRP and LVS events, and only root can read it",
+        );
     }
-    director.fifo = Some(path.to_owned());
+    director.notify_fifo = Some(path.to_owned());
 }
 
-/// `lvs_sync_daemon_interface` of an instance, from before `lvs_sync_daemon`, which wins. keepalived still starts the daemon for it, with the
-/// instance's VRID.
-fn old_sync(block: &Node, vrid: u8, director: &mut Director, outcomes: &mut Outcomes) {
+/// Parses an instance's `lvs_sync_daemon_interface`, the predecessor of `lvs_sync_daemon`, which takes precedence.
+/// keepalived still starts the sync daemon for it, with the instance's VRID as the sync ID.
+fn parse_legacy_sync_daemon(
+    block: &Node,
+    vrid: u8,
+    director: &mut DirectorConfig,
+    outcomes: &mut Outcomes,
+) {
     for node in &block.children {
         if node.keyword() != "lvs_sync_daemon_interface" {
             continue;
         }
-        if director.sync.is_some() {
-            let why = "the sync daemon already has an interface";
-            outcomes.set(node.id, crate::import::report::Outcome::Idle, why);
+        if director.sync_daemon.is_some() {
+            let reason = "the sync daemon already has an interface";
+            outcomes.set(node.id, crate::import::report::Outcome::Idle, reason);
             continue;
         }
-        director.sync = sync(node, outcomes).map(|sync| Sync { id: Some(vrid.into()), ..sync });
+        director.sync_daemon = parse_sync_daemon(node, outcomes)
+            .map(|sync| SyncDaemon { id: Some(vrid.into()), ..sync });
     }
 }
 
-fn timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
-    let mut found = Timeouts { tcp: None, tcp_fin: None, udp: None, origin: node.id };
+fn parse_lvs_timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
+    let mut timeouts = Timeouts { tcp: None, tcp_fin: None, udp: None, origin: node.id };
     let mut words = node.words.iter().skip(1);
     while let Some(word) = words.next() {
         let Some(seconds) = words.next().and_then(|text| text.parse::<u32>().ok()) else {
-            outcomes.wrong(node.id, format!("expected a whole number of seconds after `{word}`"));
+            outcomes.mark_invalid(
+                node.id,
+                format!("expected a whole number of seconds after `{word}`"),
+            );
             return None;
         };
         match word.as_str() {
-            "tcp" => found.tcp = Some(seconds),
-            "tcpfin" => found.tcp_fin = Some(seconds),
-            "udp" => found.udp = Some(seconds),
+            "tcp" => timeouts.tcp = Some(seconds),
+            "tcpfin" => timeouts.tcp_fin = Some(seconds),
+            "udp" => timeouts.udp = Some(seconds),
             other => {
-                outcomes.wrong(
+                outcomes.mark_invalid(
                     node.id,
                     format!("unknown timeout `{other}`: expected tcp, tcpfin or udp"),
                 );
@@ -216,15 +232,15 @@ fn timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
             }
         }
     }
-    Some(found)
+    Some(timeouts)
 }
 
-fn sync(node: &Node, outcomes: &mut Outcomes) -> Option<Sync> {
+fn parse_sync_daemon(node: &Node, outcomes: &mut Outcomes) -> Option<SyncDaemon> {
     let Some(interface) = node.value(1) else {
-        outcomes.wrong(node.id, "missing interface");
+        outcomes.mark_invalid(node.id, "missing interface");
         return None;
     };
-    let mut found = Sync {
+    let mut daemon = SyncDaemon {
         interface: interface.to_owned(),
         id: None,
         max_length: None,
@@ -235,38 +251,40 @@ fn sync(node: &Node, outcomes: &mut Outcomes) -> Option<Sync> {
     };
     let mut words = node.words.iter().skip(2).peekable();
     while let Some(word) = words.next() {
-        let read = match word.as_str() {
+        let is_valid = match word.as_str() {
             "inst" => words.next().is_some(),
-            "id" => value::next(&mut words).map(|id| found.id = Some(id)).is_some(),
-            "maxlen" => value::next(&mut words).map(|n| found.max_length = Some(n)).is_some(),
-            "port" => value::next(&mut words).map(|n| found.port = Some(n)).is_some(),
-            "ttl" => value::next(&mut words).map(|n| found.ttl = Some(n)).is_some(),
-            "group" => value::next(&mut words).map(|n| found.group = Some(n)).is_some(),
-            // The instance's name may stand alone, and after it the sync id.
+            "id" => value::parse_next(&mut words).map(|id| daemon.id = Some(id)).is_some(),
+            "maxlen" => {
+                value::parse_next(&mut words).map(|n| daemon.max_length = Some(n)).is_some()
+            }
+            "port" => value::parse_next(&mut words).map(|n| daemon.port = Some(n)).is_some(),
+            "ttl" => value::parse_next(&mut words).map(|n| daemon.ttl = Some(n)).is_some(),
+            "group" => value::parse_next(&mut words).map(|n| daemon.group = Some(n)).is_some(),
+            // The instance name, and the sync ID after it, may also be positional arguments.
             other => {
                 if let Ok(id) = other.parse() {
-                    found.id = Some(id);
+                    daemon.id = Some(id);
                 }
                 true
             }
         };
-        if !read {
-            outcomes.wrong(node.id, format!("`{word}` has no valid value"));
+        if !is_valid {
+            outcomes.mark_invalid(node.id, format!("`{word}` has no valid value"));
             return None;
         }
     }
-    Some(found)
+    Some(daemon)
 }
 
-/// A group that no virtual server names makes no services.
-fn unused_groups(nodes: &[Node], outcomes: &mut Outcomes) {
-    let named: BTreeSet<Option<&str>> = nodes
+/// Marks each `virtual_server_group` that no virtual server refers to as not needed.
+fn report_unused_groups(nodes: &[Node], outcomes: &mut Outcomes) {
+    let referenced: BTreeSet<Option<&str>> = nodes
         .iter()
         .filter(|node| node.keyword() == "virtual_server" && node.value(1) == Some("group"))
         .map(|node| node.value(2))
         .collect();
     for group in nodes.iter().filter(|node| node.keyword() == "virtual_server_group") {
-        if !named.contains(&group.value(1)) {
+        if !referenced.contains(&group.value(1)) {
             outcomes.set(
                 group.id,
                 crate::import::report::Outcome::Idle,

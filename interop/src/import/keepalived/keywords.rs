@@ -1,7 +1,7 @@
-//! Every word of keepalived's configuration, old and new, and what becomes of it.
+//! The table of all keepalived keywords and their default import outcomes.
 //!
-//! One table: the importer, `docs/reference/keepalived.md` and the tests read it. keepalived.conf(5) of 2.2.7 says what the words mean; words that only older
-//! or only newer versions know are marked.
+//! The importer, the tests and `docs/reference/keepalived.md` share this table. It follows keepalived.conf(5) of
+//! version 2.2.7, and marks the keywords that only older or only newer versions have.
 
 mod check;
 mod definition;
@@ -9,15 +9,15 @@ mod global;
 mod virtual_and_real_servers;
 mod vrrp;
 
-pub(super) use definition::{Context, Inner, Keyword};
+pub(super) use definition::{BlockContent, Context, Keyword};
 use lvsmesh_core::document::reading::nearest;
 
 impl Context {
-    /// The words that may stand there, in groups that contexts share.
-    pub(super) const fn words(self) -> &'static [&'static [Keyword]] {
+    /// Returns the keywords that are valid in this context, as groups that contexts can share.
+    pub(super) const fn keyword_groups(self) -> &'static [&'static [Keyword]] {
         match self {
-            Self::Top => &[global::TOP],
-            Self::Global => &[global::GLOBAL, global::PROCESS],
+            Self::Top => &[global::TOP_LEVEL],
+            Self::Global => &[global::GLOBAL_DEFS, global::PROCESS_TUNING],
             Self::StaticTrackGroup => &[global::TRACK_GROUP],
             Self::TrackFile => &[global::TRACK_FILE],
             Self::Bfd => &[global::BFD],
@@ -28,17 +28,20 @@ impl Context {
             Self::Vrrp => &[vrrp::INSTANCE, vrrp::NOTIFY, vrrp::TRACK],
             Self::Authentication => &[vrrp::AUTHENTICATION],
             Self::AuthHmac => &[vrrp::AUTH_HMAC],
-            Self::VirtualServer => {
-                &[virtual_and_real_servers::VIRTUAL, virtual_and_real_servers::TIMING]
+            Self::VirtualServer => &[
+                virtual_and_real_servers::VIRTUAL_SERVER,
+                virtual_and_real_servers::CHECK_DEFAULTS,
+            ],
+            Self::RealServer => {
+                &[virtual_and_real_servers::REAL_SERVER, virtual_and_real_servers::CHECK_DEFAULTS]
             }
-            Self::RealServer => &[virtual_and_real_servers::REAL, virtual_and_real_servers::TIMING],
             Self::Tcp => &[check::CONNECTION, check::TIMING, check::TCP],
             Self::Http => &[check::CONNECTION, check::TIMING, check::HTTP],
             Self::Url => &[check::URL],
             Self::Smtp => &[check::CONNECTION, check::TIMING, check::SMTP],
-            Self::SmtpHost => &[check::FOREIGN_CONNECTION, check::FOREIGN_TIMING],
+            Self::SmtpHost => &[check::UNSUPPORTED_CONNECTION, check::UNSUPPORTED_TIMING],
             Self::Dns => &[check::CONNECTION, check::TIMING, check::DNS],
-            Self::Misc => &[check::MISC, check::FOREIGN_CONNECTION, check::TIMING],
+            Self::Misc => &[check::MISC, check::UNSUPPORTED_CONNECTION, check::TIMING],
             Self::BfdCheck => &[check::BFD],
             Self::Ping => &[check::CONNECTION, check::TIMING],
             Self::Udp => &[check::CONNECTION, check::TIMING, check::UDP],
@@ -47,14 +50,13 @@ impl Context {
         }
     }
 
-    /// The word of that name there.
-    pub(super) fn word(self, name: &str) -> Option<&'static Keyword> {
-        self.words().iter().copied().flatten().find(|word| word.name == name)
+    pub(super) fn find_keyword(self, name: &str) -> Option<&'static Keyword> {
+        self.keyword_groups().iter().copied().flatten().find(|keyword| keyword.name == name)
     }
 
-    /// The word that was most likely meant, where there is none of that name.
-    pub(super) fn nearest(self, name: &str) -> Option<&'static str> {
-        nearest(name, self.words().iter().copied().flatten().map(|word| word.name))
+    /// Returns the keyword closest to the unknown `name`, for a "did you mean" hint.
+    pub(super) fn suggest_keyword(self, name: &str) -> Option<&'static str> {
+        nearest(name, self.keyword_groups().iter().copied().flatten().map(|keyword| keyword.name))
     }
 }
 

@@ -1,37 +1,37 @@
-//! One line of keepalived's configuration: comments, quotes, braces.
+//! Tokenizes one line of a keepalived configuration: comments, quotes and braces.
 
-/// A piece of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Token {
     Word(String),
-    /// `{`, wherever it stands outside quotes: keepalived 2 needs no space before it.
-    Open,
-    /// `}`
-    Close,
+    /// `{` anywhere outside quotes. keepalived 2 needs no space before it.
+    OpenBrace,
+    CloseBrace,
 }
 
-/// The line without its comment: from the first `#` or `!` outside quotes on.
+/// Returns the line without its comment, which starts at the first `#` or `!` outside quotes.
 pub fn without_comment(line: &str) -> &str {
     let mut quote = None;
     let mut escaped = false;
-    for (at, c) in line.char_indices() {
+    for (offset, c) in line.char_indices() {
         match (quote, c) {
             _ if escaped => escaped = false,
             (_, '\\') => escaped = true,
             (Some(open), _) if c == open => quote = None,
             (None, '"' | '\'') => quote = Some(c),
-            (None, '#' | '!') => return &line[..at],
+            (None, '#' | '!') => return &line[..offset],
             (Some(_) | None, _) => {}
         }
     }
     line
 }
 
-/// Splits a line that has no comment. The second value says whether every quote was closed; what follows an open one is its last word.
+/// Tokenizes a line without a comment. Also returns whether all quotes are closed. An unclosed quote extends the last
+/// word to the end of the line.
 ///
-/// Quotes may begin and end within a word (`a"b c"d` is one word), and inside them a backslash takes the next character literally, or as
-/// C does. Outside quotes it stands before a quote or another backslash only, so that `\.conf$` stays what it is.
-pub(super) fn tokens(line: &str) -> (Vec<Token>, bool) {
+/// Quotes may begin and end within a word (`a"b c"d` is one word). Inside quotes, a backslash starts a C-style escape
+/// or makes the next character literal. Outside quotes, it escapes only a quote or a backslash, so `\.conf$` is
+/// unchanged.
+pub(super) fn tokenize(line: &str) -> (Vec<Token>, bool) {
     let mut tokens = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
@@ -40,8 +40,8 @@ pub(super) fn tokens(line: &str) -> (Vec<Token>, bool) {
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
             (Some(_), '\\') => {
-                let meant = escape(&mut rest);
-                word.get_or_insert_default().push(meant);
+                let unescaped = parse_escape(&mut rest);
+                word.get_or_insert_default().push(unescaped);
             }
             (None, '\\') if matches!(rest.peek(), Some('\\' | '"' | '\'')) => {
                 word.get_or_insert_default().extend(rest.next());
@@ -50,7 +50,7 @@ pub(super) fn tokens(line: &str) -> (Vec<Token>, bool) {
                 quote = Some(c);
                 word.get_or_insert_default();
             }
-            // A parameter that nobody defined stays as it is written.
+            // Keep an undefined `${NAME}` as written: its braces do not delimit a block.
             (None, '{') if word.as_ref().is_some_and(|word| word.ends_with('$')) => {
                 let word = word.get_or_insert_default();
                 word.push('{');
@@ -63,7 +63,7 @@ pub(super) fn tokens(line: &str) -> (Vec<Token>, bool) {
             }
             (None, '{' | '}') => {
                 tokens.extend(word.take().map(Token::Word));
-                tokens.push(if c == '{' { Token::Open } else { Token::Close });
+                tokens.push(if c == '{' { Token::OpenBrace } else { Token::CloseBrace });
             }
             (None, _) if c.is_whitespace() => tokens.extend(word.take().map(Token::Word)),
             (Some(_) | None, _) => word.get_or_insert_default().push(c),
@@ -73,12 +73,12 @@ pub(super) fn tokens(line: &str) -> (Vec<Token>, bool) {
     (tokens, quote.is_none())
 }
 
-/// What a backslash inside quotes means, with what follows it.
-fn escape(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> char {
-    let mut digits = |radix: u32, most: usize| {
+/// Consumes the escape sequence after a backslash inside quotes, and returns its character.
+fn parse_escape(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> char {
+    let mut read_digits = |radix: u32, max_digits: usize| {
         let mut value = 0u32;
         let mut count = 0;
-        while count < most {
+        while count < max_digits {
             let Some(digit) = rest.peek().and_then(|c| c.to_digit(radix)) else { break };
             value = value.saturating_mul(radix).saturating_add(digit);
             count += 1;
@@ -86,7 +86,7 @@ fn escape(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> char {
         }
         (count > 0).then(|| char::from_u32(value & 0xff).unwrap_or_default())
     };
-    if let Some(octal) = digits(8, 3) {
+    if let Some(octal) = read_digits(8, 3) {
         return octal;
     }
     match rest.next() {
@@ -118,22 +118,22 @@ fn escape(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> char {
 mod tests {
     use super::*;
 
-    fn shown(line: &str) -> String {
-        let (tokens, closed) = tokens(without_comment(line));
+    fn render_tokens(line: &str) -> String {
+        let (tokens, quotes_closed) = tokenize(without_comment(line));
         let mut text: Vec<String> = tokens
             .into_iter()
             .map(|token| match token {
                 Token::Word(word) => format!("[{word}]"),
-                Token::Open => "{".to_owned(),
-                Token::Close => "}".to_owned(),
+                Token::OpenBrace => "{".to_owned(),
+                Token::CloseBrace => "}".to_owned(),
             })
             .collect();
-        text.extend((!closed).then(|| "OPEN QUOTE".to_owned()));
+        text.extend((!quotes_closed).then(|| "OPEN QUOTE".to_owned()));
         text.join(" ")
     }
 
     #[test]
-    fn lines_fall_into_words_and_braces() {
+    fn lines_are_split_into_words_and_braces() {
         #[rustfmt::skip]
         let cases = [
             ("lb_kind DR   # routing",          "[lb_kind] [DR]"),
@@ -153,7 +153,7 @@ mod tests {
             ("!",                               ""),
         ];
         for (line, expected) in cases {
-            assert_eq!(shown(line), expected, "{line}");
+            assert_eq!(render_tokens(line), expected, "{line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Several directors' configurations become one: what they say alike once, what they say otherwise by the first, and said.
+//! Merges the configurations of several directors. Conflicts are reported, and the first file wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,8 +10,8 @@ use lvsmesh_core::model::{
     Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, VipRoute, Vrrp, text,
 };
 
-use super::interpret::{Director, Instance};
-use super::source_positions::Places;
+use super::interpret::{DirectorConfig, VrrpInstance};
+use super::source_positions::SourcePositions;
 use super::translate_virtual_servers;
 use crate::import::intermediate_model::{Draft, Entry, Group};
 use crate::import::object_names;
@@ -19,104 +19,109 @@ use crate::import::report::Report;
 use crate::import::statement_results::Outcomes;
 
 pub(super) fn merge(
-    directors: &mut [Director],
-    places: &Places,
+    directors: &mut [DirectorConfig],
+    positions: &SourcePositions,
     outcomes: &mut Outcomes,
     report: &mut Report,
 ) -> Draft {
     name_directors(directors, outcomes, report);
-    let several = directors.len() > 1;
+    let has_several_directors = directors.len() > 1;
     let mut groups: Vec<MergedGroup> = Vec::new();
-    let mut entries = Entries::default();
-    for (index, director) in directors.iter().enumerate() {
+    let mut entries = MergedServices::default();
+    for (director_index, director) in directors.iter().enumerate() {
         for instance in &director.instances {
-            let holder = Holder {
-                index,
+            let member = GroupMember {
+                director_index,
                 priority: instance.vrrp.priority,
-                preempt: instance.preempt,
+                preempt_delay: instance.preempt_delay,
                 name: director.name.clone(),
             };
-            gather(instance, holder, &mut groups, places, outcomes);
+            merge_instance(instance, member, &mut groups, positions, outcomes);
         }
-        for virtual_server in &director.virtuals {
-            for entry in translate_virtual_servers::entries(virtual_server, outcomes) {
-                entries.add(entry, places, outcomes);
+        for virtual_server in &director.virtual_servers {
+            for entry in translate_virtual_servers::build_entries(virtual_server, outcomes) {
+                entries.add(entry, positions, outcomes);
             }
         }
     }
-    if several {
-        missing(directors, &groups, report);
+    if has_several_directors {
+        report_missing_instances(directors, &groups, report);
     }
-    let mut fleet = translate_virtual_servers::fleet(directors, places, outcomes);
-    fleet.failback = failback(&groups, outcomes);
-    let mut groups: Vec<Group> = groups.into_iter().flat_map(MergedGroup::finish).collect();
-    if several {
-        // As under keepalived, each goes on without the others.
+    let mut fleet = translate_virtual_servers::build_fleet_settings(directors, positions, outcomes);
+    fleet.failback = derive_failback(&groups, outcomes);
+    let mut groups: Vec<Group> = groups.into_iter().flat_map(MergedGroup::into_groups).collect();
+    if has_several_directors {
+        // As with keepalived, a director must keep serving when the others fail.
         fleet.no_quorum =
             if directors.len() == 2 { NoQuorum::Auto } else { NoQuorum::VrrpFallback };
         for group in groups.iter_mut().filter(|group| group.vrrp.priority < 2) {
-            // The one below is a holder's without a majority.
+            // A holder without a quorum advertises a lower priority than this, so it must be at least 2.
             group.vrrp.priority = 2;
         }
     }
-    Draft { fleet, groups, entries: entries.all }
+    Draft { fleet, groups, entries: entries.entries }
 }
 
-/// What preemption becomes. It matters on directors that have others below them.
-fn failback(groups: &[MergedGroup], outcomes: &mut Outcomes) -> Failback {
-    let mut all = groups.iter().flat_map(|group| {
-        let lowest = group.directors.iter().map(|holder| holder.priority).min();
-        let above = group
-            .directors
+/// Derives `fleet.failback` from the preemption settings. Only directors that outrank another one matter.
+fn derive_failback(groups: &[MergedGroup], outcomes: &mut Outcomes) -> Failback {
+    let mut candidates = groups.iter().flat_map(|group| {
+        let lowest = group.members.iter().map(|member| member.priority).min();
+        let outranking = group
+            .members
             .iter()
-            .filter(move |it| group.directors.len() == 1 || Some(it.priority) > lowest);
-        above.map(move |holder| (holder, group))
+            .filter(move |it| group.members.len() == 1 || Some(it.priority) > lowest);
+        outranking.map(move |member| (member, group))
     });
-    let Some((first, group)) = all.next() else { return Failback::Never };
-    if let Some((_, other)) = all.find(|(other, _)| other.preempt != first.preempt) {
-        outcomes.differs(
+    let Some((first, group)) = candidates.next() else { return Failback::Never };
+    if let Some((_, other)) =
+        candidates.find(|(other, _)| other.preempt_delay != first.preempt_delay)
+    {
+        outcomes.mark_behaviour_change(
             other.instance.origin,
             "instances differ in preemption; `fleet.failback` follows the first",
         );
     }
-    if first.preempt.is_some()
-        && group.directors.len() > 1
-        && group.directors.iter().any(|it| it.name.is_none())
+    if first.preempt_delay.is_some()
+        && group.members.len() > 1
+        && group.members.iter().any(|it| it.name.is_none())
     {
-        outcomes.differs(group.instance.origin, "the VIPs return to the director with the lowest id, not the highest priority: name the directors with --node NAME=FILE");
+        outcomes.mark_behaviour_change(group.instance.origin, "the VIPs return to the director with the lowest id, not the highest priority: name the directors with --node NAME=FILE");
     }
-    match first.preempt {
+    match first.preempt_delay {
         None => Failback::Never,
         Some(Duration::ZERO) => Failback::Immediate,
         Some(delay) => Failback::Delayed(Duration::from_secs(delay.as_secs().clamp(1, 1000))),
     }
 }
 
-/// Gives several directors the names that their `router_id`s make, if those are different. One alone is not told from others by it: there it is
-/// any text.
-fn name_directors(directors: &mut [Director], outcomes: &mut Outcomes, report: &mut Report) {
+/// Names unnamed directors after their `router_id` if it is unique. A single file's `router_id` is not used, because it
+/// distinguishes no directors and may be arbitrary text.
+fn name_directors(directors: &mut [DirectorConfig], outcomes: &mut Outcomes, report: &mut Report) {
     let ids: Vec<Option<String>> = directors
         .iter()
-        .map(|director| director.router_id.as_ref().map(|(id, _)| object_names::of(id)))
+        .map(|director| director.router_id.as_ref().map(|(id, _)| object_names::sanitize(id)))
         .collect();
     for index in 0..directors.len() {
         let Some(id) = ids[index].clone() else { continue };
-        let alone = ids.len() == 1;
-        let unique = ids.iter().filter(|other| other.as_ref() == Some(&id)).count() == 1;
+        let is_only_file = ids.len() == 1;
+        let is_unique = ids.iter().filter(|other| other.as_ref() == Some(&id)).count() == 1;
         let director = &mut directors[index];
-        let Some((_, node)) = director.router_id else { continue };
+        let Some((_, origin)) = director.router_id else { continue };
         match &director.name {
-            Some(name) => outcomes.changed(node, format!("the director is named `{name}`")),
-            None if alone => {
-                outcomes.changed(node, "not usable as a director name: use --node NAME=FILE");
+            Some(name) => outcomes.mark_changed(origin, format!("the director is named `{name}`")),
+            None if is_only_file => {
+                outcomes
+                    .mark_changed(origin, "not usable as a director name: use --node NAME=FILE");
             }
-            None if unique && text::is_name(&id) => {
-                outcomes.changed(node, format!("assuming that the director is `{id}`"));
+            None if is_unique && text::is_name(&id) => {
+                outcomes.mark_changed(origin, format!("assuming that the director is `{id}`"));
                 director.name = Some(id);
-                director.guessed = true;
+                director.is_name_guessed = true;
             }
-            None => outcomes
-                .changed(node, "not usable as a director name: another file has the same value"),
+            None => outcomes.mark_changed(
+                origin,
+                "not usable as a director name: another file has the same value",
+            ),
         }
     }
     if directors.iter().any(|director| director.name.is_none()) && directors.len() > 1 {
@@ -129,148 +134,172 @@ fn name_directors(directors: &mut [Director], outcomes: &mut Outcomes, report: &
 
 /// A VIP group, merged from the configurations read so far.
 struct MergedGroup {
-    /// As the first director has it.
-    instance: Instance,
-    directors: Vec<Holder>,
+    /// The first director's instance, extended with the addresses and unicast peers of the others.
+    instance: VrrpInstance,
+    members: Vec<GroupMember>,
 }
 
-/// A director that has a VIP group.
-struct Holder {
-    index: usize,
+/// A director that has a VRRP instance for a VIP group.
+struct GroupMember {
+    director_index: usize,
     priority: u8,
-    preempt: Option<Duration>,
+    preempt_delay: Option<Duration>,
     name: Option<String>,
 }
 
-fn gather(
-    instance: &Instance,
-    holder: Holder,
+fn merge_instance(
+    instance: &VrrpInstance,
+    member: GroupMember,
     groups: &mut Vec<MergedGroup>,
-    places: &Places,
+    positions: &SourcePositions,
     outcomes: &mut Outcomes,
 ) {
     // An IPv4 and an IPv6 instance may share a VRID.
-    let ipv6 = |of: &Instance| of.addresses.first().is_some_and(|it| it.address.is_ipv6());
-    let same = |group: &&mut MergedGroup| {
-        let known = &group.instance;
-        (known.vrrp.vrid, ipv6(known)) == (instance.vrrp.vrid, ipv6(instance))
-            && (known.interface == instance.interface || known.name == instance.name)
-            && group.directors.iter().all(|other| other.index != holder.index)
+    let is_ipv6 = |vrrp_instance: &VrrpInstance| {
+        vrrp_instance.addresses.first().is_some_and(|it| it.address.is_ipv6())
     };
-    let Some(group) = groups.iter_mut().find(same) else {
-        groups.push(MergedGroup { instance: instance.clone(), directors: vec![holder] });
+    let is_same_group = |group: &&mut MergedGroup| {
+        let merged = &group.instance;
+        (merged.vrrp.vrid, is_ipv6(merged)) == (instance.vrrp.vrid, is_ipv6(instance))
+            && (merged.interface == instance.interface || merged.name == instance.name)
+            && group.members.iter().all(|other| other.director_index != member.director_index)
+    };
+    let Some(group) = groups.iter_mut().find(is_same_group) else {
+        groups.push(MergedGroup { instance: instance.clone(), members: vec![member] });
         return;
     };
-    group.directors.push(holder);
-    let known = &mut group.instance;
-    let first = places.name(known.origin);
+    group.members.push(member);
+    let merged = &mut group.instance;
+    let first_position = positions.describe(merged.origin);
     let mut differences = Vec::new();
-    let mut note = |what: &str, here: String, there: String| {
-        if here != there {
+    let mut compare = |setting: &str, this_value: String, merged_value: String| {
+        if this_value != merged_value {
             differences
-                .push(format!("{what} is {here} here but {there} at {first}; using the latter"));
+                .push(format!("{setting} is {this_value} here but {merged_value} at {first_position}; using the latter"));
         }
     };
-    let number = |instance: &Instance| instance.vrrp.version.number().to_string();
-    note("the version", number(instance), number(known));
-    let interval = |instance: &Instance| text::duration(instance.vrrp.advert_interval);
-    note("advert_int", interval(instance), interval(known));
-    let peers = |instance: &Instance| instance.vrrp.peers.name().to_owned();
-    note("the peer mode (multicast or unicast)", peers(instance), peers(known));
-    let garp = |instance: &Instance| {
+    let version_of = |instance: &VrrpInstance| instance.vrrp.version.number().to_string();
+    compare("the version", version_of(instance), version_of(merged));
+    let interval = |instance: &VrrpInstance| text::duration(instance.vrrp.advert_interval);
+    compare("advert_int", interval(instance), interval(merged));
+    let peer_mode_of = |instance: &VrrpInstance| instance.vrrp.peers.name().to_owned();
+    compare("the peer mode (multicast or unicast)", peer_mode_of(instance), peer_mode_of(merged));
+    let describe_garp = |instance: &VrrpInstance| {
         let Garp { repeat, refresh, interval } = instance.garp;
         let [refresh, interval] = [refresh, interval].map(text::duration);
         format!("sent {repeat} times, refreshed every {refresh}, at least {interval} apart")
     };
-    note("gratuitous ARP", garp(instance), garp(known));
-    let routing = |of: &Instance| {
-        let own = |name: Option<String>| name.filter(|name| *name != of.interface);
-        let routes = of
-            .routes
-            .iter()
-            .map(|it| VipRoute { interface: own(it.interface.clone()), ..it.clone() });
-        (routes.collect::<BTreeSet<_>>(), of.rules.clone(), of.vrrp.virtual_mac)
+    compare("gratuitous ARP", describe_garp(instance), describe_garp(merged));
+    let routing_of = |vrrp_instance: &VrrpInstance| {
+        let unless_own_interface =
+            |name: Option<String>| name.filter(|name| *name != vrrp_instance.interface);
+        let routes = vrrp_instance.routes.iter().map(|it| VipRoute {
+            interface: unless_own_interface(it.interface.clone()),
+            ..it.clone()
+        });
+        (
+            routes.collect::<BTreeSet<_>>(),
+            vrrp_instance.rules.clone(),
+            vrrp_instance.vrrp.virtual_mac,
+        )
     };
-    if routing(instance) != routing(known) {
-        outcomes.differs(
+    if routing_of(instance) != routing_of(merged) {
+        outcomes.mark_behaviour_change(
             instance.origin,
-            format!("routes, rules or use_vmac differ from those at {first}, which are used"),
+            format!(
+                "routes, rules or use_vmac differ from those at {first_position}, which are used"
+            ),
         );
     }
-    if instance.vrrp.auth != known.vrrp.auth {
-        differences.push(format!("the authentication differs from that at {first}, which is used"));
+    if instance.vrrp.auth != merged.vrrp.auth {
+        differences.push(format!(
+            "the authentication differs from that at {first_position}, which is used"
+        ));
     }
-    if let (Peers::Unicast(here), Peers::Unicast(there)) =
-        (&instance.vrrp.peers, &mut known.vrrp.peers)
+    if let (Peers::Unicast(this_value), Peers::Unicast(merged_value)) =
+        (&instance.vrrp.peers, &mut merged.vrrp.peers)
     {
-        there.extend(here.iter().filter(|peer| !there.contains(peer)).copied().collect::<Vec<_>>());
+        merged_value.extend(
+            this_value
+                .iter()
+                .filter(|peer| !merged_value.contains(peer))
+                .copied()
+                .collect::<Vec<_>>(),
+        );
     }
     for address in &instance.addresses {
-        let at = known.addresses.iter().any(|other| other.address == address.address);
-        if !at {
-            outcomes.changed(
+        let is_present = merged.addresses.iter().any(|other| other.address == address.address);
+        if !is_present {
+            outcomes.mark_changed(
                 address.origin,
                 format!(
-                    "missing from the same vrrp_instance at {first}: added to the merged VIP group"
+                    "missing from the same vrrp_instance at {first_position}: added to the merged VIP group"
                 ),
             );
-            known.addresses.push(address.clone());
+            merged.addresses.push(address.clone());
         }
     }
-    for address in &known.addresses {
-        let at = instance.addresses.iter().any(|other| other.address == address.address);
-        if !at {
+    for address in &merged.addresses {
+        let is_present = instance.addresses.iter().any(|other| other.address == address.address);
+        if !is_present {
             differences.push(format!(
-                "{} is missing here, but listed in the same vrrp_instance at {first}",
+                "{} is missing here, but listed in the same vrrp_instance at {first_position}",
                 address.address
             ));
         }
     }
     if !differences.is_empty() {
-        outcomes.changed(instance.origin, differences.join("; "));
+        outcomes.mark_changed(instance.origin, differences.join("; "));
     }
 }
 
 impl MergedGroup {
-    /// The group on its interface, and one more for each other interface that some of its addresses are on.
-    fn finish(mut self) -> Vec<Group> {
-        // The highest first; directors of one priority in the order of their files.
-        self.directors.sort_by_key(|holder| std::cmp::Reverse(holder.priority));
+    /// Returns one draft group for the instance's interface, and one for each other interface of its addresses.
+    fn into_groups(mut self) -> Vec<Group> {
+        // Highest priority first. Ties keep the order of the files.
+        self.members.sort_by_key(|member| std::cmp::Reverse(member.priority));
         let mut vrrp = self.instance.vrrp.clone();
         vrrp.priority =
-            self.directors.first().map_or(vrrp.priority, |holder| holder.priority).min(254);
+            self.members.first().map_or(vrrp.priority, |member| member.priority).min(254);
         let preference: Vec<String> =
-            self.directors.into_iter().filter_map(|holder| holder.name).collect();
-        let Instance { name, interface, addresses, garp, origin, routes, rules, .. } =
+            self.members.into_iter().filter_map(|member| member.name).collect();
+        let VrrpInstance { name, interface, addresses, garp, origin, routes, rules, .. } =
             self.instance;
         let prefixes = addresses.iter().filter_map(|it| Some((it.address, it.prefix?))).collect();
-        if let Peers::Unicast(listed) = &mut vrrp.peers {
-            // Directors stay listed: they may join the fleet with other addresses.
-            listed.truncate(*limits::UNICAST_PEERS.end());
+        if let Peers::Unicast(peers) = &mut vrrp.peers {
+            // Keep the directors' own addresses as peers, because they may join the fleet with other addresses.
+            peers.truncate(*limits::UNICAST_PEERS.end());
         }
         let mut groups: Vec<Group> = Vec::new();
         if addresses.is_empty() {
-            let bare = Group::bare(&name, &interface, vrrp.vrid, origin);
-            groups.push(Group { vrrp: vrrp.clone(), preference: preference.clone(), ..bare });
+            let base = Group::with_defaults(&name, &interface, vrrp.vrid, origin);
+            groups.push(Group { vrrp: vrrp.clone(), preference: preference.clone(), ..base });
         }
         for address in addresses {
-            let on = address.interface.unwrap_or_else(|| interface.clone());
-            let member = (address.address, address.origin);
-            match groups.iter_mut().find(|group| group.interface == on) {
+            let address_interface = address.interface.unwrap_or_else(|| interface.clone());
+            let address_with_origin = (address.address, address.origin);
+            match groups.iter_mut().find(|group| group.interface == address_interface) {
                 Some(group) => {
-                    group.addresses.push(member);
-                    group.excluded.extend(address.excluded.then_some(address.address));
+                    group.addresses.push(address_with_origin);
+                    group.excluded.extend(address.is_excluded.then_some(address.address));
                 }
                 None => groups.push(Group {
-                    name: if on == interface { name.clone() } else { format!("{name}-{on}") },
-                    unnumbered: on != interface,
-                    vrrp: Vrrp { virtual_mac: vrrp.virtual_mac && on == interface, ..vrrp.clone() },
-                    interface: on,
+                    name: if address_interface == interface {
+                        name.clone()
+                    } else {
+                        format!("{name}-{address_interface}")
+                    },
+                    unnumbered: address_interface != interface,
+                    vrrp: Vrrp {
+                        virtual_mac: vrrp.virtual_mac && address_interface == interface,
+                        ..vrrp.clone()
+                    },
+                    interface: address_interface,
                     prefixes: BTreeMap::clone(&prefixes),
                     routes: Vec::new(),
                     rules: Vec::new(),
-                    addresses: vec![member],
-                    excluded: address.excluded.then_some(address.address).into_iter().collect(),
+                    addresses: vec![address_with_origin],
+                    excluded: address.is_excluded.then_some(address.address).into_iter().collect(),
                     garp,
                     preference: preference.clone(),
                     origin,
@@ -284,56 +313,60 @@ impl MergedGroup {
     }
 }
 
-/// Says which director lacks which group.
-fn missing(directors: &[Director], groups: &[MergedGroup], report: &mut Report) {
+fn report_missing_instances(
+    directors: &[DirectorConfig],
+    groups: &[MergedGroup],
+    report: &mut Report,
+) {
     for group in groups {
-        if group.directors.len() < directors.len() {
+        if group.members.len() < directors.len() {
             let name = &group.instance.name;
-            let (has, all) = (group.directors.len(), directors.len());
+            let (defined_in, total) = (group.members.len(), directors.len());
             report.remark(format!(
-                "vrrp_instance {name} is defined in only {has} of {all} imported files"
+                "vrrp_instance {name} is defined in only {defined_in} of {total} imported files"
             ));
         }
     }
 }
 
-/// The services of all directors, each once.
+/// The services of all directors, without duplicates.
 #[derive(Default)]
-struct Entries {
-    all: Vec<Entry>,
-    /// Where the one is that takes these packets.
-    places: BTreeMap<(Option<IpAddr>, bool, Listen), usize>,
+struct MergedServices {
+    entries: Vec<Entry>,
+    /// Indexes into `entries`, by address, whether the service is IPv6, and port or fwmark.
+    index_by_key: BTreeMap<(Option<IpAddr>, bool, Listen), usize>,
 }
 
-impl Entries {
-    /// Adds a service unless it is there; if it is there otherwise, says how.
-    fn add(&mut self, entry: Entry, places: &Places, outcomes: &mut Outcomes) {
-        let packets = (entry.address, entry.ipv6, entry.service.listen.clone());
-        let at = *self.places.entry(packets).or_insert(self.all.len());
-        let Some(known) = self.all.get(at) else {
-            self.all.push(entry);
+impl MergedServices {
+    /// Adds a service unless one with the same key exists. Reports any differences from the existing service.
+    fn add(&mut self, entry: Entry, positions: &SourcePositions, outcomes: &mut Outcomes) {
+        let key = (entry.address, entry.ipv6, entry.service.listen.clone());
+        let index = *self.index_by_key.entry(key).or_insert(self.entries.len());
+        let Some(existing) = self.entries.get(index) else {
+            self.entries.push(entry);
             return;
         };
-        let differences = differences(known, &entry);
+        let differences = describe_differences(existing, &entry);
         if !differences.is_empty() {
-            let first = places.name(known.origin);
+            let first_position = positions.describe(existing.origin);
             let text = differences.join("; ");
-            let why =
-                format!("the definition at {first} is used instead; this one differs: {text}");
-            outcomes.differs(entry.origin, why);
+            let reason = format!(
+                "the definition at {first_position} is used instead; this one differs: {text}"
+            );
+            outcomes.mark_behaviour_change(entry.origin, reason);
         }
     }
 }
 
-fn differences(one: &Entry, other: &Entry) -> Vec<String> {
-    let document = |entry: &Entry| Document {
+fn describe_differences(first: &Entry, second: &Entry) -> Vec<String> {
+    let to_document = |entry: &Entry| Document {
         fleet: Fleet::default(),
         vips: Vec::new(),
         pools: vec![entry.pool.clone()],
         services: vec![entry.service.clone()],
     };
-    changes(&document(one), &document(other))
+    changes(&to_document(first), &to_document(second))
         .into_iter()
-        .map(|line| line.split_once(": ").map_or(line.clone(), |(_, what)| what.to_owned()))
+        .map(|line| line.split_once(": ").map_or(line.clone(), |(_, change)| change.to_owned()))
         .collect()
 }

@@ -1,4 +1,4 @@
-//! Files become statements: includes, conditions, definitions.
+//! Reads configuration files into a syntax tree, resolving includes, `@id` conditions and `$NAME` parameters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,81 +8,77 @@ use super::lex;
 use super::syntax_tree::{Builder, Node, SyntaxError};
 use crate::import::report::{Outcome, Place, Report};
 
-/// Files inside files, this deep at most.
-const DEEPEST_INCLUDE: usize = 16;
-/// Lines that definitions and includes may make altogether: beyond, a text defines itself without end.
-const MOST_LINES: usize = 500_000;
-/// Words and braces in all lines together.
-const MOST_TOKENS: usize = 4 * MOST_LINES;
-/// How often includes may match a file that was matched before.
-const MOST_REPEATS: usize = 100_000;
-/// Bytes that substitutions and repeated includes may produce altogether.
-const MOST_EXPANDED: usize = 32 << 20;
-/// Bytes of one line after substitution.
-const LONGEST_LINE: usize = 64 * 1024;
-/// Substitutions in one line.
-const MOST_SUBSTITUTIONS: usize = 1000;
+/// Maximum nesting depth of includes, and of multi-line parameters.
+const MAX_NESTING_DEPTH: usize = 16;
+/// Maximum total number of lines after expansion. More are taken as a sign of endless recursion.
+const MAX_LINES: usize = 500_000;
+/// Maximum total number of words and braces.
+const MAX_TOKENS: usize = 4 * MAX_LINES;
+const MAX_REPEATED_INCLUDES: usize = 100_000;
+/// Maximum total number of bytes that substitutions and repeated includes may produce.
+const MAX_EXPANDED_BYTES: usize = 32 << 20;
+/// Maximum length of a line after substitution, in bytes.
+const MAX_LINE_LEN: usize = 64 * 1024;
+const MAX_SUBSTITUTIONS_PER_LINE: usize = 1000;
 
-/// One file's text.
+/// The name, path and content of one configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Text {
-    /// As it is shown.
+    /// The file name shown in the report.
     pub name: String,
-    /// As it was opened: what it includes is relative to its directory.
+    /// The path by which the file was opened. Includes are relative to its directory.
     pub path: PathBuf,
-    /// One name for one file, whatever way leads there.
+    /// A canonical path that identifies the file, however it was reached.
     pub identity: PathBuf,
     pub text: String,
-    /// Whether bytes were replaced that are no UTF-8. In comments they do no harm.
+    /// Whether invalid UTF-8 was replaced in `text`. That is harmless in comments.
     pub replaced: bool,
 }
 
-/// Where files come from.
+/// Provides the files that a configuration includes or refers to.
 pub trait Files {
-    /// The files that a pattern names, relative to a directory; in order. The error is one line.
+    /// Returns the files that match `pattern` relative to `directory`, in order. The error is a one-line message.
     fn matching(&self, directory: &Path, pattern: &str) -> Result<Vec<Text>, String>;
 }
 
 /// Reads one director's files.
 pub(super) struct Reader<'a> {
     files: &'a dyn Files,
-    /// keepalived's `--config-id`.
-    id: Option<&'a str>,
+    config_id: Option<&'a str>,
     definitions: BTreeMap<String, Definition>,
     builder: Builder,
-    lines: usize,
-    tokens: usize,
-    repeats: usize,
-    expanded: usize,
-    /// A limit was reached and reported; nothing more is read.
-    stopped: bool,
+    line_count: usize,
+    token_count: usize,
+    repeated_includes: usize,
+    expanded_bytes: usize,
+    /// Whether a limit was exceeded and reported. If so, nothing more is read.
+    is_stopped: bool,
     /// Identities of the files that includes have matched.
-    matched: BTreeSet<PathBuf>,
-    /// In the order in which they were opened.
+    included: BTreeSet<PathBuf>,
+    /// Names of the files read, in the order in which they were opened.
     opened: Vec<Arc<str>>,
     report: &'a mut Report,
 }
 
-/// What a parameter stands for: one text, or lines, each with the place where it is written.
+/// The value of a parameter: a single line, or several lines with their line numbers and file name.
 #[derive(Clone, Debug)]
 enum Definition {
     Text(String),
     Lines(Vec<(usize, String)>, Arc<str>),
 }
 
-/// A parameter whose lines are still being read.
+/// A multi-line parameter definition that is still being read.
 struct OpenParameter {
     place: Place,
     name: String,
     lines: Vec<(usize, String)>,
 }
 
-/// The file that is being read.
-struct File<'a> {
+struct CurrentFile<'a> {
     name: Arc<str>,
     directory: &'a Path,
-    /// It, and those that include it.
-    chain: Vec<PathBuf>,
+    /// Identities of this file and of the files that include it.
+    include_chain: Vec<PathBuf>,
 }
 
 impl std::fmt::Debug for Reader<'_> {
@@ -94,73 +90,83 @@ impl std::fmt::Debug for Reader<'_> {
 impl<'a> Reader<'a> {
     pub(super) fn new(
         files: &'a dyn Files,
-        id: Option<&'a str>,
-        first: usize,
+        config_id: Option<&'a str>,
+        first_id: usize,
         report: &'a mut Report,
     ) -> Self {
         Self {
             files,
-            id,
+            config_id,
             definitions: BTreeMap::new(),
-            builder: Builder::starting_at(first),
-            lines: 0,
-            tokens: 0,
-            repeats: 0,
-            expanded: 0,
-            stopped: false,
-            matched: BTreeSet::new(),
+            builder: Builder::starting_at(first_id),
+            line_count: 0,
+            token_count: 0,
+            repeated_includes: 0,
+            expanded_bytes: 0,
+            is_stopped: false,
+            included: BTreeSet::new(),
             opened: Vec::new(),
             report,
         }
     }
 
-    /// Every statement of a file and of what it includes, the files' names, and the id after the last statement's.
+    /// Reads a file and its includes. Returns the statements, the file names and the next free statement ID.
     pub(super) fn read(mut self, text: &Text) -> (Vec<Node>, Vec<Arc<str>>, usize) {
-        self.file(text, Vec::new());
-        let (nodes, misfits, next) = std::mem::take(&mut self.builder).finish();
-        self.misfits(misfits);
-        (nodes, self.opened, next)
+        self.read_file(text, Vec::new());
+        let (nodes, errors, next_id) = std::mem::take(&mut self.builder).finish();
+        self.report_syntax_errors(errors);
+        (nodes, self.opened, next_id)
     }
 
-    fn misfits(&mut self, misfits: Vec<SyntaxError>) {
-        for SyntaxError { place, brace, why } in misfits {
-            self.report.add(place, brace, Outcome::Wrong, why);
+    fn report_syntax_errors(&mut self, errors: Vec<SyntaxError>) {
+        for SyntaxError { place, brace, reason } in errors {
+            self.report.add(place, brace, Outcome::Wrong, reason);
         }
     }
 
     /// Whether reading must stop at this line. The first line that exceeds a limit is reported.
-    fn is_exhausted(&mut self, place: &Place, line: &str) -> bool {
+    fn should_stop(&mut self, place: &Place, line: &str) -> bool {
         let limits = [
-            (self.lines, MOST_LINES, "lines"),
-            (self.tokens, MOST_TOKENS, "words"),
-            (self.repeats, MOST_REPEATS, "repeated includes"),
-            (self.expanded, MOST_EXPANDED, "bytes from parameters and repeated includes"),
+            (self.line_count, MAX_LINES, "lines"),
+            (self.token_count, MAX_TOKENS, "words"),
+            (self.repeated_includes, MAX_REPEATED_INCLUDES, "repeated includes"),
+            (
+                self.expanded_bytes,
+                MAX_EXPANDED_BYTES,
+                "bytes from parameters and repeated includes",
+            ),
         ];
-        if let Some((_, most, what)) = limits.into_iter().find(|(used, most, _)| used > most) {
-            self.stop(place, line, &format!("the configuration has more than {most} {what}"));
+        if let Some((_, max, unit)) = limits.into_iter().find(|(used, max, _)| used > max) {
+            self.stop_reading(
+                place,
+                line,
+                &format!("the configuration has more than {max} {unit}"),
+            );
         }
-        self.stopped
+        self.is_stopped
     }
 
-    fn stop(&mut self, place: &Place, line: &str, why: &str) {
-        if !std::mem::replace(&mut self.stopped, true) {
-            let why = format!("{why}; the rest is skipped");
-            self.report.add(place.clone(), line, Outcome::Wrong, why);
+    fn stop_reading(&mut self, place: &Place, line: &str, reason: &str) {
+        if !std::mem::replace(&mut self.is_stopped, true) {
+            let reason = format!("{reason}; the rest is skipped");
+            self.report.add(place.clone(), line, Outcome::Wrong, reason);
         }
     }
 
-    fn file(&mut self, text: &Text, mut chain: Vec<PathBuf>) {
+    fn read_file(&mut self, text: &Text, mut include_chain: Vec<PathBuf>) {
         let name: Arc<str> = text.name.as_str().into();
         if !self.opened.contains(&name) {
             self.opened.push(Arc::clone(&name));
         }
-        chain.push(text.identity.clone());
-        let file =
-            File { name, directory: text.path.parent().unwrap_or_else(|| Path::new("")), chain };
-        // A parameter whose value goes over several lines.
-        let mut collecting: Option<OpenParameter> = None;
+        include_chain.push(text.identity.clone());
+        let file = CurrentFile {
+            name,
+            directory: text.path.parent().unwrap_or_else(|| Path::new("")),
+            include_chain,
+        };
+        let mut open_parameter: Option<OpenParameter> = None;
         for (index, raw) in text.text.lines().enumerate() {
-            if self.stopped {
+            if self.is_stopped {
                 return;
             }
             let place = Place::new(&file.name, index + 1);
@@ -169,65 +175,65 @@ impl<'a> Reader<'a> {
                 continue;
             }
             if text.replaced && line.contains(char::REPLACEMENT_CHARACTER) {
-                // The name of a block may be any; a value may not.
-                let block = line.contains(['{', '}']);
-                let why = match block {
+                // A block's name may contain any bytes, so the line is kept. A value may not.
+                let has_brace = line.contains(['{', '}']);
+                let reason = match has_brace {
                     true => "not UTF-8: invalid bytes are replaced",
                     false => "not UTF-8, and skipped: save the file as UTF-8",
                 };
-                self.report.add(place.clone(), line, Outcome::Wrong, why);
-                if !block && collecting.is_none() {
+                self.report.add(place.clone(), line, Outcome::Wrong, reason);
+                if !has_brace && open_parameter.is_none() {
                     continue;
                 }
             }
-            if let Some(OpenParameter { name, lines, .. }) = &mut collecting {
+            if let Some(OpenParameter { name, lines, .. }) = &mut open_parameter {
                 let body = line.strip_suffix('\\');
                 lines.push((index + 1, body.unwrap_or(line).trim().to_owned()));
                 if body.is_none() {
                     let value = Definition::Lines(std::mem::take(lines), Arc::clone(&file.name));
                     self.definitions.insert(name.clone(), value);
-                    collecting = None;
+                    open_parameter = None;
                 }
                 continue;
             }
-            if let Some(pattern) = include(line) {
-                self.include(&file, place, line, pattern);
+            if let Some(pattern) = parse_include(line) {
+                self.process_include(&file, place, line, pattern);
                 continue;
             }
-            match definition(line) {
+            match parse_definition(line) {
                 Some((name, rest))
                     if rest.trim_end_matches('\\').trim().is_empty() && rest.ends_with('\\') =>
                 {
                     self.report.add(place.clone(), line, Outcome::Taken, "");
                     let name = name.to_owned();
-                    collecting = Some(OpenParameter { place, name, lines: Vec::new() });
+                    open_parameter = Some(OpenParameter { place, name, lines: Vec::new() });
                 }
-                _ => self.line(&file, place, line.to_owned(), 0),
+                _ => self.expand_line(&file, place, line.to_owned(), 0),
             }
         }
-        if let Some(OpenParameter { place, name, .. }) = collecting {
+        if let Some(OpenParameter { place, name, .. }) = open_parameter {
             self.report.add(place, format!("${name}="), Outcome::Wrong, "unterminated definition");
         }
     }
 
-    fn include(&mut self, file: &File<'_>, place: Place, line: &str, pattern: &str) {
-        self.lines += 1;
-        if self.is_exhausted(&place, line) {
+    fn process_include(&mut self, file: &CurrentFile<'_>, place: Place, line: &str, pattern: &str) {
+        self.line_count += 1;
+        if self.should_stop(&place, line) {
             return;
         }
-        let (words, _) = lex::tokens(pattern);
+        let (words, _) = lex::tokenize(pattern);
         let pattern = match words.as_slice() {
-            // Braces of a pattern are none of the configuration's.
+            // Unquote a single word. Braces in a glob pattern are not block delimiters, so keep other patterns whole.
             [lex::Token::Word(word)] => word.as_str(),
             _ => pattern.trim_matches(['"', '\'']),
         };
-        if file.chain.len() >= DEEPEST_INCLUDE {
-            let why = format!("includes are nested more than {DEEPEST_INCLUDE} deep");
-            self.report.add(place, line, Outcome::Wrong, why);
+        if file.include_chain.len() >= MAX_NESTING_DEPTH {
+            let reason = format!("includes are nested more than {MAX_NESTING_DEPTH} deep");
+            self.report.add(place, line, Outcome::Wrong, reason);
             return;
         }
         match self.files.matching(file.directory, pattern) {
-            Err(why) => self.report.add(place, line, Outcome::Wrong, why),
+            Err(reason) => self.report.add(place, line, Outcome::Wrong, reason),
             Ok(texts) if texts.is_empty() => {
                 self.report.add(place, line, Outcome::Wrong, "no file matches");
             }
@@ -235,55 +241,65 @@ impl<'a> Reader<'a> {
                 let names: Vec<_> = texts.iter().map(|text| text.name.as_str()).collect();
                 self.report.add(place.clone(), line, Outcome::Taken, names.join(", "));
                 for text in &texts {
-                    if !self.matched.insert(text.identity.clone()) {
-                        self.repeats += 1;
-                        self.expanded += text.text.len();
+                    if !self.included.insert(text.identity.clone()) {
+                        self.repeated_includes += 1;
+                        self.expanded_bytes += text.text.len();
                     }
-                    if self.is_exhausted(&place, line) {
+                    if self.should_stop(&place, line) {
                         return;
                     }
-                    if file.chain.contains(&text.identity) {
-                        let why = format!("{} includes itself", text.name);
-                        self.report.add(place.clone(), line, Outcome::Wrong, why);
+                    if file.include_chain.contains(&text.identity) {
+                        let reason = format!("{} includes itself", text.name);
+                        self.report.add(place.clone(), line, Outcome::Wrong, reason);
                     } else {
-                        self.file(text, file.chain.clone());
+                        self.read_file(text, file.include_chain.clone());
                     }
                 }
             }
         }
     }
 
-    /// One line, after includes and definitions of several lines are done with.
-    fn line(&mut self, file: &File<'_>, place: Place, mut line: String, depth: usize) {
-        self.lines += 1;
-        if depth > DEEPEST_INCLUDE {
-            self.stop(&place, &line, "parameter definitions are recursive or nested too deeply");
+    /// Evaluates the condition and parameters of a line that is neither an include nor part of a multi-line definition.
+    fn expand_line(
+        &mut self,
+        file: &CurrentFile<'_>,
+        place: Place,
+        mut line: String,
+        depth: usize,
+    ) {
+        self.line_count += 1;
+        if depth > MAX_NESTING_DEPTH {
+            self.stop_reading(
+                &place,
+                &line,
+                "parameter definitions are recursive or nested too deeply",
+            );
         }
-        for _ in 0..MOST_SUBSTITUTIONS {
-            if self.is_exhausted(&place, &line) {
+        for _ in 0..MAX_SUBSTITUTIONS_PER_LINE {
+            if self.should_stop(&place, &line) {
                 return;
             }
-            match self.condition(&place, &line) {
-                Condition::None => {}
-                Condition::Holds(rest) => line = rest,
-                Condition::Fails => return,
+            match self.evaluate_condition(&place, &line) {
+                Condition::Absent => {}
+                Condition::Met(rest) => line = rest,
+                Condition::NotMet => return,
             }
-            if let Some((name, value)) = definition(&line) {
+            if let Some((name, value)) = parse_definition(&line) {
                 self.report.add(place, &line, Outcome::Taken, "");
                 self.definitions.insert(name.to_owned(), Definition::Text(value.to_owned()));
                 return;
             }
-            let Some((range, name)) = self.reference(&line) else {
-                self.statement(&place, &line);
+            let Some((range, name)) = self.find_parameter_reference(&line) else {
+                self.parse_line(&place, &line);
                 return;
             };
-            match self.value(file, &name) {
+            match self.parameter_value(file, &name) {
                 None => return,
                 Some(Definition::Text(text)) => {
                     line.replace_range(range, &text);
-                    self.expanded += line.len();
+                    self.expanded_bytes += line.len();
                 }
-                Some(Definition::Lines(lines, from)) => {
+                Some(Definition::Lines(lines, source_file)) => {
                     let (before, after) =
                         (line[..range.start].to_owned(), line[range.end..].to_owned());
                     let last = lines.len().saturating_sub(1);
@@ -291,9 +307,14 @@ impl<'a> Reader<'a> {
                         let before = if index == 0 { before.as_str() } else { "" };
                         let after = if index == last { after.as_str() } else { "" };
                         let text = format!("{before}{body}{after}").trim().to_owned();
-                        self.expanded += text.len() + 1;
+                        self.expanded_bytes += text.len() + 1;
                         if !text.is_empty() {
-                            self.line(file, Place::new(&from, number), text, depth + 1);
+                            self.expand_line(
+                                file,
+                                Place::new(&source_file, number),
+                                text,
+                                depth + 1,
+                            );
                         }
                     }
                     return;
@@ -303,81 +324,83 @@ impl<'a> Reader<'a> {
             if line.is_empty() {
                 return;
             }
-            if line.len() > LONGEST_LINE {
+            if line.len() > MAX_LINE_LEN {
                 break;
             }
         }
         self.report.add(place, &line, Outcome::Wrong, "a parameter refers to itself");
     }
 
-    fn statement(&mut self, place: &Place, line: &str) {
+    fn parse_line(&mut self, place: &Place, line: &str) {
         if line.starts_with('~') {
-            let why = "keepalived's ~SEQ and ~LST are not expanded: write the lines out";
-            self.report.add(place.clone(), line, Outcome::Unsupported, why);
+            let reason = "keepalived's ~SEQ and ~LST are not expanded: write the lines out";
+            self.report.add(place.clone(), line, Outcome::Unsupported, reason);
             return;
         }
-        let (tokens, closed) = lex::tokens(line);
-        self.tokens += tokens.len();
-        if self.is_exhausted(place, line) {
+        let (tokens, quotes_closed) = lex::tokenize(line);
+        self.token_count += tokens.len();
+        if self.should_stop(place, line) {
             return;
         }
-        if !closed {
-            let why = "unterminated quote; the rest of the line counts as one word";
-            self.report.add(place.clone(), line, Outcome::Wrong, why);
+        if !quotes_closed {
+            let reason = "unterminated quote; the rest of the line counts as one word";
+            self.report.add(place.clone(), line, Outcome::Wrong, reason);
         }
-        let misfits = self.builder.line(place, tokens);
-        self.misfits(misfits);
+        let errors = self.builder.push_line(place, tokens);
+        self.report_syntax_errors(errors);
     }
 
-    /// `@id` and `@^id` before a line.
-    fn condition(&mut self, place: &Place, line: &str) -> Condition {
-        let Some(rest) = line.strip_prefix('@') else { return Condition::None };
+    /// Evaluates an `@id` or `@^id` prefix.
+    fn evaluate_condition(&mut self, place: &Place, line: &str) -> Condition {
+        let Some(rest) = line.strip_prefix('@') else { return Condition::Absent };
         let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-        let (word, rest) = rest.split_at(end);
-        let (negative, word) = word.strip_prefix('^').map_or((false, word), |word| (true, word));
-        let Some(id) = self.id else {
-            let why = "this conditional line depends on the director: name it with --node NAME=FILE or --id";
-            self.report.add(place.clone(), line, Outcome::Wrong, why);
-            return Condition::Fails;
+        let (wanted_id, rest) = rest.split_at(end);
+        let (is_negated, wanted_id) =
+            wanted_id.strip_prefix('^').map_or((false, wanted_id), |wanted_id| (true, wanted_id));
+        let Some(id) = self.config_id else {
+            let reason = "this conditional line depends on the director: name it with --node NAME=FILE or --id";
+            self.report.add(place.clone(), line, Outcome::Wrong, reason);
+            return Condition::NotMet;
         };
-        if (id == word) == negative {
+        if (id == wanted_id) == is_negated {
             self.report.add(
                 place.clone(),
                 line,
                 Outcome::Idle,
                 format!("does not apply to director {id}"),
             );
-            return Condition::Fails;
+            return Condition::NotMet;
         }
-        Condition::Holds(rest.trim().to_owned())
+        Condition::Met(rest.trim().to_owned())
     }
 
-    /// The first `${NAME}`, or `$NAME` before a blank, that stands for something.
-    fn reference(&self, line: &str) -> Option<(std::ops::Range<usize>, String)> {
-        let known = |name: &str| {
+    /// Finds the first use of a defined parameter: `${NAME}`, or `$NAME` before whitespace or the end of the line.
+    fn find_parameter_reference(&self, line: &str) -> Option<(std::ops::Range<usize>, String)> {
+        let is_defined = |name: &str| {
             self.definitions.contains_key(name)
                 || matches!(name, "_PWD" | "_INSTANCE" | "_HASH" | "_BANG")
         };
-        line.match_indices('$').find_map(|(at, _)| {
-            let rest = &line[at + 1..];
+        line.match_indices('$').find_map(|(start, _)| {
+            let rest = &line[start + 1..];
             // The scan ends with the name, so a line with many `$` takes linear time.
             let inner = rest.strip_prefix('{').unwrap_or(rest);
-            let (name, after) = inner.split_at(inner.find(|c| !in_name(c)).unwrap_or(inner.len()));
+            let (name, after) =
+                inner.split_at(inner.find(|c| !is_parameter_name_char(c)).unwrap_or(inner.len()));
             let length = if rest.starts_with('{') {
                 after.starts_with('}').then_some(name.len() + 3)?
             } else {
                 after.chars().next().is_none_or(char::is_whitespace).then_some(name.len() + 1)?
             };
-            known(name).then(|| (at..at + length, name.to_owned()))
+            is_defined(name).then(|| (start..start + length, name.to_owned()))
         })
     }
 
-    fn value(&self, file: &File<'_>, name: &str) -> Option<Definition> {
+    fn parameter_value(&self, file: &CurrentFile<'_>, name: &str) -> Option<Definition> {
         let text = |text: &str| Some(Definition::Text(text.to_owned()));
         match (self.definitions.get(name), name) {
             (Some(definition), _) => Some(definition.clone()),
             (None, "_PWD") => text(&file.directory.to_string_lossy()),
-            (None, "_INSTANCE") => text(self.id.unwrap_or_default()),
+            (None, "_INSTANCE") => text(self.config_id.unwrap_or_default()),
             (None, "_HASH") => text("#"),
             (None, "_BANG") => text("!"),
             (None, _) => None,
@@ -386,29 +409,28 @@ impl<'a> Reader<'a> {
 }
 
 enum Condition {
-    None,
-    Holds(String),
-    Fails,
+    Absent,
+    Met(String),
+    NotMet,
 }
 
-/// The pattern of an `include` line of any kind.
-fn include(line: &str) -> Option<&str> {
-    let (word, rest) = line.split_once(char::is_whitespace)?;
-    matches!(word, "include" | "includea" | "includeb" | "includem" | "includer" | "includew")
+/// Returns the file pattern if the line is any form of `include`.
+fn parse_include(line: &str) -> Option<&str> {
+    let (keyword, rest) = line.split_once(char::is_whitespace)?;
+    matches!(keyword, "include" | "includea" | "includeb" | "includem" | "includer" | "includew")
         .then(|| rest.trim())
 }
 
-/// Name and value of `$NAME=VALUE`.
-fn definition(line: &str) -> Option<(&str, &str)> {
+/// Returns the name and value if the line is `$NAME=VALUE`.
+fn parse_definition(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.strip_prefix('$')?.split_once('=')?;
-    let legal = !name.is_empty()
+    let is_valid_name = !name.is_empty()
         && !name.starts_with(|c: char| c.is_ascii_digit())
-        && name.chars().all(in_name);
-    legal.then(|| (name, value.trim()))
+        && name.chars().all(is_parameter_name_char);
+    is_valid_name.then(|| (name, value.trim()))
 }
 
-/// Whether the name of a parameter may contain this character.
-const fn in_name(c: char) -> bool {
+const fn is_parameter_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 

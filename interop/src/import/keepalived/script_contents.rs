@@ -7,18 +7,20 @@ use super::preprocess::Files;
 use super::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// Reads each script that exists on this machine once. `seen`: the paths so far.
-pub(super) fn inspect(
+/// Reports the referenced local scripts that stop keepalived. `seen` has the paths already read, which are skipped.
+pub(super) fn report_scripts_stopping_keepalived(
     nodes: &[Node],
     files: &dyn Files,
     seen: &mut BTreeSet<String>,
     outcomes: &mut Outcomes,
 ) {
     for node in nodes {
-        inspect(&node.children, files, seen, outcomes);
+        report_scripts_stopping_keepalived(&node.children, files, seen, outcomes);
         let keyword = node.keyword();
-        let notifies = keyword.starts_with("notify") && keyword != "notify_fifo";
-        if !notifies && !["script", "misc_path", "quorum_up", "quorum_down"].contains(&keyword) {
+        let is_notify_script = keyword.starts_with("notify") && keyword != "notify_fifo";
+        if !is_notify_script
+            && !["script", "misc_path", "quorum_up", "quorum_down"].contains(&keyword)
+        {
             continue;
         }
         // The first word may be an interpreter or a wrapper.
@@ -28,18 +30,21 @@ pub(super) fn inspect(
             if seen.insert(path.to_owned())
                 && read().iter().any(|file| file.text.lines().any(stops_keepalived))
             {
-                let why = format!("{path} stops keepalived, which moves no VIP of the fleet");
-                outcomes.differs(node.id, why + ": make a mandatory tracked script fail instead");
+                let reason = format!("{path} stops keepalived, which moves no VIP of the fleet");
+                outcomes.mark_behaviour_change(
+                    node.id,
+                    reason + ": make a mandatory tracked script fail instead",
+                );
             }
         }
     }
 }
 
-/// Reading a device or a pipe could block.
+/// Whether `path` may be a script: absolute, not a glob, and unlikely to be a device or pipe, which could block a read.
 fn may_be_script(path: &str) -> bool {
-    let special =
+    let is_special =
         ["/dev/", "/proc/", "/sys/", "/run/", "/var/"].iter().any(|it| path.starts_with(it));
-    path.starts_with('/') && !special && !path.contains(['*', '?', '[', '{'])
+    path.starts_with('/') && !is_special && !path.contains(['*', '?', '[', '{'])
 }
 
 fn stops_keepalived(line: &str) -> bool {
@@ -48,7 +53,7 @@ fn stops_keepalived(line: &str) -> bool {
         .take_while(|it| !it.starts_with('#'))
         .filter_map(|it| it.rsplit('/').next())
         .collect();
-    let has = |any: &[&str]| names.iter().any(|name| any.contains(name));
-    has(&["keepalived", "keepalived.service", "keepalived.pid"])
-        && has(&["stop", "restart", "kill", "killall", "pkill"])
+    let has_any = |wanted: &[&str]| names.iter().any(|name| wanted.contains(name));
+    has_any(&["keepalived", "keepalived.service", "keepalived.pid"])
+        && has_any(&["stop", "restart", "kill", "killall", "pkill"])
 }

@@ -1,27 +1,27 @@
-//! Where each statement stands.
+//! Looks up the file and line of a statement.
 
 use std::collections::BTreeMap;
 
 use super::syntax_tree::Node;
 use crate::import::report::Place;
 
-/// Places by the statements' numbers.
+/// Source positions by statement ID.
 #[derive(Debug, Default)]
-pub(super) struct Places(pub(super) BTreeMap<usize, Place>);
+pub(super) struct SourcePositions(pub(super) BTreeMap<usize, Place>);
 
-impl Places {
-    pub(super) fn of(trees: &[Vec<Node>]) -> Self {
-        let mut places = Self::default();
-        let mut left: Vec<&Node> = trees.iter().flatten().collect();
-        while let Some(node) = left.pop() {
-            places.0.insert(node.id, node.place.clone());
-            left.extend(&node.children);
+impl SourcePositions {
+    pub(super) fn from_trees(trees: &[Vec<Node>]) -> Self {
+        let mut positions = Self::default();
+        let mut stack: Vec<&Node> = trees.iter().flatten().collect();
+        while let Some(node) = stack.pop() {
+            positions.0.insert(node.id, node.place.clone());
+            stack.extend(&node.children);
         }
-        places
+        positions
     }
 
-    /// `keepalived.conf:12`.
-    pub(super) fn name(&self, id: usize) -> String {
+    /// Formats the position of statement `id`, such as `keepalived.conf:12`.
+    pub(super) fn describe(&self, id: usize) -> String {
         self.0.get(&id).map(ToString::to_string).unwrap_or_default()
     }
 }

@@ -1,41 +1,40 @@
-//! Statements and blocks.
+//! The syntax tree of a keepalived configuration: statements and their blocks.
 
 use super::lex::Token;
 use crate::import::report::Place;
 
-/// Deeper blocks are refused: keepalived's own words go five deep, and a tree is walked by functions that call themselves.
-const DEEPEST: usize = 32;
+/// Maximum block nesting, which bounds the recursion over the tree. keepalived's own blocks nest five deep.
+const MAX_BLOCK_DEPTH: usize = 32;
 
 /// One statement, with the block that follows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
-    /// Unique in one import.
+    /// The statement ID, unique within one import.
     pub id: usize,
     pub place: Place,
-    /// The keyword and its values; at least one.
+    /// The keyword and its values. Never empty.
     pub words: Vec<String>,
-    /// Whether a block follows, which may be empty.
-    pub block: bool,
+    /// Whether a block follows, even an empty one.
+    pub has_block: bool,
     pub children: Vec<Self>,
 }
 
 impl Node {
-    /// The first statement of its block with that keyword.
+    /// Returns the first statement in the block that has `keyword`.
     pub(super) fn child(&self, keyword: &str) -> Option<&Self> {
         self.children.iter().find(|node| node.keyword() == keyword)
     }
 
-    /// The keyword.
     pub(super) fn keyword(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
 
-    /// Its nth value, from 1.
+    /// Returns the `n`th value after the keyword, counting from 1.
     pub(super) fn value(&self, n: usize) -> Option<&str> {
         self.words.get(n).map(String::as_str)
     }
 
-    /// As written, but for spaces and passwords.
+    /// Returns the statement as written, with whitespace normalized and secrets redacted.
     pub(super) fn text(&self) -> String {
         if matches!(self.keyword(), "auth_pass" | "password" | "key") && self.words.len() > 1 {
             return format!("{} …", self.keyword());
@@ -44,114 +43,113 @@ impl Node {
     }
 }
 
-/// Puts statements together as they come.
+/// Builds the syntax tree line by line.
 #[derive(Debug, Default)]
 pub(super) struct Builder {
-    done: Vec<Node>,
-    /// Blocks that are open, each with its statement and what it holds so far.
-    open: Vec<Node>,
-    /// Blocks that are open beyond the deepest that is kept.
-    beyond: usize,
-    next: usize,
+    top_level: Vec<Node>,
+    /// The stack of unclosed blocks, each with its children so far.
+    open_blocks: Vec<Node>,
+    /// Number of unclosed blocks nested deeper than `MAX_BLOCK_DEPTH`.
+    excess_depth: usize,
+    next_id: usize,
 }
 
-/// Braces that do not match.
+/// An unmatched or misplaced brace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SyntaxError {
     pub place: Place,
     pub brace: &'static str,
-    pub why: String,
+    pub reason: String,
 }
 
 impl Builder {
-    /// A builder whose first statement gets that id.
-    pub(super) fn starting_at(next: usize) -> Self {
-        Self { next, ..Self::default() }
+    pub(super) fn starting_at(next_id: usize) -> Self {
+        Self { next_id, ..Self::default() }
     }
 
-    /// Adds the tokens of one line.
-    pub(super) fn line(&mut self, place: &Place, tokens: Vec<Token>) -> Vec<SyntaxError> {
-        let mut misfits = Vec::new();
+    pub(super) fn push_line(&mut self, place: &Place, tokens: Vec<Token>) -> Vec<SyntaxError> {
+        let mut errors = Vec::new();
         let mut words = Vec::new();
         for token in tokens {
             match token {
                 Token::Word(word) => words.push(word),
-                Token::Open => {
-                    self.statement(place, &mut words);
-                    misfits.extend(self.begin(place));
+                Token::OpenBrace => {
+                    self.flush_statement(place, &mut words);
+                    errors.extend(self.open_block(place));
                 }
-                Token::Close => {
-                    self.statement(place, &mut words);
-                    misfits.extend(self.end(place));
+                Token::CloseBrace => {
+                    self.flush_statement(place, &mut words);
+                    errors.extend(self.close_block(place));
                 }
             }
         }
-        self.statement(place, &mut words);
-        misfits
+        self.flush_statement(place, &mut words);
+        errors
     }
 
-    /// Closes what is still open and gives everything.
+    /// Closes any open blocks. Returns the top-level statements, an error per unclosed block, and the next free ID.
     pub(super) fn finish(mut self) -> (Vec<Node>, Vec<SyntaxError>, usize) {
-        let mut misfits = Vec::new();
-        while let Some(node) = self.open.pop() {
-            misfits.push(SyntaxError {
+        let mut errors = Vec::new();
+        while let Some(node) = self.open_blocks.pop() {
+            errors.push(SyntaxError {
                 place: node.place.clone(),
                 brace: "{",
-                why: format!("the block of `{}` is never closed", node.keyword()),
+                reason: format!("the block of `{}` is never closed", node.keyword()),
             });
             self.siblings().push(node);
         }
-        (self.done, misfits, self.next)
+        (self.top_level, errors, self.next_id)
     }
 
     fn siblings(&mut self) -> &mut Vec<Node> {
-        match self.open.last_mut() {
+        match self.open_blocks.last_mut() {
             Some(parent) => &mut parent.children,
-            None => &mut self.done,
+            None => &mut self.top_level,
         }
     }
 
-    fn statement(&mut self, place: &Place, words: &mut Vec<String>) {
+    fn flush_statement(&mut self, place: &Place, words: &mut Vec<String>) {
         if words.is_empty() {
             return;
         }
         let node = Node {
-            id: self.next,
+            id: self.next_id,
             place: place.clone(),
             words: std::mem::take(words),
-            block: false,
+            has_block: false,
             children: Vec::new(),
         };
-        self.next += 1;
+        self.next_id += 1;
         self.siblings().push(node);
     }
 
-    /// `{` belongs to the last statement, which may stand on a line before.
-    fn begin(&mut self, place: &Place) -> Option<SyntaxError> {
-        let misfit = |why: String| Some(SyntaxError { place: place.clone(), brace: "{", why });
-        if self.beyond > 0 || self.open.len() >= DEEPEST {
-            self.beyond += 1;
-            return misfit(format!("blocks are nested more than {DEEPEST} deep"));
+    /// Opens the block of the most recent statement, which may be on an earlier line.
+    fn open_block(&mut self, place: &Place) -> Option<SyntaxError> {
+        let syntax_error =
+            |reason: String| Some(SyntaxError { place: place.clone(), brace: "{", reason });
+        if self.excess_depth > 0 || self.open_blocks.len() >= MAX_BLOCK_DEPTH {
+            self.excess_depth += 1;
+            return syntax_error(format!("blocks are nested more than {MAX_BLOCK_DEPTH} deep"));
         }
         match self.siblings().pop() {
-            Some(mut node) if !node.block => {
-                node.block = true;
-                self.open.push(node);
+            Some(mut node) if !node.has_block => {
+                node.has_block = true;
+                self.open_blocks.push(node);
                 None
             }
             other => {
                 self.siblings().extend(other);
-                misfit("a block without a keyword".to_owned())
+                syntax_error("a block without a keyword".to_owned())
             }
         }
     }
 
-    fn end(&mut self, place: &Place) -> Option<SyntaxError> {
-        if self.beyond > 0 {
-            self.beyond -= 1;
+    fn close_block(&mut self, place: &Place) -> Option<SyntaxError> {
+        if self.excess_depth > 0 {
+            self.excess_depth -= 1;
             return None;
         }
-        match self.open.pop() {
+        match self.open_blocks.pop() {
             Some(node) => {
                 self.siblings().push(node);
                 None
@@ -159,7 +157,7 @@ impl Builder {
             None => Some(SyntaxError {
                 place: place.clone(),
                 brace: "}",
-                why: "unmatched closing brace".to_owned(),
+                reason: "unmatched closing brace".to_owned(),
             }),
         }
     }
@@ -172,31 +170,32 @@ mod tests {
     use super::*;
     use crate::import::keepalived::lex;
 
-    fn build(text: &str) -> (String, Vec<String>) {
+    fn parse_and_render(text: &str) -> (String, Vec<String>) {
         let file: Arc<str> = "f".into();
         let mut builder = Builder::default();
-        let mut misfits = Vec::new();
+        let mut errors = Vec::new();
         for (index, line) in text.lines().enumerate() {
-            let (tokens, _) = lex::tokens(line);
-            misfits.extend(builder.line(&Place::new(&file, index + 1), tokens));
+            let (tokens, _) = lex::tokenize(line);
+            errors.extend(builder.push_line(&Place::new(&file, index + 1), tokens));
         }
-        let (nodes, more, _) = builder.finish();
-        misfits.extend(more);
-        let misfits = misfits
+        let (nodes, unclosed, _) = builder.finish();
+        errors.extend(unclosed);
+        let errors = errors
             .into_iter()
-            .map(|SyntaxError { place, brace, why }| format!("{place} {brace} {why}"))
+            .map(|SyntaxError { place, brace, reason }| format!("{place} {brace} {reason}"))
             .collect();
-        (nodes.iter().map(shown).collect::<Vec<_>>().join("; "), misfits)
+        (nodes.iter().map(render_node).collect::<Vec<_>>().join("; "), errors)
     }
 
-    fn shown(node: &Node) -> String {
-        let inner: Vec<_> = node.children.iter().map(shown).collect();
-        let block = if node.block { format!(" {{{}}}", inner.join("; ")) } else { String::new() };
+    fn render_node(node: &Node) -> String {
+        let inner: Vec<_> = node.children.iter().map(render_node).collect();
+        let block =
+            if node.has_block { format!(" {{{}}}", inner.join("; ")) } else { String::new() };
         format!("{}@{}{block}", node.text(), node.place.line)
     }
 
     #[test]
-    fn blocks_open_on_their_line_or_the_next() {
+    fn opening_brace_may_be_on_the_same_or_next_line() {
         #[rustfmt::skip]
         let cases = [
             ("a 1 {\n b 2\n c {\n }\n}\nd",    "a 1@1 {b 2@2; c@3 {}}; d@6"),
@@ -206,20 +205,20 @@ mod tests {
             ("auth_pass secret",              "auth_pass …@1"),
         ];
         for (text, expected) in cases {
-            assert_eq!(build(text), (expected.to_owned(), vec![]), "{text}");
+            assert_eq!(parse_and_render(text), (expected.to_owned(), vec![]), "{text}");
         }
     }
 
     #[test]
-    fn braces_that_do_not_fit_are_named() {
-        let (tree, misfits) = build("{\na {\n} {\n}\n}\nb {\n c {");
+    fn unmatched_braces_are_reported() {
+        let (tree, errors) = parse_and_render("{\na {\n} {\n}\n}\nb {\n c {");
         assert_eq!(tree, "a@2 {}; b@6 {c@7 {}}");
         assert_eq!(
-            misfits,
+            errors,
             [
                 "f:1 { a block without a keyword",
                 "f:3 { a block without a keyword",
-                // The ends of blocks that were never begun.
+                // These close the two blocks that were rejected above.
                 "f:4 } unmatched closing brace",
                 "f:5 } unmatched closing brace",
                 "f:7 { the block of `c` is never closed",
@@ -229,9 +228,9 @@ mod tests {
     }
 
     #[test]
-    fn depth_is_bounded() {
-        let (tree, misfits) = build(&"a {\n".repeat(100_000));
-        let deepest = tree.bytes().scan(0usize, |depth, byte| {
+    fn block_nesting_depth_is_limited() {
+        let (tree, errors) = parse_and_render(&"a {\n".repeat(100_000));
+        let depths = tree.bytes().scan(0usize, |depth, byte| {
             match byte {
                 b'{' => *depth += 1,
                 b'}' => *depth -= 1,
@@ -239,7 +238,7 @@ mod tests {
             }
             Some(*depth)
         });
-        assert_eq!(deepest.max(), Some(DEEPEST));
-        assert!(misfits[0].contains("more than 32 deep"), "{}", misfits[0]);
+        assert_eq!(depths.max(), Some(MAX_BLOCK_DEPTH));
+        assert!(errors[0].contains("more than 32 deep"), "{}", errors[0]);
     }
 }

@@ -12,16 +12,15 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// No file includes another.
-struct Alone;
+struct NoIncludes;
 
-impl Files for Alone {
+impl Files for NoIncludes {
     fn matching(&self, _: &Path, pattern: &str) -> Result<Vec<Text>, String> {
         Err(format!("`{pattern}` is not here"))
     }
 }
 
-fn source(name: Option<&str>, file: &str, text: &str) -> Source {
+fn director_source(name: Option<&str>, file: &str, text: &str) -> Source {
     let text = Text {
         name: file.to_owned(),
         path: file.into(),
@@ -32,155 +31,177 @@ fn source(name: Option<&str>, file: &str, text: &str) -> Source {
     Source { name: name.map(str::to_owned), text }
 }
 
-fn names(interface: Option<&str>) -> Names {
-    Names { fleet: "reference".into(), interface: interface.map(str::to_owned), vrid: None }
+fn sample_settings(interface: Option<&str>) -> ImportSettings {
+    ImportSettings {
+        fleet: "reference".into(),
+        interface: interface.map(str::to_owned),
+        vrid: None,
+    }
 }
 
-fn one(text: &str) -> Import {
-    import(&[source(None, "k.conf", text)], &Alone, None, &names(None))
+fn import_conf(text: &str) -> Import {
+    import(&[director_source(None, "k.conf", text)], &NoIncludes, None, &sample_settings(None))
 }
 
-fn yaml(import: &Import) -> String {
+fn document_yaml(import: &Import) -> String {
     lvsmesh_common::tree::yaml(&Tree(&encode(&import.document))).unwrap()
 }
 
-const MASTER: &str = include_str!("../../../../tests/data/keepalived-master.conf");
-const BACKUP: &str = include_str!("../../../../tests/data/keepalived-backup.conf");
+const MASTER_CONF: &str = include_str!("../../../../tests/data/keepalived-master.conf");
+const BACKUP_CONF: &str = include_str!("../../../../tests/data/keepalived-backup.conf");
 
-/// An instance with `10.0.0.1` and `10.0.0.2`, for virtual servers to stand on.
-const GROUP: &str = "vrrp_instance V {\n interface eth0\n virtual_router_id 7\n nopreempt\n \
+/// A VRRP instance with the VIPs `10.0.0.1` and `10.0.0.2`, for use by virtual servers.
+const INSTANCE_CONF: &str = "vrrp_instance V {\n interface eth0\n virtual_router_id 7\n nopreempt\n \
                      virtual_ipaddress {\n  10.0.0.1\n  10.0.0.2\n }\n}\n";
 
 #[test]
-fn the_reference_deployments_two_files_are_one_document() {
+fn reference_master_and_backup_files_merge_into_one_document() {
     let sources = [
-        source(Some("lvs-1"), "master.conf", MASTER),
-        source(Some("lvs-2"), "backup.conf", BACKUP),
+        director_source(Some("lvs-1"), "master.conf", MASTER_CONF),
+        director_source(Some("lvs-2"), "backup.conf", BACKUP_CONF),
     ];
-    let made = import(&sources, &Alone, None, &names(None));
-    insta::assert_snapshot!("reference_document", yaml(&made));
-    insta::assert_snapshot!("reference_report", made.report.text());
-    assert_eq!(faults(&made.document), []);
+    let imported = import(&sources, &NoIncludes, None, &sample_settings(None));
+    insta::assert_snapshot!("reference_document", document_yaml(&imported));
+    insta::assert_snapshot!("reference_report", imported.report.text());
+    assert_eq!(faults(&imported.document), []);
 }
 
 #[test]
-fn the_order_of_files_is_not_the_order_of_directors() {
+fn preference_follows_priority_not_file_order() {
     let sources = [
-        source(Some("lvs-2"), "backup.conf", BACKUP),
-        source(Some("lvs-1"), "master.conf", MASTER),
+        director_source(Some("lvs-2"), "backup.conf", BACKUP_CONF),
+        director_source(Some("lvs-1"), "master.conf", MASTER_CONF),
     ];
-    let made = import(&sources, &Alone, None, &names(None));
-    let vip = &made.document.vips[0];
+    let imported = import(&sources, &NoIncludes, None, &sample_settings(None));
+    let vip = &imported.document.vips[0];
     assert_eq!((vip.preference.join(" ").as_str(), vip.vrrp.priority), ("lvs-1 lvs-2", 100));
 }
 
 #[test]
-fn directors_without_names_are_told_from_their_router_ids() {
-    let text = |id: &str, priority: u8| {
+fn unnamed_directors_are_named_after_unique_router_ids() {
+    let conf = |id: &str, priority: u8| {
         format!(
             "global_defs {{\n router_id {id}\n}}\n{}",
-            GROUP.replace("nopreempt", &format!("priority {priority}"))
+            INSTANCE_CONF.replace("nopreempt", &format!("priority {priority}"))
         )
     };
-    let sources = [source(None, "a", &text("Dir_B", 90)), source(None, "b", &text("dir_a", 110))];
-    let made = import(&sources, &Alone, None, &names(None));
-    assert_eq!(made.document.vips[0].preference, ["dir-a", "dir-b"]);
+    let sources = [
+        director_source(None, "a", &conf("Dir_B", 90)),
+        director_source(None, "b", &conf("dir_a", 110)),
+    ];
+    let imported = import(&sources, &NoIncludes, None, &sample_settings(None));
+    assert_eq!(imported.document.vips[0].preference, ["dir-a", "dir-b"]);
 
-    let sources = [source(None, "a", &text("LVS", 90)), source(None, "b", &text("LVS", 110))];
-    let made = import(&sources, &Alone, None, &names(None));
-    assert_eq!(made.document.vips[0].preference, Vec::<String>::new());
-    assert!(made.report.text().contains("--node NAME=FILE"), "{}", made.report.text());
+    let sources = [
+        director_source(None, "a", &conf("LVS", 90)),
+        director_source(None, "b", &conf("LVS", 110)),
+    ];
+    let imported = import(&sources, &NoIncludes, None, &sample_settings(None));
+    assert_eq!(imported.document.vips[0].preference, Vec::<String>::new());
+    assert!(imported.report.text().contains("--node NAME=FILE"), "{}", imported.report.text());
 }
 
 #[test]
-fn files_that_disagree_are_reported() {
+fn conflicting_virtual_servers_are_reported_and_first_file_wins() {
     let server = |scheduler: &str, extra: &str| {
         format!(
-            "{GROUP}virtual_server 10.0.0.1 80 {{\n lb_algo {scheduler}\n lb_kind DR\n protocol TCP\n \
+            "{INSTANCE_CONF}virtual_server 10.0.0.1 80 {{\n lb_algo {scheduler}\n lb_kind DR\n protocol TCP\n \
              real_server 10.0.0.3 80 {{\n }}\n{extra}}}\n"
         )
     };
-    let more = " real_server 10.0.0.4 80 {\n }\n";
+    let extra_real_server = " real_server 10.0.0.4 80 {\n }\n";
     let sources = [
-        source(Some("a"), "a.conf", &server("wlc", "")),
-        source(Some("b"), "b.conf", &server("rr", more)),
+        director_source(Some("a"), "a.conf", &server("wlc", "")),
+        director_source(Some("b"), "b.conf", &server("rr", extra_real_server)),
     ];
-    let made = import(&sources, &Alone, None, &names(None));
-    let text = made.report.text();
+    let imported = import(&sources, &NoIncludes, None, &sample_settings(None));
+    let text = imported.report.text();
     assert!(text.contains("a.conf:10 is used instead; this one differs:"), "{text}");
     assert!(text.contains("scheduler wlc -> rr") && text.contains("10.0.0.4:80"), "{text}");
-    assert_eq!(made.document.services.len(), 1);
+    assert_eq!(imported.document.services.len(), 1);
 }
 
 #[test]
-fn a_group_of_addresses_shares_a_pool() {
-    let made = one(&format!(
-        "{GROUP}virtual_server_group G {{\n 10.0.0.1-2 80\n 10.0.0.1 81\n 10.0.0.2 81\n fwmark 9\n}}\n\
+fn virtual_server_group_members_share_a_pool() {
+    let imported = import_conf(&format!(
+        "{INSTANCE_CONF}virtual_server_group G {{\n 10.0.0.1-2 80\n 10.0.0.1 81\n 10.0.0.2 81\n fwmark 9\n}}\n\
          virtual_server group G {{\n lb_kind NAT\n protocol UDP\n ops\n real_server 10.0.0.3 8080 {{\n  weight 2\n }}\n}}\n"
     ));
-    insta::assert_snapshot!("group_document", yaml(&made));
-    assert!(!made.report.has_loss(), "{}", made.report.text());
+    insta::assert_snapshot!("group_document", document_yaml(&imported));
+    assert!(!imported.report.has_loss(), "{}", imported.report.text());
 }
 
 #[test]
-fn an_address_without_an_instance_needs_an_interface() {
+fn vip_without_vrrp_instance_needs_the_interface_option() {
     let text = "virtual_server 10.0.0.9 80 {\n protocol TCP\n lb_kind DR\n real_server 10.0.0.3 80 {\n }\n}\n";
-    let made = one(text);
-    assert!(made.document.services.is_empty() && made.report.text().contains("--vip-interface"));
-    let made = import(&[source(None, "k", text)], &Alone, None, &names(Some("eth1")));
-    let vip = &made.document.vips[0];
+    let imported = import_conf(text);
+    assert!(
+        imported.document.services.is_empty() && imported.report.text().contains("--vip-interface")
+    );
+    let imported = import(
+        &[director_source(None, "k", text)],
+        &NoIncludes,
+        None,
+        &sample_settings(Some("eth1")),
+    );
+    let vip = &imported.document.vips[0];
     assert_eq!(
-        (vip.interface.as_str(), vip.vrrp.vrid, made.document.services.len()),
+        (vip.interface.as_str(), vip.vrrp.vrid, imported.document.services.len()),
         ("eth1", 1, 1)
     );
-    assert_eq!(faults(&made.document), []);
+    assert_eq!(faults(&imported.document), []);
 }
 
 #[test]
-fn every_kind_of_setting_is_carried() {
-    let made = one(&format!(
-        "global_defs {{\n lvs_timeouts tcp 600 udp 30\n lvs_sync_daemon eth1 inst V id 12 ttl 3\n}}\n{GROUP}\
+fn all_kinds_of_settings_are_imported() {
+    let imported = import_conf(&format!(
+        "global_defs {{\n lvs_timeouts tcp 600 udp 30\n lvs_sync_daemon eth1 inst V id 12 ttl 3\n}}\n{INSTANCE_CONF}\
          virtual_server_group BOTH {{\n 10.0.0.1-2\n}}\n\
          virtual_server group BOTH {{\n lvs_sched mh\n mh-port\n flag-1\n protocol tcp\n lvs_method TUN type gue port 6080 csum\n \
          persistence_timeout 60\n persistence_granularity 255.255.255.0\n delay_loop 2.5\n connect_timeout 4\n \
          real_server 10.0.0.3 {{\n  weight 3\n  uthreshold 100\n  lthreshold 50\n  TCP_CHECK {{\n   connect_port 22\n  }}\n }}\n \
          real_server 10.0.0.4 {{\n  lvs_method DR\n  retry 4\n  TCP_CHECK {{\n   connect_port 22\n   retry 1\n  }}\n }}\n}}\n"
     ));
-    insta::assert_snapshot!("settings_document", yaml(&made));
-    insta::assert_snapshot!("settings_report", made.report.text());
+    insta::assert_snapshot!("settings_document", document_yaml(&imported));
+    insta::assert_snapshot!("settings_report", imported.report.text());
 }
 
 #[test]
-fn what_is_not_supported_is_said_by_line() {
-    let made = one(&format!(
-        "{GROUP}vrrp_script chk {{\n script /bin/true\n interval 2\n}}\nfrobnicate on\nvrrp_instance W {{\n interface eth0\n \
+fn unsupported_statements_are_reported_by_line() {
+    let imported = import_conf(&format!(
+        "{INSTANCE_CONF}vrrp_script chk {{\n script /bin/true\n interval 2\n}}\nfrobnicate on\nvrrp_instance W {{\n interface eth0\n \
          virtual_router_id 9\n track_script {{\n  chk weight 10\n }}\n blorb\n virtual_ipaddress {{\n  10.0.1.1/24 dev eth0 label x\n \
          fe80::1/64\n  10.0.2.1 dev eth5\n }}\n}}\nvirtual_server 10.0.0.1 80 {{\n protocol TCP\n lb_kind DR\n sorry_server 10.0.0.8 80\n \
          real_server 10.0.0.3 8080 {{\n  HTTP_GET {{\n   url {{\n    path /\n   }}\n   nb_get_retry 3\n  }}\n }}\n}}\n\
          virtual_server ten 80 {{\n real_server 10.0.0.3 80 {{\n  weight x\n }}\n}}\n"
     ));
-    insta::assert_snapshot!("losses_report", made.report.text());
-    assert_eq!(faults(&made.document), []);
+    insta::assert_snapshot!("losses_report", imported.report.text());
+    assert_eq!(faults(&imported.document), []);
 }
 
-/// Statements of a text: what the report must have a line for.
-fn statements(text: &str) -> usize {
+/// Counts the lines of `text` that have a statement. The report must cover each of them.
+fn count_statement_lines(text: &str) -> usize {
     let mut report = Report::default();
-    let source = source(None, "k.conf", text);
-    let (nodes, ..) = preprocess::Reader::new(&Alone, None, 0, &mut report).read(&source.text);
-    Places::of(&[nodes]).0.values().map(|place| place.line).collect::<BTreeSet<_>>().len()
+    let source = director_source(None, "k.conf", text);
+    let (nodes, ..) = preprocess::Reader::new(&NoIncludes, None, 0, &mut report).read(&source.text);
+    SourcePositions::from_trees(&[nodes])
+        .0
+        .values()
+        .map(|place| place.line)
+        .collect::<BTreeSet<_>>()
+        .len()
 }
 
-fn reported(import: &Import) -> usize {
+fn count_reported_lines(import: &Import) -> usize {
     let lines: BTreeSet<_> = import.report.lines.iter().map(|line| line.place.line).collect();
     lines.len()
 }
 
-/// Words that occur in configurations, and what confuses them.
-fn scrap() -> impl Strategy<Value = String> {
+/// Generates random sequences of keywords, values and syntax characters.
+fn random_config_text() -> impl Strategy<Value = String> {
     let words: Vec<&'static str> = Context::ALL
         .into_iter()
-        .flat_map(|context| context.words().iter().copied().flatten())
+        .flat_map(|context| context.keyword_groups().iter().copied().flatten())
         .map(|word| word.name)
         .chain([
             "{",
@@ -229,22 +250,22 @@ fn scrap() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
-        let made = one(&String::from_utf8_lossy(&bytes));
-        prop_assert_eq!(faults(&made.document), []);
+    fn arbitrary_bytes_import_as_a_valid_document(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
+        let imported = import_conf(&String::from_utf8_lossy(&bytes));
+        prop_assert_eq!(faults(&imported.document), []);
     }
 
     #[test]
-    fn no_words_make_it_panic_or_forget_a_line(text in scrap()) {
-        let made = one(&text);
-        prop_assert_eq!(faults(&made.document), []);
-        prop_assert!(reported(&made) >= statements(&text), "{}\n{}", text, made.report.text());
+    fn random_keywords_import_as_a_valid_document_with_every_line_reported(text in random_config_text()) {
+        let imported = import_conf(&text);
+        prop_assert_eq!(faults(&imported.document), []);
+        prop_assert!(count_reported_lines(&imported) >= count_statement_lines(&text), "{}\n{}", text, imported.report.text());
     }
 
-    /// A line of a sound file that is cut, doubled, or lost in the middle.
+    /// Removes, duplicates or truncates one line of a valid file.
     #[test]
-    fn no_damage_makes_it_panic(at in 0..MASTER.lines().count(), cut in 0usize..40, kind in 0..4u8) {
-        let mut lines: Vec<String> = MASTER.lines().map(str::to_owned).collect();
+    fn damaged_config_imports_as_a_valid_document_with_every_line_reported(at in 0..MASTER_CONF.lines().count(), cut in 0usize..40, kind in 0..4u8) {
+        let mut lines: Vec<String> = MASTER_CONF.lines().map(str::to_owned).collect();
         match kind {
             0 => { lines.remove(at); }
             1 => { let copy = lines[at].clone(); lines.insert(at, copy); }
@@ -252,14 +273,14 @@ proptest! {
             _ => lines[at] = lines[at].chars().take(cut).collect(),
         }
         let text = lines.join("\n");
-        let made = one(&text);
-        prop_assert_eq!(faults(&made.document), []);
-        prop_assert!(reported(&made) >= statements(&text), "{}\n{}", text, made.report.text());
+        let imported = import_conf(&text);
+        prop_assert_eq!(faults(&imported.document), []);
+        prop_assert!(count_reported_lines(&imported) >= count_statement_lines(&text), "{}\n{}", text, imported.report.text());
     }
 }
 
 #[test]
-fn how_a_pair_announces_itself_is_carried() {
+fn unicast_peers_and_garp_settings_of_a_pair_are_imported() {
     let file = |source: &str, peer: &str| {
         format!(
             "global_defs {{\n vrrp_garp_interval 0.05\n vrrp_gna_interval 2\n vrrp_garp_master_refresh 60\n}}\n\
@@ -269,30 +290,30 @@ fn how_a_pair_announces_itself_is_carried() {
         )
     };
     let sources = [
-        source(Some("lvs-1"), "a.conf", &file("10.0.0.101", "10.0.0.102")),
-        source(Some("lvs-2"), "b.conf", &file("10.0.0.102", "10.0.0.101")),
+        director_source(Some("lvs-1"), "a.conf", &file("10.0.0.101", "10.0.0.102")),
+        director_source(Some("lvs-2"), "b.conf", &file("10.0.0.102", "10.0.0.101")),
     ];
-    let made = import(&sources, &Alone, None, &names(None));
-    let report = made.report.text();
-    assert!(!made.report.has_loss(), "{report}");
-    let vip = &made.document.vips[0];
+    let imported = import(&sources, &NoIncludes, None, &sample_settings(None));
+    let report = imported.report.text();
+    assert!(!imported.report.has_loss(), "{report}");
+    let vip = &imported.document.vips[0];
     assert_eq!(vip.addresses.len(), 3, "{report}");
     assert_eq!(vip.advertised(), ["10.0.0.1".parse::<std::net::IpAddr>().unwrap()]);
-    let listed = [102, 9, 101].map(|last| [10, 0, 0, last].into()).into();
-    assert_eq!(vip.vrrp.peers, lvsmesh_core::model::Peers::Unicast(listed));
-    let millis = [vip.garp.refresh, vip.garp.interval].map(|span| span.as_millis());
+    let peers = [102, 9, 101].map(|last| [10, 0, 0, last].into()).into();
+    assert_eq!(vip.vrrp.peers, lvsmesh_core::model::Peers::Unicast(peers));
+    let millis = [vip.garp.refresh, vip.garp.interval].map(|duration| duration.as_millis());
     assert_eq!((vip.garp.repeat, millis), (6, [60_000, 1000]));
     assert!(report.contains("2s was changed to 1s"), "{report}");
 }
 
 #[test]
-fn a_director_that_says_no_source_leaves_all_peers_listed() {
-    let made = one(
+fn all_unicast_peers_are_kept_without_unicast_src_ip() {
+    let imported = import_conf(
         "vrrp_instance v {\n interface eth0\n virtual_router_id 7\n garp_master_delay 0\n garp_master_repeat 4\n garp_master_refresh 0\n \
          unicast_peer {\n  10.0.0.9 min_ttl 250\n  10.0.0.8\n }\n virtual_ipaddress {\n  10.0.0.1\n }\n}\n",
     );
-    let vip = &made.document.vips[0];
+    let vip = &imported.document.vips[0];
     assert_eq!(vip.vrrp.peers.listed().len(), 2);
     assert_eq!((vip.garp.repeat, vip.garp.refresh.is_zero()), (4, true));
-    assert!(made.report.text().contains("this peer's TTL limits are ignored"));
+    assert!(imported.report.text().contains("this peer's TTL limits are ignored"));
 }

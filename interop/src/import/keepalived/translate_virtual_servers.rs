@@ -1,4 +1,4 @@
-//! Virtual servers become services and pools.
+//! Translates parsed virtual servers into services and pools, and global settings into fleet settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,70 +10,77 @@ use lvsmesh_core::model::{
     Persistence, Pool, Protocol, RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
 };
 
-use super::interpret::{Check, Director, InheritedFlag, Listen, Netmask, Real, Virtual};
-use super::source_positions::Places;
+use super::interpret::{
+    Check, DirectorConfig, InheritedFlag, Listen, Netmask, RealServerConfig, VirtualServerConfig,
+};
+use super::source_positions::SourcePositions;
 use crate::import::intermediate_model::Entry;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-/// keepalived's default for a persistent service, keepalived.conf(5).
-const PERSISTENCE: Duration = Duration::from_secs(360);
-/// What a document takes.
-const MOST_CHECKS: usize = *limits::CHECKS.end();
+/// keepalived's default persistence timeout (keepalived.conf(5)).
+const DEFAULT_PERSISTENCE_TIMEOUT: Duration = Duration::from_secs(360);
+const MAX_CHECKS_PER_REAL_SERVER: usize = *limits::CHECKS.end();
 
-/// One service for each address and mark of a virtual server.
-pub(super) fn entries(server: &Virtual, outcomes: &mut Outcomes) -> Vec<Entry> {
-    let settings = settings(server, outcomes);
+/// Returns one entry for each address and firewall mark of a virtual server.
+pub(super) fn build_entries(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Vec<Entry> {
+    let template = service_template(server, outcomes);
     let listens = server.listens.iter();
-    listens.map(|&(listen, at)| entry(server, listen, at, &settings, outcomes)).collect()
+    listens
+        .map(|&(listen, listen_origin)| {
+            build_entry(server, listen, listen_origin, &template, outcomes)
+        })
+        .collect()
 }
 
-/// What the services of a virtual server share.
-fn settings(server: &Virtual, outcomes: &mut Outcomes) -> Service {
+/// Returns the settings that all services of a virtual server share.
+fn service_template(server: &VirtualServerConfig, outcomes: &mut Outcomes) -> Service {
     let scheduler = server.scheduler.unwrap_or(Scheduler::Wlc);
     let forwarding = match server.forwarding {
         Some((forwarding, _)) => forwarding,
         None => {
-            outcomes.changed(server.origin, "no forwarding method: using NAT, as keepalived does");
+            outcomes
+                .mark_changed(server.origin, "no forwarding method: using NAT, as keepalived does");
             Forwarding::Nat
         }
     };
     let mut flags = BTreeSet::new();
     for (name, origin) in &server.flags {
-        match flag(name, scheduler) {
+        match find_scheduler_flag(name, scheduler) {
             Some(flag) => {
                 flags.insert(flag);
             }
             None => {
-                let why = format!("not a flag of scheduler {}: skipped", scheduler.name());
-                outcomes.changed(*origin, why);
+                let reason = format!("not a flag of scheduler {}: skipped", scheduler.name());
+                outcomes.mark_changed(*origin, reason);
             }
         }
     }
     Service { scheduler, flags, forwarding, ..Service::new("", "", 0, "") }
 }
 
-/// The flag by a scheduler's own name for its bit.
-fn flag(name: &str, scheduler: Scheduler) -> Option<SchedulerFlag> {
-    let named = SchedulerFlag::ALL.into_iter().find(|flag| flag.name() == name)?;
+/// Returns the flag of `scheduler` that `name` refers to, either by its own name or as `flag-N`.
+fn find_scheduler_flag(name: &str, scheduler: Scheduler) -> Option<SchedulerFlag> {
+    let named_flag = SchedulerFlag::ALL.into_iter().find(|flag| flag.name() == name)?;
     SchedulerFlag::ALL.into_iter().find(|flag| {
-        let numbered = name.starts_with("flag-") && flag.bit() == named.bit();
-        flag.is_valid_for(scheduler) && (*flag == named || numbered)
+        let matches_by_number = name.starts_with("flag-") && flag.bit() == named_flag.bit();
+        flag.is_valid_for(scheduler) && (*flag == named_flag || matches_by_number)
     })
 }
 
-fn entry(
-    server: &Virtual,
+fn build_entry(
+    server: &VirtualServerConfig,
     listen: Listen,
-    at: usize,
-    settings: &Service,
+    listen_origin: usize,
+    template: &Service,
     outcomes: &mut Outcomes,
 ) -> Entry {
-    let mut service = settings.clone();
+    let mut service = template.clone();
     let (address, port, ipv6) = match listen {
         Listen::Address(address, port) => {
             let protocol = server.protocol.unwrap_or_else(|| {
-                outcomes.changed(server.origin, "no protocol: using UDP, as keepalived 2 does");
+                outcomes
+                    .mark_changed(server.origin, "no protocol: using UDP, as keepalived 2 does");
                 Protocol::Udp
             });
             service.listen = model::Listen::Port { protocol, port };
@@ -81,29 +88,33 @@ fn entry(
         }
         Listen::Mark(mark, family) => {
             service.listen = model::Listen::Mark { mark, marking: None };
-            // As keepalived finds it: real servers of another family are reached through tunnels only.
-            let of_first = || server.reals.first().is_some_and(|real| real.address.is_ipv6());
-            (None, None, family.or(server.ipv6).unwrap_or_else(of_first))
+            // As in keepalived, default to the first real server's family: only tunnels can reach another family.
+            let first_is_ipv6 =
+                || server.real_servers.first().is_some_and(|config| config.address.is_ipv6());
+            (None, None, family.or(server.ipv6).unwrap_or_else(first_is_ipv6))
         }
     };
-    service.one_packet = server.one_packet.is_some();
-    if let (Some(origin), Some(_)) = (server.one_packet, port)
+    service.one_packet = server.one_packet_origin.is_some();
+    if let (Some(origin), Some(_)) = (server.one_packet_origin, port)
         && server.protocol.is_some_and(|protocol| protocol != Protocol::Udp)
     {
         service.one_packet = false;
-        outcomes.changed(origin, "one-packet scheduling requires UDP: skipped");
+        outcomes.mark_changed(origin, "one-packet scheduling requires UDP: skipped");
     }
-    service.persistence = persistence(server, port, outcomes);
-    let real_servers: Vec<RealServer> =
-        server.reals.iter().map(|real| real_server(real, port, &service, outcomes)).collect();
-    let checks = checks(server, &real_servers, outcomes);
-    let sorry = sorry_server(server, port, ipv6, &service, outcomes);
-    let sorry_pool = quorum(server, sorry.as_ref(), &real_servers, outcomes);
+    service.persistence = translate_persistence(server, port, outcomes);
+    let real_servers: Vec<RealServer> = server
+        .real_servers
+        .iter()
+        .map(|config| translate_real_server(config, port, &service, outcomes))
+        .collect();
+    let checks = translate_checks(server, &real_servers, outcomes);
+    let sorry = translate_sorry_server(server, port, ipv6, &service, outcomes);
+    let sorry_pool = translate_quorum(server, sorry.as_ref(), &real_servers, outcomes);
     let mut pool = Pool { checks, sorry: sorry_pool, ..Pool::new("", real_servers) };
-    if wanted(&server.inhibit, &pool, outcomes) {
+    if resolve_pool_flag(&server.inhibit, &pool, outcomes) {
         pool.on_failure = OnFailure::Drain;
     }
-    if wanted(&server.alpha, &pool, outcomes) {
+    if resolve_pool_flag(&server.alpha, &pool, outcomes) {
         pool.new_servers = NewServers::Down;
     }
     Entry {
@@ -112,36 +123,37 @@ fn entry(
         service,
         pool,
         origin: server.origin,
-        listen: at,
-        real_servers: server.reals.iter().map(|real| real.origin).collect(),
-        sorry: sorry.zip(server.sorry.as_ref().map(|real| real.origin)),
+        listen: listen_origin,
+        real_servers: server.real_servers.iter().map(|config| config.origin).collect(),
+        sorry: sorry.zip(server.sorry_server.as_ref().map(|config| config.origin)),
     }
 }
 
-/// The sorry server, if the fleet can have it.
-fn sorry_server(
-    server: &Virtual,
+/// Translates the sorry server. Reports it and returns `None` if it is a loopback address or of the wrong family.
+fn translate_sorry_server(
+    server: &VirtualServerConfig,
     port: Option<u16>,
     ipv6: bool,
     service: &Service,
     outcomes: &mut Outcomes,
 ) -> Option<RealServer> {
-    let real = server.sorry.as_ref()?;
-    if real.address.is_ipv6() != ipv6 {
-        outcomes.unsupported(real.origin, "its IP version differs from the virtual server's");
+    let config = server.sorry_server.as_ref()?;
+    if config.address.is_ipv6() != ipv6 {
+        outcomes
+            .mark_unsupported(config.origin, "its IP version differs from the virtual server's");
         return None;
     }
-    if real.address.is_loopback() {
-        let why = "a loopback address refers to a different machine on each director: create a pool with the directors' own addresses, and set it as `pools[].sorry`";
-        outcomes.unsupported(real.origin, why);
+    if config.address.is_loopback() {
+        let reason = "a loopback address refers to a different machine on each director: create a pool with the directors' own addresses, and set it as `pools[].sorry`";
+        outcomes.mark_unsupported(config.origin, reason);
         return None;
     }
-    Some(real_server(real, port, service, outcomes))
+    Some(translate_real_server(config, port, service, outcomes))
 }
 
-/// What must be up, within the bounds that keepalived sets itself, and what serves otherwise.
-fn quorum(
-    server: &Virtual,
+/// Translates the quorum and hysteresis, clamped as in keepalived, into the pool's sorry settings.
+fn translate_quorum(
+    server: &VirtualServerConfig,
     sorry: Option<&RealServer>,
     real_servers: &[RealServer],
     outcomes: &mut Outcomes,
@@ -149,267 +161,294 @@ fn quorum(
     if sorry.is_none() && server.quorum.is_none() && server.hysteresis.is_none() {
         return None;
     }
-    let mut at_most = |asked: Option<(u32, usize)>, most: u32, default: u32| {
-        let Some((asked, origin)) = asked else { return default };
-        if asked > most {
-            outcomes.changed(origin, format!("{asked} was limited to {most}, as in keepalived"));
+    let mut clamp_and_report = |configured: Option<(u32, usize)>, max: u32, default: u32| {
+        let Some((configured, origin)) = configured else { return default };
+        if configured > max {
+            outcomes.mark_changed(
+                origin,
+                format!("{configured} was limited to {max}, as in keepalived"),
+            );
         }
-        asked.min(most)
+        configured.min(max)
     };
-    let all: u64 = real_servers.iter().map(|real| u64::from(real.weight)).sum();
-    let all = u32::try_from(all).unwrap_or(u32::MAX).clamp(1, i32::MAX.unsigned_abs());
-    let quorum = at_most(server.quorum, all, 1);
-    let hysteresis = at_most(server.hysteresis, quorum - 1, 0);
-    // Until the pool has a name; several files are compared by it.
-    let named = |it: &RealServer| format!("{} by {}", it.socket_addr(), service_method(server, it));
-    let pool = sorry.map(named);
+    let total_weight: u64 =
+        real_servers.iter().map(|real_server| u64::from(real_server.weight)).sum();
+    let total_weight =
+        u32::try_from(total_weight).unwrap_or(u32::MAX).clamp(1, i32::MAX.unsigned_abs());
+    let quorum = clamp_and_report(server.quorum, total_weight, 1);
+    let hysteresis = clamp_and_report(server.hysteresis, quorum - 1, 0);
+    // A placeholder until the sorry pool is named. Merging compares it between the directors' files.
+    let placeholder_name =
+        |it: &RealServer| format!("{} by {}", it.socket_addr(), sorry_forwarding_name(server, it));
+    let pool = sorry.map(placeholder_name);
     Some(Sorry { pool, quorum, hysteresis })
 }
 
-/// How packets reach the sorry server.
-fn service_method(server: &Virtual, sorry: &RealServer) -> &'static str {
-    let own = sorry.forwarding.or(server.forwarding.map(|(forwarding, _)| forwarding));
-    own.unwrap_or(Forwarding::Nat).name()
+fn sorry_forwarding_name(server: &VirtualServerConfig, sorry: &RealServer) -> &'static str {
+    let configured = sorry.forwarding.or(server.forwarding.map(|(forwarding, _)| forwarding));
+    configured.unwrap_or(Forwarding::Nat).name()
 }
 
-fn persistence(server: &Virtual, port: Option<u16>, outcomes: &mut Outcomes) -> Persistence {
-    let mut found = Persistence::default();
-    if let Some((name, origin)) = &server.engine {
-        found.engine = Engine::ALL.into_iter().find(|engine| engine.name() == name);
-        if found.engine.is_none() {
-            outcomes.unsupported(*origin, format!("unknown persistence engine `{name}`"));
+fn translate_persistence(
+    server: &VirtualServerConfig,
+    port: Option<u16>,
+    outcomes: &mut Outcomes,
+) -> Persistence {
+    let mut persistence = Persistence::default();
+    if let Some((name, origin)) = &server.persistence_engine {
+        persistence.engine = Engine::ALL.into_iter().find(|engine| engine.name() == name);
+        if persistence.engine.is_none() {
+            outcomes.mark_unsupported(*origin, format!("unknown persistence engine `{name}`"));
         }
     }
     match server.netmask {
-        Some((Netmask::V4(bits), _)) => found.netmask = bits.into(),
-        Some((Netmask::V6(prefix), _)) => found.prefix = prefix,
+        Some((Netmask::V4(bits), _)) => persistence.netmask = bits.into(),
+        Some((Netmask::V6(prefix), _)) => persistence.prefix = prefix,
         None => {}
     }
-    found.timeout = server.persistence.unwrap_or_default();
-    if found.timeout.is_zero() && port == Some(0) {
-        outcomes.changed(
+    persistence.timeout = server.persistence.unwrap_or_default();
+    if persistence.timeout.is_zero() && port == Some(0) {
+        outcomes.mark_changed(
             server.origin,
             "a service on all ports needs persistence: using keepalived's default of 360 s",
         );
-        found.timeout = PERSISTENCE;
+        persistence.timeout = DEFAULT_PERSISTENCE_TIMEOUT;
     }
-    if found.timeout.is_zero() && server.netmask.is_some() && server.persistence.is_none() {
-        found.timeout = PERSISTENCE;
+    if persistence.timeout.is_zero() && server.netmask.is_some() && server.persistence.is_none() {
+        persistence.timeout = DEFAULT_PERSISTENCE_TIMEOUT;
     }
-    if found.timeout.is_zero() {
-        // Nothing rests on persistence that is off.
+    if persistence.timeout.is_zero() {
+        // The granularity and the engine have no effect without persistence.
         if let Some((_, origin)) = server.netmask {
-            outcomes.changed(origin, "skipped: it has no effect while persistence is off");
+            outcomes.mark_changed(origin, "skipped: it has no effect while persistence is off");
         }
-        if let Some((_, origin)) = &server.engine {
-            outcomes.changed(*origin, "skipped: it has no effect while persistence is off");
+        if let Some((_, origin)) = &server.persistence_engine {
+            outcomes.mark_changed(*origin, "skipped: it has no effect while persistence is off");
         }
         return Persistence::default();
     }
-    found
+    persistence
 }
 
-fn real_server(
-    real: &Real,
+fn translate_real_server(
+    config: &RealServerConfig,
     port: Option<u16>,
     service: &Service,
     outcomes: &mut Outcomes,
 ) -> RealServer {
-    let own = real.forwarding.map(|(forwarding, _)| forwarding);
-    let forwarding = own.unwrap_or(service.forwarding);
-    let mut chosen = real.port.or(port).unwrap_or_default();
-    if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != chosen) {
-        outcomes.changed(
-            real.origin,
+    let configured = config.forwarding.map(|(forwarding, _)| forwarding);
+    let forwarding = configured.unwrap_or(service.forwarding);
+    let mut effective_port = config.port.or(port).unwrap_or_default();
+    if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != effective_port) {
+        outcomes.mark_changed(
+            config.origin,
             format!("only NAT translates ports: packets reach the real server on port {port}, so that port is used"),
         );
-        chosen = port;
+        effective_port = port;
     }
     RealServer {
-        address: real.address,
-        port: chosen,
-        weight: real.weight,
-        upper_threshold: real.upper.unwrap_or_default(),
-        lower_threshold: real.lower.unwrap_or_default(),
-        forwarding: own.filter(|own| *own != service.forwarding),
+        address: config.address,
+        port: effective_port,
+        weight: config.weight,
+        upper_threshold: config.upper_threshold.unwrap_or_default(),
+        lower_threshold: config.lower_threshold.unwrap_or_default(),
+        forwarding: configured.filter(|configured| *configured != service.forwarding),
     }
 }
 
-/// What a pool does for all its real servers if one of them wants it.
-fn wanted(wish: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes) -> bool {
-    for origin in &wish.origins {
+/// Whether the pool gets `flag`: it does if it has health checks and any real server has the flag. Reports a flag that
+/// has no effect or that only some real servers have.
+fn resolve_pool_flag(flag: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes) -> bool {
+    for origin in &flag.origins {
         if pool.checks.is_empty() {
             outcomes.set(
                 *origin,
                 Outcome::Idle,
                 "no real server has a health check that this applies to",
             );
-        } else if !wish.everywhere {
-            outcomes.differs(
+        } else if !flag.is_on_for_all_real_servers {
+            outcomes.mark_behaviour_change(
                 *origin,
                 "`alpha` and `inhibit_on_failure` apply to every real server of a pool",
             );
         }
     }
-    !wish.origins.is_empty() && !pool.checks.is_empty()
+    !flag.origins.is_empty() && !pool.checks.is_empty()
 }
 
-/// The checks of a pool. One that not all its real servers have names those that do.
-fn checks(
-    server: &Virtual,
+/// Returns the pool's health checks. A check that only some real servers have lists them in `only`.
+fn translate_checks(
+    server: &VirtualServerConfig,
     real_servers: &[RealServer],
     outcomes: &mut Outcomes,
 ) -> Vec<model::Check> {
-    let mut chosen: Vec<model::Check> = Vec::new();
-    let mut places: BTreeMap<model::Check, usize> = BTreeMap::new();
-    for (real, made) in server.reals.iter().zip(real_servers) {
-        let portless = made.port == 0;
-        let mut own: Vec<model::Check> = Vec::new();
-        for check in &real.checks {
-            let Some(made) = translate_check(check, real, made, outcomes) else { continue };
-            if made.kind.has_port() && made.port.is_none() && portless {
-                outcomes.unsupported(
+    let mut pool_checks: Vec<model::Check> = Vec::new();
+    let mut index_by_check: BTreeMap<model::Check, usize> = BTreeMap::new();
+    for (config, translated) in server.real_servers.iter().zip(real_servers) {
+        let has_no_port = translated.port == 0;
+        let mut server_checks: Vec<model::Check> = Vec::new();
+        for check in &config.checks {
+            let Some(translated) = translate_check(check, config, translated, outcomes) else {
+                continue;
+            };
+            if translated.kind.has_port() && translated.port.is_none() && has_no_port {
+                outcomes.mark_unsupported(
                     check.origin,
                     "a health check needs a port (connect_port): skipped",
                 );
-            } else if own.contains(&made) {
+            } else if server_checks.contains(&translated) {
                 outcomes.set(check.origin, Outcome::Idle, "duplicate of another health check");
-            } else if own.len() == MOST_CHECKS {
-                let why = format!("a real server has at most {MOST_CHECKS} health checks: skipped");
-                outcomes.unsupported(check.origin, why);
+            } else if server_checks.len() == MAX_CHECKS_PER_REAL_SERVER {
+                let reason = format!(
+                    "a real server has at most {MAX_CHECKS_PER_REAL_SERVER} health checks: skipped"
+                );
+                outcomes.mark_unsupported(check.origin, reason);
             } else {
-                own.push(made);
+                server_checks.push(translated);
             }
         }
-        for check in own {
-            let place = *places.entry(check.clone()).or_insert(chosen.len());
-            if place == chosen.len() {
-                chosen.push(check);
+        for check in server_checks {
+            let index = *index_by_check.entry(check.clone()).or_insert(pool_checks.len());
+            if index == pool_checks.len() {
+                pool_checks.push(check);
             }
-            chosen[place].only.push(made.socket_addr());
+            pool_checks[index].only.push(translated.socket_addr());
         }
     }
-    for check in chosen.iter_mut().filter(|check| check.only.len() == real_servers.len()) {
+    for check in pool_checks.iter_mut().filter(|check| check.only.len() == real_servers.len()) {
         check.only.clear();
     }
-    chosen
+    pool_checks
 }
 
-/// `None`: a document cannot have such a check, which is then said.
+/// Translates a check, clamping its values to the document's limits. Reports it and returns `None` if it is invalid.
 fn translate_check(
     check: &Check,
-    real: &Real,
-    made: &RealServer,
+    config: &RealServerConfig,
+    real_server: &RealServer,
     outcomes: &mut Outcomes,
 ) -> Option<model::Check> {
     let mut settings = check.settings.clone();
-    for (what, span, range) in [
+    for (keyword, duration, range) in [
         ("delay_loop", &mut settings.interval, limits::INTERVAL),
         ("connect_timeout", &mut settings.timeout, limits::TIMEOUT),
         ("delay_before_retry", &mut settings.delay_before_retry, limits::RETRY_DELAY),
     ] {
-        let fits = (*span).clamp(*range.start(), *range.end());
-        if fits != *span {
-            let [had, fits] = [*span, fits].map(text::duration);
-            outcomes.changed(check.origin, format!("{what} {had} was changed to {fits}"));
+        let clamped = (*duration).clamp(*range.start(), *range.end());
+        if clamped != *duration {
+            let [original, clamped] = [*duration, clamped].map(text::duration);
+            outcomes.mark_changed(
+                check.origin,
+                format!("{keyword} {original} was changed to {clamped}"),
+            );
         }
-        *span = fits;
+        *duration = clamped;
     }
-    let most = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
-    if settings.retries > most {
-        outcomes.changed(check.origin, format!("retry {} was limited to {most}", settings.retries));
-        settings.retries = most;
+    let max_retries = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
+    if settings.retries > max_retries {
+        outcomes.mark_changed(
+            check.origin,
+            format!("retry {} was limited to {max_retries}", settings.retries),
+        );
+        settings.retries = max_retries;
     }
-    // A port that is not said is the real server's as keepalived knows it, which need not be where packets reach it.
-    let port = settings.port.or(real.port).filter(|port| *port != made.port);
+    // A check defaults to the real server's configured port, which may differ from the port that packets reach.
+    let port = settings.port.or(config.port).filter(|port| *port != real_server.port);
     settings.port = port.filter(|_| settings.kind.has_port());
-    // keepalived adds no port to `virtualhost`.
-    let usual = if settings.kind.is_encrypted() { 443 } else { 80 };
+    // keepalived sends `virtualhost` as the Host header without a port.
+    let default_port = if settings.kind.is_encrypted() { 443 } else { 80 };
     if let (Some(host), Some(page)) = (&settings.host, &mut settings.page)
-        && settings.port.unwrap_or(made.port) != usual
+        && settings.port.unwrap_or(real_server.port) != default_port
     {
         page.headers
             .push(Header { name: "Host".to_owned(), value: HeaderValue::Text(host.clone()) });
     }
     let pool = Pool { checks: vec![settings.clone()], ..Pool::new("", vec![]) };
     let faults = faults(&Document { pools: vec![pool], ..Document::default() });
-    let own = faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));
-    if let Some((key, fault)) = own {
-        outcomes.wrong(check.origin, format!("skipped: `{key}`: {}", fault.message));
+    let check_fault =
+        faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));
+    if let Some((key, fault)) = check_fault {
+        outcomes.mark_invalid(check.origin, format!("skipped: `{key}`: {}", fault.message));
         return None;
     }
     Some(settings)
 }
 
-/// What the directors say about IPVS as a whole.
-pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outcomes) -> Fleet {
+/// Merges the directors' IPVS timeouts, mail settings and sync daemon into the fleet settings. The first file wins.
+pub(super) fn build_fleet_settings(
+    directors: &[DirectorConfig],
+    positions: &SourcePositions,
+    outcomes: &mut Outcomes,
+) -> Fleet {
     let mut fleet = Fleet::default();
     let mut timeouts = directors.iter().filter_map(|director| director.timeouts);
     if let Some(first) = timeouts.next() {
-        let span = |seconds: Option<u32>| {
+        let timeout = |seconds: Option<u32>| {
             seconds.filter(|seconds| *seconds > 0).map(|it| Duration::from_secs(it.into()))
         };
         fleet.ipvs.timeouts = model::Timeouts {
-            tcp: span(first.tcp),
-            tcp_fin: span(first.tcp_fin),
-            udp: span(first.udp),
+            tcp: timeout(first.tcp),
+            tcp_fin: timeout(first.tcp_fin),
+            udp: timeout(first.udp),
         };
         let limit = &limits::IPVS_TIMEOUT;
-        for span in [
+        for timeout in [
             &mut fleet.ipvs.timeouts.tcp,
             &mut fleet.ipvs.timeouts.tcp_fin,
             &mut fleet.ipvs.timeouts.udp,
         ] {
-            if let Some(long) = span.filter(|span| !limit.contains(span)) {
-                let (long, most) = (text::duration(long), text::duration(*limit.end()));
-                outcomes.changed(first.origin, format!("{long} was limited to {most}"));
-                *span = Some(*limit.end());
+            if let Some(too_long) = timeout.filter(|timeout| !limit.contains(timeout)) {
+                let (too_long, max) = (text::duration(too_long), text::duration(*limit.end()));
+                outcomes.mark_changed(first.origin, format!("{too_long} was limited to {max}"));
+                *timeout = Some(*limit.end());
             }
         }
         for other in timeouts {
             if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
-                let first = places.name(first.origin);
-                outcomes.changed(
+                let first = positions.describe(first.origin);
+                outcomes.mark_changed(
                     other.origin,
                     format!("these timeouts differ from those at {first}; using the latter"),
                 );
             }
         }
     }
-    // What the first one says of mail, and where.
-    let mut mailed: Option<(Option<model::Mail>, usize)> = None;
+    // The first director's mail settings and their statement ID.
+    let mut first_mail: Option<(Option<model::Mail>, usize)> = None;
     for director in directors {
-        let mut mail = director.letters.mail(outcomes);
-        let Some(origin) = director.letters.origin() else { continue };
-        let Some((first, there)) = &mailed else {
-            mailed = Some((mail, origin));
+        let mut mail = director.mail_settings.to_mail(outcomes);
+        let Some(origin) = director.mail_settings.origin() else { continue };
+        let Some((first, first_origin)) = &first_mail else {
+            first_mail = Some((mail, origin));
             continue;
         };
         if let (Some(mail), Some(first)) = (&mut mail, first) {
-            // Each director may have an address of its own to send from.
+            // The sender address and HELO name may differ between directors.
             mail.from.clone_from(&first.from);
             mail.helo.clone_from(&first.helo);
         }
         if mail != *first {
-            let first = places.name(*there);
-            outcomes.changed(
+            let first = positions.describe(*first_origin);
+            outcomes.mark_changed(
                 origin,
                 format!("the mail settings differ from those at {first}, which are used"),
             );
         }
     }
-    fleet.notifications.mail = mailed.and_then(|(mail, _)| mail);
-    let mut syncs = directors
+    fleet.notifications.mail = first_mail.and_then(|(mail, _)| mail);
+    let mut sync_daemons = directors
         .iter()
-        .filter_map(|director| Some((director.sync.as_ref()?, director.instances.first())));
-    if let Some((first, instance)) = syncs.next() {
+        .filter_map(|director| Some((director.sync_daemon.as_ref()?, director.instances.first())));
+    if let Some((first, instance)) = sync_daemons.next() {
         let id =
             first.id.or(instance.map(|instance| instance.vrrp.vrid.into())).unwrap_or_default();
-        let made = model::Sync {
+        let sync = model::Sync {
             interface: first.interface.clone(),
             id: u8::try_from(id).unwrap_or_else(|_| {
-                outcomes
-                    .changed(first.origin, format!("id {id} was changed to 0: expected 0 to 255"));
+                outcomes.mark_changed(
+                    first.origin,
+                    format!("id {id} was changed to 0: expected 0 to 255"),
+                );
                 0
             }),
             group: first.group.filter(IpAddr::is_multicast).unwrap_or(model::Sync::GROUP),
@@ -420,11 +459,11 @@ pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outc
                 .and_then(|length| u16::try_from(length).ok())
                 .filter(|length| limits::SYNC_MAXLEN.contains(&(*length).into())),
         };
-        fleet.ipvs.sync = Some(made);
-        for (other, _) in syncs {
+        fleet.ipvs.sync = Some(sync);
+        for (other, _) in sync_daemons {
             if (&other.interface, other.id) != (&first.interface, first.id) {
-                let first = places.name(first.origin);
-                outcomes.changed(
+                let first = positions.describe(first.origin);
+                outcomes.mark_changed(
                     other.origin,
                     format!("these timeouts differ from those at {first}; using the latter"),
                 );

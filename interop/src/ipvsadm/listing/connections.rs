@@ -1,38 +1,38 @@
-//! `ipvsadm -Lnc`.
+//! Formats connections as `ipvsadm -Lnc` does.
 
 use lvsmesh_proto::v1::IpvsConnection;
 
-use super::endpoint;
+use super::format_endpoint;
 
-/// The whole listing, in the kernel's order. `engines`: with two more columns, as `ipvsadm -Lnc --persistent-conn`.
+/// Formats connections in the given order. `show_engines` adds the two columns of `ipvsadm -Lnc --persistent-conn`.
 pub fn connections<'a>(
     connections: impl IntoIterator<Item = &'a IpvsConnection>,
-    engines: bool,
+    show_engines: bool,
 ) -> String {
-    let more = if engines { "        pe name          pe_data" } else { "" };
+    let extra_headings = if show_engines { "        pe name          pe_data" } else { "" };
     let mut text = format!(
-        "IPVS connection entries\npro expire state       source             virtual            destination{more}\n"
+        "IPVS connection entries\npro expire state       source             virtual            destination{extra_headings}\n"
     );
     for connection in connections {
-        text += &line(connection, engines);
+        text += &format_connection(connection, show_engines);
     }
     text
 }
 
-fn line(connection: &IpvsConnection, engines: bool) -> String {
+fn format_connection(connection: &IpvsConnection, show_engines: bool) -> String {
     let seconds = connection.expires_seconds;
     let mut text = format!(
         "{:<3} {:<6} {:<11} {:<18} {:<18} {}",
         connection.protocol,
         format!("{:02}:{:02}", seconds / 60, seconds % 60),
         connection.state,
-        endpoint(&connection.client_address, connection.client_port),
-        endpoint(&connection.virtual_address, connection.virtual_port),
+        format_endpoint(&connection.client_address, connection.client_port),
+        format_endpoint(&connection.virtual_address, connection.virtual_port),
         {
             let destination =
-                endpoint(&connection.destination_address, connection.destination_port);
-            // Padded only if something follows; and that does only if the engine has given data.
-            if engines && !connection.engine_data.is_empty() {
+                format_endpoint(&connection.destination_address, connection.destination_port);
+            // The destination is padded only if the engine columns follow, which requires engine data.
+            if show_engines && !connection.engine_data.is_empty() {
                 format!("{destination:<16} {:<18} {}", connection.engine, connection.engine_data)
             } else {
                 destination
@@ -47,13 +47,13 @@ fn line(connection: &IpvsConnection, engines: bool) -> String {
 mod tests {
     use super::*;
 
-    fn connection(
+    fn sample_connection(
         protocol: &str,
         state: &str,
         expires_seconds: u64,
-        ends: [(&str, u32); 3],
+        endpoints: [(&str, u32); 3],
     ) -> IpvsConnection {
-        let [client, service, destination] = ends;
+        let [client, service, destination] = endpoints;
         IpvsConnection {
             protocol: protocol.into(),
             client_address: client.0.into(),
@@ -68,40 +68,46 @@ mod tests {
         }
     }
 
-    /// Recorded from ipvsadm 1.31 (Debian 12) on 2026-11-27, which was given a file with these connections in place of the kernel's.
+    /// The expected output is from ipvsadm 1.31 (Debian 12), given these connections in place of the kernel's.
     #[test]
-    fn connections_of_all_kinds_are_ipvsadms() {
-        let (client, vip, real) = ("192.168.3.1", ("192.168.3.100", 80), ("192.168.3.3", 80));
-        let six = ("2001:db8:1111:2222:3333:4444:5555:6666", 80);
-        let call = IpvsConnection {
+    fn connection_listing_matches_ipvsadm() {
+        let (client, vip, real_server) =
+            ("192.168.3.1", ("192.168.3.100", 80), ("192.168.3.3", 80));
+        let long_ipv6 = ("2001:db8:1111:2222:3333:4444:5555:6666", 80);
+        let sip_call = IpvsConnection {
             engine: "sip".into(),
             engine_data: "1234567890@host".into(),
-            ..connection(
+            ..sample_connection(
                 "UDP",
                 "UDP",
                 29,
                 [("255.255.255.255", 65_535), ("192.168.3.100", 53), ("192.168.3.3", 53)],
             )
         };
-        let all = [
-            connection("TCP", "ESTABLISHED", 899, [(client, 42_194), vip, real]),
-            connection("TCP", "FIN_WAIT", 119, [(client, 42_195), vip, real]),
-            call,
-            connection(
+        let samples = [
+            sample_connection("TCP", "ESTABLISHED", 899, [(client, 42_194), vip, real_server]),
+            sample_connection("TCP", "FIN_WAIT", 119, [(client, 42_195), vip, real_server]),
+            sip_call,
+            sample_connection(
                 "TCP",
                 "NONE",
                 36_000,
                 [("192.168.3.0", 0), ("192.168.3.100", 0), ("192.168.3.3", 0)],
             ),
-            connection("IP", "NONE", 49, [("192.168.3.0", 0), ("0.0.0.7", 0), ("192.168.3.3", 0)]),
-            connection(
+            sample_connection(
+                "IP",
+                "NONE",
+                49,
+                [("192.168.3.0", 0), ("0.0.0.7", 0), ("192.168.3.3", 0)],
+            ),
+            sample_connection(
                 "TCP",
                 "ESTABLISHED",
                 59,
-                [("2001:db8::1", 42_194), ("2001:db8::100", 80), six],
+                [("2001:db8::1", 42_194), ("2001:db8::100", 80), long_ipv6],
             ),
-            connection("SCTP", "ESTABLISHED", 6003, [(client, 42_195), vip, real]),
-            connection("IPv6", "NONE", 4, [("2001:db8::1", 0), ("::7", 0), six]),
+            sample_connection("SCTP", "ESTABLISHED", 6003, [(client, 42_195), vip, real_server]),
+            sample_connection("IPv6", "NONE", 4, [("2001:db8::1", 0), ("::7", 0), long_ipv6]),
         ];
         let plain = "\
 IPVS connection entries
@@ -115,10 +121,10 @@ TCP 00:59  ESTABLISHED [2001:db8::1]:42194 [2001:db8::100]:80 [2001:db8:1111:222
 SCTP 100:03 ESTABLISHED 192.168.3.1:42195  192.168.3.100:80   192.168.3.3:80
 IPv6 00:04  NONE        [2001:db8::1]:0    [::7]:0            [2001:db8:1111:2222:3333:4444:5555:6666]:80
 ";
-        assert_eq!(connections(&all, false), plain);
-        let engines = plain
+        assert_eq!(connections(&samples, false), plain);
+        let with_engines = plain
             .replacen("destination\n", "destination        pe name          pe_data\n", 1)
             .replacen("3.3:53\n", "3.3:53   sip                1234567890@host\n", 1);
-        assert_eq!(connections(&all, true), engines);
+        assert_eq!(connections(&samples, true), with_engines);
     }
 }

@@ -1,8 +1,8 @@
-//! Counters in columns of nine.
+//! Formats counters in columns nine characters wide.
 
-/// A counter as `--stats` and `--rate` print it: eight digits and a blank before them, in thousands, millions and so on where that is not
-/// enough. The steps are uneven: K from 10^8, M from 10^9, G from 10^11, T from 10^14. `exact` prints every digit, however many.
-pub(super) fn counter(number: u64, exact: bool) -> String {
+/// Formats a counter as `--stats` and `--rate` do: a space and up to eight digits, with a unit suffix for larger
+/// numbers. The thresholds are uneven: K from 10^8, M from 10^9, G from 10^11, T from 10^14. `exact` prints all digits.
+pub(super) fn format_counter(number: u64, exact: bool) -> String {
     match number {
         _ if exact => format!(" {number:>8}"),
         0..100_000_000 => format!("{number:>9}"),
@@ -17,9 +17,9 @@ pub(super) fn counter(number: u64, exact: bool) -> String {
 mod tests {
     use super::*;
 
-    /// Recorded from ipvsadm 1.31 (Debian 12) on 2026-11-27, which was given these numbers in place of the kernel's.
+    /// The expected output is from ipvsadm 1.31 (Debian 12), given these numbers in place of the kernel's.
     #[test]
-    fn numbers_of_all_sizes_are_ipvsadms() {
+    fn counters_of_all_magnitudes_match_ipvsadm() {
         #[rustfmt::skip]
         let cases = [
             (0,                          "        0", "        0"),
@@ -46,8 +46,8 @@ mod tests {
             (18_446_744_073_709_551_615, "18446744T", " 18446744073709551615"),
         ];
         for (number, rounded, exact) in cases {
-            assert_eq!(counter(number, false), rounded, "{number}");
-            assert_eq!(counter(number, true), exact, "{number}");
+            assert_eq!(format_counter(number, false), rounded, "{number}");
+            assert_eq!(format_counter(number, true), exact, "{number}");
         }
     }
 }

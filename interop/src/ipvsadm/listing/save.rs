@@ -1,81 +1,84 @@
-//! A table as lines that `ipvsadm -R` and `lvsctl ipvs restore` read.
+//! Formats a table as rules for `ipvsadm -R` and `lvsctl ipvs restore`.
 //!
-//! As `ipvsadm -Sn` (1.31) prints it, and with what that leaves out: thresholds, masks of services without persistence, and the third flag of `sh`
-//! and `mh`. Marks are unsigned: ipvsadm prints those from 2^31 on as negative numbers, and does not read them back.
+//! The format is that of `ipvsadm -Sn` (1.31), plus settings that it omits: thresholds, netmasks of services without
+//! persistence, and the third flag of `sh` and `mh`. Marks are unsigned, because ipvsadm cannot parse the negative
+//! numbers that it prints for marks from 2^31.
 
 use lvsmesh_core::plan::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, ListIpvsResponse};
 
-use super::sort_order::{compare_destinations, compare_services, sorted};
-use super::{endpoint, mask, scheduler_flags};
+use super::sort_order::{compare_destinations, compare_services, merge_sort};
+use super::{format_endpoint, format_persistence_mask, scheduler_flag_names};
 
-/// Most that `ipvsadm -R` takes: weight, threshold, seconds of persistence.
-const MOST_WEIGHT: u32 = 65_535;
-const MOST_CONNECTIONS: u32 = i32::MAX.cast_unsigned();
-const MOST_PERSISTENCE: u32 = 31 * 24 * 3600;
+/// The limits of `ipvsadm -R` for a weight, a connection threshold and a persistence timeout.
+const MAX_WEIGHT: u32 = 65_535;
+const MAX_THRESHOLD: u32 = i32::MAX.cast_unsigned();
+const MAX_PERSISTENCE_SECS: u32 = 31 * 24 * 3600;
 
-/// A table as text.
+/// An IPVS table saved as ipvsadm rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Saved {
-    /// One line for each service and real server. What `ipvsadm -R` refuses comes last, because it stops there.
+    /// One rule per service and real server. Rules that `ipvsadm -R` rejects come last, because it stops at the first.
     pub text: String,
-    /// What the lines cannot say.
+    /// The real servers that no ipvsadm rule can express, each with the reason.
     pub unsaid: Vec<String>,
-    /// What `ipvsadm -R` refuses, and why.
+    /// The rules that `ipvsadm -R` would reject, each with the reason.
     pub refused: Vec<String>,
 }
 
-/// Saves all services, or only those that lvsmesh did not make.
+/// Formats all services as rules. With `only_foreign`, omits the services that lvsmesh owns.
 pub fn save(table: &ListIpvsResponse, only_foreign: bool) -> Saved {
-    let (mut saved, mut last) = (Saved::default(), String::new());
-    let services = sorted(&table.services, compare_services);
+    let (mut saved, mut rejected_rules) = (Saved::default(), String::new());
+    let services = merge_sort(&table.services, compare_services);
     for service in services.into_iter().filter(|service| !(only_foreign && service.owned)) {
-        let name = name(service);
-        let beyond = beyond_service(service);
-        let to = if beyond.is_some() { &mut last } else { &mut saved.text };
-        *to += &format!("-A {name} {}\n", settings(service));
-        saved.refused.extend(beyond.iter().map(|why| format!("{name}: {why}")));
-        for destination in sorted(&service.destinations, compare_destinations) {
-            let real = endpoint(&destination.address, destination.port);
-            match way(destination) {
-                Ok(way) => {
-                    let why = beyond_destination(destination);
-                    let is_last = beyond.is_some() || why.is_some();
-                    let to = if is_last { &mut last } else { &mut saved.text };
-                    *to += &format!("-a {name} -r {real} {way}\n");
-                    saved.refused.extend(why.map(|why| format!("{real} of {name}: {why}")));
+        let selector = format_service_selector(service);
+        let service_error = service_rejection_reason(service);
+        let output = if service_error.is_some() { &mut rejected_rules } else { &mut saved.text };
+        *output += &format!("-A {selector} {}\n", format_service_options(service));
+        saved.refused.extend(service_error.iter().map(|error| format!("{selector}: {error}")));
+        for destination in merge_sort(&service.destinations, compare_destinations) {
+            let real_server = format_endpoint(&destination.address, destination.port);
+            match format_destination_options(destination) {
+                Ok(options) => {
+                    let error = destination_rejection_reason(destination);
+                    let is_rejected = service_error.is_some() || error.is_some();
+                    let output = if is_rejected { &mut rejected_rules } else { &mut saved.text };
+                    *output += &format!("-a {selector} -r {real_server} {options}\n");
+                    saved
+                        .refused
+                        .extend(error.map(|error| format!("{real_server} of {selector}: {error}")));
                 }
-                Err(reason) => saved.unsaid.push(format!("{real} of {name}: {reason}")),
+                Err(reason) => saved.unsaid.push(format!("{real_server} of {selector}: {reason}")),
             }
         }
     }
-    saved.text += &last;
+    saved.text += &rejected_rules;
     saved
 }
 
-/// Why ipvsadm would not add a service that the kernel has.
-fn beyond_service(service: &IpvsService) -> Option<String> {
-    let persists = service.flags & ServiceSpec::PERSISTENT != 0;
-    if persists && !(1..=MOST_PERSISTENCE).contains(&service.timeout) {
-        return Some(format!("-p {} is not between 1 and {MOST_PERSISTENCE}", service.timeout));
+/// Returns the reason why ipvsadm would reject a service that the kernel accepts, if any.
+fn service_rejection_reason(service: &IpvsService) -> Option<String> {
+    let is_persistent = service.flags & ServiceSpec::PERSISTENT != 0;
+    if is_persistent && !(1..=MAX_PERSISTENCE_SECS).contains(&service.timeout) {
+        return Some(format!("-p {} is not between 1 and {MAX_PERSISTENCE_SECS}", service.timeout));
     }
-    (service.mark == 0 && service.port == 0 && !persists)
+    (service.mark == 0 && service.port == 0 && !is_persistent)
         .then(|| "port 0 (all ports) needs -p".to_owned())
 }
 
-fn beyond_destination(destination: &IpvsDestination) -> Option<String> {
+fn destination_rejection_reason(destination: &IpvsDestination) -> Option<String> {
     let IpvsDestination { weight, upper_threshold, lower_threshold, .. } = destination;
     let limits = [
-        ("-w", weight, MOST_WEIGHT),
-        ("-x", upper_threshold, MOST_CONNECTIONS),
-        ("-y", lower_threshold, MOST_CONNECTIONS),
+        ("-w", weight, MAX_WEIGHT),
+        ("-x", upper_threshold, MAX_THRESHOLD),
+        ("-y", lower_threshold, MAX_THRESHOLD),
     ];
-    let (option, value, most) = limits.into_iter().find(|(_, value, most)| *value > most)?;
-    Some(format!("{option} {value} is above {most}"))
+    let (option, value, max) = limits.into_iter().find(|(_, value, max)| *value > max)?;
+    Some(format!("{option} {value} is above {max}"))
 }
 
-/// `-t 192.0.2.1:80`, `-f 8 -6`.
-fn name(service: &IpvsService) -> String {
+/// Formats the options that identify a service, such as `-t 192.0.2.1:80` or `-f 8 -6`.
+fn format_service_selector(service: &IpvsService) -> String {
     let option = match (service.mark, service.protocol) {
         (0, 17) => "-u",
         (0, 132) => "--sctp-service",
@@ -84,44 +87,44 @@ fn name(service: &IpvsService) -> String {
             return format!("-f {mark}{}", if service.ipv6 { " -6" } else { "" });
         }
     };
-    format!("{option} {}", endpoint(&service.address, service.port))
+    format!("{option} {}", format_endpoint(&service.address, service.port))
 }
 
-fn settings(service: &IpvsService) -> String {
+fn format_service_options(service: &IpvsService) -> String {
     let mut text = format!("-s {}", service.scheduler);
     if service.flags & ServiceSpec::PERSISTENT != 0 {
         text += &format!(" -p {}", service.timeout);
     }
-    if let Some(mask) = mask(service) {
+    if let Some(mask) = format_persistence_mask(service) {
         text += &format!(" -M {mask}");
     }
     if !service.engine.is_empty() {
         text += &format!(" --pe {}", service.engine);
     }
-    // The kernel looks at it for UDP only, and ipvsadm refuses it elsewhere.
-    let udp = service.mark != 0 || service.protocol == 17;
-    if udp && service.flags & ServiceSpec::ONE_PACKET != 0 {
+    // The kernel uses one-packet scheduling only for UDP, and ipvsadm rejects `-o` for other protocols.
+    let may_be_udp = service.mark != 0 || service.protocol == 17;
+    if may_be_udp && service.flags & ServiceSpec::ONE_PACKET != 0 {
         text += " -o";
     }
-    let flags = scheduler_flags(&service.scheduler, service.flags);
+    let flags = scheduler_flag_names(&service.scheduler, service.flags);
     if !flags.is_empty() {
         text += &format!(" -b {}", flags.join(","));
     }
     text
 }
 
-/// `-g -w 1 -x 1000 -y 800`; or why there are no words for it.
-fn way(destination: &IpvsDestination) -> Result<String, String> {
+/// Formats a real server's options, such as `-g -w 1 -x 1000 -y 800`. Fails if ipvsadm cannot express them.
+fn format_destination_options(destination: &IpvsDestination) -> Result<String, String> {
     let method = match destination.method {
         0 => "-m",
-        // The kernel finds out by itself that an address is its own.
+        // The local method is saved as `-g`, because the kernel detects local addresses itself.
         1 | 3 => "-g",
         2 => "-i",
         _ => return Err("ipvsadm has no option for its forwarding method".to_owned()),
     };
     let mut text = format!("{method} -w {}", destination.weight);
     if destination.method == 2 {
-        text += &tunnel(destination)?;
+        text += &format_tunnel_options(destination)?;
     }
     if destination.upper_threshold != 0 {
         text += &format!(" -x {}", destination.upper_threshold);
@@ -132,7 +135,7 @@ fn way(destination: &IpvsDestination) -> Result<String, String> {
     Ok(text)
 }
 
-fn tunnel(destination: &IpvsDestination) -> Result<String, String> {
+fn format_tunnel_options(destination: &IpvsDestination) -> Result<String, String> {
     let checksum = match destination.tunnel_flags {
         flags if flags & 1 != 0 => "--tun-csum",
         flags if flags & 2 != 0 => "--tun-remcsum",

@@ -1,4 +1,4 @@
-//! The order in which ipvsadm lists.
+//! The order in which ipvsadm lists services and real servers.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -6,16 +6,16 @@ use std::net::IpAddr;
 use lvsmesh_proto::v1::ListIpvsResponse;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService};
 
-/// As `ipvs_cmp_services` of ipvsadm's libipvs: mark, family, protocol, address, port.
+/// Compares like `ipvs_cmp_services` in ipvsadm's libipvs: by mark, family, protocol, address and port.
 pub(super) fn compare_services(a: &IpvsService, b: &IpvsService) -> Ordering {
-    difference(a.mark, b.mark)
+    compare_wrapping(a.mark, b.mark)
         .then(a.ipv6.cmp(&b.ipv6))
         .then(a.protocol.cmp(&b.protocol))
         .then_with(|| compare_addresses(&a.address, &b.address))
         .then(a.port.cmp(&b.port))
 }
 
-/// As `ipvs_cmp_dests`.
+/// Compares like `ipvs_cmp_dests` in ipvsadm's libipvs: by address and port.
 pub(super) fn compare_destinations(a: &IpvsDestination, b: &IpvsDestination) -> Ordering {
     compare_addresses(&a.address, &b.address).then(a.port.cmp(&b.port))
 }
@@ -36,25 +36,25 @@ fn compare_addresses(a: &str, b: &str) -> Ordering {
     a.len().cmp(&b.len()).then_with(|| {
         a.iter()
             .zip(&b)
-            .map(|(a, b)| difference(*a, *b))
+            .map(|(a, b)| compare_wrapping(*a, *b))
             .find(|order| order.is_ne())
             .unwrap_or(Ordering::Equal)
     })
 }
 
-/// ipvsadm subtracts unsigned numbers and looks at the sign of the result, so that of two that are more than 2^31 apart the larger one comes
-/// first: 192.168.0.1 before 10.0.0.1.
-fn difference(a: u32, b: u32) -> Ordering {
+/// Compares like ipvsadm, by the sign of the wrapping difference. If two numbers are more than 2^31 apart, the larger
+/// one comes first: 192.168.0.1 sorts before 10.0.0.1.
+fn compare_wrapping(a: u32, b: u32) -> Ordering {
     a.wrapping_sub(b).cast_signed().cmp(&0)
 }
 
-/// A merge sort, as glibc's `qsort`. That order is not transitive, and the standard library's sorts may panic then.
-pub(super) fn sorted<T>(items: &[T], compare: fn(&T, &T) -> Ordering) -> Vec<&T> {
+/// Sorts like glibc's `qsort`. The standard library's sorts may panic, because ipvsadm's order is not transitive.
+pub(super) fn merge_sort<T>(items: &[T], compare: fn(&T, &T) -> Ordering) -> Vec<&T> {
     if items.len() < 2 {
         return items.iter().collect();
     }
     let (left, right) = items.split_at(items.len() / 2);
-    let (left, right) = (sorted(left, compare), sorted(right, compare));
+    let (left, right) = (merge_sort(left, compare), merge_sort(right, compare));
     let (mut left, mut right) = (left.into_iter().peekable(), right.into_iter().peekable());
     let mut merged = Vec::with_capacity(items.len());
     while let (Some(a), Some(b)) = (left.peek(), right.peek()) {
@@ -65,7 +65,7 @@ pub(super) fn sorted<T>(items: &[T], compare: fn(&T, &T) -> Ordering) -> Vec<&T>
     merged
 }
 
-/// The table with its services and destinations in ipvsadm's order.
+/// Returns a copy of the table with its services and destinations in ipvsadm's order.
 #[must_use]
 pub fn in_order(table: &ListIpvsResponse) -> ListIpvsResponse {
     let mut table = table.clone();

@@ -1,16 +1,16 @@
-//! The listings of ipvsadm 1.31 on Linux 6.1 (Debian 12), each of the table that the same commands had made.
+//! Compares listings with the output of ipvsadm 1.31 on Linux 6.1 (Debian 12) for the same table.
 
 use super::*;
 
-const GOLDEN: &str = include_str!("ipvsadm-Ln.txt");
-const STATISTICS: &str = include_str!("ipvsadm-Ln-stats.txt");
-const RATES: &str = include_str!("ipvsadm-Ln-rate.txt");
-const THRESHOLDS: &str = include_str!("ipvsadm-Ln-thresholds.txt");
-const PERSISTENT: &str = include_str!("ipvsadm-Ln-persistent-conn.txt");
-const TUNNELS: &str = include_str!("ipvsadm-Ln-tun-info.txt");
-const SAVED: &str = include_str!("ipvsadm-Sn.txt");
+const GOLDEN_TABLE: &str = include_str!("ipvsadm-Ln.txt");
+const GOLDEN_STATISTICS: &str = include_str!("ipvsadm-Ln-stats.txt");
+const GOLDEN_RATES: &str = include_str!("ipvsadm-Ln-rate.txt");
+const GOLDEN_THRESHOLDS: &str = include_str!("ipvsadm-Ln-thresholds.txt");
+const GOLDEN_PERSISTENT: &str = include_str!("ipvsadm-Ln-persistent-conn.txt");
+const GOLDEN_TUNNELS: &str = include_str!("ipvsadm-Ln-tun-info.txt");
+const GOLDEN_SAVED: &str = include_str!("ipvsadm-Sn.txt");
 
-fn service(protocol: u32, address: &str, port: u32, scheduler: &str) -> IpvsService {
+fn sample_service(protocol: u32, address: &str, port: u32, scheduler: &str) -> IpvsService {
     IpvsService {
         protocol,
         address: address.into(),
@@ -22,16 +22,16 @@ fn service(protocol: u32, address: &str, port: u32, scheduler: &str) -> IpvsServ
     }
 }
 
-fn destination(address: &str, port: u32, method: u32, weight: u32) -> IpvsDestination {
+fn sample_destination(address: &str, port: u32, method: u32, weight: u32) -> IpvsDestination {
     IpvsDestination { address: address.into(), port, method, weight, ..IpvsDestination::default() }
 }
 
-fn persistent(service: IpvsService, timeout: u32) -> IpvsService {
+fn with_persistence(service: IpvsService, timeout: u32) -> IpvsService {
     let flags = service.flags | ServiceSpec::PERSISTENT;
     IpvsService { timeout, flags, ..service }
 }
 
-fn table(services: Vec<IpvsService>) -> ListIpvsResponse {
+fn table_with_services(services: Vec<IpvsService>) -> ListIpvsResponse {
     ListIpvsResponse {
         node: "lvs-1".into(),
         version: "1.2.1".into(),
@@ -40,7 +40,7 @@ fn table(services: Vec<IpvsService>) -> ListIpvsResponse {
     }
 }
 
-/// In the order in which they were made, which is not that of the listing.
+/// Returns the table of the golden files. Its services are in creation order, not in listing order.
 fn golden_table() -> ListIpvsResponse {
     let ops = ServiceSpec::ONE_PACKET;
     let web = IpvsService {
@@ -48,62 +48,65 @@ fn golden_table() -> ListIpvsResponse {
             IpvsDestination {
                 upper_threshold: 1000,
                 lower_threshold: 800,
-                ..destination("10.9.0.3", 80, 3, 5)
+                ..sample_destination("10.9.0.3", 80, 3, 5)
             },
-            destination("10.9.0.2", 80, 3, 1),
-            destination("10.9.0.4", 8080, 0, 0),
-            destination("10.9.0.5", 80, 2, 1),
+            sample_destination("10.9.0.2", 80, 3, 1),
+            sample_destination("10.9.0.4", 8080, 0, 0),
+            sample_destination("10.9.0.5", 80, 2, 1),
             IpvsDestination {
                 tunnel_type: 1,
                 tunnel_port: 6080,
                 tunnel_flags: 2,
-                ..destination("10.9.0.6", 80, 2, 1)
+                ..sample_destination("10.9.0.6", 80, 2, 1)
             },
             IpvsDestination {
                 tunnel_type: 2,
                 tunnel_flags: 1,
-                ..destination("10.9.0.7", 80, 2, 1)
+                ..sample_destination("10.9.0.7", 80, 2, 1)
             },
         ],
-        ..persistent(service(6, "10.9.0.100", 80, "wlc"), 300)
+        ..with_persistence(sample_service(6, "10.9.0.100", 80, "wlc"), 300)
     };
-    let sip =
-        IpvsService { engine: "sip".into(), flags: ops, ..service(17, "10.9.0.103", 5060, "rr") };
+    let sip = IpvsService {
+        engine: "sip".into(),
+        flags: ops,
+        ..sample_service(17, "10.9.0.103", 5060, "rr")
+    };
     let mark = IpvsService {
         mark: 7,
         netmask: 0xffff_ff00,
-        destinations: vec![destination("10.9.0.8", 0, 3, 1)],
-        ..service(0, "", 0, "wrr")
+        destinations: vec![sample_destination("10.9.0.8", 0, 3, 1)],
+        ..sample_service(0, "", 0, "wrr")
     };
-    let six = IpvsService {
+    let ipv6_service = IpvsService {
         netmask: 64,
-        destinations: vec![destination("2001:db8::7", 80, 3, 1)],
-        ..service(6, "2001:db8::1", 80, "rr")
+        destinations: vec![sample_destination("2001:db8::7", 80, 3, 1)],
+        ..sample_service(6, "2001:db8::1", 80, "rr")
     };
-    table(vec![
+    table_with_services(vec![
         web,
-        IpvsService { flags: ops, ..service(17, "10.9.0.100", 53, "rr") },
-        IpvsService { flags: 0x18, ..service(6, "10.9.0.101", 443, "mh") },
-        IpvsService { flags: 0x18, ..service(6, "10.9.0.102", 443, "sh") },
-        persistent(sip, 60),
-        persistent(mark, 60),
-        IpvsService { mark: 8, ipv6: true, netmask: 128, ..service(0, "", 0, "rr") },
-        persistent(six, 100),
-        service(132, "10.9.0.104", 5000, "rr"),
+        IpvsService { flags: ops, ..sample_service(17, "10.9.0.100", 53, "rr") },
+        IpvsService { flags: 0x18, ..sample_service(6, "10.9.0.101", 443, "mh") },
+        IpvsService { flags: 0x18, ..sample_service(6, "10.9.0.102", 443, "sh") },
+        with_persistence(sip, 60),
+        with_persistence(mark, 60),
+        IpvsService { mark: 8, ipv6: true, netmask: 128, ..sample_service(0, "", 0, "rr") },
+        with_persistence(ipv6_service, 100),
+        sample_service(132, "10.9.0.104", 5000, "rr"),
     ])
 }
 
 #[test]
-fn every_listing_is_ipvsadms_byte_for_byte() {
+fn every_view_matches_ipvsadm_byte_for_byte() {
     let views = [
-        (View::Table, GOLDEN),
-        (View::Thresholds, THRESHOLDS),
-        (View::PersistentConnections, PERSISTENT),
-        (View::Tunnels, TUNNELS),
-        (View::Statistics { exact: false }, STATISTICS),
-        (View::Statistics { exact: true }, STATISTICS),
-        (View::Rates { exact: false }, RATES),
-        (View::Rates { exact: true }, RATES),
+        (View::Table, GOLDEN_TABLE),
+        (View::Thresholds, GOLDEN_THRESHOLDS),
+        (View::PersistentConnections, GOLDEN_PERSISTENT),
+        (View::Tunnels, GOLDEN_TUNNELS),
+        (View::Statistics { exact: false }, GOLDEN_STATISTICS),
+        (View::Statistics { exact: true }, GOLDEN_STATISTICS),
+        (View::Rates { exact: false }, GOLDEN_RATES),
+        (View::Rates { exact: true }, GOLDEN_RATES),
     ];
     for (view, expected) in views {
         assert_eq!(listing(&golden_table(), view), expected, "{view:?}");
@@ -111,24 +114,26 @@ fn every_listing_is_ipvsadms_byte_for_byte() {
 }
 
 #[test]
-fn what_is_saved_is_ipvsadms_with_the_thresholds_that_it_loses() {
+fn saved_rules_match_ipvsadm_but_keep_thresholds() {
     let Saved { text, unsaid, refused } = save(&golden_table(), false);
     assert_eq!([unsaid, refused].concat(), [""; 0]);
-    let kept = "-r 10.9.0.3:80 -g -w 5 -x 1000 -y 800\n";
-    assert_eq!(text, SAVED.replacen("-r 10.9.0.3:80 -g -w 5\n", kept, 1));
-    assert_ne!(text, SAVED);
+    let with_thresholds = "-r 10.9.0.3:80 -g -w 5 -x 1000 -y 800\n";
+    assert_eq!(text, GOLDEN_SAVED.replacen("-r 10.9.0.3:80 -g -w 5\n", with_thresholds, 1));
+    assert_ne!(text, GOLDEN_SAVED);
 }
 
 #[test]
-fn an_empty_table_is_its_headings() {
-    for (view, of_all) in [(View::Table, GOLDEN), (View::Rates { exact: true }, RATES)] {
-        let headings: String = of_all.split_inclusive('\n').take(3).collect();
-        assert_eq!(listing(&table(vec![]), view), headings);
+fn empty_table_lists_only_headings() {
+    for (view, full_listing) in
+        [(View::Table, GOLDEN_TABLE), (View::Rates { exact: true }, GOLDEN_RATES)]
+    {
+        let headings: String = full_listing.split_inclusive('\n').take(3).collect();
+        assert_eq!(listing(&table_with_services(vec![]), view), headings);
     }
 }
 
 #[test]
-fn counters_stand_in_their_columns_rounded_or_exact() {
+fn rounded_and_exact_counters_are_aligned_in_columns() {
     let statistics = Some(IpvsStatistics {
         connections: 99_999_999,
         packets_in: 100_000_000,
@@ -141,8 +146,8 @@ fn counters_stand_in_their_columns_rounded_or_exact() {
         bytes_in_per_second: 4444,
         bytes_out_per_second: 55_555,
     });
-    let web = IpvsService { statistics, ..service(6, "10.9.0.100", 80, "wlc") };
-    let real = IpvsDestination { statistics, ..destination("10.9.1.1", 80, 2, 1) };
+    let web = IpvsService { statistics, ..sample_service(6, "10.9.0.100", 80, "wlc") };
+    let real_server = IpvsDestination { statistics, ..sample_destination("10.9.1.1", 80, 2, 1) };
     #[rustfmt::skip]
     let cases = [
         (View::Statistics { exact: false }, "10.9.0.100:80                99999999  100000K  999999K    1000M   99999M\n"),
@@ -150,17 +155,17 @@ fn counters_stand_in_their_columns_rounded_or_exact() {
         (View::Rates { exact: false },      "10.9.0.100:80                       1       22      333     4444    55555\n"),
     ];
     for (view, line) in cases {
-        assert_eq!(service_line(&web, view), format!("TCP  {line}"));
+        assert_eq!(format_service_line(&web, view), format!("TCP  {line}"));
         let line = line.replacen("10.9.0.100:80 ", "10.9.1.1:80   ", 1);
-        assert_eq!(destination_line(&real, view), format!("  -> {line}"));
+        assert_eq!(format_destination_line(&real_server, view), format!("  -> {line}"));
     }
 }
 
-/// Recorded from ipvsadm 1.31 (Debian 12) on 2026-11-27.
+/// The expected output is from ipvsadm 1.31 (Debian 12).
 #[test]
-fn what_ipvsadm_writes_in_a_way_of_its_own_is_written_so() {
-    let line = |service: &IpvsService| service_line(service, View::Table);
-    let mark = |mark| IpvsService { mark, ..service(0, "", 0, "rr") };
+fn high_fwmarks_ipv6_addresses_and_tunnels_are_formatted_like_ipvsadm() {
+    let line = |service: &IpvsService| format_service_line(service, View::Table);
+    let mark = |mark| IpvsService { mark, ..sample_service(0, "", 0, "rr") };
     assert_eq!(line(&mark(u32::MAX)), "FWM  -1 rr\n");
     assert_eq!(line(&mark(1 << 31)), "FWM  -2147483648 rr\n");
     #[rustfmt::skip]
@@ -171,8 +176,8 @@ fn what_ipvsadm_writes_in_a_way_of_its_own_is_written_so() {
         ("1::2:0:0:3:4",    "[1::2:0:0:3:4]:80"),
         ("1:0:2:3:4:5:6:7", "[1:0:2:3:4:5:6:7]:80"),
     ];
-    for (address, written) in addresses {
-        assert_eq!(endpoint(address, 80), written);
+    for (address, expected) in addresses {
+        assert_eq!(format_endpoint(address, 80), expected);
     }
     #[rustfmt::skip]
     let tunnels = [
@@ -182,37 +187,37 @@ fn what_ipvsadm_writes_in_a_way_of_its_own_is_written_so() {
         ((2, 0, 0),      "gre:-c"),
         ((0, 0, 0),      "ipip"),
     ];
-    for ((tunnel_type, tunnel_port, tunnel_flags), written) in tunnels {
-        let real = IpvsDestination {
+    for ((tunnel_type, tunnel_port, tunnel_flags), expected) in tunnels {
+        let real_server = IpvsDestination {
             tunnel_type,
             tunnel_port,
             tunnel_flags,
-            ..destination("10.9.0.7", 80, 2, 1)
+            ..sample_destination("10.9.0.7", 80, 2, 1)
         };
-        assert_eq!(tunnel(&real), written);
+        assert_eq!(format_tunnel_info(&real_server), expected);
     }
 }
 
 #[test]
-fn what_is_wider_than_its_column_pushes_the_rest() {
+fn overlong_value_shifts_the_following_columns() {
     let wide = IpvsDestination {
         active: 1_312,
         inactive: 4_000_000_000,
-        ..destination("2001:db8:1111:2222:3333:4444:5555:6666", 65_535, 3, 65_535)
+        ..sample_destination("2001:db8:1111:2222:3333:4444:5555:6666", 65_535, 3, 65_535)
     };
     assert_eq!(
-        destination_line(&wide, View::Table),
+        format_destination_line(&wide, View::Table),
         "  -> [2001:db8:1111:2222:3333:4444:5555:6666]:65535 Route   65535  1312       4000000000\n"
     );
     assert_eq!(
-        destination_line(&wide, View::Rates { exact: false }),
+        format_destination_line(&wide, View::Rates { exact: false }),
         "  -> [2001:db8:1111:2222:3333:4444:5555:6666]:65535        0        0        0        0        0\n"
     );
 }
 
-/// `print_sched_flags` and `print_service_entry` of ipvsadm 1.31.
+/// Follows `print_sched_flags` and `print_service_entry` in ipvsadm 1.31.
 #[test]
-fn flags_have_numbers_unless_their_scheduler_names_them() {
+fn scheduler_flags_are_numbered_unless_the_scheduler_names_them() {
     let ops = ServiceSpec::ONE_PACKET;
     #[rustfmt::skip]
     let cases = [
@@ -222,52 +227,58 @@ fn flags_have_numbers_unless_their_scheduler_names_them() {
         ("mh",  0x10 | ops, "mh (mh-port) ops",          "-s mh -o -b mh-port"),
     ];
     for (scheduler, flags, listed, saved) in cases {
-        let odd = IpvsService { flags, ..service(17, "192.0.2.1", 80, scheduler) };
-        assert_eq!(service_line(&odd, View::Table), format!("UDP  192.0.2.1:80 {listed}\n"));
-        let text = save(&table(vec![odd]), false).text;
+        let flagged = IpvsService { flags, ..sample_service(17, "192.0.2.1", 80, scheduler) };
+        assert_eq!(
+            format_service_line(&flagged, View::Table),
+            format!("UDP  192.0.2.1:80 {listed}\n")
+        );
+        let text = save(&table_with_services(vec![flagged]), false).text;
         assert_eq!(text, format!("-A -u 192.0.2.1:80 {saved}\n"));
     }
 }
 
 #[test]
-fn an_engine_is_listed_with_persistence_only() {
-    let sip = IpvsService { engine: "sip".into(), ..service(17, "192.0.2.1", 5060, "rr") };
-    assert_eq!(service_line(&sip, View::Table), "UDP  192.0.2.1:5060 rr\n");
-    let line = service_line(&persistent(sip, 60), View::Table);
+fn persistence_engine_is_listed_only_for_persistent_services() {
+    let sip = IpvsService { engine: "sip".into(), ..sample_service(17, "192.0.2.1", 5060, "rr") };
+    assert_eq!(format_service_line(&sip, View::Table), "UDP  192.0.2.1:5060 rr\n");
+    let line = format_service_line(&with_persistence(sip, 60), View::Table);
     assert_eq!(line, "UDP  192.0.2.1:5060 rr persistent 60 pe sip\n");
 }
 
 #[test]
-fn rates_of_real_servers_are_rounded_in_bytes_only() {
-    let many = 123_456_789;
+fn only_byte_rates_are_rounded_for_real_servers() {
+    let rate = 123_456_789;
     let statistics = Some(IpvsStatistics {
-        connections_per_second: many,
-        packets_in_per_second: many,
-        packets_out_per_second: many,
-        bytes_in_per_second: many,
-        bytes_out_per_second: many,
+        connections_per_second: rate,
+        packets_in_per_second: rate,
+        packets_out_per_second: rate,
+        bytes_in_per_second: rate,
+        bytes_out_per_second: rate,
         ..IpvsStatistics::default()
     });
-    let real = IpvsDestination { statistics, ..destination("10.9.1.1", 80, 2, 1) };
-    let line = destination_line(&real, View::Rates { exact: false });
+    let real_server = IpvsDestination { statistics, ..sample_destination("10.9.1.1", 80, 2, 1) };
+    let line = format_destination_line(&real_server, View::Rates { exact: false });
     assert!(line.ends_with("  123456789 123456789 123456789  123456K  123456K\n"), "{line}");
-    let web = IpvsService { statistics, ..service(6, "10.9.0.100", 80, "wlc") };
-    let line = service_line(&web, View::Rates { exact: false });
+    let web = IpvsService { statistics, ..sample_service(6, "10.9.0.100", 80, "wlc") };
+    let line = format_service_line(&web, View::Rates { exact: false });
     assert!(line.ends_with("  123456K  123456K  123456K  123456K  123456K\n"), "{line}");
 }
 
 #[test]
-fn addresses_far_apart_stand_as_ipvsadms_subtraction_has_them() {
-    let addresses = |services: Vec<IpvsService>| -> Vec<String> {
-        sorted(&services, compare_services).iter().map(|service| service.address.clone()).collect()
+fn distant_addresses_sort_by_ipvsadms_wrapping_comparison() {
+    let sorted_addresses = |services: Vec<IpvsService>| -> Vec<String> {
+        merge_sort(&services, compare_services)
+            .iter()
+            .map(|service| service.address.clone())
+            .collect()
     };
-    let tcp = |address: &str| service(6, address, 80, "rr");
+    let tcp = |address: &str| sample_service(6, address, 80, "rr");
     assert_eq!(
-        addresses(vec![tcp("10.0.0.1"), tcp("192.168.0.1"), tcp("10.0.0.2")]),
+        sorted_addresses(vec![tcp("10.0.0.1"), tcp("192.168.0.1"), tcp("10.0.0.2")]),
         ["192.168.0.1", "10.0.0.1", "10.0.0.2"]
     );
-    // 0.0.0.1 < 100.0.0.1 < 200.0.0.1 < 0.0.0.1: no order is right, and none may panic.
-    let circle: Vec<IpvsService> =
+    // The order is cyclic (0.0.0.1 < 100.0.0.1 < 200.0.0.1 < 0.0.0.1), but sorting must not panic.
+    let cyclic: Vec<IpvsService> =
         (0..60).map(|last| tcp(&format!("{}.0.0.{last}", last % 3 * 100))).collect();
-    assert_eq!(addresses(circle).len(), 60);
+    assert_eq!(sorted_addresses(cyclic).len(), 60);
 }

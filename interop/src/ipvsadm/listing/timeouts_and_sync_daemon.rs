@@ -1,25 +1,25 @@
-//! `ipvsadm -L --timeout` and `ipvsadm -L --daemon`.
+//! Formats the output of `ipvsadm -L --timeout` and `ipvsadm -L --daemon`.
 
 use lvsmesh_proto::v1::{GetIpvsConfigResponse, IpvsDaemon};
 use serde::Serialize;
 
-/// One line.
+/// Formats the connection timeouts as `ipvsadm -L --timeout` does.
 pub fn timeouts(config: &GetIpvsConfigResponse) -> String {
     let timeouts = config.timeouts.unwrap_or_default();
     format!("Timeout (tcp tcpfin udp): {} {} {}\n", timeouts.tcp, timeouts.tcp_fin, timeouts.udp)
 }
 
-/// One line a daemon; nothing if none runs.
+/// Formats one line per running sync daemon, as `ipvsadm -L --daemon` does.
 pub fn daemons(config: &GetIpvsConfigResponse) -> String {
-    config.daemons.iter().map(daemon).collect()
+    config.daemons.iter().map(format_daemon).collect()
 }
 
-fn daemon(daemon: &IpvsDaemon) -> String {
+fn format_daemon(daemon: &IpvsDaemon) -> String {
     let mut text = format!(
         "{} sync daemon (mcast={}, syncid={}",
         daemon.role, daemon.interface, daemon.sync_id
     );
-    // What old kernels do not say is left out.
+    // Omit the fields that old kernels do not report.
     if daemon.max_length != 0 {
         text += &format!(", maxlen={}", daemon.max_length);
     }
@@ -64,7 +64,7 @@ mod tests {
 
     use super::*;
 
-    fn master() -> IpvsDaemon {
+    fn master_daemon() -> IpvsDaemon {
         IpvsDaemon {
             role: "master".into(),
             interface: "e0".into(),
@@ -76,21 +76,21 @@ mod tests {
         }
     }
 
-    /// Of ipvsadm 1.31 on Linux 6.1.
+    /// The expected output is from ipvsadm 1.31 on Linux 6.1.
     #[test]
-    fn the_lines_are_ipvsadms() {
+    fn timeout_and_daemon_lines_match_ipvsadm() {
         let backup = IpvsDaemon {
             role: "backup".into(),
             max_length: 1400,
             group: "ff02::81".into(),
             port: 8849,
             ttl: 3,
-            ..master()
+            ..master_daemon()
         };
         let config = GetIpvsConfigResponse {
             node: "lvs-1".into(),
             timeouts: Some(IpvsConnectionTimeouts { tcp: 900, tcp_fin: 120, udp: 300 }),
-            daemons: vec![master(), backup],
+            daemons: vec![master_daemon(), backup],
         };
         assert_eq!(timeouts(&config), "Timeout (tcp tcpfin udp): 900 120 300\n");
         assert_eq!(
@@ -102,8 +102,9 @@ mod tests {
     }
 
     #[test]
-    fn what_an_old_kernel_does_not_say_is_left_out() {
-        let old = IpvsDaemon { max_length: 0, group: String::new(), port: 0, ttl: 0, ..master() };
-        assert_eq!(daemon(&old), "master sync daemon (mcast=e0, syncid=5)\n");
+    fn daemon_fields_missing_on_old_kernels_are_omitted() {
+        let old =
+            IpvsDaemon { max_length: 0, group: String::new(), port: 0, ttl: 0, ..master_daemon() };
+        assert_eq!(format_daemon(&old), "master sync daemon (mcast=e0, syncid=5)\n");
     }
 }

@@ -1,4 +1,4 @@
-//! How packets get from a director to a real server.
+//! Parses forwarding methods (`lvs_method`, `lb_kind`).
 
 use lvsmesh_core::model::{Encapsulation, Forwarding, TunnelChecksum};
 
@@ -6,14 +6,14 @@ use super::value;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-pub(super) fn forwarding(node: &Node, outcomes: &mut Outcomes) -> Option<Forwarding> {
+pub(super) fn parse_forwarding(node: &Node, outcomes: &mut Outcomes) -> Option<Forwarding> {
     match node.value(1) {
         Some("NAT") => Some(Forwarding::Nat),
         Some("DR") => Some(Forwarding::Dr),
-        Some("TUN") => tunnel(node, outcomes).map(Forwarding::Tunnel),
+        Some("TUN") => parse_tunnel_options(node, outcomes).map(Forwarding::Tunnel),
         other => {
             let other = other.unwrap_or_default();
-            outcomes.wrong(
+            outcomes.mark_invalid(
                 node.id,
                 format!("unknown forwarding method `{other}`: expected NAT, DR or TUN"),
             );
@@ -22,33 +22,34 @@ pub(super) fn forwarding(node: &Node, outcomes: &mut Outcomes) -> Option<Forward
     }
 }
 
-/// `type {ipip|gue port NUM|gre} [nocsum|csum|remcsum]`
-fn tunnel(node: &Node, outcomes: &mut Outcomes) -> Option<Encapsulation> {
+/// Parses the options after `TUN`: `type {ipip|gue port NUM|gre} [nocsum|csum|remcsum]`.
+fn parse_tunnel_options(node: &Node, outcomes: &mut Outcomes) -> Option<Encapsulation> {
     let mut kind = Encapsulation::Ipip;
     let mut checksum = TunnelChecksum::None;
     let mut words = node.words.iter().skip(2);
     while let Some(word) = words.next() {
-        let none = TunnelChecksum::None;
-        let read = match word.as_str() {
+        let no_checksum = TunnelChecksum::None;
+        let parsed = match word.as_str() {
             "type" => match words.next().map(String::as_str) {
                 Some("ipip") => Some(Encapsulation::Ipip),
-                Some("gre") => Some(Encapsulation::Gre { checksum: none }),
+                Some("gre") => Some(Encapsulation::Gre { checksum: no_checksum }),
                 Some("gue") if words.next().is_some_and(|word| word == "port") => {
-                    value::next(&mut words).map(|port| Encapsulation::Gue { port, checksum: none })
+                    value::parse_next(&mut words)
+                        .map(|port| Encapsulation::Gue { port, checksum: no_checksum })
                 }
                 _ => None,
             }
-            .map(|read| kind = read),
+            .map(|parsed| kind = parsed),
             other => match other {
                 "nocsum" => Some(TunnelChecksum::None),
                 "csum" => Some(TunnelChecksum::Csum),
                 "remcsum" => Some(TunnelChecksum::Remcsum),
                 _ => None,
             }
-            .map(|read| checksum = read),
+            .map(|parsed| checksum = parsed),
         };
-        if read.is_none() {
-            outcomes.wrong(node.id, format!("invalid tunnel option `{word}`"));
+        if parsed.is_none() {
+            outcomes.mark_invalid(node.id, format!("invalid tunnel option `{word}`"));
             return None;
         }
     }
@@ -60,7 +61,7 @@ fn tunnel(node: &Node, outcomes: &mut Outcomes) -> Option<Encapsulation> {
         }
         (Encapsulation::Ipip | Encapsulation::Gre { .. }, _) => {
             let (kind, checksum) = (kind.name(), checksum.name());
-            outcomes.wrong(node.id, format!("{kind} tunnels have no {checksum}"));
+            outcomes.mark_invalid(node.id, format!("{kind} tunnels have no {checksum}"));
             None
         }
     }

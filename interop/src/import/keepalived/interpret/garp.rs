@@ -1,4 +1,4 @@
-//! How often a holder announces its addresses.
+//! Parses gratuitous ARP settings.
 
 use std::time::Duration;
 
@@ -19,37 +19,42 @@ pub(super) struct GarpSettings {
 }
 
 impl GarpSettings {
-    /// Takes a statement, if it is one of these; its word with or without `vrrp_` before it.
-    pub(super) fn take(&mut self, node: &Node, outcomes: &mut Outcomes) {
-        let word = node.keyword();
-        match word.strip_prefix("vrrp_").unwrap_or(word) {
-            "garp_master_repeat" => self.repeat = value::number(node, 1, u32::MAX, outcomes),
-            "garp_master_delay" => self.delay = value::timer(node, outcomes),
+    /// Applies `node` if it is a gratuitous ARP statement, with or without the `vrrp_` prefix.
+    pub(super) fn apply_statement(&mut self, node: &Node, outcomes: &mut Outcomes) {
+        let keyword = node.keyword();
+        match keyword.strip_prefix("vrrp_").unwrap_or(keyword) {
+            "garp_master_repeat" => self.repeat = value::parse_number(node, 1, u32::MAX, outcomes),
+            "garp_master_delay" => self.delay = value::parse_timer(node, outcomes),
             "garp_master_refresh" => {
-                let span = value::timer(node, outcomes);
-                let fits = span.map(|span| {
-                    if span.is_zero() { span } else { clamp(span, &limits::GARP_REFRESH) }
+                let duration = value::parse_timer(node, outcomes);
+                let clamped = duration.map(|duration| {
+                    if duration.is_zero() {
+                        duration
+                    } else {
+                        clamp_duration(duration, &limits::GARP_REFRESH)
+                    }
                 });
-                note(node, span, fits, outcomes);
-                self.refresh = fits;
+                report_if_clamped(node, duration, clamped, outcomes);
+                self.refresh = clamped;
             }
             "garp_interval" | "gna_interval" => {
-                let span = value::timer(node, outcomes);
-                let fits = span.map(|span| clamp(span, &limits::GARP_INTERVAL));
-                note(node, span, fits, outcomes);
-                self.interval = self.interval.max(fits);
+                let duration = value::parse_timer(node, outcomes);
+                let clamped =
+                    duration.map(|duration| clamp_duration(duration, &limits::GARP_INTERVAL));
+                report_if_clamped(node, duration, clamped, outcomes);
+                self.interval = self.interval.max(clamped);
             }
             _ => {}
         }
     }
 
-    /// What becomes of them. What nobody says is lvsmesh's own default, which announces more.
-    pub(super) fn finish(self) -> Garp {
+    /// Converts the settings to the document's. Unset values get lvsmesh's defaults, which send more announcements.
+    pub(super) fn into_garp(self) -> Garp {
         let default = Garp::default();
-        // keepalived says everything once more after the delay.
+        // keepalived sends a second burst after the delay.
         let bursts = if self.delay.is_some_and(|delay| delay.is_zero()) { 1 } else { 2 };
-        let most = u32::try_from(*limits::GARP_REPEAT.end()).unwrap_or(u32::MAX);
-        let repeat = self.repeat.map(|repeat| repeat.saturating_mul(bursts).min(most));
+        let max_repeat = u32::try_from(*limits::GARP_REPEAT.end()).unwrap_or(u32::MAX);
+        let repeat = self.repeat.map(|repeat| repeat.saturating_mul(bursts).min(max_repeat));
         Garp {
             repeat: repeat.and_then(|repeat| repeat.try_into().ok()).unwrap_or(default.repeat),
             refresh: self.refresh.unwrap_or(default.refresh),
@@ -58,15 +63,20 @@ impl GarpSettings {
     }
 }
 
-fn clamp(span: Duration, range: &std::ops::RangeInclusive<Duration>) -> Duration {
-    span.clamp(*range.start(), *range.end())
+fn clamp_duration(duration: Duration, range: &std::ops::RangeInclusive<Duration>) -> Duration {
+    duration.clamp(*range.start(), *range.end())
 }
 
-fn note(node: &Node, had: Option<Duration>, fits: Option<Duration>, outcomes: &mut Outcomes) {
-    if let (Some(had), Some(fits)) = (had, fits)
-        && had != fits
+fn report_if_clamped(
+    node: &Node,
+    original: Option<Duration>,
+    clamped: Option<Duration>,
+    outcomes: &mut Outcomes,
+) {
+    if let (Some(original), Some(clamped)) = (original, clamped)
+        && original != clamped
     {
-        let [had, fits] = [had, fits].map(text::duration);
-        outcomes.changed(node.id, format!("{had} was changed to {fits}"));
+        let [original, clamped] = [original, clamped].map(text::duration);
+        outcomes.mark_changed(node.id, format!("{original} was changed to {clamped}"));
     }
 }

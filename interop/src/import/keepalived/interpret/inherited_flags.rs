@@ -1,44 +1,43 @@
-//! Switches that a virtual server sets for all its real servers, and each of them for itself: `alpha`, `inhibit_on_failure`.
+//! Flags that real servers inherit from their virtual server and may override: `alpha` and `inhibit_on_failure`.
 
 use crate::import::keepalived::syntax_tree::Node;
 
-/// Who wants it so.
+/// The statements that enable a flag in one virtual server, and whether the flag covers all its real servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct InheritedFlag {
-    /// The statements that say so; none: nobody does.
+    /// IDs of the statements that enable the flag. Empty if the flag is off everywhere.
     pub origins: Vec<usize>,
-    /// Every real server does.
-    pub everywhere: bool,
+    pub is_on_for_all_real_servers: bool,
 }
 
-/// What a virtual server and its real servers say about that switch.
-pub(super) fn wish(server: &Node, word: &str) -> InheritedFlag {
-    let mut found = InheritedFlag { origins: Vec::new(), everywhere: true };
-    let above = server.children.iter().rfind(|node| node.keyword() == word);
-    found.origins.extend(above.filter(|node| is_on(node)).map(|node| node.id));
-    for real in server.children.iter().filter(|node| node.keyword() == "real_server") {
-        let mut own = Vec::new();
-        within(real, word, &mut own);
-        found.origins.extend(own.iter().filter(|node| is_on(node)).map(|node| node.id));
-        found.everywhere &= match own.as_slice() {
-            [] => above.is_some_and(is_on),
-            own => own.iter().any(|node| is_on(node)),
+/// Reads the flag `keyword` from a virtual server and its real servers.
+pub(super) fn parse_inherited_flag(server: &Node, keyword: &str) -> InheritedFlag {
+    let mut flag = InheritedFlag { origins: Vec::new(), is_on_for_all_real_servers: true };
+    let inherited = server.children.iter().rfind(|node| node.keyword() == keyword);
+    flag.origins.extend(inherited.filter(|node| is_on(node)).map(|node| node.id));
+    for real_server in server.children.iter().filter(|node| node.keyword() == "real_server") {
+        let mut overrides = Vec::new();
+        collect_nested_statements(real_server, keyword, &mut overrides);
+        flag.origins.extend(overrides.iter().filter(|node| is_on(node)).map(|node| node.id));
+        flag.is_on_for_all_real_servers &= match overrides.as_slice() {
+            [] => inherited.is_some_and(is_on),
+            overrides => overrides.iter().any(|node| is_on(node)),
         };
     }
-    found
+    flag
 }
 
-/// A real server may leave it to its checks.
-fn within<'a>(block: &'a Node, word: &str, found: &mut Vec<&'a Node>) {
+/// Collects `keyword` statements recursively, because a real server may set the flag inside its checks.
+fn collect_nested_statements<'a>(block: &'a Node, keyword: &str, found: &mut Vec<&'a Node>) {
     for node in &block.children {
-        if node.keyword() == word {
+        if node.keyword() == keyword {
             found.push(node);
         }
-        within(node, word, found);
+        collect_nested_statements(node, keyword, found);
     }
 }
 
-/// Without a value it is.
+/// Whether a flag statement enables the flag. A flag without a value is on.
 fn is_on(node: &Node) -> bool {
     !matches!(node.value(1), Some("off" | "no" | "false"))
 }

@@ -1,134 +1,136 @@
-//! Where a virtual server answers.
+//! Parses the addresses, ports and firewall marks of virtual servers, and expands `virtual_server_group`s.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::value::{self, port};
+use super::value::{self, parse_port};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// An address or a mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Listen {
-    /// Port 0: every port.
+    /// An address and a port. Port 0 matches all ports.
     Address(IpAddr, u16),
-    /// A firewall mark, and the family where it is said.
+    /// A firewall mark and, if a family is specified, whether it is IPv6.
     Mark(u32, Option<bool>),
 }
 
-/// IPVS services that the groups of one director may expand to. A line of a group can name 4096 addresses.
-const MOST_SERVICES: usize = 65_536;
-/// Real servers of all those services together.
-const MOST_REAL_SERVERS: usize = 1_000_000;
+/// Maximum number of services that one director's groups may expand to. A single line can cover 4096 addresses.
+const MAX_EXPANDED_SERVICES: usize = 65_536;
+/// Maximum total number of real servers in the services that groups expand to.
+const MAX_EXPANDED_REAL_SERVERS: usize = 1_000_000;
 
-/// The `virtual_server_group`s of one director, and what they have expanded to so far.
-pub(super) struct Groups<'a> {
-    /// Of several with one name the first.
+/// The `virtual_server_group`s of one director, with running totals of their expansion.
+pub(super) struct VirtualServerGroups<'a> {
+    /// Group blocks by name. If a name is repeated, the first block wins.
     by_name: BTreeMap<&'a str, &'a Node>,
-    services: usize,
-    real_servers: usize,
+    service_count: usize,
+    real_server_count: usize,
 }
 
-impl<'a> Groups<'a> {
-    pub(super) fn of(nodes: &'a [Node]) -> Self {
+impl<'a> VirtualServerGroups<'a> {
+    pub(super) fn from_nodes(nodes: &'a [Node]) -> Self {
         let mut groups = BTreeMap::new();
         for node in nodes.iter().filter(|node| node.keyword() == "virtual_server_group") {
             if let Some(name) = node.value(1) {
                 groups.entry(name).or_insert(node);
             }
         }
-        Self { by_name: groups, services: 0, real_servers: 0 }
+        Self { by_name: groups, service_count: 0, real_server_count: 0 }
     }
 
-    /// Counts services that have `real_servers` each. The error names the limit that is exceeded.
-    fn count(&mut self, services: usize, real_servers: usize) -> Result<(), String> {
-        self.services += services;
-        self.real_servers += services * real_servers;
-        if self.services > MOST_SERVICES {
-            Err(format!("groups expand to more than {MOST_SERVICES} services"))
-        } else if self.real_servers > MOST_REAL_SERVERS {
-            Err(format!("groups expand to more than {MOST_REAL_SERVERS} real servers"))
+    /// Adds `services` services of `real_server_count` real servers each. The error names the exceeded limit.
+    fn count_expansion(&mut self, services: usize, real_servers: usize) -> Result<(), String> {
+        self.service_count += services;
+        self.real_server_count += services * real_servers;
+        if self.service_count > MAX_EXPANDED_SERVICES {
+            Err(format!("groups expand to more than {MAX_EXPANDED_SERVICES} services"))
+        } else if self.real_server_count > MAX_EXPANDED_REAL_SERVERS {
+            Err(format!("groups expand to more than {MAX_EXPANDED_REAL_SERVERS} real servers"))
         } else {
             Ok(())
         }
     }
 }
 
-/// What a virtual server says about it, each with the statement. `None`: nothing that can be taken, which is then said.
-pub(super) fn listens(
+/// Returns a virtual server's addresses and fwmarks with their statement IDs, or reports that none is usable.
+pub(super) fn parse_listens(
     block: &Node,
-    groups: &mut Groups<'_>,
+    groups: &mut VirtualServerGroups<'_>,
     outcomes: &mut Outcomes,
 ) -> Option<Vec<(Listen, usize)>> {
     match block.value(1) {
-        Some("group") => group(block, groups, outcomes),
+        Some("group") => expand_group(block, groups, outcomes),
         Some("fwmark") => match block.value(2).map(str::parse::<u32>) {
             Some(Ok(mark)) if mark > 0 => Some(vec![(Listen::Mark(mark, None), block.id)]),
             _ => {
                 let mark = block.value(2).unwrap_or_default();
-                outcomes.wrong(block.id, format!("invalid firewall mark `{mark}`"));
+                outcomes.mark_invalid(block.id, format!("invalid firewall mark `{mark}`"));
                 None
             }
         },
         Some(text) => {
             let Ok(address) = text.parse() else {
-                outcomes.wrong(block.id, format!("invalid address `{text}`"));
+                outcomes.mark_invalid(block.id, format!("invalid address `{text}`"));
                 return None;
             };
-            let port = port(block.value(2), block.id, outcomes)?;
+            let port = parse_port(block.value(2), block.id, outcomes)?;
             Some(vec![(Listen::Address(address, port), block.id)])
         }
         None => {
-            outcomes.wrong(block.id, "a virtual server needs an address, a fwmark or a group");
+            outcomes
+                .mark_invalid(block.id, "a virtual server needs an address, a fwmark or a group");
             None
         }
     }
 }
 
-fn group(
+fn expand_group(
     block: &Node,
-    groups: &mut Groups<'_>,
+    groups: &mut VirtualServerGroups<'_>,
     outcomes: &mut Outcomes,
 ) -> Option<Vec<(Listen, usize)>> {
     let name = block.value(2).unwrap_or_default();
     let Some(&group) = groups.by_name.get(name) else {
-        outcomes.wrong(block.id, format!("no virtual_server_group is named `{name}`"));
+        outcomes.mark_invalid(block.id, format!("no virtual_server_group is named `{name}`"));
         return None;
     };
-    let mut found = Vec::new();
+    let mut listens = Vec::new();
     let real_servers = block.children.iter().filter(|it| it.keyword() == "real_server").count();
     for line in &group.children {
-        let members = members(line, outcomes);
-        if let Err(why) = groups.count(members.len(), real_servers) {
-            outcomes.unsupported(block.id, why);
+        let members = parse_group_line(line, outcomes);
+        if let Err(reason) = groups.count_expansion(members.len(), real_servers) {
+            outcomes.mark_unsupported(block.id, reason);
             return None;
         }
-        found.extend(members.into_iter().map(|listen| (listen, line.id)));
+        listens.extend(members.into_iter().map(|listen| (listen, line.id)));
     }
-    if found.is_empty() {
-        outcomes.wrong(block.id, format!("virtual_server_group `{name}` has no usable entries"));
+    if listens.is_empty() {
+        outcomes
+            .mark_invalid(block.id, format!("virtual_server_group `{name}` has no usable entries"));
         return None;
     }
-    Some(found)
+    Some(listens)
 }
 
-/// What one line of a group names. A line that cannot be read is reported and names nothing.
-fn members(line: &Node, outcomes: &mut Outcomes) -> Vec<Listen> {
+/// Expands one line of a `virtual_server_group`. An invalid line is reported and yields nothing.
+fn parse_group_line(line: &Node, outcomes: &mut Outcomes) -> Vec<Listen> {
     let members = if line.keyword() == "fwmark" {
-        mark(line).map(|mark| vec![mark])
+        parse_fwmark(line).map(|mark| vec![mark])
     } else {
-        let Some(port) = port(line.value(1), line.id, outcomes) else { return Vec::new() };
+        let Some(port) = parse_port(line.value(1), line.id, outcomes) else { return Vec::new() };
         let listen = |address| Listen::Address(address, port);
-        value::range(line.keyword()).map(|addresses| addresses.into_iter().map(listen).collect())
+        value::expand_address_range(line.keyword())
+            .map(|addresses| addresses.into_iter().map(listen).collect())
     };
-    members.unwrap_or_else(|why| {
-        outcomes.wrong(line.id, why);
+    members.unwrap_or_else(|reason| {
+        outcomes.mark_invalid(line.id, reason);
         Vec::new()
     })
 }
 
-fn mark(line: &Node) -> Result<Listen, String> {
-    let family = match line.value(2) {
+fn parse_fwmark(line: &Node) -> Result<Listen, String> {
+    let is_ipv6 = match line.value(2) {
         None => None,
         Some("inet") => Some(false),
         Some("inet6") => Some(true),
@@ -137,7 +139,7 @@ fn mark(line: &Node) -> Result<Listen, String> {
         }
     };
     match line.value(1).map(str::parse::<u32>) {
-        Some(Ok(mark)) if mark > 0 => Ok(Listen::Mark(mark, family)),
+        Some(Ok(mark)) if mark > 0 => Ok(Listen::Mark(mark, is_ipv6)),
         _ => Err("missing or invalid firewall mark".to_owned()),
     }
 }

@@ -1,4 +1,4 @@
-//! Whom keepalived sends mail, and by which server.
+//! Parses keepalived's mail recipients and SMTP settings.
 
 use std::num::NonZeroU16;
 
@@ -11,11 +11,11 @@ use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-/// What `global_defs` say about mail, each with its statement.
+/// The mail settings in `global_defs`, each with its statement ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MailSettings {
-    /// `notification_email` itself.
-    block: Option<usize>,
+    /// Statement ID of the `notification_email` block.
+    block_origin: Option<usize>,
     to: Vec<(String, usize)>,
     from: Option<(String, usize)>,
     server: Option<(String, Option<u16>, usize)>,
@@ -24,18 +24,17 @@ pub(crate) struct MailSettings {
 }
 
 impl MailSettings {
-    /// Takes one statement of `global_defs`, if it is about mail.
-    pub(super) fn take(&mut self, node: &Node, outcomes: &mut Outcomes) {
+    pub(super) fn apply_statement(&mut self, node: &Node, outcomes: &mut Outcomes) {
         let mut text = || {
             let text = node.value(1).map(|text| (text.to_owned(), node.id));
             if text.is_none() {
-                outcomes.wrong(node.id, "missing value");
+                outcomes.mark_invalid(node.id, "missing value");
             }
             text
         };
         match node.keyword() {
             "notification_email" => {
-                self.block = Some(node.id);
+                self.block_origin = Some(node.id);
                 let lines = node.children.iter();
                 self.to.extend(lines.map(|line| (line.keyword().to_owned(), line.id)));
             }
@@ -43,33 +42,42 @@ impl MailSettings {
             "smtp_server" => {
                 let port = node.value(2).map(str::parse::<NonZeroU16>);
                 if let Some(Err(_)) = port {
-                    outcomes.wrong(node.id, "the value after the SMTP server is not a valid port");
+                    outcomes.mark_invalid(
+                        node.id,
+                        "the value after the SMTP server is not a valid port",
+                    );
                 } else if let Some((server, id)) = text() {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
                     match mail_server(&server) {
-                        Some((host, attached)) => self.server = Some((host, port.or(attached), id)),
-                        None => outcomes.wrong(id, format!("`{server}` is not a mail server")),
+                        Some((host, embedded_port)) => {
+                            self.server = Some((host, port.or(embedded_port), id))
+                        }
+                        None => {
+                            outcomes.mark_invalid(id, format!("`{server}` is not a mail server"))
+                        }
                     }
                 }
             }
             "smtp_helo_name" => self.helo = text(),
             "smtp_connect_timeout" => {
-                self.timeout = value::timer(node, outcomes).map(|span| (span, node.id));
+                self.timeout = value::parse_timer(node, outcomes).map(|timeout| (timeout, node.id));
             }
             _ => {}
         }
     }
 
-    /// Forgets the settings of instances that send no mail.
-    pub(super) fn drop_if_dormant(&mut self, nodes: &[Node], outcomes: &mut Outcomes) {
+    /// Discards the settings if the configuration has VRRP instances but nothing enables `smtp_alert`.
+    pub(super) fn discard_if_alerts_disabled(&mut self, nodes: &[Node], outcomes: &mut Outcomes) {
         // Real servers have `smtp_alert` by default.
-        let alerts = |node: &Node| {
+        let enables_alerts = |node: &Node| {
             node.keyword() == "real_server"
                 || (node.keyword().starts_with("smtp_alert")
                     && !matches!(node.value(1), Some("false" | "off" | "no")))
         };
         let statements = || nodes.iter().flat_map(|block| &block.children);
-        if nodes.iter().any(|node| node.keyword() == "vrrp_instance") && !statements().any(alerts) {
+        if nodes.iter().any(|node| node.keyword() == "vrrp_instance")
+            && !statements().any(enables_alerts)
+        {
             *self = Self::default();
             for node in statements().filter(|it| {
                 ["notification_email", "smtp_"].iter().any(|start| it.keyword().starts_with(start))
@@ -79,21 +87,22 @@ impl MailSettings {
         }
     }
 
-    /// The statement that says who gets mail.
+    /// Returns the statement ID of the `notification_email` block.
     pub(crate) const fn origin(&self) -> Option<usize> {
-        self.block
+        self.block_origin
     }
 
-    /// The same in the document's words; what its rules refuse is left out, and said.
-    pub(crate) fn mail(&self, outcomes: &mut Outcomes) -> Option<Mail> {
-        let idle = "no mail is sent without notification_email and smtp_server";
-        let others = [&self.from, &self.helo].into_iter().flatten().map(|(_, id)| *id);
-        let others = others.chain(self.timeout.map(|(_, id)| id));
-        let (Some(block), Some((server, port, at))) = (self.block, &self.server) else {
+    /// Converts the settings to the document's mail settings. Invalid values are reported and skipped.
+    pub(crate) fn to_mail(&self, outcomes: &mut Outcomes) -> Option<Mail> {
+        let unused_note = "no mail is sent without notification_email and smtp_server";
+        let other_origins = [&self.from, &self.helo].into_iter().flatten().map(|(_, id)| *id);
+        let other_origins = other_origins.chain(self.timeout.map(|(_, id)| id));
+        let (Some(block), Some((server, port, server_origin))) = (self.block_origin, &self.server)
+        else {
             let server = self.server.as_ref().map(|(_, _, id)| *id);
-            others.chain(server).for_each(|id| outcomes.set(id, Outcome::Idle, idle));
-            if let Some(block) = self.block {
-                outcomes.unsupported(
+            other_origins.chain(server).for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));
+            if let Some(block) = self.block_origin {
+                outcomes.mark_unsupported(
                     block,
                     "smtp_server is missing: set `fleet.notifications.mail.server`",
                 );
@@ -117,48 +126,51 @@ impl MailSettings {
                 continue;
             }
             mail.to.push(to.clone());
-            if let Some(why) = fault(&mail, &format!("to[{}]", mail.to.len() - 1)) {
-                outcomes.unsupported(*id, why);
+            if let Some(reason) = validation_error(&mail, &format!("to[{}]", mail.to.len() - 1)) {
+                outcomes.mark_unsupported(*id, reason);
                 mail.to.pop();
             }
         }
         let Some(first) = mail.to.first().cloned() else {
-            outcomes.unsupported(block, "no valid recipient remains");
-            others.chain([*at]).for_each(|id| outcomes.set(id, Outcome::Idle, idle));
+            outcomes.mark_unsupported(block, "no valid recipient remains");
+            other_origins
+                .chain([*server_origin])
+                .for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));
             return None;
         };
         mail.from = self.from.as_ref().map_or_else(|| first.clone(), |(from, _)| from.clone());
-        match (&self.from, fault(&mail, "from")) {
-            (None, _) => outcomes.changed(
+        match (&self.from, validation_error(&mail, "from")) {
+            (None, _) => outcomes.mark_changed(
                 block,
                 format!("notification_email_from is missing: using {first} as the sender"),
             ),
             (Some(_), None) => {}
-            (Some((_, id)), Some(why)) => {
-                outcomes.changed(*id, format!("using {first} as the sender instead: {why}"));
+            (Some((_, id)), Some(reason)) => {
+                outcomes
+                    .mark_changed(*id, format!("using {first} as the sender instead: {reason}"));
                 mail.from = first;
             }
         }
         if let Some((helo, id)) = &self.helo {
             mail.helo = Some(helo.clone());
-            if let Some(why) = fault(&mail, "helo") {
-                outcomes.unsupported(*id, why);
+            if let Some(reason) = validation_error(&mail, "helo") {
+                outcomes.mark_unsupported(*id, reason);
                 mail.helo = None;
             }
         }
         if let Some((timeout, id)) = self.timeout {
-            let before = std::mem::replace(&mut mail.timeout, timeout);
-            if let Some(why) = fault(&mail, "timeout") {
-                outcomes.changed(id, format!("skipped: {why}"));
-                mail.timeout = before;
+            let default_timeout = std::mem::replace(&mut mail.timeout, timeout);
+            if let Some(reason) = validation_error(&mail, "timeout") {
+                outcomes.mark_changed(id, format!("skipped: {reason}"));
+                mail.timeout = default_timeout;
             }
         }
         Some(mail)
     }
 }
 
-/// What the document's rules say against that key of `fleet.notifications.mail`.
-fn fault(mail: &Mail, key: &str) -> Option<String> {
+/// Returns the validation error for `key` of `fleet.notifications.mail`, if there is one.
+fn validation_error(mail: &Mail, key: &str) -> Option<String> {
     let mut document = Document::default();
     document.fleet.notifications.mail = Some(mail.clone());
     let path = format!("fleet.notifications.mail.{key}");

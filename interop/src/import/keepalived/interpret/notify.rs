@@ -4,46 +4,46 @@ use lvsmesh_core::model::Protocol;
 
 use super::listen::Listen;
 use super::script;
-use super::track::Blocks;
-use super::virtual_server::Virtual;
-use super::vrrp::Instance;
+use super::track::TopLevelBlocks;
+use super::virtual_server::VirtualServerConfig;
+use super::vrrp::VrrpInstance;
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// One script, before VIP groups have names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Notify {
-    /// What its name is made of.
+pub(crate) struct NotifyScript {
+    /// Text from which the script's name in `agent.toml` is derived.
     pub label: String,
-    /// The `origin` of the instance that it is about; `None`: it is about a server.
-    pub instance: Option<usize>,
-    /// The block that it is in, at the top level.
-    pub owner: usize,
+    /// Statement ID of the script's VRRP instance. `None` for the script of a virtual or real server.
+    pub instance_origin: Option<usize>,
+    /// Statement ID of the top-level block that contains the script.
+    pub block_origin: usize,
     pub entry: Entry,
 }
 
-/// Those of the instances. A sync group's go with its first instance.
-pub(super) fn of_instances(
-    blocks: &Blocks<'_>,
-    instances: &[(&Instance, &Node)],
+/// Returns the notify scripts of the VRRP instances. A sync group's scripts are assigned to its first instance.
+pub(super) fn parse_instance_scripts(
+    blocks: &TopLevelBlocks<'_>,
+    instances: &[(&VrrpInstance, &Node)],
     outcomes: &mut Outcomes,
-) -> Vec<Notify> {
-    let (mut found, mut seen) = (Vec::new(), Vec::new());
+) -> Vec<NotifyScript> {
+    let (mut scripts, mut seen_groups) = (Vec::new(), Vec::new());
     for &(instance, block) in instances {
-        let group = blocks.sync_group(&instance.name).filter(|group| !seen.contains(&group.id));
-        seen.extend(group.map(|group| group.id));
+        let group =
+            blocks.find_sync_group(&instance.name).filter(|group| !seen_groups.contains(&group.id));
+        seen_groups.extend(group.map(|group| group.id));
         for owner in [block].into_iter().chain(group) {
-            let called = owner.value(1).unwrap_or_default();
-            let appended = match owner.keyword() {
+            let owner_name = owner.value(1).unwrap_or_default();
+            let appended_args = match owner.keyword() {
                 "vrrp_instance" => ["INSTANCE", "{instance}", "{state}", "{priority}"],
-                _ => ["GROUP", called, "{state}", "0"],
+                _ => ["GROUP", owner_name, "{state}", "0"],
             };
             for node in &owner.children {
                 let entry = match node.keyword().strip_prefix("notify") {
-                    Some("") => script::of_notify(node, &appended, outcomes),
+                    Some("") => script::parse_notify_script(node, &appended_args, outcomes),
                     Some(state @ ("_master" | "_backup" | "_fault" | "_stop" | "_deleted")) => {
-                        script::of_notify(node, &[], outcomes)
+                        script::parse_notify_script(node, &[], outcomes)
                             .map(|entry| Entry { on: Some(vec![state[1..].to_owned()]), ..entry })
                     }
                     Some("_master_rx_lower_pri")
@@ -51,30 +51,31 @@ pub(super) fn of_instances(
                             .child("notify_master")
                             .is_some_and(|it| it.words[1..] == node.words[1..]) =>
                     {
-                        outcomes.changed(node.id, "notify_master runs again after a split");
+                        outcomes.mark_changed(node.id, "notify_master runs again after a split");
                         None
                     }
                     Some(_) | None => None,
                 };
-                found.extend(entry.map(|entry| Notify {
-                    label: format!("{called}{}", node.keyword().trim_start_matches("notify")),
-                    instance: Some(instance.origin),
-                    owner: owner.id,
+                scripts.extend(entry.map(|entry| NotifyScript {
+                    label: format!("{owner_name}{}", node.keyword().trim_start_matches("notify")),
+                    instance_origin: Some(instance.origin),
+                    block_origin: owner.id,
                     entry: script::with_default_user(entry, blocks.script_user),
                 }));
             }
         }
     }
-    found
+    scripts
 }
 
-/// Those of a virtual server and its real servers. Of several addresses the first stands for all, so that each script runs once.
-pub(super) fn of_virtual(
-    blocks: &Blocks<'_>,
-    server: &Virtual,
+/// Returns the notify scripts of a virtual server and its real servers. If it has several addresses, the scripts are
+/// bound to the first only, so that each runs once.
+pub(super) fn parse_server_scripts(
+    blocks: &TopLevelBlocks<'_>,
+    server: &VirtualServerConfig,
     block: &Node,
     outcomes: &mut Outcomes,
-) -> Vec<Notify> {
+) -> Vec<NotifyScript> {
     let protocol = server.protocol.unwrap_or(Protocol::Udp).name();
     let (service, protocol, port) = match server.listens.first() {
         Some((Listen::Address(address, port), _)) => {
@@ -83,18 +84,21 @@ pub(super) fn of_virtual(
         Some((Listen::Mark(mark, _), _)) => (format!("FWM {mark}"), "none", 0),
         None => return Vec::new(),
     };
-    let reals = server.reals.iter().filter_map(|real| {
-        let forwarding = real.forwarding.or(server.forwarding);
-        let keeps = port != 0 && forwarding.is_some_and(|(forwarding, _)| forwarding.keeps_ports());
-        let port = real.port.filter(|_| !keeps).unwrap_or(port);
-        let node = block.children.iter().find(|node| node.id == real.origin)?;
-        Some((node, "notify_", Some(format!("[{}]:{protocol}:{port}", real.address))))
+    let real_servers = server.real_servers.iter().filter_map(|config| {
+        let forwarding = config.forwarding.or(server.forwarding);
+        let keeps_port =
+            port != 0 && forwarding.is_some_and(|(forwarding, _)| forwarding.keeps_ports());
+        let port = config.port.filter(|_| !keeps_port).unwrap_or(port);
+        let node = block.children.iter().find(|node| node.id == config.origin)?;
+        Some((node, "notify_", Some(format!("[{}]:{protocol}:{port}", config.address))))
     });
-    let mut found = Vec::new();
-    for (owner, prefix, real_server) in [(block, "quorum_", None)].into_iter().chain(reals) {
+    let mut scripts = Vec::new();
+    for (owner, prefix, real_server) in [(block, "quorum_", None)].into_iter().chain(real_servers) {
         for state in ["up", "down"] {
             let node = owner.child(&format!("{prefix}{state}"));
-            let Some(entry) = node.and_then(|node| script::of_notify(node, &[], outcomes)) else {
+            let Some(entry) =
+                node.and_then(|node| script::parse_notify_script(node, &[], outcomes))
+            else {
                 continue;
             };
             let entry = Entry {
@@ -103,13 +107,13 @@ pub(super) fn of_virtual(
                 on: Some(vec![state.to_owned()]),
                 ..entry
             };
-            found.push(Notify {
+            scripts.push(NotifyScript {
                 label: format!("{}-{state}", owner.words[1..].join("-")),
-                instance: None,
-                owner: block.id,
+                instance_origin: None,
+                block_origin: block.id,
                 entry: script::with_default_user(entry, blocks.script_user),
             });
         }
     }
-    found
+    scripts
 }

@@ -1,4 +1,4 @@
-//! `virtual_routes` and `virtual_rules`.
+//! Parses `virtual_routes` and `virtual_rules`.
 
 use std::net::IpAddr;
 
@@ -9,11 +9,14 @@ use lvsmesh_core::model::{Document, MAIN_TABLE, Vip, VipRoute, VipRule};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// keepalived gives this to the first rule without a priority, and one less to each further one.
-const FIRST_PRIORITY: u32 = 16384;
+/// Priority that keepalived gives to the first rule without one. Each further such rule gets one less.
+const FIRST_RULE_PRIORITY: u32 = 16384;
 
-/// The routes and rules of an instance. A line that cannot be had whole is left out.
-pub(super) fn routing(instance: &Node, outcomes: &mut Outcomes) -> (Vec<VipRoute>, Vec<VipRule>) {
+/// Parses the routes and rules of an instance. A line with any unsupported part is reported and skipped.
+pub(super) fn parse_routes_and_rules(
+    instance: &Node,
+    outcomes: &mut Outcomes,
+) -> (Vec<VipRoute>, Vec<VipRule>) {
     let lines = |keyword: &'static str| {
         instance
             .children
@@ -21,53 +24,64 @@ pub(super) fn routing(instance: &Node, outcomes: &mut Outcomes) -> (Vec<VipRoute
             .filter(move |node| node.keyword() == keyword)
             .flat_map(|node| &node.children)
     };
-    let group = || Vip::new("a", "eth0", 1, vec![IpAddr::from([192, 0, 2, 1])]);
-    let mut taken = |line: &Node, vip: Result<Vip, String>| {
+    let placeholder_vip = || Vip::new("a", "eth0", 1, vec![IpAddr::from([192, 0, 2, 1])]);
+    let mut validate = |line: &Node, vip: Result<Vip, String>| {
         let valid = vip.and_then(|vip| {
             let faults = faults(&Document { vips: vec![vip.clone()], ..Document::default() });
-            let own = faults.iter().find(|fault| fault.path.starts_with("vips"));
-            own.map_or(Ok(vip), |fault| Err(fault.message.clone()))
+            let vip_fault = faults.iter().find(|fault| fault.path.starts_with("vips"));
+            vip_fault.map_or(Ok(vip), |fault| Err(fault.message.clone()))
         });
-        valid.map_err(|why| outcomes.unsupported(line.id, why)).ok()
+        valid.map_err(|reason| outcomes.mark_unsupported(line.id, reason)).ok()
     };
-    let (mut routes, mut rules, mut priority) = (Vec::new(), Vec::new(), FIRST_PRIORITY + 1);
+    let (mut routes, mut rules, mut priority) = (Vec::new(), Vec::new(), FIRST_RULE_PRIORITY + 1);
     for line in lines("virtual_routes") {
-        let vip = route(&line.words).map(|route| Vip { routes: vec![route], ..group() });
-        routes.extend(taken(line, vip).into_iter().flat_map(|vip| vip.routes));
+        let vip =
+            parse_route(&line.words).map(|route| Vip { routes: vec![route], ..placeholder_vip() });
+        routes.extend(validate(line, vip).into_iter().flat_map(|vip| vip.routes));
     }
     for line in lines("virtual_rules") {
-        let vip = rule(&line.words, &mut priority).map(|rule| Vip { rules: vec![rule], ..group() });
-        rules.extend(taken(line, vip).into_iter().flat_map(|vip| vip.rules));
+        let vip = parse_rule(&line.words, &mut priority)
+            .map(|rule| Vip { rules: vec![rule], ..placeholder_vip() });
+        rules.extend(validate(line, vip).into_iter().flat_map(|vip| vip.rules));
     }
-    let has = |line: &Node, word: &str| line.words.iter().any(|it| it == word);
-    for line in lines("virtual_routes").filter(|line| has(line, "no_track") && has(line, "dev")) {
-        outcomes.differs(line.id, "a route's interface is tracked despite `no_track`");
+    let has_word = |line: &Node, word: &str| line.words.iter().any(|it| it == word);
+    for line in
+        lines("virtual_routes").filter(|line| has_word(line, "no_track") && has_word(line, "dev"))
+    {
+        outcomes
+            .mark_behaviour_change(line.id, "a route's interface is tracked despite `no_track`");
     }
     (routes, rules)
 }
 
-fn route(words: &[String]) -> Result<VipRoute, String> {
+fn parse_route(words: &[String]) -> Result<VipRoute, String> {
     let (mut route, mut to, mut ipv6) = (VipRoute::new(IpNet::default()), None, false);
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or_else(|| format!("`{word}` has no value"));
+        let mut next_value = || words.next().ok_or_else(|| format!("`{word}` has no value"));
         match word {
             "via" | "gw" => {
-                let first = value()?;
-                route.via = Some(parsed(if first.starts_with("inet") { value()? } else { first })?);
+                let first = next_value()?;
+                route.via = Some(parse_value(if first.starts_with("inet") {
+                    next_value()?
+                } else {
+                    first
+                })?);
             }
-            "dev" | "oif" => route.interface = Some(value()?.to_owned()),
-            "src" => route.source = Some(parsed(value()?)?),
-            "metric" | "priority" | "preference" => route.metric = parsed(value()?)?,
-            "table" => route.table = table(value()?)?,
+            "dev" | "oif" => route.interface = Some(next_value()?.to_owned()),
+            "src" => route.source = Some(parse_value(next_value()?)?),
+            "metric" | "priority" | "preference" => route.metric = parse_value(next_value()?)?,
+            "table" => route.table = parse_table(next_value()?)?,
             // The scope follows from the gateway, and the protocol is lvsmesh's own.
-            "scope" | "proto" | "protocol" => drop(value()?),
+            "scope" | "proto" | "protocol" => drop(next_value()?),
             "blackhole" => route.blackhole = true,
             "inet6" => ipv6 = true,
             "to" | "unicast" | "inet" | "add" | "prepend" | "replace" | "no_track" => {}
             "default" | "any" | "all" => to = Some(None),
             "default6" => (to, ipv6) = (Some(None), true),
-            _ if to.is_none() && network(word).is_ok() => to = Some(Some(network(word)?)),
+            _ if to.is_none() && parse_network(word).is_ok() => {
+                to = Some(Some(parse_network(word)?))
+            }
             _ => return Err(format!("`{word}` is not supported in a route")),
         }
     }
@@ -76,7 +90,7 @@ fn route(words: &[String]) -> Result<VipRoute, String> {
     Ok(VipRoute { to: to.ok_or("missing destination")?.unwrap_or(default), ..route })
 }
 
-fn rule(words: &[String], last: &mut u32) -> Result<VipRule, String> {
+fn parse_rule(words: &[String], last_auto_priority: &mut u32) -> Result<VipRule, String> {
     let (mut from, mut to, mut priority) = (None, None, None);
     let mut rule = VipRule {
         priority: 0,
@@ -88,43 +102,48 @@ fn rule(words: &[String], last: &mut u32) -> Result<VipRule, String> {
     };
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or_else(|| format!("`{word}` has no value"));
-        let narrowed = |text| {
-            Some(text).filter(|it| !["all", "any", "default"].contains(it)).map(network).transpose()
+        let mut next_value = || words.next().ok_or_else(|| format!("`{word}` has no value"));
+        let parse_selector = |text| {
+            Some(text)
+                .filter(|it| !["all", "any", "default"].contains(it))
+                .map(parse_network)
+                .transpose()
         };
         match word {
-            "from" => from = narrowed(value()?)?.or(from),
-            "to" => to = narrowed(value()?)?,
+            "from" => from = parse_selector(next_value()?)?.or(from),
+            "to" => to = parse_selector(next_value()?)?,
             "inet" => {}
             "inet6" => from = from.or(Some(Ipv6Net::default().into())),
-            "iif" | "dev" => rule.interface = Some(value()?.to_owned()),
+            "iif" | "dev" => rule.interface = Some(next_value()?.to_owned()),
             "fwmark" => {
-                let text = value()?;
+                let text = next_value()?;
                 let hexadecimal =
                     text.strip_prefix("0x").and_then(|it| u32::from_str_radix(it, 16).ok());
-                rule.fwmark = Some(hexadecimal.map_or_else(|| parsed(text), Ok)?);
+                rule.fwmark = Some(hexadecimal.map_or_else(|| parse_value(text), Ok)?);
             }
-            "table" | "lookup" => rule.table = table(value()?)?,
-            "priority" | "preference" | "order" => priority = Some(parsed(value()?)?),
+            "table" | "lookup" => rule.table = parse_table(next_value()?)?,
+            "priority" | "preference" | "order" => priority = Some(parse_value(next_value()?)?),
             _ => return Err(format!("`{word}` is not supported in a rule")),
         }
     }
     let priority = priority.unwrap_or_else(|| {
-        *last = last.saturating_sub(1);
-        *last
+        *last_auto_priority = last_auto_priority.saturating_sub(1);
+        *last_auto_priority
     });
     Ok(VipRule { priority, from: from.unwrap_or_else(|| VipRule::any_source(to)), to, ..rule })
 }
 
-fn parsed<T: std::str::FromStr>(text: &str) -> Result<T, String> {
+fn parse_value<T: std::str::FromStr>(text: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("invalid or unsupported value `{text}`"))
 }
 
-fn network(text: &str) -> Result<IpNet, String> {
-    parsed::<IpNet>(text).map(|it| it.trunc()).or_else(|_| parsed::<IpAddr>(text).map(IpNet::from))
+fn parse_network(text: &str) -> Result<IpNet, String> {
+    parse_value::<IpNet>(text)
+        .map(|it| it.trunc())
+        .or_else(|_| parse_value::<IpAddr>(text).map(IpNet::from))
 }
 
-fn table(text: &str) -> Result<u32, String> {
+fn parse_table(text: &str) -> Result<u32, String> {
     match text {
         "main" => Ok(MAIN_TABLE),
         "default" => Ok(253),

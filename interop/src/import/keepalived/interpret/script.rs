@@ -1,4 +1,4 @@
-//! Command lines of scripts, and whom they run as.
+//! Parses the command lines and users of scripts.
 
 use crate::agent_config::{Entry, User};
 use crate::import::keepalived::syntax_tree::Node;
@@ -6,65 +6,74 @@ use crate::import::statement_results::Outcomes;
 
 const SHELL: &str = "/bin/bash";
 
-/// A script from a statement's `line`. `appended`: arguments that keepalived adds.
-pub(super) fn script(
+/// Parses the command line `line` of statement `node`. `appended_args` are the arguments that keepalived adds.
+pub(super) fn parse_command(
     node: &Node,
     line: &str,
-    appended: &[&str],
+    appended_args: &[&str],
     outcomes: &mut Outcomes,
 ) -> Option<Entry> {
-    let (mut words, needs_shell) = split(line);
+    let (mut words, needs_shell) = split_command_line(line);
     let Some(program) = words.first() else {
-        outcomes.wrong(node.id, "missing value");
+        outcomes.mark_invalid(node.id, "missing value");
         return None;
     };
     if ["{address}", "{port}", "{instance}", "{state}", "{priority}"]
         .iter()
         .any(|it| line.contains(it))
     {
-        outcomes.unsupported(
+        outcomes.mark_unsupported(
             node.id,
             "it contains text that `agent.toml` treats as a placeholder: move it into a script file",
         );
         return None;
     }
     if needs_shell {
-        let why = "the command has shell syntax, so bash runs it; keepalived 2 passes shell syntax to the program as literal arguments";
-        outcomes.differs(node.id, why);
-        let text = if appended.is_empty() { line.to_owned() } else { format!("{line} \"$@\"") };
+        let reason = "the command has shell syntax, so bash runs it; keepalived 2 passes shell syntax to the program as literal arguments";
+        outcomes.mark_behaviour_change(node.id, reason);
+        let text =
+            if appended_args.is_empty() { line.to_owned() } else { format!("{line} \"$@\"") };
         words = [SHELL, "-c", &text].map(str::to_owned).into();
-        words.extend((!appended.is_empty()).then(|| SHELL.to_owned()));
+        words.extend((!appended_args.is_empty()).then(|| SHELL.to_owned()));
     } else if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {
-        outcomes.unsupported(node.id, "relative path: use the program's absolute path");
+        outcomes.mark_unsupported(node.id, "relative path: use the program's absolute path");
         return None;
     }
     if words.iter().any(|word| word == "keepalived" || word.ends_with(" keepalived")) {
-        outcomes.differs(
+        outcomes.mark_behaviour_change(
             node.id,
             "the command acts on keepalived, which will no longer run: make a tracked script fail instead",
         );
     }
-    words.extend(appended.iter().map(|&word| word.to_owned()));
+    words.extend(appended_args.iter().map(|&word| word.to_owned()));
     Some(Entry { command: Some(words), ..Entry::default() })
 }
 
-/// The script of a block, which has its command line in `keyword`, and may have `user`.
-pub(super) fn of_block(block: &Node, keyword: &str, outcomes: &mut Outcomes) -> Option<Entry> {
+/// Parses the script of a block: the command line in its `keyword` statement, and an optional `user`.
+pub(super) fn parse_block_script(
+    block: &Node,
+    keyword: &str,
+    outcomes: &mut Outcomes,
+) -> Option<Entry> {
     let Some(node) = block.child(keyword) else {
-        outcomes.wrong(block.id, format!("missing {keyword}"));
+        outcomes.mark_invalid(block.id, format!("missing {keyword}"));
         return None;
     };
-    let entry = script(node, &node.words[1..].join(" "), &[], outcomes)?;
+    let entry = parse_command(node, &node.words[1..].join(" "), &[], outcomes)?;
     Some(with_user(entry, block.child("user").map_or(&[], |user| &user.words[1..])))
 }
 
-/// `SCRIPT [USER [GROUP]]` after a `notify` keyword.
-pub(super) fn of_notify(node: &Node, appended: &[&str], outcomes: &mut Outcomes) -> Option<Entry> {
-    let entry = script(node, node.value(1).unwrap_or_default(), appended, outcomes)?;
+/// Parses `SCRIPT [USER [GROUP]]` after a `notify` keyword.
+pub(super) fn parse_notify_script(
+    node: &Node,
+    appended_args: &[&str],
+    outcomes: &mut Outcomes,
+) -> Option<Entry> {
+    let entry = parse_command(node, node.value(1).unwrap_or_default(), appended_args, outcomes)?;
     Some(with_user(entry, node.words.get(2..).unwrap_or_default()))
 }
 
-/// Gives a script without a user that of `USER [GROUP]`, if there is one.
+/// Sets the script's user and group from `words` (`USER [GROUP]`), unless it already has a user.
 pub(super) fn with_user(entry: Entry, words: &[String]) -> Entry {
     if entry.user.is_some() {
         return entry;
@@ -72,20 +81,20 @@ pub(super) fn with_user(entry: Entry, words: &[String]) -> Entry {
     Entry { user: words.first().cloned().map(User::One), group: words.get(1).cloned(), ..entry }
 }
 
-/// Gives a script without a user keepalived's default: the words of `script_user`, else `keepalived_script` where it exists, else root.
+/// Gives a script without a user keepalived's default: `script_user`, else `keepalived_script` if it exists, else root.
 pub(super) fn with_default_user(entry: Entry, script_user: &[String]) -> Entry {
     let mut entry = with_user(entry, script_user);
     entry.user.get_or_insert_with(|| User::First(vec!["keepalived_script".into(), "root".into()]));
     entry
 }
 
-/// The words of a command line, with quotes and backslashes resolved, and whether it has shell syntax outside of quotes.
-pub(super) fn split(line: &str) -> (Vec<String>, bool) {
-    let (mut words, mut bare) = (Vec::new(), String::new());
+/// Splits a command line, resolving quotes and backslashes. Also returns whether it has unquoted shell syntax.
+pub(super) fn split_command_line(line: &str) -> (Vec<String>, bool) {
+    let (mut words, mut masked) = (Vec::new(), String::new());
     let (mut word, mut quote) = (None::<String>, None);
     let mut rest = line.chars();
     while let Some(c) = rest.next() {
-        bare.push(if quote.is_some() { '_' } else { c });
+        masked.push(if quote.is_some() { '_' } else { c });
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
             (None | Some('"'), '\\') => word.get_or_insert_default().extend(rest.next()),
@@ -98,18 +107,21 @@ pub(super) fn split(line: &str) -> (Vec<String>, bool) {
         }
     }
     words.extend(word);
-    let is_syntax = |word: &str| {
+    let is_shell_syntax = |word: &str| {
         ["&&", "||", "|", "&", "[["].contains(&word)
             || word.ends_with(';')
             || ["<", ">", "2>", "&>", "$(", "`"].iter().any(|start| word.starts_with(start))
     };
-    let builtin =
-        bare.split_whitespace().next().is_some_and(|first| ["!", "exit", "exec"].contains(&first));
-    (words, builtin || bare.split_whitespace().any(is_syntax))
+    let starts_with_builtin = masked
+        .split_whitespace()
+        .next()
+        .is_some_and(|first| ["!", "exit", "exec"].contains(&first));
+    (words, starts_with_builtin || masked.split_whitespace().any(is_shell_syntax))
 }
 
-/// Puts placeholders where the arguments have a real server's own address or port, so that real servers can share the script.
-pub(crate) fn generalise(entry: &mut Entry, address: &str, port: Option<&str>) {
+/// Replaces a real server's address and port in the arguments with placeholders, so that real servers can share the
+/// script. Commands that involve a shell are left unchanged.
+pub(crate) fn insert_placeholders(entry: &mut Entry, address: &str, port: Option<&str>) {
     let Some([program, arguments @ ..]) = entry.command.as_deref_mut() else { return };
     let is_shell = |word: &String| {
         word.rsplit('/').next().is_some_and(|it| {
@@ -120,22 +132,24 @@ pub(crate) fn generalise(entry: &mut Entry, address: &str, port: Option<&str>) {
         return;
     }
     for argument in arguments {
-        *argument = replace(argument, address, "{address}");
+        *argument = replace_whole_value(argument, address, "{address}");
         if let Some(port) = port {
-            *argument = replace(argument, port, "{port}");
+            *argument = replace_whole_value(argument, port, "{port}");
         }
     }
 }
 
-/// Replaces `value` where it is no part of a longer number or address.
-fn replace(text: &str, value: &str, placeholder: &str) -> String {
-    let continues = |c: char| c.is_ascii_digit() || c == '.';
-    let (mut done, mut from) = (String::new(), 0);
-    for (at, _) in text.match_indices(value) {
-        if !text[..at].ends_with(continues) && !text[at + value.len()..].starts_with(continues) {
-            done = done + &text[from..at] + placeholder;
-            from = at + value.len();
+/// Replaces `value` with `placeholder` wherever it is not part of a longer number or address.
+fn replace_whole_value(text: &str, value: &str, placeholder: &str) -> String {
+    let is_digit_or_dot = |c: char| c.is_ascii_digit() || c == '.';
+    let (mut result, mut from) = (String::new(), 0);
+    for (offset, _) in text.match_indices(value) {
+        if !text[..offset].ends_with(is_digit_or_dot)
+            && !text[offset + value.len()..].starts_with(is_digit_or_dot)
+        {
+            result = result + &text[from..offset] + placeholder;
+            from = offset + value.len();
         }
     }
-    done + &text[from..]
+    result + &text[from..]
 }

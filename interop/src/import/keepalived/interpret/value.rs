@@ -1,4 +1,4 @@
-//! Values of keywords.
+//! Parses the values of statements. Functions that take `outcomes` report an invalid value there and return `None`.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -9,51 +9,52 @@ use lvsmesh_core::model::VrrpVersion;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// The statement's first value as a number, or a word with the range.
-pub(super) fn number<T>(node: &Node, least: T, most: T, outcomes: &mut Outcomes) -> Option<T>
+pub(super) fn parse_number<T>(node: &Node, min: T, max: T, outcomes: &mut Outcomes) -> Option<T>
 where
     T: FromStr + PartialOrd + std::fmt::Display,
 {
     let Some(text) = node.value(1) else {
-        outcomes.wrong(node.id, "missing value");
+        outcomes.mark_invalid(node.id, "missing value");
         return None;
     };
     match text.parse::<T>() {
-        Ok(value) if value >= least && value <= most => Some(value),
+        Ok(value) if value >= min && value <= max => Some(value),
         Ok(_) | Err(_) => {
-            outcomes.wrong(node.id, format!("invalid number `{text}`: expected {least} to {most}"));
+            outcomes
+                .mark_invalid(node.id, format!("invalid number `{text}`: expected {min} to {max}"));
             None
         }
     }
 }
 
-/// The next of some words, if it can be read.
-pub(super) fn next<'a, T: FromStr>(words: &mut impl Iterator<Item = &'a String>) -> Option<T> {
+pub(super) fn parse_next<'a, T: FromStr>(
+    words: &mut impl Iterator<Item = &'a String>,
+) -> Option<T> {
     words.next()?.parse().ok()
 }
 
-/// Seconds with decimals. The document's durations are whole milliseconds; what is finer is rounded, and said.
-pub(super) fn timer(node: &Node, outcomes: &mut Outcomes) -> Option<Duration> {
+/// Parses decimal seconds. The document has whole milliseconds, so a finer value is rounded and reported.
+pub(super) fn parse_timer(node: &Node, outcomes: &mut Outcomes) -> Option<Duration> {
     let Some(text) = node.value(1) else {
-        outcomes.wrong(node.id, "missing value");
+        outcomes.mark_invalid(node.id, "missing value");
         return None;
     };
-    let Some((span, exact)) = seconds(text) else {
-        outcomes.wrong(node.id, format!("invalid number of seconds `{text}`"));
+    let Some((duration, is_exact)) = parse_seconds(text) else {
+        outcomes.mark_invalid(node.id, format!("invalid number of seconds `{text}`"));
         return None;
     };
-    if !exact {
-        let span = lvsmesh_core::model::text::duration(span);
-        outcomes.changed(node.id, format!("rounded to {span}"));
+    if !is_exact {
+        let duration = lvsmesh_core::model::text::duration(duration);
+        outcomes.mark_changed(node.id, format!("rounded to {duration}"));
     }
-    Some(span)
+    Some(duration)
 }
 
-/// Decimal seconds, to the millisecond; the second value says whether nothing was rounded away.
-pub(super) fn seconds(text: &str) -> Option<(Duration, bool)> {
+/// Parses decimal seconds, rounded to milliseconds. Also returns whether the result is exact.
+pub(super) fn parse_seconds(text: &str) -> Option<(Duration, bool)> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits = |text: &str| text.chars().all(|c| c.is_ascii_digit());
-    if text == "." || text.is_empty() || !digits(whole) || !digits(fraction) {
+    let is_all_digits = |text: &str| text.chars().all(|c| c.is_ascii_digit());
+    if text == "." || text.is_empty() || !is_all_digits(whole) || !is_all_digits(fraction) {
         return None;
     }
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
@@ -68,40 +69,40 @@ pub(super) fn seconds(text: &str) -> Option<(Duration, bool)> {
             _ => millis += u64::from(digit >= 5),
         }
     }
-    let exact = fraction.chars().skip(3).all(|c| c == '0');
-    Some((Duration::from_millis(whole * 1000 + millis), exact))
+    let is_exact = fraction.chars().skip(3).all(|c| c == '0');
+    Some((Duration::from_millis(whole * 1000 + millis), is_exact))
 }
 
-/// The statement's first value as the name of an interface. The kernel takes nearly any; what nobody calls one is a slip: `=`, or a word processor's quotes.
-pub(super) fn interface(node: &Node, outcomes: &mut Outcomes) -> Option<String> {
+/// Parses the statement's first value as an interface name. The kernel accepts almost any name, but unusual characters
+/// such as `=` or typographic quotes are treated as typos.
+pub(super) fn parse_interface(node: &Node, outcomes: &mut Outcomes) -> Option<String> {
     let Some(name) = node.value(1) else {
-        outcomes.wrong(node.id, "missing value");
+        outcomes.mark_invalid(node.id, "missing value");
         return None;
     };
-    let usual = |c: char| c.is_ascii_alphanumeric() || "._-@+".contains(c);
-    if name.chars().all(usual) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@+".contains(c);
+    if name.chars().all(is_allowed) {
         return Some(name.to_owned());
     }
-    outcomes.wrong(node.id, format!("invalid interface name `{name}`"));
+    outcomes.mark_invalid(node.id, format!("invalid interface name `{name}`"));
     None
 }
 
-/// The statement's first value as an address.
-pub(super) fn address(node: &Node, outcomes: &mut Outcomes) -> Option<IpAddr> {
+pub(super) fn parse_address(node: &Node, outcomes: &mut Outcomes) -> Option<IpAddr> {
     let text = node.value(1).unwrap_or_default();
     let address = text.parse().ok();
     if address.is_none() {
-        outcomes.wrong(node.id, format!("invalid address `{text}`"));
+        outcomes.mark_invalid(node.id, format!("invalid address `{text}`"));
     }
     address
 }
 
-pub(super) fn version(node: &Node, outcomes: &mut Outcomes) -> Option<VrrpVersion> {
+pub(super) fn parse_vrrp_version(node: &Node, outcomes: &mut Outcomes) -> Option<VrrpVersion> {
     match node.value(1) {
         Some("2") => Some(VrrpVersion::V2),
         Some("3") => Some(VrrpVersion::V3),
         other => {
-            outcomes.wrong(
+            outcomes.mark_invalid(
                 node.id,
                 format!("invalid version `{}`: expected 2 or 3", other.unwrap_or_default()),
             );
@@ -110,28 +111,28 @@ pub(super) fn version(node: &Node, outcomes: &mut Outcomes) -> Option<VrrpVersio
     }
 }
 
-/// Addresses of a range: one address, `10.0.0.1-10`, `10.0.0.250-10.0.1.5`, `10.0.0.8/29`, and the same of IPv6, whose short form counts
-/// in hexadecimal. At most 4096.
-pub(super) fn range(text: &str) -> Result<Vec<IpAddr>, String> {
-    const MOST: u128 = 4096;
+/// Expands an address or range to at most 4096 addresses: `10.0.0.1-10`, `10.0.0.250-10.0.1.5`, `10.0.0.8/29`, or the
+/// IPv6 equivalents. The end of a short IPv6 range is hexadecimal.
+pub(super) fn expand_address_range(text: &str) -> Result<Vec<IpAddr>, String> {
+    const MAX_ADDRESSES: u128 = 4096;
     if let Ok(address) = text.parse() {
         return Ok(vec![address]);
     }
     let (first, last) = if let Some((base, bits)) = text.split_once('/') {
         let base: IpAddr = base.parse().map_err(|_| format!("invalid address `{base}`"))?;
-        let (number, width) = as_number(base);
+        let (number, width) = address_bits_and_width(base);
         let bits: u32 = bits
             .parse()
             .ok()
             .filter(|bits| *bits <= width)
             .ok_or_else(|| format!("invalid prefix length `{bits}`"))?;
-        let hosts = 1u128.checked_shl(width - bits).map_or(u128::MAX, |size| size - 1);
-        ((base, number & !hosts), number | hosts)
+        let host_mask = 1u128.checked_shl(width - bits).map_or(u128::MAX, |size| size - 1);
+        ((base, number & !host_mask), number | host_mask)
     } else if let Some((base, end)) = text.split_once('-') {
         let base: IpAddr = base.parse().map_err(|_| format!("invalid address `{base}`"))?;
-        let number = as_number(base).0;
+        let number = address_bits_and_width(base).0;
         let last = match (end.parse::<IpAddr>(), base) {
-            (Ok(end), _) if end.is_ipv4() == base.is_ipv4() => as_number(end).0,
+            (Ok(end), _) if end.is_ipv4() == base.is_ipv4() => address_bits_and_width(end).0,
             (Err(_), IpAddr::V4(_)) => {
                 let end: u8 = end.parse().map_err(|_| format!("invalid end of range `{end}`"))?;
                 (number & !0xff) | u128::from(end)
@@ -152,33 +153,33 @@ pub(super) fn range(text: &str) -> Result<Vec<IpAddr>, String> {
     if last < first {
         return Err(format!("`{text}` ends before it begins"));
     }
-    if last - first >= MOST {
-        return Err(format!("`{text}` is more than {MOST} addresses"));
+    if last - first >= MAX_ADDRESSES {
+        return Err(format!("`{text}` is more than {MAX_ADDRESSES} addresses"));
     }
-    Ok((first..=last).filter_map(|number| as_address(number, base)).collect())
+    Ok((first..=last).filter_map(|number| address_from_bits(number, base)).collect())
 }
 
-fn as_number(address: IpAddr) -> (u128, u32) {
+fn address_bits_and_width(address: IpAddr) -> (u128, u32) {
     match address {
         IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
         IpAddr::V6(v6) => (v6.to_bits(), 128),
     }
 }
 
-fn as_address(number: u128, like: IpAddr) -> Option<IpAddr> {
-    match like {
+fn address_from_bits(number: u128, same_family_as: IpAddr) -> Option<IpAddr> {
+    match same_family_as {
         IpAddr::V4(_) => u32::try_from(number).ok().map(|bits| IpAddr::V4(bits.into())),
         IpAddr::V6(_) => Some(IpAddr::V6(number.into())),
     }
 }
 
-/// The port that is said, or 0. `None`: it cannot be read, which is then said.
-pub(super) fn port(text: Option<&str>, id: usize, outcomes: &mut Outcomes) -> Option<u16> {
+/// Parses an optional port, which defaults to 0. Reports an invalid port and returns `None`.
+pub(super) fn parse_port(text: Option<&str>, id: usize, outcomes: &mut Outcomes) -> Option<u16> {
     let Some(text) = text else { return Some(0) };
     match text.parse() {
         Ok(port) => Some(port),
         Err(_) => {
-            outcomes.wrong(id, format!("invalid port `{text}`"));
+            outcomes.mark_invalid(id, format!("invalid port `{text}`"));
             None
         }
     }
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_have_decimals() {
+    fn decimal_seconds_are_rounded_to_milliseconds() {
         #[rustfmt::skip]
         let cases = [
             ("3",        Some((3000, true))),
@@ -206,16 +207,18 @@ mod tests {
         ];
         for (text, expected) in cases {
             let expected = expected.map(|(millis, exact)| (Duration::from_millis(millis), exact));
-            assert_eq!(seconds(text), expected, "{text:?}");
+            assert_eq!(parse_seconds(text), expected, "{text:?}");
         }
     }
 
     #[test]
-    fn ranges_are_unrolled() {
-        let shown = |text: &str| {
-            range(text)
-                .map(|all| all.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "))
-                .unwrap_or_else(|why| why)
+    fn address_ranges_are_expanded_or_rejected() {
+        let expand_to_string = |text: &str| {
+            expand_address_range(text)
+                .map(|addresses| {
+                    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+                })
+                .unwrap_or_else(|error| error)
         };
         #[rustfmt::skip]
         let cases = [
@@ -233,7 +236,7 @@ mod tests {
             ("www",                    "invalid address or range `www`"),
         ];
         for (text, expected) in cases {
-            assert_eq!(shown(text), expected, "{text}");
+            assert_eq!(expand_to_string(text), expected, "{text}");
         }
     }
 }

@@ -1,70 +1,67 @@
-//! Virtual servers.
+//! Parses `parse_virtual_server` blocks.
 
 use std::time::Duration;
 
 use lvsmesh_core::model::{Forwarding, Protocol, Scheduler};
 
 use super::check::Timing;
-use super::forwarding::forwarding;
-use super::inherited_flags::{InheritedFlag, wish};
-use super::listen::{Groups, Listen, listens};
-use super::real_server::{NO_PAGE, Real, real_server};
+use super::forwarding::parse_forwarding;
+use super::inherited_flags::{InheritedFlag, parse_inherited_flag};
+use super::listen::{Listen, VirtualServerGroups, parse_listens};
+use super::real_server::{RealServerConfig, UNUSED_VIRTUALHOST_NOTE, parse_real_server};
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-/// One virtual server.
+/// A parsed `parse_virtual_server`. A `usize` paired with a value is the ID of the statement that sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Virtual {
-    /// As the report calls it.
+pub(crate) struct VirtualServerConfig {
+    /// The block's header, such as `virtual_server 10.0.0.1 80`.
     pub label: String,
-    /// Where it answers, each with the statement that says so.
+    /// The addresses and firewall marks to listen on.
     pub listens: Vec<(Listen, usize)>,
-    /// `None`: keepalived finds out, which gives UDP in 2.2.7.
+    /// `None` if unspecified, in which case keepalived 2.2.7 uses UDP.
     pub protocol: Option<Protocol>,
     pub scheduler: Option<Scheduler>,
     pub forwarding: Option<(Forwarding, usize)>,
     pub persistence: Option<Duration>,
     pub netmask: Option<(Netmask, usize)>,
-    /// Name, and the statement.
-    pub engine: Option<(String, usize)>,
-    /// Names as ipvsadm's `-b` has them, each with its statement.
+    pub persistence_engine: Option<(String, usize)>,
+    /// Scheduler flags, named as in ipvsadm's `-b` option.
     pub flags: Vec<(String, usize)>,
-    pub one_packet: Option<usize>,
-    /// Of a firewall mark's service.
+    pub one_packet_origin: Option<usize>,
+    /// Whether `ip_family` is IPv6. Applies to fwmark services only.
     pub ipv6: Option<bool>,
-    pub reals: Vec<Real>,
-    /// What serves without a quorum.
-    pub sorry: Option<Real>,
-    /// Each with its statement.
+    pub real_servers: Vec<RealServerConfig>,
+    pub sorry_server: Option<RealServerConfig>,
     pub quorum: Option<(u32, usize)>,
     pub hysteresis: Option<(u32, usize)>,
-    /// Real servers that fail their check keep their connections.
+    /// `inhibit_on_failure`: real servers that fail their health check keep their connections.
     pub inhibit: InheritedFlag,
-    /// Real servers count as down at first.
+    /// `alpha`: real servers start as down.
     pub alpha: InheritedFlag,
-    /// The statement that it comes from.
+    /// ID of the statement that defines the virtual server.
     pub origin: usize,
 }
 
 /// Persistence granularity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Netmask {
-    /// In host order.
+    /// A netmask in host byte order.
     V4(u32),
     /// A prefix length.
     V6(u8),
 }
 
-/// Reads a virtual server; `None` if it makes no service, which is then said.
-pub(super) fn virtual_server(
+/// Parses a `parse_virtual_server` block. Reports the reason and returns `None` if it yields no service.
+pub(super) fn parse_virtual_server(
     block: &Node,
-    groups: &mut Groups<'_>,
+    groups: &mut VirtualServerGroups<'_>,
     outcomes: &mut Outcomes,
-) -> Option<Virtual> {
-    let listens = listens(block, groups, outcomes)?;
-    let mut found = Virtual {
+) -> Option<VirtualServerConfig> {
+    let listens = parse_listens(block, groups, outcomes)?;
+    let mut config = VirtualServerConfig {
         label: block.text(),
         listens,
         protocol: None,
@@ -72,16 +69,16 @@ pub(super) fn virtual_server(
         forwarding: None,
         persistence: None,
         netmask: None,
-        engine: None,
+        persistence_engine: None,
         flags: Vec::new(),
-        one_packet: None,
+        one_packet_origin: None,
         ipv6: None,
-        reals: Vec::new(),
-        sorry: None,
+        real_servers: Vec::new(),
+        sorry_server: None,
         quorum: None,
         hysteresis: None,
-        inhibit: wish(block, "inhibit_on_failure"),
-        alpha: wish(block, "alpha"),
+        inhibit: parse_inherited_flag(block, "inhibit_on_failure"),
+        alpha: parse_inherited_flag(block, "alpha"),
         origin: block.id,
     };
     let mut timing = Timing::default();
@@ -89,25 +86,28 @@ pub(super) fn virtual_server(
     for node in &block.children {
         match node.keyword() {
             "weight" => {
-                weight = value::number(node, 0, i32::MAX.unsigned_abs(), outcomes).unwrap_or(1);
+                weight =
+                    value::parse_number(node, 0, i32::MAX.unsigned_abs(), outcomes).unwrap_or(1);
             }
             "real_server" => {}
             _ => {
-                timing.take(node, outcomes);
-                setting(node, &mut found, outcomes);
+                timing.apply_statement(node, outcomes);
+                apply_setting(node, &mut config, outcomes);
             }
         }
     }
-    let named = block.children.iter().find(|node| node.keyword() == "virtualhost");
-    let host = named.and_then(|node| node.value(1));
-    // After the defaults, wherever those stand.
+    let virtualhost = block.children.iter().find(|node| node.keyword() == "virtualhost");
+    let host = virtualhost.and_then(|node| node.value(1));
+    // Parse real servers last, because the defaults that they inherit may appear after them.
     for node in block.children.iter().filter(|node| node.keyword() == "real_server") {
-        found.reals.extend(real_server(node, weight, timing, host, outcomes));
+        config.real_servers.extend(parse_real_server(node, weight, timing, host, outcomes));
     }
-    if let Some(named) = named.filter(|_| found.reals.iter().all(Real::asks_for_no_page)) {
-        outcomes.set(named.id, Outcome::Idle, NO_PAGE);
+    if let Some(virtualhost) =
+        virtualhost.filter(|_| config.real_servers.iter().all(RealServerConfig::has_no_http_check))
+    {
+        outcomes.set(virtualhost.id, Outcome::Idle, UNUSED_VIRTUALHOST_NOTE);
     }
-    if found.reals.iter().all(|real| real.checks.is_empty()) {
+    if config.real_servers.iter().all(|real_server| real_server.checks.is_empty()) {
         for node in block.children.iter().filter(|node| Timing::KEYWORDS.contains(&node.keyword()))
         {
             outcomes.set(
@@ -117,26 +117,27 @@ pub(super) fn virtual_server(
             );
         }
     }
-    if found.reals.is_empty() {
-        outcomes.wrong(block.id, "no usable real server: a service needs at least one");
+    if config.real_servers.is_empty() {
+        outcomes.mark_invalid(block.id, "no usable real server: a service needs at least one");
         return None;
     }
-    Some(found)
+    Some(config)
 }
 
-fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
+fn apply_setting(node: &Node, config: &mut VirtualServerConfig, outcomes: &mut Outcomes) {
     match node.keyword() {
-        "lb_algo" | "lvs_sched" => found.scheduler = scheduler(node, outcomes),
+        "lb_algo" | "lvs_sched" => config.scheduler = parse_scheduler(node, outcomes),
         "lb_kind" | "lvs_method" => {
-            found.forwarding = forwarding(node, outcomes).map(|method| (method, node.id));
+            config.forwarding = parse_forwarding(node, outcomes).map(|method| (method, node.id));
         }
         "protocol" => {
-            let word = node.value(1).unwrap_or_default().to_lowercase();
-            found.protocol = Protocol::ALL.into_iter().find(|protocol| protocol.name() == word);
-            if found.protocol.is_none() {
-                outcomes.wrong(
+            let protocol_name = node.value(1).unwrap_or_default().to_lowercase();
+            config.protocol =
+                Protocol::ALL.into_iter().find(|protocol| protocol.name() == protocol_name);
+            if config.protocol.is_none() {
+                outcomes.mark_invalid(
                     node.id,
-                    format!("invalid protocol `{word}`: expected TCP, UDP or SCTP"),
+                    format!("invalid protocol `{protocol_name}`: expected TCP, UDP or SCTP"),
                 );
             }
         }
@@ -144,49 +145,54 @@ fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
             // keepalived's default, six minutes.
             let seconds = match node.value(1) {
                 None => Some(360),
-                Some(_) => value::number(node, 0, i32::MAX.unsigned_abs(), outcomes),
+                Some(_) => value::parse_number(node, 0, i32::MAX.unsigned_abs(), outcomes),
             };
-            found.persistence = seconds.map(|seconds| Duration::from_secs(seconds.into()));
+            config.persistence = seconds.map(|seconds| Duration::from_secs(seconds.into()));
         }
         "persistence_granularity" => {
             let text = node.value(1).unwrap_or_default();
-            found.netmask = match (text.parse::<std::net::Ipv4Addr>(), text.parse::<u8>()) {
+            config.netmask = match (text.parse::<std::net::Ipv4Addr>(), text.parse::<u8>()) {
                 (Ok(mask), _) => Some((Netmask::V4(mask.to_bits()), node.id)),
                 (_, Ok(bits @ 1..=128)) => Some((Netmask::V6(bits), node.id)),
                 _ => {
-                    outcomes.wrong(node.id, format!("invalid netmask or prefix length `{text}`"));
+                    outcomes.mark_invalid(
+                        node.id,
+                        format!("invalid netmask or prefix length `{text}`"),
+                    );
                     None
                 }
             };
         }
         "persistence_engine" => match node.value(1) {
-            Some(name) => found.engine = Some((name.to_owned(), node.id)),
-            None => outcomes.wrong(node.id, "missing value"),
+            Some(name) => config.persistence_engine = Some((name.to_owned(), node.id)),
+            None => outcomes.mark_invalid(node.id, "missing value"),
         },
-        "ops" => found.one_packet = Some(node.id),
-        "sorry_server" => found.sorry = real_server(node, 1, Timing::default(), None, outcomes),
-        "sorry_server_lvs_method" => match &mut found.sorry {
+        "ops" => config.one_packet_origin = Some(node.id),
+        "sorry_server" => {
+            config.sorry_server = parse_real_server(node, 1, Timing::default(), None, outcomes)
+        }
+        "sorry_server_lvs_method" => match &mut config.sorry_server {
             Some(sorry) => {
-                sorry.forwarding = forwarding(node, outcomes).map(|method| (method, node.id));
+                sorry.forwarding = parse_forwarding(node, outcomes).map(|method| (method, node.id));
             }
-            None => outcomes.wrong(node.id, "no sorry_server precedes it"),
+            None => outcomes.mark_invalid(node.id, "no sorry_server precedes it"),
         },
         "quorum" => {
-            let number = value::number(node, 1, i32::MAX.unsigned_abs(), outcomes);
-            found.quorum = number.map(|number| (number, node.id));
+            let number = value::parse_number(node, 1, i32::MAX.unsigned_abs(), outcomes);
+            config.quorum = number.map(|number| (number, node.id));
         }
         "hysteresis" => {
-            let number = value::number(node, 0, i32::MAX.unsigned_abs(), outcomes);
-            found.hysteresis = number.map(|number| (number, node.id));
+            let number = value::parse_number(node, 0, i32::MAX.unsigned_abs(), outcomes);
+            config.hysteresis = number.map(|number| (number, node.id));
         }
         flag @ ("flag-1" | "flag-2" | "flag-3" | "sh-port" | "sh-fallback" | "mh-port"
-        | "mh-fallback") => found.flags.push((flag.to_owned(), node.id)),
+        | "mh-fallback") => config.flags.push((flag.to_owned(), node.id)),
         "ip_family" => match node.value(1) {
-            Some("inet") => found.ipv6 = Some(false),
-            Some("inet6") => found.ipv6 = Some(true),
+            Some("inet") => config.ipv6 = Some(false),
+            Some("inet6") => config.ipv6 = Some(true),
             other => {
                 let other = other.unwrap_or_default();
-                outcomes.wrong(
+                outcomes.mark_invalid(
                     node.id,
                     format!("invalid address family `{other}`: expected inet or inet6"),
                 );
@@ -196,11 +202,11 @@ fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
     }
 }
 
-fn scheduler(node: &Node, outcomes: &mut Outcomes) -> Option<Scheduler> {
+fn parse_scheduler(node: &Node, outcomes: &mut Outcomes) -> Option<Scheduler> {
     let name = node.value(1).unwrap_or_default();
-    let found = Scheduler::ALL.into_iter().find(|scheduler| scheduler.name() == name);
-    if found.is_none() {
-        outcomes.wrong(node.id, format!("unknown scheduler `{name}`: using wlc"));
+    let parsed = Scheduler::ALL.into_iter().find(|scheduler| scheduler.name() == name);
+    if parsed.is_none() {
+        outcomes.mark_invalid(node.id, format!("unknown scheduler `{name}`: using wlc"));
     }
-    found
+    parsed
 }

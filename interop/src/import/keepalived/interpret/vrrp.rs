@@ -1,4 +1,4 @@
-//! VRRP instances.
+//! Parses `vrrp_instance` blocks.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,66 +13,65 @@ use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
-/// What `global_defs` says for instances that say nothing.
+/// Defaults for VRRP instances, from `global_defs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Defaults {
+pub(super) struct InstanceDefaults {
     pub(super) version: Option<VrrpVersion>,
     pub(super) interface: Option<String>,
     pub(super) garp: garp::GarpSettings,
 }
 
-/// One VRRP instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Instance {
+pub(crate) struct VrrpInstance {
     pub name: String,
     pub interface: String,
-    /// Its priority is this director's own.
+    /// VRRP settings, with this director's own priority.
     pub vrrp: Vrrp,
-    pub addresses: Vec<Address>,
+    pub addresses: Vec<VirtualAddress>,
     pub garp: Garp,
-    /// After how long it takes over from a master of lower priority; `None`: never.
-    pub preempt: Option<Duration>,
+    /// Delay before the instance preempts a master of lower priority. `None` if it never preempts.
+    pub preempt_delay: Option<Duration>,
     pub routes: Vec<VipRoute>,
     pub rules: Vec<VipRule>,
-    /// The statement that it comes from.
+    /// ID of the statement that defines the instance.
     pub origin: usize,
 }
 
-impl Instance {
-    /// The first address on its own interface, or else its first.
+impl VrrpInstance {
+    /// Returns the first address on the instance's own interface, or else its first address.
     pub(crate) fn main_address(&self) -> Option<IpAddr> {
         self.addresses.iter().min_by_key(|it| it.interface.is_some()).map(|it| it.address)
     }
 }
 
-/// One address of an instance.
+/// One line of `virtual_ipaddress` or `virtual_ipaddress_excluded`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct VirtualAddress {
     pub address: IpAddr,
-    /// Its prefix length, unless that is the whole address.
+    /// The prefix length, or `None` for a host address.
     pub prefix: Option<u8>,
-    /// Another interface than the instance's.
+    /// The address's interface, if it differs from the instance's.
     pub interface: Option<String>,
-    /// Adverts do not name it.
-    pub excluded: bool,
-    /// The statement that it comes from.
+    /// Whether adverts omit the address.
+    pub is_excluded: bool,
+    /// ID of the statement that lists the address.
     pub origin: usize,
 }
 
-/// Reads an instance; `None` if it makes no VIP group, which is then said.
-pub(super) fn instance(
+/// Parses a `vrrp_instance` block. Reports the reason and returns `None` if it yields no VIP group.
+pub(super) fn parse_instance(
     block: &Node,
-    defaults: &Defaults,
+    defaults: &InstanceDefaults,
     outcomes: &mut Outcomes,
-) -> Option<Instance> {
+) -> Option<VrrpInstance> {
     let Some(name) = block.value(1) else {
-        outcomes.wrong(block.id, "an instance needs a name");
+        outcomes.mark_invalid(block.id, "an instance needs a name");
         return None;
     };
-    // It may stand after the addresses that are compared with it.
-    let named = block.children.iter().rfind(|node| node.keyword() == "interface");
-    let interface = match named {
-        Some(node) => value::interface(node, outcomes),
+    // Parse `interface` first, because it may appear after the addresses that are compared with it.
+    let interface_node = block.children.iter().rfind(|node| node.keyword() == "interface");
+    let interface = match interface_node {
+        Some(node) => value::parse_interface(node, outcomes),
         None => defaults.interface.clone(),
     };
     let mut version = defaults.version;
@@ -83,30 +82,31 @@ pub(super) fn instance(
     let mut peers = Peers::Multicast;
     for node in &block.children {
         match node.keyword() {
-            "virtual_router_id" => vrid = value::number(node, 1u8, 255, outcomes),
-            "priority" => priority = value::number(node, 1u8, 255, outcomes).map(|p| (p, node.id)),
-            "advert_int" => interval = value::timer(node, outcomes).map(|span| (span, node.id)),
-            "version" => version = value::version(node, outcomes),
+            "virtual_router_id" => vrid = value::parse_number(node, 1u8, 255, outcomes),
+            "priority" => {
+                priority = value::parse_number(node, 1u8, 255, outcomes).map(|p| (p, node.id))
+            }
+            "advert_int" => {
+                interval = value::parse_timer(node, outcomes).map(|duration| (duration, node.id))
+            }
+            "version" => version = value::parse_vrrp_version(node, outcomes),
             "v3_checksum_as_v2" => checksum = Checksum::Plain,
-            word if word.starts_with("garp_") => garp.take(node, outcomes),
-            "unicast_src_ip" => _ = value::address(node, outcomes),
-            "unicast_peer" => peers = unicast(node, outcomes),
-            "authentication" => auth = authentication(node, outcomes),
+            keyword if keyword.starts_with("garp_") => garp.apply_statement(node, outcomes),
+            "unicast_src_ip" => _ = value::parse_address(node, outcomes),
+            "unicast_peer" => peers = parse_unicast_peers(node, outcomes),
+            "authentication" => auth = parse_authentication(node, outcomes),
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
                 let excluded = node.keyword() == "virtual_ipaddress_excluded";
-                addresses.extend(
-                    node.children
-                        .iter()
-                        .filter_map(|line| address(line, interface.as_deref(), excluded, outcomes)),
-                );
+                addresses.extend(node.children.iter().filter_map(|line| {
+                    parse_virtual_address(line, interface.as_deref(), excluded, outcomes)
+                }));
             }
             _ => {}
         }
     }
-    // keepalived's own default, which is no question of order.
     let priority = match priority {
         Some((255, id)) => {
-            outcomes.differs(
+            outcomes.mark_behaviour_change(
                 id,
                 "priority 255 cannot be preempted, so `vip take` fails: stop keepalived instead",
             );
@@ -115,47 +115,48 @@ pub(super) fn instance(
         Some((priority, _)) => priority,
         None => 100,
     };
-    let mut lists =
+    let mut address_lists =
         block.children.iter().filter(|node| node.keyword().starts_with("virtual_ipaddress"));
-    if addresses.is_empty() && lists.any(|list| !list.children.is_empty()) {
-        outcomes.unsupported(block.id, "no usable address");
+    if addresses.is_empty() && address_lists.any(|list| !list.children.is_empty()) {
+        outcomes.mark_unsupported(block.id, "no usable address");
         return None;
     }
     let Some(vrid) = vrid else {
-        outcomes.wrong(block.id, "no virtual_router_id");
+        outcomes.mark_invalid(block.id, "no virtual_router_id");
         return None;
     };
     let Some(interface) = interface else {
-        outcomes.wrong(block.id, "no interface, and no default_interface");
+        outcomes.mark_invalid(block.id, "no interface, and no default_interface");
         return None;
     };
-    // The first address decides, as in keepalived.
-    let v6 = addresses.first().is_some_and(|address: &Address| address.address.is_ipv6());
-    let version = if v6 { VrrpVersion::V3 } else { version.unwrap_or_default() };
-    let advert_interval = interval.map_or(Duration::from_secs(1), |(span, id)| {
-        let fits = fit(span, version);
-        if fits != span {
-            let [had, fits] = [span, fits].map(lvsmesh_core::model::text::duration);
+    // The first address determines the address family, as in keepalived.
+    let is_ipv6 =
+        addresses.first().is_some_and(|address: &VirtualAddress| address.address.is_ipv6());
+    let version = if is_ipv6 { VrrpVersion::V3 } else { version.unwrap_or_default() };
+    let advert_interval = interval.map_or(Duration::from_secs(1), |(duration, id)| {
+        let adjusted = fit_advert_interval(duration, version);
+        if adjusted != duration {
+            let [original, adjusted] = [duration, adjusted].map(lvsmesh_core::model::text::duration);
             let version = version.number();
-            outcomes.changed(
+            outcomes.mark_changed(
                 id,
                 format!(
-                    "{had} is not a valid advert interval in VRRP version {version}: using {fits}"
+                    "{original} is not a valid advert interval in VRRP version {version}: using {adjusted}"
                 ),
             );
         }
-        fits
+        adjusted
     });
-    // keepalived ignores both words in an instance that starts as master.
-    let backup =
+    // keepalived ignores `nopreempt` and `preempt_delay` in an instance that starts as master.
+    let starts_as_backup =
         block.child("state").and_then(|node| node.value(1)) != Some("MASTER") && priority < 255;
     let delay = block
         .child("preempt_delay")
-        .filter(|_| backup)
-        .and_then(|node| value::timer(node, outcomes));
-    let preempt =
-        (!backup || block.child("nopreempt").is_none()).then(|| delay.unwrap_or_default());
-    let (routes, rules) = routing::routing(block, outcomes);
+        .filter(|_| starts_as_backup)
+        .and_then(|node| value::parse_timer(node, outcomes));
+    let preempt_delay = (!starts_as_backup || block.child("nopreempt").is_none())
+        .then(|| delay.unwrap_or_default());
+    let (routes, rules) = routing::parse_routes_and_rules(block, outcomes);
     if version == VrrpVersion::V3 && auth.is_some() {
         auth = None;
         outcomes.set(block.id, Outcome::Changed, "version 3 has no authentication: skipped");
@@ -171,81 +172,84 @@ pub(super) fn instance(
         peers,
         virtual_mac: block.child("use_vmac").is_some(),
     };
-    if let Some(node) =
-        block.child("use_vmac").filter(|node| node.words.iter().any(|word| word.contains(':')))
+    if let Some(node) = block
+        .child("use_vmac")
+        .filter(|node| node.words.iter().any(|keyword| keyword.contains(':')))
     {
-        outcomes.differs(node.id, "a custom MAC address is not supported: the standard VRRP virtual MAC (RFC 9568) is used");
+        outcomes.mark_behaviour_change(node.id, "a custom MAC address is not supported: the standard VRRP virtual MAC (RFC 9568) is used");
     }
-    // Peers of the other family are none that adverts could reach.
-    if let Peers::Unicast(listed) = &mut vrrp.peers {
-        listed.retain(|peer| peer.is_ipv6() == v6);
+    // Adverts cannot reach peers of the other address family.
+    if let Peers::Unicast(unicast_peers) = &mut vrrp.peers {
+        unicast_peers.retain(|peer| peer.is_ipv6() == is_ipv6);
     }
-    Some(Instance {
+    Some(VrrpInstance {
         name: name.to_owned(),
         interface,
         vrrp,
         addresses,
-        garp: garp.finish(),
-        preempt,
+        garp: garp.into_garp(),
+        preempt_delay,
         routes,
         rules,
         origin: block.id,
     })
 }
 
-/// `unicast_peer { ADDRESS [min_ttl N] [max_ttl N] ... }`
-fn unicast(block: &Node, outcomes: &mut Outcomes) -> Peers {
-    let mut listed = Vec::new();
+/// Parses `unicast_peer { ADDRESS [min_ttl N] [max_ttl N] ... }`.
+fn parse_unicast_peers(block: &Node, outcomes: &mut Outcomes) -> Peers {
+    let mut peers = Vec::new();
     for line in &block.children {
         match line.keyword().parse::<IpAddr>() {
             Ok(peer) if peer.is_multicast() || peer.is_unspecified() || peer.is_loopback() => {
-                outcomes.wrong(
+                outcomes.mark_invalid(
                     line.id,
                     format!("{peer} is not the unicast address of another machine"),
                 );
             }
-            Ok(peer) if listed.contains(&peer) => {}
+            Ok(peer) if peers.contains(&peer) => {}
             Ok(peer) => {
-                listed.push(peer);
+                peers.push(peer);
                 if line.words.len() > 1 {
-                    outcomes.changed(line.id, "this peer's TTL limits are ignored");
+                    outcomes.mark_changed(line.id, "this peer's TTL limits are ignored");
                 }
             }
-            Err(_) => outcomes.wrong(line.id, format!("invalid address `{}`", line.keyword())),
+            Err(_) => {
+                outcomes.mark_invalid(line.id, format!("invalid address `{}`", line.keyword()))
+            }
         }
     }
-    Peers::Unicast(listed)
+    Peers::Unicast(peers)
 }
 
-/// The nearest interval that the version can send.
-fn fit(span: Duration, version: VrrpVersion) -> Duration {
+/// Clamps `interval` and rounds it down to an advert interval that the VRRP version can encode.
+fn fit_advert_interval(interval: Duration, version: VrrpVersion) -> Duration {
     let (range, step) = match version {
         VrrpVersion::V2 => (limits::ADVERT_V2, limits::ADVERT_STEP_V2),
         VrrpVersion::V3 => (limits::ADVERT_V3, limits::ADVERT_STEP_V3),
     };
-    let span = span.clamp(*range.start(), *range.end());
-    let steps = span.as_millis() / step.as_millis();
+    let interval = interval.clamp(*range.start(), *range.end());
+    let steps = interval.as_millis() / step.as_millis();
     step * u32::try_from(steps).unwrap_or(1).max(1)
 }
 
-fn authentication(block: &Node, outcomes: &mut Outcomes) -> Option<Auth> {
-    let find = |word| block.children.iter().find(|node| node.keyword() == word);
+fn parse_authentication(block: &Node, outcomes: &mut Outcomes) -> Option<Auth> {
+    let find = |keyword| block.children.iter().find(|node| node.keyword() == keyword);
     let (kind, pass) = (find("auth_type"), find("auth_pass"));
     if let Some(kind) = kind
         && kind.value(1) != Some("PASS")
     {
-        outcomes.unsupported(
+        outcomes.mark_unsupported(
             kind.id,
             "only PASS is supported: adverts are sent without authentication",
         );
         if let Some(pass) = pass {
-            outcomes.unsupported(pass.id, "belongs to an unsupported authentication type");
+            outcomes.mark_unsupported(pass.id, "belongs to an unsupported authentication type");
         }
         return None;
     }
     let pass = pass?;
     let Some(text) = pass.value(1).filter(|text| !text.is_empty()) else {
-        outcomes.wrong(pass.id, "missing value");
+        outcomes.mark_invalid(pass.id, "missing value");
         return None;
     };
     // keepalived sends the first eight bytes.
@@ -254,43 +258,47 @@ fn authentication(block: &Node, outcomes: &mut Outcomes) -> Option<Auth> {
         end -= 1;
     }
     if end < text.len() {
-        outcomes.changed(pass.id, "truncated to 8 bytes, as in keepalived");
+        outcomes.mark_changed(pass.id, "truncated to 8 bytes, as in keepalived");
     }
     Some(Auth::Pass(text[..end].to_owned()))
 }
 
-/// `IPADDR[/MASK] [brd ..] [dev ..] [scope ..] [label ..] ...`
-fn address(
+/// Parses `IPADDR[/MASK] [brd ..] [dev ..] [scope ..] [label ..] ...`.
+fn parse_virtual_address(
     line: &Node,
     interface: Option<&str>,
-    excluded: bool,
+    is_excluded: bool,
     outcomes: &mut Outcomes,
-) -> Option<Address> {
+) -> Option<VirtualAddress> {
     let (text, prefix) = match line.keyword().split_once('/') {
         Some((text, prefix)) => (text, Some(prefix)),
         None => (line.keyword(), None),
     };
     let Ok(address) = text.parse::<IpAddr>() else {
-        outcomes.wrong(line.id, format!("invalid address `{text}`"));
+        outcomes.mark_invalid(line.id, format!("invalid address `{text}`"));
         return None;
     };
     let mut notes = Vec::new();
-    let whole = if address.is_ipv4() { 32 } else { 128 };
-    let Some(prefix) =
-        prefix.map_or(Some(whole), |it| it.parse::<u8>().ok()).filter(|it| *it <= whole)
+    let host_prefix_len = if address.is_ipv4() { 32 } else { 128 };
+    let Some(prefix) = prefix
+        .map_or(Some(host_prefix_len), |it| it.parse::<u8>().ok())
+        .filter(|it| *it <= host_prefix_len)
     else {
-        outcomes.wrong(line.id, format!("invalid prefix length: expected 0 to {whole}"));
+        outcomes.mark_invalid(
+            line.id,
+            format!("invalid prefix length: expected 0 to {host_prefix_len}"),
+        );
         return None;
     };
-    let prefix = Some(prefix).filter(|prefix| (1..whole).contains(prefix));
-    let mut elsewhere = None;
+    let prefix = Some(prefix).filter(|prefix| (1..host_prefix_len).contains(prefix));
+    let mut other_interface = None;
     let mut words = line.words.iter().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
             "dev" => {
-                elsewhere = words.next().cloned();
+                other_interface = words.next().cloned();
             }
-            // As lvsmesh adds every IPv6 address.
+            // lvsmesh adds every IPv6 address with `preferred_lft 0` and `nodad` anyway.
             "preferred_lft"
                 if address.is_ipv6() && words.clone().next().is_some_and(|it| it == "0") =>
             {
@@ -304,12 +312,18 @@ fn address(
             other => notes.push(format!("{other} is ignored")),
         }
     }
-    let elsewhere = elsewhere.filter(|name| Some(name.as_str()) != interface);
-    if let Some(name) = &elsewhere {
+    let other_interface = other_interface.filter(|name| Some(name.as_str()) != interface);
+    if let Some(name) = &other_interface {
         notes.push(format!("imported into a VIP group on interface {name}"));
     }
     if !notes.is_empty() {
-        outcomes.changed(line.id, notes.join("; "));
+        outcomes.mark_changed(line.id, notes.join("; "));
     }
-    Some(Address { address, prefix, interface: elsewhere, excluded, origin: line.id })
+    Some(VirtualAddress {
+        address,
+        prefix,
+        interface: other_interface,
+        is_excluded,
+        origin: line.id,
+    })
 }

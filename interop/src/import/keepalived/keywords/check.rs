@@ -1,112 +1,111 @@
-//! Words of checks.
+//! Keywords of health check blocks.
 
-use super::definition::{Context, Keyword, changed, idle, not, taken};
+use super::definition::{Context, Keyword, changed, imported, not_needed, unsupported};
 
-const OWN: &str = "belongs to a health check that lvsmesh does not have";
-const TLS: &str = "a connection that closes early counts as a failure";
-const PROGRAM: &str =
+const UNSUPPORTED_CHECK_NOTE: &str = "belongs to a health check that lvsmesh does not have";
+const TLS_NOTE: &str = "a connection that closes early counts as a failure";
+const SCRIPT_NOTE: &str =
     "the script goes in `checks.script` in `agent.toml`; the document refers to it by name";
-const SOURCE: &str = "probes follow the system's routing";
-const ADDRESS: &str = "a fixed source address cannot apply to every director: set the directors' network in `pools[].check.source`";
+const ROUTING_NOTE: &str = "probes follow the system's routing";
+const SOURCE_ADDRESS_NOTE: &str = "a fixed source address cannot apply to every director: set the directors' network in `pools[].check.source`";
 
-/// Where a check connects to.
 pub(super) const CONNECTION: &[Keyword] = &[
-    taken("connect_port", "`pools[].check.port`"),
-    not("connect_ip", "a real server is probed at its own address"),
-    not("bindto", ADDRESS),
-    not("bind_to", ADDRESS).old(),
-    not("bind_if", SOURCE),
-    not("bind_port", SOURCE),
-    taken("fwmark", "`pools[].check.fwmark`"),
+    imported("connect_port", "`pools[].check.port`"),
+    unsupported("connect_ip", "a real server is probed at its own address"),
+    unsupported("bindto", SOURCE_ADDRESS_NOTE),
+    unsupported("bind_to", SOURCE_ADDRESS_NOTE).older_versions_only(),
+    unsupported("bind_if", ROUTING_NOTE),
+    unsupported("bind_port", ROUTING_NOTE),
+    imported("fwmark", "`pools[].check.fwmark`"),
 ];
 
-/// When it is done.
 pub(super) const TIMING: &[Keyword] = &[
-    taken("delay_loop", "`pools[].check.interval`"),
-    taken("connect_timeout", "`pools[].check.timeout`"),
-    taken("retry", "`pools[].check.retries`"),
-    taken("delay_before_retry", "`pools[].check.delay_before_retry`"),
-    idle("warmup", "probes are spread over the interval automatically"),
-    taken("alpha", "`pools[].new_servers: down`"),
-    idle("log_all_failures", "`lvsctl status` shows why a real server is down"),
+    imported("delay_loop", "`pools[].check.interval`"),
+    imported("connect_timeout", "`pools[].check.timeout`"),
+    imported("retry", "`pools[].check.retries`"),
+    imported("delay_before_retry", "`pools[].check.delay_before_retry`"),
+    not_needed("warmup", "probes are spread over the interval automatically"),
+    imported("alpha", "`pools[].new_servers: down`"),
+    not_needed("log_all_failures", "`lvsctl status` shows why a real server is down"),
 ];
 
-pub(super) const TCP: &[Keyword] = &[taken(
+pub(super) const TCP: &[Keyword] = &[imported(
     "nb_get_retry",
     "`pools[].check.retries`; keepalived 2.2.7 ignores the keyword here and retries once",
 )
-.old()];
+.older_versions_only()];
 
-/// Where another machine would be asked.
-pub(super) const FOREIGN_CONNECTION: &[Keyword] = &[
-    not("connect_ip", OWN),
-    not("connect_port", OWN),
-    not("bindto", OWN),
-    not("bind_if", OWN),
-    not("bind_port", OWN),
-    not("fwmark", OWN),
+/// Connection options in blocks where they cannot be imported: `MISC_CHECK`, and `host` in `SMTP_CHECK`.
+pub(super) const UNSUPPORTED_CONNECTION: &[Keyword] = &[
+    unsupported("connect_ip", UNSUPPORTED_CHECK_NOTE),
+    unsupported("connect_port", UNSUPPORTED_CHECK_NOTE),
+    unsupported("bindto", UNSUPPORTED_CHECK_NOTE),
+    unsupported("bind_if", UNSUPPORTED_CHECK_NOTE),
+    unsupported("bind_port", UNSUPPORTED_CHECK_NOTE),
+    unsupported("fwmark", UNSUPPORTED_CHECK_NOTE),
 ];
 
-/// And when.
-pub(super) const FOREIGN_TIMING: &[Keyword] = &[
-    not("delay_loop", OWN),
-    not("connect_timeout", OWN),
-    not("retry", OWN),
-    not("delay_before_retry", OWN),
-    not("warmup", OWN),
-    not("alpha", OWN),
-    not("log_all_failures", OWN),
+/// Timing options of `host` in `SMTP_CHECK`, which cannot be imported.
+pub(super) const UNSUPPORTED_TIMING: &[Keyword] = &[
+    unsupported("delay_loop", UNSUPPORTED_CHECK_NOTE),
+    unsupported("connect_timeout", UNSUPPORTED_CHECK_NOTE),
+    unsupported("retry", UNSUPPORTED_CHECK_NOTE),
+    unsupported("delay_before_retry", UNSUPPORTED_CHECK_NOTE),
+    unsupported("warmup", UNSUPPORTED_CHECK_NOTE),
+    unsupported("alpha", UNSUPPORTED_CHECK_NOTE),
+    unsupported("log_all_failures", UNSUPPORTED_CHECK_NOTE),
 ];
 
 pub(super) const HTTP: &[Keyword] = &[
-    taken("url", "`pools[].check`").holding(Context::Url),
-    taken("nb_get_retry", "`pools[].check.retries`"),
+    imported("url", "`pools[].check`").with_block(Context::Url),
+    imported("nb_get_retry", "`pools[].check.retries`"),
     changed("http_protocol", "probes use HTTP/1.1"),
-    idle(
+    not_needed(
         "fast_recovery",
         "a real server already recovers after one successful check (`pools[].check.rise` is 1)",
     ),
-    taken("virtualhost", "`pools[].check.host`"),
-    idle("enable_sni", "SNI is always sent"),
-    taken("sni_name", "`pools[].check.host`").newer(),
-    idle("tls_compliant", TLS).newer(),
+    imported("virtualhost", "`pools[].check.host`"),
+    not_needed("enable_sni", "SNI is always sent"),
+    imported("sni_name", "`pools[].check.host`").newer_versions_only(),
+    not_needed("tls_compliant", TLS_NOTE).newer_versions_only(),
 ];
 
 pub(super) const URL: &[Keyword] = &[
-    taken("path", "`pools[].check.path`"),
-    taken("digest", "`pools[].check.digest`"),
-    taken("status_code", "`pools[].check.status`"),
-    taken("virtualhost", "`pools[].check.host`"),
-    taken("regex", "`pools[].check.body`"),
-    not("regex_no_match", "negated matches are not supported: `check.body` must match"),
-    not("regex_options", "put the options into the regular expression, such as `(?i)`"),
-    idle("regex_stack", "the regular expression engine needs no stack setting"),
-    not("regex_min_offset", "the whole body is searched"),
-    not("regex_max_offset", "the whole body is searched"),
-    idle("tls_compliant", TLS).newer(),
+    imported("path", "`pools[].check.path`"),
+    imported("digest", "`pools[].check.digest`"),
+    imported("status_code", "`pools[].check.status`"),
+    imported("virtualhost", "`pools[].check.host`"),
+    imported("regex", "`pools[].check.body`"),
+    unsupported("regex_no_match", "negated matches are not supported: `check.body` must match"),
+    unsupported("regex_options", "put the options into the regular expression, such as `(?i)`"),
+    not_needed("regex_stack", "the regular expression engine needs no stack setting"),
+    unsupported("regex_min_offset", "the whole body is searched"),
+    unsupported("regex_max_offset", "the whole body is searched"),
+    not_needed("tls_compliant", TLS_NOTE).newer_versions_only(),
 ];
 
 pub(super) const SMTP: &[Keyword] = &[
-    taken("helo_name", "`pools[].check.helo`"),
-    not("host", "a real server is probed at its own address").holding(Context::SmtpHost),
+    imported("helo_name", "`pools[].check.helo`"),
+    unsupported("host", "a real server is probed at its own address").with_block(Context::SmtpHost),
 ];
 
 pub(super) const DNS: &[Keyword] =
-    &[taken("type", "`pools[].check.record`"), taken("name", "`pools[].check.name`")];
+    &[imported("type", "`pools[].check.record`"), imported("name", "`pools[].check.name`")];
 
 pub(super) const MISC: &[Keyword] = &[
-    taken("misc_path", PROGRAM),
-    taken("misc_timeout", "`pools[].check.timeout`"),
-    taken("misc_dynamic", "`pools[].check.dynamic`"),
-    taken("user", "`checks.script.NAME.user`"),
+    imported("misc_path", SCRIPT_NOTE),
+    imported("misc_timeout", "`pools[].check.timeout`"),
+    imported("misc_dynamic", "`pools[].check.dynamic`"),
+    imported("user", "`checks.script.NAME.user`"),
 ];
 
-pub(super) const BFD: &[Keyword] = &[not("name", OWN), not("alpha", OWN)];
+pub(super) const BFD: &[Keyword] =
+    &[unsupported("name", UNSUPPORTED_CHECK_NOTE), unsupported("alpha", UNSUPPORTED_CHECK_NOTE)];
 
 pub(super) const UDP: &[Keyword] = &[
-    taken("payload", "`pools[].check.payload`"),
-    taken("require_reply", "`pools[].check.reply`"),
-    taken(
+    imported("payload", "`pools[].check.payload`"),
+    imported("require_reply", "`pools[].check.reply`"),
+    imported(
         "min_reply_length",
         "`pools[].check.reply`, padded to this length with `X` (any hex digit)",
     ),
@@ -114,10 +113,14 @@ pub(super) const UDP: &[Keyword] = &[
 ];
 
 pub(super) const FILE: &[Keyword] = &[
-    taken("track_file", "`pools[].check.file`"),
-    taken("weight", "only 0"),
-    not("dynamic", "a file check cannot change a real server's weight"),
+    imported("track_file", "`pools[].check.file`"),
+    imported("weight", "only 0"),
+    unsupported("dynamic", "a file check cannot change a real server's weight"),
 ];
 
-pub(super) const SSL: &[Keyword] =
-    &[not("password", OWN), not("ca", OWN), not("certificate", OWN), not("key", OWN)];
+pub(super) const SSL: &[Keyword] = &[
+    unsupported("password", UNSUPPORTED_CHECK_NOTE),
+    unsupported("ca", UNSUPPORTED_CHECK_NOTE),
+    unsupported("certificate", UNSUPPORTED_CHECK_NOTE),
+    unsupported("key", UNSUPPORTED_CHECK_NOTE),
+];

@@ -1,8 +1,8 @@
-//! One word of keepalived's configuration, and where it may stand.
+//! Types and constructors for the entries of the keyword table.
 
 use crate::import::report::Outcome;
 
-/// Where a word may stand.
+/// The kind of block in which a keyword may appear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Context {
     Top,
@@ -34,7 +34,7 @@ pub(crate) enum Context {
 }
 
 impl Context {
-    /// All of them, in the order of the manual page.
+    /// All contexts, in the order of keepalived.conf(5).
     #[cfg(test)]
     pub(crate) const ALL: [Self; 26] = [
         Self::Top,
@@ -65,7 +65,7 @@ impl Context {
         Self::Ssl,
     ];
 
-    /// How the manual page calls the place.
+    /// Returns the block's name in keepalived.conf(5).
     #[cfg(test)]
     pub(crate) const fn title(self) -> &'static str {
         match self {
@@ -99,63 +99,65 @@ impl Context {
     }
 }
 
-/// Which keepalived knows a word.
+/// The keepalived versions that support a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Age {
-    /// 2.2.7 does.
+pub(crate) enum Availability {
+    /// Supported by keepalived 2.2.7.
     Current,
-    /// Only earlier ones did.
-    Old,
-    /// Only later ones do.
-    Newer,
+    OlderOnly,
+    NewerOnly,
 }
 
-/// What a word's block holds.
+/// The content of the block that follows a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Inner {
-    /// It has none.
-    Nothing,
-    /// Words of that context.
-    Words(Context),
-    /// Names, addresses, routes: every line shares the word's fate.
-    Lines,
+pub(crate) enum BlockContent {
+    NoBlock,
+    /// Statements with the keywords of the given context.
+    Keywords(Context),
+    /// A list of names, addresses or routes. Every item shares the keyword's outcome.
+    List,
 }
 
-/// A keepalived keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Keyword {
     pub name: &'static str,
-    /// What becomes of it if its value allows.
-    pub fate: Outcome,
-    /// For a word that is taken: its name in the document. For others: why, or what instead.
+    /// The import outcome, unless the statement's value causes a different one.
+    pub outcome: Outcome,
+    /// The matching document field if the keyword is imported. Otherwise the reason, or an alternative.
     pub note: &'static str,
-    pub inner: Inner,
-    pub age: Age,
+    pub content: BlockContent,
+    pub availability: Availability,
 }
 
 impl Keyword {
-    pub(super) const fn new(name: &'static str, fate: Outcome, note: &'static str) -> Self {
-        Self { name, fate, note, inner: Inner::Nothing, age: Age::Current }
+    pub(super) const fn new(name: &'static str, outcome: Outcome, note: &'static str) -> Self {
+        Self {
+            name,
+            outcome,
+            note,
+            content: BlockContent::NoBlock,
+            availability: Availability::Current,
+        }
     }
 
-    pub(super) const fn holding(self, context: Context) -> Self {
-        Self { inner: Inner::Words(context), ..self }
+    pub(super) const fn with_block(self, context: Context) -> Self {
+        Self { content: BlockContent::Keywords(context), ..self }
     }
 
-    pub(super) const fn listing(self) -> Self {
-        Self { inner: Inner::Lines, ..self }
+    pub(super) const fn with_list(self) -> Self {
+        Self { content: BlockContent::List, ..self }
     }
 
-    pub(super) const fn old(self) -> Self {
-        Self { age: Age::Old, ..self }
+    pub(super) const fn older_versions_only(self) -> Self {
+        Self { availability: Availability::OlderOnly, ..self }
     }
 
-    pub(super) const fn newer(self) -> Self {
-        Self { age: Age::Newer, ..self }
+    pub(super) const fn newer_versions_only(self) -> Self {
+        Self { availability: Availability::NewerOnly, ..self }
     }
 }
 
-pub(super) const fn taken(name: &'static str, note: &'static str) -> Keyword {
+pub(super) const fn imported(name: &'static str, note: &'static str) -> Keyword {
     Keyword::new(name, Outcome::Taken, note)
 }
 
@@ -163,10 +165,10 @@ pub(super) const fn changed(name: &'static str, note: &'static str) -> Keyword {
     Keyword::new(name, Outcome::Changed, note)
 }
 
-pub(super) const fn idle(name: &'static str, note: &'static str) -> Keyword {
+pub(super) const fn not_needed(name: &'static str, note: &'static str) -> Keyword {
     Keyword::new(name, Outcome::Idle, note)
 }
 
-pub(super) const fn not(name: &'static str, note: &'static str) -> Keyword {
+pub(super) const fn unsupported(name: &'static str, note: &'static str) -> Keyword {
     Keyword::new(name, Outcome::Unsupported, note)
 }

@@ -1,73 +1,81 @@
 use std::collections::BTreeSet;
 
-use super::definition::Age;
+use super::definition::Availability;
 use super::*;
 use crate::import::report::Outcome;
 
-/// The page of the documentation that lists every word.
-fn page() -> String {
+/// Renders `docs/reference/keepalived.md` from the keyword table.
+fn render_reference_page() -> String {
     let mut page = String::from(PREFACE);
     for context in Context::ALL {
         page +=
             &format!("\n### {}\n\n| keyword | result | note |\n|---|---|---|\n", context.title());
-        for word in context.words().iter().copied().flatten() {
-            let age = match word.age {
-                Age::Current => "",
-                Age::Old => " (old)",
-                Age::Newer => " (newer)",
+        for keyword in context.keyword_groups().iter().copied().flatten() {
+            let version_suffix = match keyword.availability {
+                Availability::Current => "",
+                Availability::OlderOnly => " (old)",
+                Availability::NewerOnly => " (newer)",
             };
-            let note = word.note.replace('|', "\\|");
-            page += &format!("| `{}`{age} | {} | {note} |\n", word.name, word.fate.words());
+            let note = keyword.note.replace('|', "\\|");
+            page += &format!(
+                "| `{}`{version_suffix} | {} | {note} |\n",
+                keyword.name,
+                keyword.outcome.label()
+            );
         }
     }
     page
 }
 
-/// What stands before the lists. `docs/reference/keepalived.md` is made from this; a test compares them.
+/// The text before the keyword tables in `docs/reference/keepalived.md`.
 const PREFACE: &str = include_str!("preface.txt");
 
 #[test]
-fn the_page_lists_the_table() {
+fn reference_page_matches_keyword_table() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/keepalived.md");
-    let written = std::fs::read_to_string(path).unwrap_or_default();
-    let made = page();
-    if written != made && std::env::var_os("LVSMESH_UPDATE").is_some() {
-        std::fs::write(path, &made).unwrap();
+    let on_disk = std::fs::read_to_string(path).unwrap_or_default();
+    let generated = render_reference_page();
+    if on_disk != generated && std::env::var_os("LVSMESH_UPDATE").is_some() {
+        std::fs::write(path, &generated).unwrap();
         return;
     }
     assert!(
-        written == made,
+        on_disk == generated,
         "docs/reference/keepalived.md is not what the table says: run this test with LVSMESH_UPDATE=1"
     );
 }
 
 #[test]
-fn no_place_has_a_word_twice_and_every_loss_says_why() {
+fn keywords_are_unique_per_context_and_have_a_note_unless_imported() {
     for context in Context::ALL {
         let mut seen = BTreeSet::new();
-        for word in context.words().iter().copied().flatten() {
-            assert!(seen.insert(word.name), "{} has {} twice", context.title(), word.name);
-            let silent = word.note.is_empty() && word.fate != Outcome::Taken;
-            assert!(!silent, "{}: {} says nothing", context.title(), word.name);
-            assert!(!matches!(word.fate, Outcome::Unknown | Outcome::Wrong), "{}", word.name);
+        for keyword in context.keyword_groups().iter().copied().flatten() {
+            assert!(seen.insert(keyword.name), "{} has {} twice", context.title(), keyword.name);
+            let lacks_note = keyword.note.is_empty() && keyword.outcome != Outcome::Taken;
+            assert!(!lacks_note, "{}: {} says nothing", context.title(), keyword.name);
+            assert!(
+                !matches!(keyword.outcome, Outcome::Unknown | Outcome::Wrong),
+                "{}",
+                keyword.name
+            );
         }
     }
 }
 
 #[test]
-fn every_place_can_be_reached() {
+fn every_context_is_reachable_from_top_level() {
     let mut reached = BTreeSet::from([Context::Top]);
     loop {
-        let inner: BTreeSet<Context> = reached
+        let nested: BTreeSet<Context> = reached
             .iter()
-            .flat_map(|context| context.words().iter().copied().flatten())
-            .filter_map(|word| match word.inner {
-                Inner::Words(context) => Some(context),
-                Inner::Nothing | Inner::Lines => None,
+            .flat_map(|context| context.keyword_groups().iter().copied().flatten())
+            .filter_map(|keyword| match keyword.content {
+                BlockContent::Keywords(context) => Some(context),
+                BlockContent::NoBlock | BlockContent::List => None,
             })
             .collect();
         let before = reached.len();
-        reached.extend(inner);
+        reached.extend(nested);
         if reached.len() == before {
             break;
         }
@@ -76,7 +84,7 @@ fn every_place_can_be_reached() {
 }
 
 #[test]
-fn every_word_that_keepalived_knows_is_in_the_table() {
+fn table_has_every_keyword_of_keepalived_2_2_7() {
     let text = include_str!("../../../../../tests/data/keepalived-2.2.7-words.txt");
     let mut count = 0;
     for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -88,9 +96,10 @@ fn every_word_that_keepalived_knows_is_in_the_table() {
             block => Context::ALL.into_iter().find(|context| context.title() == block).unwrap(),
         };
         for name in words.split(' ') {
-            let word = context.word(name);
-            let known = word.is_some_and(|word| word.age == Age::Current);
-            assert!(known, "{block}: {name}: {word:?}");
+            let keyword = context.find_keyword(name);
+            let is_current =
+                keyword.is_some_and(|keyword| keyword.availability == Availability::Current);
+            assert!(is_current, "{block}: {name}: {keyword:?}");
             count += 1;
         }
     }

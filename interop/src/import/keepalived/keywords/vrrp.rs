@@ -1,86 +1,93 @@
-//! Words of VRRP instances and what belongs to them.
+//! Keywords of VRRP instances, sync groups and related blocks.
 
-use super::definition::{Context, Keyword, changed, idle, not, taken};
+use super::definition::{Context, Keyword, changed, imported, not_needed, unsupported};
 
-const SCRIPTS: &str = "`notify.script` in `agent.toml`";
-const ALERTS: &str =
+const SCRIPTS_NOTE: &str = "`notify.script` in `agent.toml`";
+const ALERTS_NOTE: &str =
     "all recipients get all events; each event is sent once per fleet, not once per director";
-const TRACKING: &str =
+const TRACKING_NOTE: &str =
     "failover depends only on the Raft-backed VIP lease, which a failed node loses";
-const PROCESS: &str = "`track.process` in `agent.toml`";
-const GARP: &str = "the holder sends gratuitous ARP on its own schedule";
-const PACE: &str = "set `vips[].garp.interval` for each VIP group of the interface";
-const ADVERTS: &str = "lvsmesh sends VRRP adverts, but elects its holder with Raft";
-const MAC: &str = "the virtual MAC applies to the instance's own interface and addresses";
-const HMAC: &str = "no HMAC in VRRP; lease messages are authenticated";
-const SOURCE: &str = "adverts come from the interface's first address";
+const PROCESS_NOTE: &str = "`track.process` in `agent.toml`";
+const GARP_NOTE: &str = "the holder sends gratuitous ARP on its own schedule";
+const GARP_INTERVAL_NOTE: &str = "set `vips[].garp.interval` for each VIP group of the interface";
+const ADVERTS_NOTE: &str = "lvsmesh sends VRRP adverts, but elects its holder with Raft";
+const VMAC_NOTE: &str = "the virtual MAC applies to the instance's own interface and addresses";
+const HMAC_NOTE: &str = "no HMAC in VRRP; lease messages are authenticated";
+const SOURCE_ADDRESS_NOTE: &str = "adverts come from the interface's first address";
 
 pub(super) const INSTANCE: &[Keyword] = &[
-    taken("interface", "`vips[].interface`"),
-    taken("virtual_router_id", "`vips[].vrrp.vrid`"),
+    imported("interface", "`vips[].interface`"),
+    imported("virtual_router_id", "`vips[].vrrp.vrid`"),
     changed(
         "priority",
         "`vips[].vrrp.priority` is set to the highest of the directors' priorities; `vips[].preference` keeps their order",
     ),
-    taken("advert_int", "`vips[].vrrp.advert_interval`"),
-    taken("version", "`vips[].vrrp.version`"),
-    taken("virtual_ipaddress", "`vips[].addresses`").listing(),
-    taken("virtual_ipaddress_excluded", "`vips[].excluded`").listing(),
-    taken("authentication", "`vips[].vrrp.auth`").holding(Context::Authentication),
-    not("auth_hmac", HMAC).holding(Context::AuthHmac).newer(),
-    idle(
+    imported("advert_int", "`vips[].vrrp.advert_interval`"),
+    imported("version", "`vips[].vrrp.version`"),
+    imported("virtual_ipaddress", "`vips[].addresses`").with_list(),
+    imported("virtual_ipaddress_excluded", "`vips[].excluded`").with_list(),
+    imported("authentication", "`vips[].vrrp.auth`").with_block(Context::Authentication),
+    unsupported("auth_hmac", HMAC_NOTE).with_block(Context::AuthHmac).newer_versions_only(),
+    not_needed(
         "state",
         "an election chooses the master; `vips[].preference` lists the preferred directors",
     ),
-    taken("nopreempt", "`fleet.failback: never`"),
-    taken(
+    imported("nopreempt", "`fleet.failback: never`"),
+    imported(
         "preempt",
         "`fleet.failback: immediate`, which is also imported without this keyword, because keepalived preempts by default",
     ),
-    taken("preempt_delay", "`fleet.failback`, delayed"),
+    imported("preempt_delay", "`fleet.failback`, delayed"),
     changed(
         "old_unicast_checksum",
         "`vips[].vrrp.checksum` chooses between the two checksums of version 3",
     ),
-    changed("v3_checksum_as_v2", "`vips[].vrrp.checksum: plain`").newer(),
-    not("mcast_dst_ip", "adverts go to 224.0.0.18 (RFC 9568 §5.1.1.2)"),
-    not("mcast_src_ip", SOURCE),
+    changed("v3_checksum_as_v2", "`vips[].vrrp.checksum: plain`").newer_versions_only(),
+    unsupported("mcast_dst_ip", "adverts go to 224.0.0.18 (RFC 9568 §5.1.1.2)"),
+    unsupported("mcast_src_ip", SOURCE_ADDRESS_NOTE),
     changed("unicast_src_ip", "adverts come from the interface's first address"),
-    idle("track_src_ip", SOURCE),
-    taken("unicast_peer", "`vips[].vrrp.peers: unicast` and `vips[].vrrp.unicast_peers`").listing(),
-    idle("unicast_ttl", "adverts are sent with TTL 255"),
-    idle("unicast_fault_no_peer", "`lvsctl status` warns if there is no peer"),
-    idle(
+    not_needed("track_src_ip", SOURCE_ADDRESS_NOTE),
+    imported("unicast_peer", "`vips[].vrrp.peers: unicast` and `vips[].vrrp.unicast_peers`")
+        .with_list(),
+    not_needed("unicast_ttl", "adverts are sent with TTL 255"),
+    not_needed("unicast_fault_no_peer", "`lvsctl status` warns if there is no peer"),
+    not_needed(
         "check_unicast_src",
         "any router outside the fleet counts as external, whether or not it is listed as a unicast peer",
     ),
-    taken(
+    imported(
         "use_vmac",
         "`vips[].vrrp.virtual_mac`; lvsmesh names the device, and the VIP is on `lo`",
     ),
-    not("use_vmac_addr", MAC),
-    idle("vmac_xmit_base", "adverts always leave by the parent interface"),
-    idle("netlink_notify_msg", MAC).newer(),
-    not("use_ipvlan", "no ipvlan device: the VIP is on the interface itself"),
-    not("vrf", "there is no VRF setting: set `vips[].interface` to an interface in that VRF"),
-    idle("native_ipv6", "the address family follows from the addresses"),
-    idle("accept", "the holder always accepts packets for the VIP"),
-    not("no_accept", "the holder always accepts packets for the VIP; virtual services need that"),
-    taken("no_virtual_ipaddress", "`addresses: []`").newer(),
-    taken("virtual_routes", "`vips[].routes`").listing(),
-    taken("virtual_rules", "`vips[].rules`").listing(),
-    idle("promote_secondaries", "VIPs are /32 addresses, so none is a secondary address"),
-    idle("dont_track_primary", TRACKING),
-    idle("linkbeat_use_polling", "applies only to keepalived's link monitoring"),
+    unsupported("use_vmac_addr", VMAC_NOTE),
+    not_needed("vmac_xmit_base", "adverts always leave by the parent interface"),
+    not_needed("netlink_notify_msg", VMAC_NOTE).newer_versions_only(),
+    unsupported("use_ipvlan", "no ipvlan device: the VIP is on the interface itself"),
+    unsupported(
+        "vrf",
+        "there is no VRF setting: set `vips[].interface` to an interface in that VRF",
+    ),
+    not_needed("native_ipv6", "the address family follows from the addresses"),
+    not_needed("accept", "the holder always accepts packets for the VIP"),
+    unsupported(
+        "no_accept",
+        "the holder always accepts packets for the VIP; virtual services need that",
+    ),
+    imported("no_virtual_ipaddress", "`addresses: []`").newer_versions_only(),
+    imported("virtual_routes", "`vips[].routes`").with_list(),
+    imported("virtual_rules", "`vips[].rules`").with_list(),
+    not_needed("promote_secondaries", "VIPs are /32 addresses, so none is a secondary address"),
+    not_needed("dont_track_primary", TRACKING_NOTE),
+    not_needed("linkbeat_use_polling", "applies only to keepalived's link monitoring"),
     changed("lvs_sync_daemon_interface", "`fleet.ipvs.sync`; the holder is the sync master"),
-    idle("kernel_rx_buf_size", "applies only to keepalived's own sockets"),
-    idle("debug", "applies only to keepalived's own log"),
-    idle("down_timer_adverts", ADVERTS),
-    idle("lower_prio_no_advert", ADVERTS),
-    idle("higher_prio_send_advert", ADVERTS),
-    idle("skip_check_adv_addr", ADVERTS),
-    idle("strict_mode", ADVERTS),
-    idle("owner_ignore_adverts", ADVERTS).newer(),
+    not_needed("kernel_rx_buf_size", "applies only to keepalived's own sockets"),
+    not_needed("debug", "applies only to keepalived's own log"),
+    not_needed("down_timer_adverts", ADVERTS_NOTE),
+    not_needed("lower_prio_no_advert", ADVERTS_NOTE),
+    not_needed("higher_prio_send_advert", ADVERTS_NOTE),
+    not_needed("skip_check_adv_addr", ADVERTS_NOTE),
+    not_needed("strict_mode", ADVERTS_NOTE),
+    not_needed("owner_ignore_adverts", ADVERTS_NOTE).newer_versions_only(),
     changed(
         "garp_master_delay",
         "gratuitous ARP is always spread over five seconds; a delay of 0 halves `garp.repeat`",
@@ -89,73 +96,71 @@ pub(super) const INSTANCE: &[Keyword] = &[
         "garp_master_repeat",
         "`vips[].garp.repeat`, doubled because keepalived sends a second burst after garp_master_delay",
     ),
-    idle("garp_lower_prio_delay", GARP),
-    idle("garp_lower_prio_repeat", GARP),
-    taken("garp_master_refresh", "`vips[].garp.refresh`"),
-    idle("garp_master_refresh_repeat", GARP),
-    idle("garp_extra_if", GARP),
-    idle("vmac_garp_intvl", GARP).newer(),
+    not_needed("garp_lower_prio_delay", GARP_NOTE),
+    not_needed("garp_lower_prio_repeat", GARP_NOTE),
+    imported("garp_master_refresh", "`vips[].garp.refresh`"),
+    not_needed("garp_master_refresh_repeat", GARP_NOTE),
+    not_needed("garp_extra_if", GARP_NOTE),
+    not_needed("vmac_garp_intvl", GARP_NOTE).newer_versions_only(),
 ];
 
 pub(super) const AUTHENTICATION: &[Keyword] = &[
-    taken("auth_type", "`vips[].vrrp.auth.pass` for PASS; AH is not supported"),
-    taken("auth_pass", "`vips[].vrrp.auth.pass`, its first 8 bytes as keepalived sends them"),
+    imported("auth_type", "`vips[].vrrp.auth.pass` for PASS; AH is not supported"),
+    imported("auth_pass", "`vips[].vrrp.auth.pass`, its first 8 bytes as keepalived sends them"),
 ];
 
 pub(super) const AUTH_HMAC: &[Keyword] = &[
-    not("key", HMAC),
-    not("active_key", HMAC),
-    not("anti_replay", HMAC),
-    not("time_window", HMAC),
-    not("mode", HMAC),
+    unsupported("key", HMAC_NOTE),
+    unsupported("active_key", HMAC_NOTE),
+    unsupported("anti_replay", HMAC_NOTE),
+    unsupported("time_window", HMAC_NOTE),
+    unsupported("mode", HMAC_NOTE),
 ];
 
-/// In instances and in sync groups.
 pub(super) const NOTIFY: &[Keyword] = &[
-    taken("notify_master", SCRIPTS),
-    taken("notify_backup", SCRIPTS),
-    taken("notify_fault", SCRIPTS),
-    taken("notify_stop", SCRIPTS),
-    taken("notify_deleted", SCRIPTS),
-    taken("notify", SCRIPTS),
-    not("notify_master_rx_lower_pri", "use notify_master, which runs again after a split"),
-    idle(
+    imported("notify_master", SCRIPTS_NOTE),
+    imported("notify_backup", SCRIPTS_NOTE),
+    imported("notify_fault", SCRIPTS_NOTE),
+    imported("notify_stop", SCRIPTS_NOTE),
+    imported("notify_deleted", SCRIPTS_NOTE),
+    imported("notify", SCRIPTS_NOTE),
+    unsupported("notify_master_rx_lower_pri", "use notify_master, which runs again after a split"),
+    not_needed(
         "notify_priority_changes",
         "the VRRP priority is the same for the whole fleet, and does not change",
     ),
-    changed("smtp_alert", ALERTS),
+    changed("smtp_alert", ALERTS_NOTE),
 ];
 
-/// In instances and in sync groups.
 pub(super) const TRACK: &[Keyword] = &[
-    taken("track_interface", "`track.interface` in `agent.toml`").listing(),
-    taken("track_script", "`track.script` in `agent.toml`").listing(),
-    taken("track_file", "`track.file` in `agent.toml`").listing(),
-    taken("track_process", PROCESS).listing(),
-    not("track_bfd", TRACKING).listing(),
+    imported("track_interface", "`track.interface` in `agent.toml`").with_list(),
+    imported("track_script", "`track.script` in `agent.toml`").with_list(),
+    imported("track_file", "`track.file` in `agent.toml`").with_list(),
+    imported("track_process", PROCESS_NOTE).with_list(),
+    unsupported("track_bfd", TRACKING_NOTE).with_list(),
 ];
 
 pub(super) const SYNC_GROUP: &[Keyword] = &[
-    changed("group", "all VIP groups of a fleet always move together").listing(),
-    idle("global_tracking", TRACKING),
-    idle("sync_group_tracking_weight", TRACKING),
+    changed("group", "all VIP groups of a fleet always move together").with_list(),
+    not_needed("global_tracking", TRACKING_NOTE),
+    not_needed("sync_group_tracking_weight", TRACKING_NOTE),
 ];
 
 pub(super) const GARP_GROUP: &[Keyword] = &[
-    not("garp_interval", PACE),
-    not("gna_interval", PACE),
-    idle("interface", PACE),
-    idle("interfaces", PACE).listing(),
+    unsupported("garp_interval", GARP_INTERVAL_NOTE),
+    unsupported("gna_interval", GARP_INTERVAL_NOTE),
+    not_needed("interface", GARP_INTERVAL_NOTE),
+    not_needed("interfaces", GARP_INTERVAL_NOTE).with_list(),
 ];
 
 pub(super) const SCRIPT: &[Keyword] = &[
-    taken("script", "`track.script.NAME.command`"),
-    taken("interval", "`track.script.NAME.interval`"),
-    taken("timeout", "`track.script.NAME.timeout`"),
-    taken("weight", "`track.script.NAME.weight`"),
-    taken("rise", "`track.script.NAME.rise`"),
-    taken("fall", "`track.script.NAME.fall`"),
-    taken("user", "`track.script.NAME.user`"),
+    imported("script", "`track.script.NAME.command`"),
+    imported("interval", "`track.script.NAME.interval`"),
+    imported("timeout", "`track.script.NAME.timeout`"),
+    imported("weight", "`track.script.NAME.weight`"),
+    imported("rise", "`track.script.NAME.rise`"),
+    imported("fall", "`track.script.NAME.fall`"),
+    imported("user", "`track.script.NAME.user`"),
     changed(
         "init_fail",
         "a mandatory script always starts as failed; a weight counts only from the first result",
@@ -163,13 +168,13 @@ pub(super) const SCRIPT: &[Keyword] = &[
 ];
 
 pub(super) const TRACK_PROCESS: &[Keyword] = &[
-    taken("process", PROCESS),
-    taken("param_match", PROCESS),
-    taken("weight", PROCESS),
-    taken("quorum", PROCESS),
-    taken("quorum_max", PROCESS),
-    taken("fork_delay", PROCESS),
-    taken("terminate_delay", PROCESS),
-    taken("delay", PROCESS),
-    taken("full_command", PROCESS),
+    imported("process", PROCESS_NOTE),
+    imported("param_match", PROCESS_NOTE),
+    imported("weight", PROCESS_NOTE),
+    imported("quorum", PROCESS_NOTE),
+    imported("quorum_max", PROCESS_NOTE),
+    imported("fork_delay", PROCESS_NOTE),
+    imported("terminate_delay", PROCESS_NOTE),
+    imported("delay", PROCESS_NOTE),
+    imported("full_command", PROCESS_NOTE),
 ];

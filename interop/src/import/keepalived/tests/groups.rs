@@ -1,35 +1,34 @@
-//! What becomes of instances with several addresses, and of the services on them.
+//! Tests for VRRP instances with several addresses, and for the services on them.
 
 use super::*;
 
-/// A virtual server with one real server.
-fn server(address: &str, port: u16, real_server: &str) -> String {
+fn virtual_server_conf(address: &str, port: u16, real_server: &str) -> String {
     format!(
         "virtual_server {address} {port} {{\n protocol TCP\n lb_kind DR\n real_server {real_server} {port} {{\n }}\n}}\n"
     )
 }
 
-/// `v-80 on [10.0.0.1] to v-80`
-fn services(document: &lvsmesh_core::model::Document) -> Vec<String> {
-    let shown = |service: &lvsmesh_core::model::Service| {
+/// Describes each service, such as `v-80 on [10.0.0.1] to v-80`.
+fn describe_services(document: &lvsmesh_core::model::Document) -> Vec<String> {
+    let describe = |service: &lvsmesh_core::model::Service| {
         format!("{} on {:?} to {}", service.name, service.addresses, service.pool)
     };
-    document.services.iter().map(shown).collect()
+    document.services.iter().map(describe).collect()
 }
 
 #[test]
-fn an_instance_is_one_group_whatever_its_addresses_serve() {
-    let group = GROUP.replace("  10.0.0.2\n", "  10.0.0.2\n  10.0.0.3\n");
+fn instance_stays_one_vip_group_when_its_addresses_have_different_services() {
+    let group = INSTANCE_CONF.replace("  10.0.0.2\n", "  10.0.0.2\n  10.0.0.3\n");
     let text = group
-        + &server("10.0.0.1", 80, "10.0.0.11")
-        + &server("10.0.0.2", 80, "10.0.0.12")
-        + &server("10.0.0.3", 80, "10.0.0.13")
-        + &server("10.0.0.3", 443, "10.0.0.13");
-    let made = one(&text);
-    let [vip] = made.document.vips.as_slice() else { panic!("{}", yaml(&made)) };
+        + &virtual_server_conf("10.0.0.1", 80, "10.0.0.11")
+        + &virtual_server_conf("10.0.0.2", 80, "10.0.0.12")
+        + &virtual_server_conf("10.0.0.3", 80, "10.0.0.13")
+        + &virtual_server_conf("10.0.0.3", 443, "10.0.0.13");
+    let imported = import_conf(&text);
+    let [vip] = imported.document.vips.as_slice() else { panic!("{}", document_yaml(&imported)) };
     assert_eq!((vip.name.as_str(), vip.vrrp.vrid, vip.addresses.len()), ("v", 7, 3));
     assert_eq!(
-        services(&made.document),
+        describe_services(&imported.document),
         [
             "v-80 on [10.0.0.1] to v-80",
             "v-80-2 on [10.0.0.2] to v-80-2",
@@ -37,58 +36,63 @@ fn an_instance_is_one_group_whatever_its_addresses_serve() {
             "v-443 on [10.0.0.3] to v-443",
         ]
     );
-    assert_eq!(faults(&made.document), []);
-    assert!(!made.report.text().contains("VRID"), "{}", made.report.text());
+    assert_eq!(faults(&imported.document), []);
+    assert!(!imported.report.text().contains("VRID"), "{}", imported.report.text());
 }
 
 #[test]
-fn what_is_alike_on_some_addresses_is_one_service() {
-    let text = GROUP.to_owned()
-        + &server("10.0.0.1", 80, "10.0.0.11")
-        + &server("10.0.0.2", 80, "10.0.0.11")
-        + &server("10.0.0.2", 81, "10.0.0.11");
+fn identical_virtual_servers_on_several_addresses_become_one_service() {
+    let text = INSTANCE_CONF.to_owned()
+        + &virtual_server_conf("10.0.0.1", 80, "10.0.0.11")
+        + &virtual_server_conf("10.0.0.2", 80, "10.0.0.11")
+        + &virtual_server_conf("10.0.0.2", 81, "10.0.0.11");
     assert_eq!(
-        services(&one(&text).document),
+        describe_services(&import_conf(&text).document),
         ["v-80 on [] to v-80", "v-81 on [10.0.0.2] to v-81"]
     );
 }
 
 #[test]
-fn one_mark_in_two_families_is_two_services() {
-    let group = |name: &str, vrid: u8, addresses: &str| {
+fn same_fwmark_in_ipv4_and_ipv6_becomes_two_services() {
+    let instance_conf = |name: &str, vrid: u8, addresses: &str| {
         format!(
             "vrrp_instance {name} {{\n interface eth0\n virtual_router_id {vrid}\n virtual_ipaddress {{\n{addresses} }}\n}}\n"
         )
     };
-    let marked = |family: &str, real_server: &str| {
+    let fwmark_server_conf = |family: &str, real_server: &str| {
         format!(
             "virtual_server fwmark 9 {{\n lb_kind DR\n{family} real_server {real_server} 80 {{\n }}\n}}\n"
         )
     };
-    let servers = marked("", "10.0.0.11") + &marked(" ip_family inet6\n", "fd00::11");
-    let apart = group("a", 1, "  10.0.0.1\n") + &group("b", 2, "  fd00::1\n") + &servers;
-    let made = one(&apart);
-    let vips: Vec<_> = made.document.services.iter().map(|service| service.vip.as_str()).collect();
-    assert_eq!(vips, ["a", "b"], "{}", made.report.text());
-    let together =
-        group("a", 1, "  10.0.0.1\n") + &group("b", 2, "  10.0.0.2\n  fd00::1\n") + &servers;
+    let servers =
+        fwmark_server_conf("", "10.0.0.11") + &fwmark_server_conf(" ip_family inet6\n", "fd00::11");
+    let single_family_groups =
+        instance_conf("a", 1, "  10.0.0.1\n") + &instance_conf("b", 2, "  fd00::1\n") + &servers;
+    let imported = import_conf(&single_family_groups);
+    let vips: Vec<_> =
+        imported.document.services.iter().map(|service| service.vip.as_str()).collect();
+    assert_eq!(vips, ["a", "b"], "{}", imported.report.text());
+    let with_dual_stack_group = instance_conf("a", 1, "  10.0.0.1\n")
+        + &instance_conf("b", 2, "  10.0.0.2\n  fd00::1\n")
+        + &servers;
     assert_eq!(
-        services(&one(&together).document),
+        describe_services(&import_conf(&with_dual_stack_group).document),
         ["mark-9 on [] to mark-9", "mark-9-2 on [fd00::1] to mark-9-2"]
     );
-    assert_eq!(faults(&made.document), []);
+    assert_eq!(faults(&imported.document), []);
 }
 
 #[test]
-fn groups_expand_only_up_to_a_limit() {
+fn virtual_server_group_expansion_is_limited() {
     for (ranges, real_servers, limit) in [(17, 1, "65536 services"), (1, 245, "1000000 real")] {
-        let ranges: String = (0..ranges).map(|at| format!("10.{at}.0.0/20 80\n")).collect();
-        let real_servers: String =
-            (1..=real_servers).map(|at| format!("real_server 192.0.2.{at} 80 {{\n}}\n")).collect();
-        let made = one(&format!(
+        let ranges: String = (0..ranges).map(|index| format!("10.{index}.0.0/20 80\n")).collect();
+        let real_servers: String = (1..=real_servers)
+            .map(|index| format!("real_server 192.0.2.{index} 80 {{\n}}\n"))
+            .collect();
+        let imported = import_conf(&format!(
             "virtual_server_group G {{\n{ranges}}}\nvirtual_server group G {{\n{real_servers}}}\n"
         ));
-        let reason = made.report.reason().unwrap();
+        let reason = imported.report.reason().unwrap();
         assert!(reason.contains(&format!("groups expand to more than {limit}")), "{reason}");
     }
 }

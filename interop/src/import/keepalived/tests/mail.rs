@@ -1,15 +1,15 @@
 use super::*;
 
-/// What the document says of mail after these lines of `global_defs`, and what became of them.
-fn told(lines: &str) -> String {
-    let made = one(&format!("global_defs {{\n{lines}\n}}\n"));
-    assert_eq!(faults(&made.document), []);
-    let mail = made.document.fleet.notifications.mail.map(|mail| {
+/// Imports `lines` inside `global_defs`. Returns a summary of the mail settings, followed by the report's lines.
+fn import_mail_summary(lines: &str) -> String {
+    let imported = import_conf(&format!("global_defs {{\n{lines}\n}}\n"));
+    assert_eq!(faults(&imported.document), []);
+    let mail = imported.document.fleet.notifications.mail.map(|mail| {
         let helo = mail.helo.as_deref().unwrap_or("-");
         let (to, server) = (mail.to.join(" "), mail.shown_server());
         format!("{} -> {to} by {server} as {helo} within {:?}", mail.from, mail.timeout)
     });
-    let report = made.report.text();
+    let report = imported.report.text();
     let lines =
         report.lines().filter(|line| line.contains("k.conf:") && !line.contains("global_defs"));
     let lines: String =
@@ -18,10 +18,10 @@ fn told(lines: &str) -> String {
 }
 
 #[test]
-fn whoever_got_mail_gets_it() {
-    let all = "notification_email {\n a@example.org\n b@example.org\n a@example.org\n}\nnotification_email_from lvs@example.org\n\
+fn recipients_and_smtp_settings_are_imported() {
+    let all_settings = "notification_email {\n a@example.org\n b@example.org\n a@example.org\n}\nnotification_email_from lvs@example.org\n\
                smtp_server 192.0.2.25 26\nsmtp_helo_name lvs-1\nsmtp_connect_timeout 20\nsmtp_alert\nno_checker_emails";
-    insta::assert_snapshot!(told(all), @r"
+    insta::assert_snapshot!(import_mail_summary(all_settings), @r"
     lvs@example.org -> a@example.org b@example.org by 192.0.2.25:26 as lvs-1 within 20s
     2   taken          notification_email  # `fleet.notifications.mail.to`
     3   taken          a@example.org
@@ -37,7 +37,7 @@ fn whoever_got_mail_gets_it() {
 }
 
 #[test]
-fn what_no_mail_can_be_sent_with_is_said() {
+fn incomplete_or_invalid_mail_settings_are_reported() {
     let cases = [
         "notification_email {\n a@example.org\n}",
         "notification_email {\n root\n a@example.org\n}\nsmtp_server mail",
@@ -45,7 +45,7 @@ fn what_no_mail_can_be_sent_with_is_said() {
         "notification_email {\n a@example.org\n}\nnotification_email_from root\nsmtp_server mail\nsmtp_connect_timeout 0\nsmtp_helo_name a/b",
         "smtp_server mail\nnotification_email_from a@example.org",
     ];
-    insta::assert_snapshot!(cases.map(told).join("\n"), @r#"
+    insta::assert_snapshot!(cases.map(import_mail_summary).join("\n"), @r#"
     no mail
     2  not supported  notification_email  # smtp_server is missing: set `fleet.notifications.mail.server` (with 1 line inside)
 
@@ -75,11 +75,12 @@ fn what_no_mail_can_be_sent_with_is_said() {
 }
 
 #[test]
-fn a_mail_server_that_apply_would_refuse_is_reported() {
+fn invalid_smtp_server_is_reported() {
     for server in ["mail~example.org", "\"\"", "mail.example.org 0"] {
-        let told =
-            told(&format!("notification_email {{\n a@example.org\n}}\nsmtp_server {server}"));
-        assert!(told.starts_with("no mail\n"), "{told}");
-        assert!(told.lines().any(|line| line.starts_with("5  wrong ")), "{told}");
+        let summary = import_mail_summary(&format!(
+            "notification_email {{\n a@example.org\n}}\nsmtp_server {server}"
+        ));
+        assert!(summary.starts_with("no mail\n"), "{summary}");
+        assert!(summary.lines().any(|line| line.starts_with("5  wrong ")), "{summary}");
     }
 }

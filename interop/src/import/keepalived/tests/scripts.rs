@@ -1,49 +1,57 @@
-//! Scripts, tracking, routes, and checks that differ.
+//! Tests for scripts, tracking, routes and per-server health checks.
 
 use lvsmesh_core::model::{Attach, Failback};
 
 use super::*;
 
-fn instance(more: &str) -> String {
+fn instance_conf(extra_lines: &str) -> String {
     format!(
-        "vrrp_instance VI_1 {{\n interface eth0\n virtual_router_id 7\n virtual_ipaddress {{\n 10.0.0.1\n }}\n{more}\n}}\n"
+        "vrrp_instance VI_1 {{\n interface eth0\n virtual_router_id 7\n virtual_ipaddress {{\n 10.0.0.1\n }}\n{extra_lines}\n}}\n"
     )
 }
 
-/// Two real servers, in whose blocks `RS` is the last digit of the address.
-fn service(port: u16, inside: &str) -> String {
-    let real = |last: &str| {
-        format!("real_server 10.0.1.{last} {port} {{\n{}\n}}\n", inside.replace("RS", last))
+/// Returns a `virtual_server` block with two real servers. `RS` in `body` becomes the last digit of each one's address.
+fn virtual_server_conf(port: u16, body: &str) -> String {
+    let real_server = |last_digit: &str| {
+        format!(
+            "real_server 10.0.1.{last_digit} {port} {{\n{}\n}}\n",
+            body.replace("RS", last_digit)
+        )
     };
     format!(
         "virtual_server 10.0.0.1 {port} {{\n delay_loop 20\n lb_kind DR\n protocol TCP\n{}{}}}\n",
-        real("1"),
-        real("2")
+        real_server("1"),
+        real_server("2")
     )
 }
 
-fn misc(port: u16, line: &str) -> String {
-    service(port, &format!("MISC_CHECK {{\n misc_path \"{line}\"\n }}"))
+fn virtual_server_with_misc_check(port: u16, command_line: &str) -> String {
+    virtual_server_conf(port, &format!("MISC_CHECK {{\n misc_path \"{command_line}\"\n }}"))
 }
 
 #[test]
-fn commands_keep_their_arguments_and_the_document_gets_none() {
-    let made = one(&[
-        "global_defs {\n script_user lvs staff\n}\n".to_owned(),
-        instance(""),
-        misc(3306, "/opt/db/alive.sh -pSesame77 -h10.0.1.RS -P3306 'all is well' 10.0.1.10"),
-        misc(25, "/opt/mail/alive.sh 10.0.1.RS 2525"),
-        misc(82, "nc -z 10.0.1.RS 82"),
-        misc(83, "sh -c 'nc 10.0.1.RS'"),
-    ]
-    .concat());
-    assert!(
-        !yaml(&made).to_lowercase().contains("sesame")
-            && !made.report.differs
-            && !made.report.has_loss()
+fn check_script_arguments_go_to_agent_toml_and_not_the_document() {
+    let imported = import_conf(
+        &[
+            "global_defs {\n script_user lvs staff\n}\n".to_owned(),
+            instance_conf(""),
+            virtual_server_with_misc_check(
+                3306,
+                "/opt/db/alive.sh -pSesame77 -h10.0.1.RS -P3306 'all is well' 10.0.1.10",
+            ),
+            virtual_server_with_misc_check(25, "/opt/mail/alive.sh 10.0.1.RS 2525"),
+            virtual_server_with_misc_check(82, "nc -z 10.0.1.RS 82"),
+            virtual_server_with_misc_check(83, "sh -c 'nc 10.0.1.RS'"),
+        ]
+        .concat(),
     );
-    assert_eq!(made.document.pools[0].checks[0].timeout.as_secs(), 20);
-    insta::assert_snapshot!(made.agents[0].1.text().unwrap(), @r#"
+    assert!(
+        !document_yaml(&imported).to_lowercase().contains("sesame")
+            && !imported.report.differs
+            && !imported.report.has_loss()
+    );
+    assert_eq!(imported.document.pools[0].checks[0].timeout.as_secs(), 20);
+    insta::assert_snapshot!(imported.agents[0].1.text().unwrap(), @r#"
     # Written by lvsctl import keepalived. Install it as /etc/lvsmesh/agent.toml; `lvs-agent init` or `join` adds what is missing.
 
     roles = ["director"]
@@ -77,11 +85,12 @@ fn commands_keep_their_arguments_and_the_document_gets_none() {
 
 #[test]
 fn each_real_server_keeps_its_own_check() {
-    let made =
-        one(&(instance("")
-            + &service(80, "TCP_CHECK {\n connect_port 901RS\n }\n PING_CHECK {\n }")));
+    let imported = import_conf(
+        &(instance_conf("")
+            + &virtual_server_conf(80, "TCP_CHECK {\n connect_port 901RS\n }\n PING_CHECK {\n }")),
+    );
     let checks =
-        made.document.pools[0].checks.iter().map(|it| format!("{:?} {:?}", it.port, it.only));
+        imported.document.pools[0].checks.iter().map(|it| format!("{:?} {:?}", it.port, it.only));
     assert_eq!(
         checks.collect::<Vec<_>>(),
         ["Some(9011) [10.0.1.1:80]", "None []", "Some(9012) [10.0.1.2:80]"]
@@ -89,66 +98,81 @@ fn each_real_server_keeps_its_own_check() {
 }
 
 #[test]
-fn preemption_becomes_failback_and_a_group_without_services_is_on_its_interface() {
-    let pair = |first: &str, second: &str| {
-        let sources =
-            [source(Some("a"), "a", &instance(first)), source(Some("b"), "b", &instance(second))];
-        import(&sources, &Alone, None, &names(None)).document
+fn preemption_sets_failback_and_vip_without_services_goes_on_interface() {
+    let import_pair = |first: &str, second: &str| {
+        let sources = [
+            director_source(Some("a"), "a", &instance_conf(first)),
+            director_source(Some("b"), "b", &instance_conf(second)),
+        ];
+        import(&sources, &NoIncludes, None, &sample_settings(None)).document
     };
-    assert_eq!(pair("priority 101", "nopreempt").fleet.failback, Failback::Immediate);
-    assert_eq!(pair("priority 101\n nopreempt", "").fleet.failback, Failback::Never);
+    assert_eq!(import_pair("priority 101", "nopreempt").fleet.failback, Failback::Immediate);
+    assert_eq!(import_pair("priority 101\n nopreempt", "").fleet.failback, Failback::Never);
     assert_eq!(
-        pair("priority 101\n nopreempt\n state MASTER", "").fleet.failback,
+        import_pair("priority 101\n nopreempt\n state MASTER", "").fleet.failback,
         Failback::Immediate
     );
-    assert_eq!(pair("", "").fleet.failback, Failback::Never);
+    assert_eq!(import_pair("", "").fleet.failback, Failback::Never);
     assert!(matches!(
-        pair("priority 101\n preempt_delay 30", "").fleet.failback,
+        import_pair("priority 101\n preempt_delay 30", "").fleet.failback,
         Failback::Delayed(_)
     ));
-    assert_eq!(pair("", "").vips[0].attach, Attach::Address);
-    assert_eq!(one(&(instance("") + &service(80, ""))).document.vips[0].attach, Attach::Responder);
+    assert_eq!(import_pair("", "").vips[0].attach, Attach::Address);
+    assert_eq!(
+        import_conf(&(instance_conf("") + &virtual_server_conf(80, ""))).document.vips[0].attach,
+        Attach::Responder
+    );
 }
 
 #[test]
-fn what_would_behave_differently_leads_the_report() {
+fn behaviour_differences_come_first_in_the_report() {
     let script = |line: &str| format!("vrrp_script s {{\n script \"{line}\"\n}}\n");
-    for (text, named) in [
-        (script("[[ -e /run/a ]] && exit 1") + &instance("track_script {\n s\n }"), "shell syntax"),
-        (script("true") + &instance("nopreempt\n track_script {\n s weight 2\n }"), "nopreempt"),
-        (instance("notify_fault \"/bin/systemctl stop keepalived\""), "acts on keepalived"),
+    for (text, expected) in [
         (
-            instance("") + &instance("").replace("eth0", "eth1").replace("10.0.0", "10.1.0"),
+            script("[[ -e /run/a ]] && exit 1") + &instance_conf("track_script {\n s\n }"),
+            "shell syntax",
+        ),
+        (
+            script("true") + &instance_conf("nopreempt\n track_script {\n s weight 2\n }"),
+            "nopreempt",
+        ),
+        (instance_conf("notify_fault \"/bin/systemctl stop keepalived\""), "acts on keepalived"),
+        (
+            instance_conf("")
+                + &instance_conf("").replace("eth0", "eth1").replace("10.0.0", "10.1.0"),
             "move together",
         ),
         (
-            "track_file f {\n file /tmp/f\n}\n".to_owned() + &instance("track_file {\n f\n }"),
+            "track_file f {\n file /tmp/f\n}\n".to_owned() + &instance_conf("track_file {\n f\n }"),
             "hides /tmp/f",
         ),
     ] {
-        let report = one(&text).report;
-        assert!(report.differs && report.remarks[0].contains(named), "{}", report.text());
+        let report = import_conf(&text).report;
+        assert!(report.differs && report.remarks[0].contains(expected), "{}", report.text());
     }
-    let report = one(&instance("virtual_routes {\n 10.2.0.0/16 via 10.0.0.9 mtu 1400\n 10.3.0.0/16 dev eth0 table 7400\n }")).report;
+    let report = import_conf(&instance_conf("virtual_routes {\n 10.2.0.0/16 via 10.0.0.9 mtu 1400\n 10.3.0.0/16 dev eth0 table 7400\n }")).report;
     assert_eq!(report.remarks[0], "not imported, see below: `10.2.0.0/16`, `10.3.0.0/16`");
 }
 
 #[test]
 fn scripts_tracking_and_routes_survive_an_export() {
-    use crate::export::keepalived::{Known, export};
+    use crate::export::keepalived::{ExportContext, export};
     let text = "vrrp_script s {\n script \"/opt/a 'b c'\"\n interval 2\n weight -5\n user lvs\n}\n\
                 vrrp_track_process p {\n process nginx -c\n param_match initial\n quorum 2\n delay 1\n}\n\
                 track_file f {\n file /run/f\n}\n"
         .to_owned()
-        + &instance(
+        + &instance_conf(
             "use_vmac\n track_script {\n s\n }\n track_process {\n p\n }\n track_file {\n f\n }\n track_interface {\n eth1\n }\n\
              notify_master \"/opt/role up\" root\n notify /opt/tell\n\
              virtual_routes {\n default via 10.0.0.9 table 10\n }\n virtual_rules {\n to 10.2.0.0/16 table 10\n }",
         )
-        + &misc(80, "/opt/alive -h10.0.1.RS");
-    let made = one(&text);
-    assert!(!made.report.has_loss() && !made.report.differs, "{}", made.report.text());
-    let known = Known { agent: made.agents[0].1.clone(), ..Known::default() };
-    let again = one(&export(&made.document, None, &known).text);
-    assert_eq!((yaml(&again), &again.agents), (yaml(&made), &made.agents));
+        + &virtual_server_with_misc_check(80, "/opt/alive -h10.0.1.RS");
+    let imported = import_conf(&text);
+    assert!(!imported.report.has_loss() && !imported.report.differs, "{}", imported.report.text());
+    let context = ExportContext { agent: imported.agents[0].1.clone(), ..ExportContext::default() };
+    let reimported = import_conf(&export(&imported.document, None, &context).text);
+    assert_eq!(
+        (document_yaml(&reimported), &reimported.agents),
+        (document_yaml(&imported), &imported.agents)
+    );
 }
