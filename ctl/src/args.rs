@@ -1,4 +1,4 @@
-//! The command line: options that every command takes, and one command.
+//! Command-line parsing: the global options and the subcommand.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -25,42 +25,44 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Reads the words of a command line, the program's name first. The second part of the answer names the command: `ipvs list`.
-    pub(crate) fn read(
-        words: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    /// Parses a command line that starts with the program name. Also returns the full subcommand name, such as
+    /// `ipvs list`.
+    pub(crate) fn parse_with_name(
+        argv: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     ) -> Result<(Self, String), clap::Error> {
-        let mut matches = Self::command().try_get_matches_from(words).map_err(advised)?;
-        let name = name(&matches);
+        let mut matches = Self::command().try_get_matches_from(argv).map_err(add_file_tip)?;
+        let name = subcommand_name(&matches);
         let args = Self::from_arg_matches_mut(&mut matches)
             .map_err(|error| error.format(&mut Self::command()))?;
         Ok((args, name))
     }
 }
 
-/// Tells whoever names a file alone of `-f`.
-fn advised(mut error: clap::Error) -> clap::Error {
-    let text = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let (given, usage) = (text(ContextKind::InvalidArg), text(ContextKind::Usage));
-    let is_file = !given.starts_with('-') && Path::new(&given).exists();
+/// Adds a tip to use `-f` if the unexpected argument is an existing file.
+fn add_file_tip(mut error: clap::Error) -> clap::Error {
+    let context_value = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (argument, usage) =
+        (context_value(ContextKind::InvalidArg), context_value(ContextKind::Usage));
+    let is_file = !argument.starts_with('-') && Path::new(&argument).exists();
     if error.kind() == ErrorKind::UnknownArgument && is_file && usage.contains("--file") {
-        let tip = format!("pass the file with -f: `-f {given}`").into();
+        let tip = format!("pass the file with -f: `-f {argument}`").into();
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
     }
     error
 }
 
-fn name(matches: &ArgMatches) -> String {
+fn subcommand_name(matches: &ArgMatches) -> String {
     let mut words = Vec::new();
-    let mut left = matches.subcommand();
-    while let Some((word, matches)) = left {
+    let mut next = matches.subcommand();
+    while let Some((word, matches)) = next {
         words.push(word);
-        left = matches.subcommand();
+        next = matches.subcommand();
     }
     words.join(" ")
 }
 
-/// The command for what people type by analogy with kubectl.
-pub(crate) fn instead(arguments: impl Iterator<Item = OsString>) -> Option<&'static str> {
+/// Returns the lvsctl equivalent of a kubectl-style command, such as `node list` for `get nodes`.
+pub(crate) fn suggest_command(arguments: impl Iterator<Item = OsString>) -> Option<&'static str> {
     let words: Vec<String> = arguments.filter_map(|word| word.into_string().ok()).collect();
     words.windows(2).find_map(|pair| match (pair[0].as_str(), pair[1].as_str()) {
         ("get", "node" | "nodes") => Some("node list"),
@@ -80,12 +82,12 @@ mod tests {
     use crate::output::Format;
 
     #[test]
-    fn the_definitions_are_consistent() {
+    fn clap_definitions_are_consistent() {
         Args::command().debug_assert();
     }
 
     #[test]
-    fn options_may_stand_before_or_after_the_command() {
+    fn global_options_are_accepted_before_or_after_subcommand() {
         let before = [
             "lvsctl",
             "--endpoint",
@@ -109,36 +111,38 @@ mod tests {
             "json",
         ];
         for line in [before, after] {
-            let (args, name) = Args::read(line).unwrap();
+            let (args, name) = Args::parse_with_name(line).unwrap();
             assert_eq!(name, "status");
             assert_eq!(args.options.connection.endpoint, ["a", "b:1"]);
             assert!(args.options.connection.insecure);
-            assert_eq!(args.options.chosen(), Some(Format::Json));
+            assert_eq!(args.options.requested_format(), Some(Format::Json));
         }
     }
 
     #[test]
-    fn a_command_of_several_words_is_named_by_all_of_them() {
-        let (_, name) = Args::read(["lvsctl", "ipvs", "-o", "json", "list", "--all"]).unwrap();
+    fn nested_subcommand_name_includes_parent() {
+        let (_, name) =
+            Args::parse_with_name(["lvsctl", "ipvs", "-o", "json", "list", "--all"]).unwrap();
         assert_eq!(name, "ipvs list");
     }
 
     #[test]
-    fn a_file_without_its_option_is_noticed() {
-        let said = |file: &str| Args::read(["lvsctl", "apply", file]).unwrap_err().to_string();
-        assert!(said("Cargo.toml").contains("tip: pass the file with -f: `-f Cargo.toml`"));
-        assert!(!said("nowhere.yaml").contains("tip"));
+    fn positional_file_argument_suggests_file_flag() {
+        let parse_error =
+            |file: &str| Args::parse_with_name(["lvsctl", "apply", file]).unwrap_err().to_string();
+        assert!(parse_error("Cargo.toml").contains("tip: pass the file with -f: `-f Cargo.toml`"));
+        assert!(!parse_error("nowhere.yaml").contains("tip"));
     }
 
     #[test]
-    fn durations_are_checked() {
-        let parse = |text: &str| Args::read(["lvsctl", "--timeout", text, "version"]);
+    fn timeout_must_be_a_positive_duration_with_unit() {
+        let parse = |text: &str| Args::parse_with_name(["lvsctl", "--timeout", text, "version"]);
         assert_eq!(
             parse("500ms").unwrap().0.options.connection.timeout,
             Duration::from_millis(500)
         );
-        for wrong in ["5", "0s", "soon"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for invalid in ["5", "0s", "soon"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

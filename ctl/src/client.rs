@@ -1,4 +1,4 @@
-//! One call to one agent out of several: connect, ask, give up in time.
+//! gRPC client for the agents' `Control` service, with timeouts and failover between endpoints.
 
 mod feature_level;
 
@@ -12,32 +12,34 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::config::{Config, Security, is_local};
-use crate::error::{Exit, Failure, chain, is_no_quorum, is_out_of_it, tls_refusal};
+use crate::error::{
+    Exit, Failure, error_chain, is_inactive_member, is_no_quorum, tls_error_message,
+};
 use crate::telemetry;
 use crate::tls::{self, Certificates};
 
-pub(crate) use feature_level::Keys;
+pub(crate) use feature_level::RequiredLevel;
 
-/// An agent that has not answered the handshakes within this is down, or behind a broken link: the next one is asked.
+/// Timeout for the connection handshakes, after which the next endpoint is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest answer: a table of a hundred thousand real servers with their counters has about 15 MiB.
-const LONGEST_ANSWER: usize = 64 << 20;
+/// Maximum response size in bytes. A table of 100,000 real servers with counters takes about 15 MiB.
+const MAX_RESPONSE_LEN: usize = 64 << 20;
 
-/// A change whose answer was lost is asked for again so often, after so long.
-const REPEATS: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(500);
+/// Maximum number of retries of a change whose response was lost.
+const MAX_RETRIES: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What may be done after a call that failed without an answer.
+/// Whether a call that failed without a response may be retried on another agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
-    /// Ask another agent: asking twice does nothing twice.
-    Freely,
-    /// Ask another agent only if this one has certainly not passed the call on.
-    IfUndone,
+pub(crate) enum Retry {
+    /// The call is idempotent, so a retry is always safe.
+    Idempotent,
+    /// Retry only if the first agent has certainly not forwarded the call.
+    IfNotExecuted,
 }
 
-/// The way to the fleet.
+/// Client that sends each call to the first available agent.
 #[derive(Debug)]
 pub(crate) struct Client {
     endpoints: Vec<String>,
@@ -46,7 +48,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Reads the certificates; connects to nobody yet.
+    /// Loads the certificates. Does not connect.
     pub(crate) fn new(config: Config, timeout: Duration) -> Result<Self, Failure> {
         let tls = match config.security {
             Security::Insecure | Security::Local => None,
@@ -55,20 +57,20 @@ impl Client {
         Ok(Self { endpoints: config.endpoints, tls, timeout })
     }
 
-    /// To the same agents, with another login.
+    /// Returns a client for the same endpoints with different certificates.
     pub(crate) fn with_certificates(self, certificates: Certificates) -> Self {
         Self { tls: Some(certificates), ..self }
     }
 
-    /// Asks the agents in turn until one answers. An agent that says that there is no quorum is not the last word while there are others:
-    /// it may be the one that is cut off.
+    /// Tries each endpoint until an agent responds. After a "no quorum" error the next endpoint is tried too, because
+    /// that agent may be partitioned from the others.
     pub(crate) async fn call<Q: Clone, A>(
         &self,
-        repeat: Repeat,
+        retry: Retry,
         request: Q,
         rpc: impl AsyncFn(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
-        let mut refused: Option<Failure> = None;
+        let mut first_error: Option<Failure> = None;
         let mut unreachable: Vec<Failure> = Vec::new();
         for endpoint in &self.endpoints {
             let mut control = match self.connect(endpoint).await {
@@ -81,54 +83,57 @@ impl Client {
             let mut request = Request::new(request.clone());
             request.set_timeout(self.timeout);
             version::set_client_level(request.metadata_mut(), LEVEL);
-            telemetry::inject(request.metadata_mut());
-            let answer = tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;
-            let status = match answer {
+            telemetry::inject_trace_context(request.metadata_mut());
+            let result = tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;
+            let status = match result {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => self.too_late(endpoint),
+                Err(_) => self.timeout_status(endpoint),
             };
-            if let Some(failure) = self.hung_up(endpoint, &status).await {
+            if let Some(failure) = self.diagnose_closed_connection(endpoint, &status).await {
                 unreachable.push(failure);
                 continue;
             }
-            let failure = Failure::of(&status);
-            if !ask_another(&status, repeat) {
+            let failure = Failure::from_status(&status);
+            if !should_try_next_endpoint(&status, retry) {
                 return Err(failure);
             }
-            // The first agent that is up is nearer to the truth than one that is down.
-            refused.get_or_insert(failure);
+            // An error from a reachable agent is more informative than a connection error.
+            first_error.get_or_insert(failure);
         }
-        Err(refused.unwrap_or_else(|| self.nobody(unreachable)))
+        Err(first_error.unwrap_or_else(|| self.all_unreachable_error(unreachable)))
     }
 
-    /// Asks for a change that has a name. If the answer is lost, it is asked for again: under its name it is made once. Only a fleet that remembers names is asked
-    /// twice.
-    pub(crate) async fn change<Q: Clone, A>(
+    /// Sends a mutating request, and resends it if the response is lost. Resending requires a non-empty `request_id`
+    /// and a fleet with an idempotency cache, so that the change is applied only once.
+    pub(crate) async fn call_mutating<Q: Clone, A>(
         &self,
-        name: &str,
+        request_id: &str,
         request: Q,
         rpc: impl AsyncFn(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Failure> {
-        let mut answer = self.call(Repeat::IfUndone, request.clone(), &rpc).await;
-        for _ in 0..REPEATS {
-            if name.is_empty() || !answer.as_ref().is_err_and(|failure| failure.unanswered) {
+        let mut result = self.call(Retry::IfNotExecuted, request.clone(), &rpc).await;
+        for _ in 0..MAX_RETRIES {
+            if request_id.is_empty()
+                || !result.as_ref().is_err_and(|failure| failure.is_indeterminate)
+            {
                 break;
             }
-            tokio::time::sleep(PAUSE).await;
-            let version = self.call(Repeat::Freely, VersionRequest {}, async |control, request| {
-                control.version(request).await
-            });
+            tokio::time::sleep(RETRY_DELAY).await;
+            let version =
+                self.call(Retry::Idempotent, VersionRequest {}, async |control, request| {
+                    control.version(request).await
+                });
             if !version.await.is_ok_and(|version| version.remembers_requests) {
                 break;
             }
-            answer = self.call(Repeat::IfUndone, request.clone(), &rpc).await;
+            result = self.call(Retry::IfNotExecuted, request.clone(), &rpc).await;
         }
-        answer
+        result
     }
 
-    /// Opens a stream at the first agent that can be reached.
-    pub(crate) async fn stream<Q, A>(
+    /// Opens a stream on the first reachable agent.
+    pub(crate) async fn open_stream<Q, A>(
         &self,
         request: Q,
         rpc: impl AsyncFnOnce(&mut ControlClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
@@ -138,56 +143,60 @@ impl Client {
             match self.connect(endpoint).await {
                 Ok(mut control) => {
                     let mut request = Request::new(request);
-                    // Until it is opened; what comes then may go on for longer.
+                    // The timeout covers only opening the stream, not its lifetime.
                     request.set_timeout(self.timeout);
                     version::set_client_level(request.metadata_mut(), LEVEL);
-                    telemetry::inject(request.metadata_mut());
+                    telemetry::inject_trace_context(request.metadata_mut());
                     let opened =
                         tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;
                     let status = match opened {
                         Ok(Ok(opened)) => return Ok(opened.into_inner()),
                         Ok(Err(status)) => status,
-                        Err(_) => self.too_late(endpoint),
+                        Err(_) => self.timeout_status(endpoint),
                     };
-                    let failure = self.hung_up(endpoint, &status).await;
-                    return Err(failure.unwrap_or_else(|| Failure::of(&status)));
+                    let failure = self.diagnose_closed_connection(endpoint, &status).await;
+                    return Err(failure.unwrap_or_else(|| Failure::from_status(&status)));
                 }
                 Err(failure) => unreachable.push(failure),
             }
         }
-        Err(self.nobody(unreachable))
+        Err(self.all_unreachable_error(unreachable))
     }
 
-    /// From now on asks another agent first than until now.
-    pub(crate) fn turn(&mut self) {
+    /// Rotates the endpoint list, so that later calls try another agent first.
+    pub(crate) fn rotate_endpoints(&mut self) {
         let next = usize::from(self.endpoints.len() > 1);
         self.endpoints.rotate_left(next);
     }
 
-    /// The next piece of a stream that comes by itself; `None`: that was all.
-    pub(crate) async fn next<A>(&self, stream: &mut Streaming<A>) -> Result<Option<A>, Failure> {
+    /// Receives the next message of a stream within the call timeout. Returns `None` at the end of the stream.
+    pub(crate) async fn next_message<A>(
+        &self,
+        stream: &mut Streaming<A>,
+    ) -> Result<Option<A>, Failure> {
         match tokio::time::timeout(self.timeout, stream.message()).await {
-            Ok(piece) => piece.map_err(|status| Failure::of(&status)),
-            Err(_) => Err(Failure::of(&self.too_late("the agent"))),
+            Ok(result) => result.map_err(|status| Failure::from_status(&status)),
+            Err(_) => Err(Failure::from_status(&self.timeout_status("the agent"))),
         }
     }
 
-    fn too_late(&self, who: &str) -> Status {
-        let span = self.timeout.as_millis();
-        Status::deadline_exceeded(format!("{who} did not respond within {span} ms"))
+    fn timeout_status(&self, peer: &str) -> Status {
+        let timeout_ms = self.timeout.as_millis();
+        Status::deadline_exceeded(format!("{peer} did not respond within {timeout_ms} ms"))
     }
 
-    /// The agent hung up before it took the call: nothing was done. Because of the certificates, most likely; then it says so when asked.
-    async fn hung_up(&self, endpoint: &str, status: &Status) -> Option<Failure> {
-        // Only what went wrong on this side has a source.
-        let local = std::error::Error::source(status).is_some();
-        if !local && !was_never_sent(status) {
+    /// Returns a failure if the agent closed the connection before accepting the call, so nothing was executed. The
+    /// likely cause is a certificate problem, which a separate TLS probe diagnoses.
+    async fn diagnose_closed_connection(&self, endpoint: &str, status: &Status) -> Option<Failure> {
+        // Only client-side errors have a source.
+        let is_client_error = std::error::Error::source(status).is_some();
+        if !is_client_error && !was_never_sent(status) {
             return None;
         }
         let refusal = match &self.tls {
             _ if is_local(endpoint) => None,
-            Some(certificates) => certificates.refusal(endpoint).await,
-            None => tls::is_wanted(endpoint).await.then(|| {
+            Some(certificates) => certificates.probe_rejection(endpoint).await,
+            None => tls::is_required(endpoint).await.then(|| {
                 "this agent requires a client certificate, but --insecure sends none".to_owned()
             }),
         };
@@ -198,9 +207,9 @@ impl Client {
             .then(|| Failure::new(Exit::Failed, format!("{endpoint}: closed the connection")))
     }
 
-    /// All agents were tried and none was there.
-    fn nobody(&self, unreachable: Vec<Failure>) -> Failure {
-        let failure = nobody(unreachable);
+    /// Builds the error for unreachable endpoints, with a specific hint if all of them are local sockets.
+    fn all_unreachable_error(&self, unreachable: Vec<Failure>) -> Failure {
+        let failure = merge_connect_errors(unreachable);
         match self.endpoints.iter().all(|endpoint| is_local(endpoint)) {
             true => failure.hint("check the local agent with `systemctl status lvs-agent`, or use another one with --endpoint HOST and a certificate"),
             false => failure,
@@ -216,45 +225,51 @@ impl Client {
         };
         let unreachable =
             |reason: String, exit| Failure::new(exit, format!("{endpoint}: {reason}"));
-        let failed = |error: tonic::transport::Error| match tls_refusal(&error) {
+        let transport_error = |error: tonic::transport::Error| match tls_error_message(&error) {
             Some(refusal) => unreachable(refusal, Exit::Denied),
-            None => unreachable(chain(&error), Exit::Failed),
+            None => unreachable(error_chain(&error), Exit::Failed),
         };
         let mut connection =
-            Endpoint::from_shared(uri).map_err(failed)?.connect_timeout(CONNECT_TIMEOUT);
+            Endpoint::from_shared(uri).map_err(transport_error)?.connect_timeout(CONNECT_TIMEOUT);
         if let Some(certificates) = tls {
-            let tls = certificates.config(CONNECT_TIMEOUT);
-            connection = connection.tls_config(tls).map_err(failed)?;
+            let tls = certificates.tonic_config(CONNECT_TIMEOUT);
+            connection = connection.tls_config(tls).map_err(transport_error)?;
         }
         match tokio::time::timeout(2 * CONNECT_TIMEOUT, connection.connect()).await {
             Ok(connected) => connected
                 .map(|channel| {
-                    ControlClient::new(channel).max_decoding_message_size(LONGEST_ANSWER)
+                    ControlClient::new(channel).max_decoding_message_size(MAX_RESPONSE_LEN)
                 })
-                .map_err(failed),
+                .map_err(transport_error),
             Err(_) => Err(unreachable("no response".into(), Exit::Failed)),
         }
     }
 }
 
-/// Whether the connection was gone before the call was written to it (hyper's text: the type does not reach this far).
+/// Whether the connection closed before the request was written. Matches hyper's error text, because its error type is
+/// not available here.
 fn was_never_sent(status: &Status) -> bool {
     status.code() == Code::Cancelled && status.message().starts_with("operation was canceled")
 }
 
-fn ask_another(status: &Status, repeat: Repeat) -> bool {
-    match repeat {
-        _ if is_no_quorum(status) || is_out_of_it(status) || tls_refusal(status).is_some() => true,
-        Repeat::Freely => matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded),
-        Repeat::IfUndone => false,
+fn should_try_next_endpoint(status: &Status, retry: Retry) -> bool {
+    match retry {
+        _ if is_no_quorum(status)
+            || is_inactive_member(status)
+            || tls_error_message(status).is_some() =>
+        {
+            true
+        }
+        Retry::Idempotent => matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded),
+        Retry::IfNotExecuted => false,
     }
 }
 
-/// All agents were tried and none was there.
-fn nobody(mut unreachable: Vec<Failure>) -> Failure {
-    let denied = unreachable.iter().all(|failure| failure.exit == Exit::Denied);
-    let exit = if denied { Exit::Denied } else { Exit::Failed };
-    let hint = if denied {
+/// Combines the connection errors of all endpoints into one failure.
+fn merge_connect_errors(mut unreachable: Vec<Failure>) -> Failure {
+    let all_denied = unreachable.iter().all(|failure| failure.exit == Exit::Denied);
+    let exit = if all_denied { Exit::Denied } else { Exit::Failed };
+    let hint = if all_denied {
         "check that --ca, --cert and --key belong to this fleet. After a CA rotation, create a new login with `lvsctl operator create`, as root on a director. If the agents run with --insecure, lvsctl needs --insecure too"
     } else {
         "check that lvs-agent is running there, and that it and lvsctl both use certificates or both use --insecure; --endpoint HOST selects another agent"

@@ -1,21 +1,21 @@
-//! The commands of `lvsctl`: each has a file here, with its arguments and what it does.
+//! The subcommands of `lvsctl`. Each has a module with its arguments and implementation.
 //!
-//! For a new command, write such a file, say `hello.rs`, and name it below: `mod hello;` and, in the list, `Hello(hello::Hello)`.
-//! Then list the calls that it makes in `auth/command_calls.rs`, and regenerate the reference.
+//! To add a command, create a module such as `hello.rs`, and add `mod hello;` and `Hello(hello::Hello)` below. Then
+//! list its RPCs in `auth/rpcs_per_command.rs`, and regenerate the reference.
 //!
 //! ```text
-//! /// What `lvsctl --help` says about it.
+//! /// Description for `lvsctl --help`.
 //! #[derive(Debug, clap::Args)]
 //! pub(crate) struct Hello {}
 //!
 //! impl Hello {
-//!     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-//!         // Read files and check arguments; then `options.client()?`; then ask; then `present` the answer.
+//!     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+//!         // Validate the input, get `options.client()?`, make the call, then `format_output`.
 //!     }
 //! }
 //! ```
 
-/// Takes an enum of commands and has each of them run by its own `run`.
+/// Defines an enum of subcommands whose `run` dispatches to each variant's `run`.
 macro_rules! commands {
     ($(#[$about:meta])* $list:ident { $($(#[$attribute:meta])* $name:ident($command:ty),)* }) => {
         $(#[$about])*
@@ -25,11 +25,10 @@ macro_rules! commands {
         }
 
         impl $list {
-            /// Runs the command that the arguments name.
             pub(crate) async fn run(
                 self,
                 options: &crate::options::Options,
-            ) -> Result<crate::output::Done, crate::error::Failure> {
+            ) -> Result<crate::output::Outcome, crate::error::Failure> {
                 match self {
                     $(Self::$name(command) => command.run(options).await,)*
                 }

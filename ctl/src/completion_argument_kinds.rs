@@ -1,8 +1,8 @@
-//! What arguments name, so that the Tab key can offer it.
+//! Marks arguments with the kind of name that they take, for shell completion.
 
 use clap::builder::ArgExt;
 
-/// What an argument names: `#[arg(add = Names::Services)]`.
+/// The kind of name that an argument takes. Attach it with `#[arg(add = Names::Services)]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Names {
     Nodes,
@@ -10,21 +10,21 @@ pub(crate) enum Names {
     Services,
     Pools,
     Vips,
-    /// Services after `lvsctl service`, VIP groups after `lvsctl vip`, and after `lvsctl get` those of the part that it names.
+    /// Names of services, pools or VIP groups, depending on the subcommand or on the section given to `lvsctl get`.
     Objects,
-    /// `scheduler=` after `lvsctl service`, `interface=` after `lvsctl vip`.
+    /// Document keys of the subcommand's object, such as `scheduler=` for `lvsctl service`.
     Keys,
-    /// Nodes and `ADDRESS:PORT`: of the line's service, if it names one; after `undrain` those that are drained.
+    /// Node names and `ADDRESS:PORT`, limited to the given service, if any. For `undrain`, only drained real servers.
     RealServers,
     Revisions,
     Tokens,
     Operators,
-    /// Of operators.
+    /// Operator roles.
     Roles,
     Contexts,
-    /// What stands behind `-o`.
+    /// Output formats for `-o`.
     Forms,
-    /// Words of commands.
+    /// Subcommand names.
     Commands,
 }
 

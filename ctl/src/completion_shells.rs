@@ -1,4 +1,4 @@
-//! Shells that complete what somebody types.
+//! Completion scripts for the supported shells.
 
 use clap::ValueEnum;
 
@@ -11,7 +11,7 @@ pub enum Shell {
 }
 
 impl Shell {
-    /// What the shell has to read, so that it asks.
+    /// Returns the script that registers completion with this shell.
     #[must_use]
     pub const fn script(self) -> &'static str {
         match self {

@@ -1,5 +1,5 @@
-//! Whom to ask and as whom: flags and environment first, then the context in use or `~/.config/lvsmesh/config.yaml`, then this machine's agent, which
-//! trusts root without a certificate.
+//! Resolves the endpoints and credentials. Flags and environment variables take precedence, then the current context or
+//! `~/.config/lvsmesh/config.yaml`, then the local agent, which trusts root without a certificate.
 
 pub(crate) mod contexts;
 pub(crate) mod file;
@@ -10,28 +10,26 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use contexts::Contexts;
-use file::File;
+use file::ConfigFile;
 
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::tls::Pem;
 
-/// The port of an agent that names none.
-const PORT: u16 = 7400;
+const DEFAULT_PORT: u16 = 7400;
 
-/// Where the agent of this machine listens for root, unless its `run_dir` is another one.
-pub(crate) const SOCKET: &str = "/run/lvsmesh/control.sock";
+/// The local agent's control socket for root, with the default `run_dir`.
+pub(crate) const DEFAULT_SOCKET_PATH: &str = "/run/lvsmesh/control.sock";
 
-/// What an endpoint begins with that is a socket's path.
-pub(crate) const UNIX: &str = "unix:";
+/// Prefix of an endpoint that is a Unix socket path.
+pub(crate) const UNIX_PREFIX: &str = "unix:";
 
-/// What a URL begins with that an agent with certificates answers, and one without.
-const HTTPS: &str = "https://";
-const HTTP: &str = "http://";
+const HTTPS_PREFIX: &str = "https://";
+const HTTP_PREFIX: &str = "http://";
 
 /// What the command line says about it.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Connection {
+pub(crate) struct ConnectionArgs {
     /// An agent's address, or unix:PATH. May be repeated; they are tried in order. Default: LVSCTL_ENDPOINTS, then the context, then the local agent.
     #[arg(long, global = true, value_name = "HOST[:PORT]")]
     pub(crate) endpoint: Vec<String>,
@@ -52,7 +50,7 @@ pub(crate) struct Connection {
     pub(crate) insecure: bool,
 
     /// Request timeout.
-    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = parse_timeout)]
     pub(crate) timeout: Duration,
 }
 
@@ -72,59 +70,61 @@ pub(crate) struct TlsArgs {
     pub(crate) key: Option<PathBuf>,
 }
 
-/// Whom to ask and as whom.
+/// Resolved endpoints and credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Config {
-    /// `HOST:PORT` or `unix:PATH`, at least one, to be tried in this order.
+    /// `HOST:DEFAULT_PORT` or `unix:PATH`, at least one, to be tried in this order.
     pub(crate) endpoints: Vec<String>,
     pub(crate) security: Security,
 }
 
-/// How agents know who asks, and the other way round.
+/// How the client and the agent authenticate each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Security {
     /// Mutual TLS.
     Tls { ca: Pem, cert: Pem, key: Pem },
-    /// Nobody knows.
+    /// No authentication.
     Insecure,
-    /// The kernel says it: every endpoint is a socket on this machine.
+    /// The kernel authenticates the client, because every endpoint is a local socket.
     Local,
 }
 
-/// Puts flags, environment and the file below `home` together. Where none of them says anything, `socket` is asked, if it may be.
+/// Merges flags, environment variables and the configuration file under `home`. If nothing is configured, uses `socket`
+/// if it is accessible.
 pub(crate) fn load(
-    connection: &Connection,
+    connection: &ConnectionArgs,
     home: Option<&Path>,
     socket: &Path,
 ) -> Result<Config, Failure> {
-    let contexts = home.map(Contexts::of);
-    let named = connection.context.as_ref().filter(|name| !name.is_empty());
-    let context = match (named, &contexts) {
+    let contexts = home.map(Contexts::in_home);
+    let requested_context = connection.context.as_ref().filter(|name| !name.is_empty());
+    let context = match (requested_context, &contexts) {
         (Some(name), _) => name.clone(),
         (None, Some(contexts)) => contexts.current()?,
-        (None, None) => contexts::DEFAULT.to_owned(),
+        (None, None) => contexts::DEFAULT_CONTEXT.to_owned(),
     };
     let file = match &contexts {
         Some(contexts) => contexts.read(&context)?,
-        None if context == contexts::DEFAULT => File::default(),
+        None if context == contexts::DEFAULT_CONTEXT => ConfigFile::default(),
         None => return Err(Failure::usage("contexts are unavailable: HOME is not set")),
     };
-    let path = contexts.map(|contexts| contexts.file(&context));
-    if says_nothing(connection, &file) && may_be_asked(socket) {
-        let endpoints = vec![format!("{UNIX}{}", socket.display())];
+    let path = contexts.map(|contexts| contexts.config_path(&context));
+    if is_unconfigured(connection, &file) && is_socket_accessible(socket) {
+        let endpoints = vec![format!("{UNIX_PREFIX}{}", socket.display())];
         return Ok(Config { endpoints, security: Security::Local });
     }
-    if says_nothing(connection, &file) && is_stopped(socket) {
+    if is_unconfigured(connection, &file) && is_agent_stopped(socket) {
         let hint = "start it with `systemctl start lvs-agent`; `lvsctl doctor --local` diagnoses the machine without it";
         return Err(Failure::usage("lvs-agent is not running on this machine").hint(hint));
     }
-    let given = given(connection, &file);
-    let endpoints = given.iter().map(|text| endpoint(text)).collect::<Result<Vec<_>, _>>()?;
+    let configured = configured_endpoints(connection, &file);
+    let endpoints =
+        configured.iter().map(|text| parse_endpoint(text)).collect::<Result<Vec<_>, _>>()?;
     let security = match endpoints.iter().all(|endpoint| is_local(endpoint)) {
         true => Security::Local,
-        false => security(connection, file, path.as_deref(), home)?,
+        false => resolve_security(connection, file, path.as_deref(), home)?,
     };
-    match given.iter().find_map(|text| contradiction(text, &security)) {
+    match configured.iter().find_map(|text| scheme_mismatch(text, &security)) {
         Some(failure) => Err(failure),
         None => Ok(Config { endpoints, security }),
     }
@@ -132,56 +132,58 @@ pub(crate) fn load(
 
 /// Whether the endpoint is a socket on this machine.
 pub(crate) fn is_local(endpoint: &str) -> bool {
-    endpoint.starts_with(UNIX)
+    endpoint.starts_with(UNIX_PREFIX)
 }
 
-fn says_nothing(connection: &Connection, file: &File) -> bool {
-    let Connection { endpoint, endpoints, tls, insecure, context: _, timeout: _ } = connection;
-    let named =
+fn is_unconfigured(connection: &ConnectionArgs, file: &ConfigFile) -> bool {
+    let ConnectionArgs { endpoint, endpoints, tls, insecure, context: _, timeout: _ } = connection;
+    let has_tls_flags =
         |TlsArgs { ca, cert, key }: &TlsArgs| ca.is_some() || cert.is_some() || key.is_some();
-    let given = !endpoint.is_empty() || !endpoints.is_empty() || *insecure || named(tls);
-    !given && *file == File::default()
+    let has_flags =
+        !endpoint.is_empty() || !endpoints.is_empty() || *insecure || has_tls_flags(tls);
+    !has_flags && *file == ConfigFile::default()
 }
 
-/// Whether the socket is there and this user may use it. A socket cannot be opened as a file; that it may not be is said first.
-fn may_be_asked(socket: &Path) -> bool {
-    let refusal = fs::File::open(socket).err().map(|error| error.kind());
-    !matches!(refusal, Some(ErrorKind::NotFound | ErrorKind::PermissionDenied))
+/// Whether the socket exists and this user may use it. Opening a socket as a file always fails, but the kernel checks
+/// permissions first.
+fn is_socket_accessible(socket: &Path) -> bool {
+    let error_kind = fs::File::open(socket).err().map(|error| error.kind());
+    !matches!(error_kind, Some(ErrorKind::NotFound | ErrorKind::PermissionDenied))
 }
 
-/// Whether an agent has run here and its socket is gone. The unit keeps the directory.
-fn is_stopped(socket: &Path) -> bool {
+/// Whether an agent has run here and its socket is gone. The systemd unit preserves the runtime directory.
+fn is_agent_stopped(socket: &Path) -> bool {
     socket.try_exists().is_ok_and(|exists| !exists) && socket.parent().is_some_and(Path::is_dir)
 }
 
-/// The endpoints as somebody wrote them, also several in one text.
-fn given(connection: &Connection, file: &File) -> Vec<String> {
-    let given = if !connection.endpoint.is_empty() {
+/// Returns the unparsed endpoints from the source with the highest precedence, split at commas.
+fn configured_endpoints(connection: &ConnectionArgs, file: &ConfigFile) -> Vec<String> {
+    let configured = if !connection.endpoint.is_empty() {
         &connection.endpoint
     } else if !connection.endpoints.is_empty() {
         &connection.endpoints
     } else {
         &file.endpoints
     };
-    if given.is_empty() {
-        return vec![format!("127.0.0.1:{PORT}")];
+    if configured.is_empty() {
+        return vec![format!("127.0.0.1:{DEFAULT_PORT}")];
     }
-    let parts = |text: &String| match is_local(text.trim()) {
+    let split_list = |text: &String| match is_local(text.trim()) {
         // A path may have a comma.
         true => vec![text.clone()],
         false => text.split(',').map(|part| part.trim().to_owned()).collect(),
     };
-    given.iter().flat_map(parts).collect()
+    configured.iter().flat_map(split_list).collect()
 }
 
-/// The scheme says one thing about certificates, and the rest of the configuration another.
-fn contradiction(text: &str, security: &Security) -> Option<Failure> {
+/// Returns an error if the endpoint's URL scheme contradicts the TLS configuration.
+fn scheme_mismatch(text: &str, security: &Security) -> Option<Failure> {
     match security {
-        Security::Insecure if text.starts_with(HTTPS) => Some(
+        Security::Insecure if text.starts_with(HTTPS_PREFIX) => Some(
             Failure::usage(format!("endpoint `{text}` uses TLS, but --insecure is set"))
                 .hint("remove `https://`, or remove --insecure"),
         ),
-        Security::Tls { .. } if text.starts_with(HTTP) => Some(
+        Security::Tls { .. } if text.starts_with(HTTP_PREFIX) => Some(
             Failure::usage(format!(
                 "endpoint `{text}` does not use TLS, but certificates are configured"
             ))
@@ -191,38 +193,40 @@ fn contradiction(text: &str, security: &Security) -> Option<Failure> {
     }
 }
 
-/// `HOST`, `HOST:PORT`, `192.0.2.1`, `2001:db8::1` and `[2001:db8::1]:7400` all name an agent, also as the beginning of a URL.
-fn endpoint(text: &str) -> Result<String, Failure> {
+/// Normalizes an endpoint to `HOST:DEFAULT_PORT` or `unix:PATH`. Also accepts `HOST`, a bare IPv4 or IPv6 address, and
+/// a URL without a path.
+fn parse_endpoint(text: &str) -> Result<String, Failure> {
     let text = text.trim();
-    if let Some(path) = text.strip_prefix(UNIX) {
+    if let Some(path) = text.strip_prefix(UNIX_PREFIX) {
         return match path.starts_with('/') {
             true => Ok(text.to_owned()),
             false => {
-                let why = format!("invalid endpoint `{text}`: expected unix: and an absolute path");
-                Err(Failure::usage(why))
+                let message =
+                    format!("invalid endpoint `{text}`: expected unix: and an absolute path");
+                Err(Failure::usage(message))
             }
         };
     }
-    let text = [HTTPS, HTTP]
+    let text = [HTTPS_PREFIX, HTTP_PREFIX]
         .into_iter()
         .find_map(|scheme| text.strip_prefix(scheme))
         .map_or(text, |rest| rest.strip_suffix('/').unwrap_or(rest));
     if let Ok(address) = text.parse::<std::net::IpAddr>() {
-        return Ok(std::net::SocketAddr::new(address, PORT).to_string());
+        return Ok(std::net::SocketAddr::new(address, DEFAULT_PORT).to_string());
     }
-    let whole = match text.rsplit_once(':') {
+    let host_port = match text.rsplit_once(':') {
         Some((host, port))
             if !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) =>
         {
             text.to_owned()
         }
-        None if !text.is_empty() => format!("{text}:{PORT}"),
+        None if !text.is_empty() => format!("{text}:{DEFAULT_PORT}"),
         Some(_) | None => String::new(),
     };
-    let valid =
-        !whole.is_empty() && format!("http://{whole}").parse::<tonic::transport::Uri>().is_ok();
+    let valid = !host_port.is_empty()
+        && format!("http://{host_port}").parse::<tonic::transport::Uri>().is_ok();
     if valid && !text.contains('/') {
-        Ok(whole)
+        Ok(host_port)
     } else {
         Err(Failure::usage(format!(
             "invalid endpoint `{text}`: expected HOST, HOST:PORT, [IPv6]:PORT or unix:PATH"
@@ -230,9 +234,9 @@ fn endpoint(text: &str) -> Result<String, Failure> {
     }
 }
 
-fn security(
-    connection: &Connection,
-    file: File,
+fn resolve_security(
+    connection: &ConnectionArgs,
+    file: ConfigFile,
     path: Option<&Path>,
     home: Option<&Path>,
 ) -> Result<Security, Failure> {
@@ -241,7 +245,7 @@ fn security(
     }
     let flags = &connection.tls;
     if flags.ca.is_none() && flags.cert.is_none() && flags.key.is_none() && file.insecure {
-        // As the flags refuse it: whoever names certificates does not mean to do without.
+        // Reject `insecure` together with certificates, as the flags do.
         return match (path, file.ca.or(file.cert).or(file.key)) {
             (Some(path), Some(_)) => Err(Failure::usage(format!(
                 "{}: `insecure: true` cannot be combined with `ca`, `cert` or `key`",
@@ -251,7 +255,7 @@ fn security(
             (None | Some(_), _) => Ok(Security::Insecure),
         };
     }
-    // A relative path in the file is relative to the file: it means the same wherever the command is run.
+    // Resolve relative paths against the file's directory, so that the working directory does not matter.
     let base = path.and_then(Path::parent).unwrap_or(Path::new("")).to_owned();
     let absolute = |pem: Pem| match pem {
         Pem::File(file) => Pem::File(match (file.strip_prefix("~"), home) {
@@ -280,9 +284,9 @@ fn security(
     }
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_timeout(text: &str) -> Result<Duration, String> {
     lvsmesh_core::model::text::parse_duration(text)
-        .filter(|span| !span.is_zero())
+        .filter(|timeout| !timeout.is_zero())
         .ok_or_else(|| format!("invalid duration `{text}`: expected a value such as 10s or 500ms"))
 }
 

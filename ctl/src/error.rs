@@ -1,4 +1,4 @@
-//! What went wrong, what to do about it, and the exit code.
+//! Command errors, with their hints and exit codes.
 
 use lvsmesh_core::document::Fault;
 use lvsmesh_proto::v1;
@@ -10,33 +10,29 @@ use crate::render::time;
 /// Exit codes, for scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Done, or nothing to do.
-    Done,
-    /// Failed.
+    /// Success, or nothing to do.
+    Success,
     Failed,
-    /// Wrong usage.
     Usage,
     /// Changes are pending.
     Pending,
-    /// The fleet serves less than it should, or survives less.
+    /// The fleet has reduced capacity or redundancy.
     Degraded,
-    /// No such thing.
     NotFound,
-    /// The desired state moved on.
+    /// The revision changed concurrently.
     Conflict,
     /// No majority of voters can be reached.
     NoQuorum,
-    /// The agent did not answer in time.
     TimedOut,
-    /// Not allowed.
+    /// Authentication or authorization failed.
     Denied,
 }
 
 impl Exit {
-    /// The number; 7 is free.
+    /// Returns the process exit code. Code 7 is unused.
     pub(crate) const fn code(self) -> u8 {
         match self {
-            Self::Done => 0,
+            Self::Success => 0,
             Self::Failed => 1,
             Self::Usage => 2,
             Self::Pending | Self::Degraded => 3,
@@ -49,24 +45,24 @@ impl Exit {
     }
 }
 
-/// A command's end, if something went wrong.
+/// The error of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
-    /// One line, with causes behind colons.
+    /// One line, with causes appended after colons.
     pub(crate) message: String,
-    /// More lines that belong to the message.
+    /// Additional lines, printed indented below the message.
     pub(crate) details: Vec<String>,
-    /// What to do.
+    /// A suggested fix.
     pub(crate) hint: Option<String>,
-    /// Something was asked for, and nobody has said what came of it.
-    pub(crate) unanswered: bool,
+    /// Whether the request may have been executed although no result was received.
+    pub(crate) is_indeterminate: bool,
 }
 
 impl Failure {
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { exit, message, details: Vec::new(), hint: None, unanswered: false }
+        Self { exit, message, details: Vec::new(), hint: None, is_indeterminate: false }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
@@ -77,17 +73,18 @@ impl Failure {
         Self { hint: Some(hint.into()), ..self }
     }
 
-    /// A document that is refused, whoever found what is wrong with it.
-    pub(crate) fn faults(name: &str, faults: &[Fault]) -> Self {
-        /// More are one fault, made by whatever wrote the document.
-        const SHOWN: usize = 50;
+    /// Builds the error for an invalid document, whether lvsctl or an agent found the faults.
+    pub(crate) fn from_faults(name: &str, faults: &[Fault]) -> Self {
+        /// More faults than this usually share one cause in the program that generated the document.
+        const MAX_SHOWN_FAULTS: usize = 50;
         let count = match faults.len() {
             1 => "1 error".to_owned(),
             count => format!("{count} errors"),
         };
-        let mut details: Vec<String> = faults.iter().take(SHOWN).map(ToString::to_string).collect();
-        if faults.len() > SHOWN {
-            details.push(format!("and {} more", faults.len() - SHOWN));
+        let mut details: Vec<String> =
+            faults.iter().take(MAX_SHOWN_FAULTS).map(ToString::to_string).collect();
+        if faults.len() > MAX_SHOWN_FAULTS {
+            details.push(format!("and {} more", faults.len() - MAX_SHOWN_FAULTS));
         }
         Self {
             details,
@@ -95,9 +92,9 @@ impl Failure {
         }
     }
 
-    /// What an agent said no with.
-    pub(crate) fn of(status: &Status) -> Self {
-        if let Some(faults) = trailer::<v1::Faults>(status, "lvsmesh-faults-bin") {
+    /// Converts a gRPC error status, including lvsmesh's trailers.
+    pub(crate) fn from_status(status: &Status) -> Self {
+        if let Some(faults) = decode_trailer::<v1::Faults>(status, "lvsmesh-faults-bin") {
             let faults: Vec<Fault> = faults
                 .faults
                 .into_iter()
@@ -107,16 +104,16 @@ impl Failure {
                     hint: (!hint.is_empty()).then_some(hint),
                 })
                 .collect();
-            return Self::faults("the document", &faults);
+            return Self::from_faults("the document", &faults);
         }
 
-        let no_quorum = is_no_quorum(status) || reason(status) == Some("unconfirmed");
+        let no_quorum = is_no_quorum(status) || reason_code(status) == Some("unconfirmed");
         let exit = match status.code() {
-            _ if tls_refusal(status).is_some() => Exit::Denied,
+            _ if tls_error_message(status).is_some() => Exit::Denied,
             Code::Aborted => Exit::Conflict,
             Code::NotFound => Exit::NotFound,
             Code::Unauthenticated | Code::PermissionDenied => Exit::Denied,
-            // What tonic makes of a deadline that passes on this side.
+            // tonic reports a client-side timeout as `Cancelled`.
             Code::Cancelled | Code::DeadlineExceeded => Exit::TimedOut,
             Code::Unavailable if no_quorum => Exit::NoQuorum,
             Code::Ok
@@ -145,28 +142,30 @@ impl Failure {
         if no_quorum && !message.contains("no quorum") {
             message = format!("no quorum: {message}");
         }
-        // Only what went wrong on this side has a source.
-        if let Some(source) = source(status) {
-            let cause = chain(source);
+        // Only client-side errors have a source.
+        if let Some(source) = error_source(status) {
+            let cause = error_chain(source);
             if !message.contains(&cause) {
                 message =
                     if cause.contains(&message) { cause } else { format!("{message}: {cause}") };
             }
         }
-        let conflict = trailer::<v1::HistoryResponse>(status, "lvsmesh-conflict-bin");
-        // An agent with certificates, for which what comes in clear is noise.
-        let hung_up = message.contains("broken pipe") || message.contains("connection reset");
-        let clear = hung_up.then(|| HUNG_UP.to_owned());
-        let hint =
-            text_trailer(status, "lvsmesh-hint-bin").or_else(|| default_hint(exit)).or(clear);
-        let broken = source(status).is_some() && tls_refusal(status).is_none();
-        // Where no majority can be reached, asking again is for later.
-        let unanswered = broken || reason(status) == Some("unconfirmed-yet");
-        let details = conflict.map_or_else(Vec::new, since);
-        Self { details, hint, unanswered, ..Self::new(exit, message) }
+        let conflict = decode_trailer::<v1::HistoryResponse>(status, "lvsmesh-conflict-bin");
+        // An agent that requires TLS closes a plaintext connection.
+        let is_closed = message.contains("broken pipe") || message.contains("connection reset");
+        let plaintext_hint = is_closed.then(|| PLAINTEXT_HINT.to_owned());
+        let hint = text_trailer(status, "lvsmesh-hint-bin")
+            .or_else(|| default_hint(exit))
+            .or(plaintext_hint);
+        let is_transport_error =
+            error_source(status).is_some() && tls_error_message(status).is_none();
+        // A lost quorum does not count, because an immediate retry would not help.
+        let is_indeterminate = is_transport_error || reason_code(status) == Some("unconfirmed-yet");
+        let details = conflict.map_or_else(Vec::new, describe_conflicting_revisions);
+        Self { details, hint, is_indeterminate, ..Self::new(exit, message) }
     }
 
-    /// For stderr: `error: …`, details, a blank line, `hint: …`.
+    /// Formats the failure for standard error: `error: …`, the details, a blank line, and `hint: …`.
     pub(crate) fn render(&self) -> String {
         let mut text = format!("error: {}\n", self.message);
         for detail in &self.details {
@@ -179,8 +178,8 @@ impl Failure {
     }
 }
 
-/// Who changed what since the revision that a change was made against.
-fn since(history: v1::HistoryResponse) -> Vec<String> {
+/// Describes the revisions made since the one that a rejected change was based on.
+fn describe_conflicting_revisions(history: v1::HistoryResponse) -> Vec<String> {
     let mut revisions = history.revisions;
     revisions.sort_by_key(|revision| revision.revision);
     let mut lines = Vec::new();
@@ -205,7 +204,7 @@ fn default_hint(exit: Exit) -> Option<String> {
         Exit::TimedOut => Some(
             "a change may still take effect: check `lvsctl history` before you retry; --timeout sets how long to wait".into(),
         ),
-        Exit::Done
+        Exit::Success
         | Exit::Failed
         | Exit::Usage
         | Exit::Pending
@@ -214,21 +213,21 @@ fn default_hint(exit: Exit) -> Option<String> {
     }
 }
 
-/// Whether the agent says that no majority of voters can be reached. Then nothing was changed.
+/// Whether the agent reports that it has no quorum, in which case nothing was changed.
 pub(crate) fn is_no_quorum(status: &Status) -> bool {
-    reason(status) == Some("no-quorum")
+    reason_code(status) == Some("no-quorum")
 }
 
-/// The agent takes no part in its fleet: it is no member, or its log failed. It has passed nothing on.
-pub(crate) fn is_out_of_it(status: &Status) -> bool {
-    matches!(reason(status), Some("no-member" | "no-log"))
+/// Whether the agent is not a member or its log has failed. Such an agent has not forwarded the request.
+pub(crate) fn is_inactive_member(status: &Status) -> bool {
+    matches!(reason_code(status), Some("no-member" | "no-log"))
 }
 
-fn reason(status: &Status) -> Option<&str> {
+fn reason_code(status: &Status) -> Option<&str> {
     status.metadata().get("lvsmesh-reason")?.to_str().ok()
 }
 
-fn trailer<M: prost::Message + Default>(status: &Status, name: &'static str) -> Option<M> {
+fn decode_trailer<M: prost::Message + Default>(status: &Status, name: &'static str) -> Option<M> {
     let bytes = status.metadata().get_bin(name)?.to_bytes().ok()?;
     M::decode(bytes).ok()
 }
@@ -238,61 +237,64 @@ fn text_trailer(status: &Status, name: &'static str) -> Option<String> {
     String::from_utf8(bytes.to_vec()).ok().filter(|text| !text.is_empty())
 }
 
-/// The system's and the TLS library's words for a connection that the other end closed.
-fn plain(cause: String) -> String {
-    let closed = ["tls handshake eof", "(os error 32)", "(os error 104)"];
-    if closed.iter().any(|words| cause.contains(words)) {
+/// Replaces OS and TLS library messages for a connection closed by the peer with a clearer one.
+fn simplify_cause(cause: String) -> String {
+    let closed_markers = ["tls handshake eof", "(os error 32)", "(os error 104)"];
+    if closed_markers.iter().any(|marker| cause.contains(marker)) {
         return "the agent closed the connection; it may be overloaded".to_owned();
     }
     cause
 }
 
-/// Joins an error and its sources: `transport error: connection refused`. A source that only repeats what is said already is left out.
-pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = plain(error.to_string());
-    let mut next = source(error);
+/// Joins an error and its sources, as in `transport error: connection refused`. Omits a source whose text is already
+/// included.
+pub(crate) fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut text = simplify_cause(error.to_string());
+    let mut next = error_source(error);
     while let Some(error) = next {
-        let cause = plain(error.to_string());
+        let cause = simplify_cause(error.to_string());
         if !text.contains(&cause) {
             text = format!("{text}: {cause}");
         }
-        next = source(error);
+        next = error_source(error);
     }
     text
 }
 
-/// What `openssl x509 -req` makes without extensions, in which a certificate says whose it is.
-const VERSION_1: &str =
+/// Error for an X.509 version 1 certificate, which `openssl x509 -req` creates if no extensions are given. The identity
+/// is stored in an extension.
+const X509_V1_ERROR: &str =
     "the certificate is X.509 version 1: issue it as version 3, with extensions";
 
-const HUNG_UP: &str = "the agent closed the connection: if its fleet uses TLS, remove --insecure and use your certificate";
+const PLAINTEXT_HINT: &str = "the agent closed the connection: if its fleet uses TLS, remove --insecure and use your certificate";
 
-/// What a TLS handshake or an alert in its place said, if that is what went wrong.
-pub(crate) fn tls_refusal(error: &(dyn std::error::Error + 'static)) -> Option<String> {
+/// Returns the TLS handshake error or fatal alert that caused `error`, if any.
+pub(crate) fn tls_error_message(error: &(dyn std::error::Error + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(error) = error.downcast_ref::<rustls::Error>() {
-            let told = error.to_string();
-            let old = told.contains("UnsupportedCertVersion");
-            return Some(if old { VERSION_1.to_owned() } else { told });
+            let message = error.to_string();
+            let is_version_1 = message.contains("UnsupportedCertVersion");
+            return Some(if is_version_1 { X509_V1_ERROR.to_owned() } else { message });
         }
-        // h2 keeps only the text of an I/O error. In TLS 1.3 a server refuses a client's certificate after the handshake has ended.
+        // h2 keeps only the text of an I/O error. In TLS 1.3, a server rejects a client certificate after the handshake
+        // has completed.
         let text = error.to_string();
         if let Some(start) = text.find("received fatal alert") {
             let alert = &text[start..];
-            let meaning = match alert.contains("UnknownCA") {
+            let explanation = match alert.contains("UnknownCA") {
                 true => ": this certificate is not signed by the fleet's CA",
                 false => "",
             };
-            return Some(format!("{alert}{meaning}"));
+            return Some(format!("{alert}{explanation}"));
         }
-        next = source(error);
+        next = error_source(error);
     }
     None
 }
 
-/// The error's cause. What an I/O error wraps is not its source but itself.
-fn source<'a>(
+/// Returns the cause of `error`. Unwraps I/O errors, because `io::Error::source` skips the wrapped error.
+fn error_source<'a>(
     error: &'a (dyn std::error::Error + 'static),
 ) -> Option<&'a (dyn std::error::Error + 'static)> {
     match error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {

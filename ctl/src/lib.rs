@@ -1,13 +1,13 @@
-//! The operator's tool: a command becomes one call to an agent, and the answer becomes text.
+//! `lvsctl`, the operator's CLI. A command calls an agent over gRPC and renders the response.
 //!
 //! ```text
 //!   args ─▶ command/* ─▶ options, config ─▶ client ══ gRPC ══ any agent
 //!            ▲   └─▶ render ─▶ output ─▶ stdout        error ─▶ stderr, exit code
-//!            └── manifest: a document's file;  interchange: other programs' files;  completion: what the Tab key offers
+//!            └── manifest: document files;  lvsmesh_interop: other programs' files;  completion: Tab key
 //! ```
 //!
-//! Data goes to standard output, everything else to standard error. What a table looks like may change; `-o json` is a promise: its names
-//! are those of the `.proto` files.
+//! Data goes to standard output, and everything else to standard error. Table layouts may change. `-o json` is stable,
+//! and uses the field names of the `.proto` files.
 //!
 //! # Stability
 //!
@@ -37,30 +37,31 @@ use tracing::Instrument as _;
 
 use crate::args::Args;
 use crate::error::{Exit, Failure};
-use crate::output::Done;
+use crate::output::Outcome;
 
 pub use crate::completion_shells::Shell;
 
-/// The command line, of which the manual is made.
+/// Returns the clap command definition, from which the manual is generated.
 #[must_use]
 pub fn usage() -> clap::Command {
     Args::command()
 }
 
-/// Runs the command that the arguments name.
+/// Runs `lvsctl` with the process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    if let Some(answered) = completion::answer(Args::command) {
-        return answered;
+    if let Some(exit_code) = completion::handle_request(Args::command) {
+        return exit_code;
     }
-    let (args, name) = match Args::read(std::env::args_os()) {
-        Ok(read) => read,
+    let (args, name) = match Args::parse_with_name(std::env::args_os()) {
+        Ok(parsed) => parsed,
         Err(error) => {
-            // Help goes to stdout, complaints to stderr; a reader that has left has seen enough.
+            // clap prints help to stdout and errors to stderr. A closed pipe is ignored.
             drop(error.print());
-            if let Some(command) = args::instead(std::env::args_os()).filter(|_| error.use_stderr())
+            if let Some(command) =
+                args::suggest_command(std::env::args_os()).filter(|_| error.use_stderr())
             {
-                output::tell(&format!("hint: use `lvsctl {command}`"));
+                output::print_stderr(&format!("hint: use `lvsctl {command}`"));
             }
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
@@ -70,17 +71,17 @@ pub fn main() -> ExitCode {
         Ok(runtime) => runtime.block_on(run(args, &name)),
         Err(error) => Err(Failure::new(Exit::Failed, format!("cannot start: {error}"))),
     };
-    ExitCode::from(finish(result))
+    ExitCode::from(print_result(result))
 }
 
-async fn run(args: Args, name: &str) -> Result<Done, Failure> {
+async fn run(args: Args, name: &str) -> Result<Outcome, Failure> {
     let telemetry = telemetry::start()?;
     let span =
         tracing::info_span!("lvsctl", otel.name = format!("lvsctl {name}"), otel.kind = "client");
-    telemetry.adopt(&span);
+    telemetry.set_span_parent(&span);
     let result = async {
         let result = args.command.run(&args.options).await;
-        let result = result.and_then(|done| args.options.pick(done));
+        let result = result.and_then(|done| args.options.apply_jsonpath(done));
         if let Err(failure) = &result {
             tracing::error!(exit = failure.exit.code(), "{}", failure.message);
         }
@@ -92,20 +93,20 @@ async fn run(args: Args, name: &str) -> Result<Done, Failure> {
     result
 }
 
-/// Prints the answer or the failure, and gives the exit code.
-fn finish(result: Result<Done, Failure>) -> u8 {
-    let (text, complaint, exit) = match result {
-        Ok(Done { text, complaint, exit }) => (text, complaint, exit),
+/// Prints the outcome or the failure, and returns the exit code.
+fn print_result(result: Result<Outcome, Failure>) -> u8 {
+    let (stdout, stderr, exit) = match result {
+        Ok(Outcome { stdout, stderr, exit }) => (stdout, stderr, exit),
         Err(failure) => (String::new(), failure.render(), failure.exit),
     };
-    let printed = output::write(&text);
-    complaint.lines().for_each(output::tell);
+    let printed = output::write_stdout(&stdout);
+    stderr.lines().for_each(output::print_stderr);
     match printed {
         Err(failure) => {
-            failure.render().lines().for_each(output::tell);
+            failure.render().lines().for_each(output::print_stderr);
             failure.exit.code()
         }
-        // `lvsctl status | head -1` has done what it was asked to.
+        // A closed pipe, as in `lvsctl status | head -1`, is not an error.
         Ok(_) => exit.code(),
     }
 }

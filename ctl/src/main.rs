@@ -1,4 +1,4 @@
-//! `lvsctl`: what operators use.
+//! The `lvsctl` binary.
 
 fn main() -> std::process::ExitCode {
     lvsmesh_proto::version::set_commit(lvsmesh_commit::commit!());

@@ -1,4 +1,4 @@
-//! A file becomes a document, or a list of everything that is wrong with it, before anybody is asked.
+//! Reads and validates a document file without contacting an agent.
 
 use std::path::Path;
 
@@ -10,14 +10,14 @@ use crate::error::{Exit, Failure};
 
 /// Reads the document in `path`, or on standard input if that is `-`.
 pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
-    let (name, text) = text(path)?;
+    let (name, text) = read_text(path)?;
     let parsed = text::yaml(&text);
     if !matches!(parsed, Ok(Value::Map(_)))
-        && let Some((whose, command)) = foreign(&text)
+        && let Some((description, command)) = detect_foreign_format(&text)
     {
         return Err(Failure::new(
             Exit::Failed,
-            format!("{name} is not an lvsmesh document, but {whose}"),
+            format!("{name} is not an lvsmesh document, but {description}"),
         )
         .hint(format!("convert it with `lvsctl import {command} FILE`")));
     }
@@ -25,11 +25,11 @@ pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
     if tree == Value::Null {
         return Err(Failure::new(Exit::Failed, format!("{name} contains no document")));
     }
-    document::decode(&tree).map_err(|faults| Failure::faults(&name, &faults))
+    document::decode(&tree).map_err(|faults| Failure::from_faults(&name, &faults))
 }
 
-/// The text in `path`, or on standard input if that is `-`, after what messages call it.
-pub(crate) fn text(path: &Path) -> Result<(String, Text), Failure> {
+/// Reads `path`, or standard input for `-`. Returns the input's name for messages, and its text.
+pub(crate) fn read_text(path: &Path) -> Result<(String, Text), Failure> {
     let (name, text) = if path == Path::new("-") {
         ("standard input".to_owned(), text::standard_input())
     } else {
@@ -41,8 +41,8 @@ pub(crate) fn text(path: &Path) -> Result<(String, Text), Failure> {
     }
 }
 
-/// Whose file it is, if it can be imported, and by which command.
-fn foreign(text: &Text) -> Option<(&'static str, &'static str)> {
+/// Detects a keepalived or ipvsadm file. Returns its description and the matching `lvsctl import` subcommand.
+fn detect_foreign_format(text: &Text) -> Option<(&'static str, &'static str)> {
     text.as_str().lines().find_map(|line| match line.split_ascii_whitespace().next()? {
         "global_defs"
         | "vrrp_instance"

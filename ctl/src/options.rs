@@ -1,18 +1,18 @@
-//! Options that every command takes: whom to ask, as whom, and in which form to answer.
+//! Global options: endpoints, credentials and output format.
 
 use std::path::{Path, PathBuf};
 
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
-use crate::config::{self, Config, Connection, Security};
+use crate::config::{self, Config, ConnectionArgs, Security};
 use crate::error::Failure;
-use crate::output::{Done, Format, Output, output};
+use crate::output::{Format, Outcome, OutputSpec, parse_output_spec};
 
 /// What stands on the command line beside a command's own arguments.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionArgs,
 
     /// Whole, or parts of it.
     #[arg(
@@ -20,69 +20,76 @@ pub(crate) struct Options {
         long,
         global = true,
         value_name = "FORMAT",
-        value_parser = output,
+        value_parser = parse_output_spec,
         add = Names::Forms,
         help = "Output format: table, wide, json, yaml, or jsonpath={.services[*].name}"
     )]
-    pub(crate) output: Option<Output>,
+    pub(crate) output: Option<OutputSpec>,
 }
 
 impl Options {
-    /// The form that was asked for, or a table.
+    /// Returns the output format, which defaults to a table.
     pub(crate) fn format(&self) -> Format {
-        self.chosen().unwrap_or(Format::Table)
+        self.requested_format().unwrap_or(Format::Table)
     }
 
-    /// The form that was asked for. Parts are picked from JSON.
-    pub(crate) fn chosen(&self) -> Option<Format> {
+    /// Returns the format given with `-o`, if any. JSONPath implies JSON.
+    pub(crate) fn requested_format(&self) -> Option<Format> {
         self.output.as_ref().map(|output| match output {
-            Output::Whole(format) => *format,
-            Output::Parts(_) => Format::Json,
+            OutputSpec::Format(format) => *format,
+            OutputSpec::JsonPath(_) => Format::Json,
         })
     }
 
-    /// The same of a command that prints one answer after another.
-    pub(crate) fn format_of_stream(&self) -> Result<Format, Failure> {
+    /// Returns the output format for `--watch`, which does not support JSONPath.
+    pub(crate) fn stream_format(&self) -> Result<Format, Failure> {
         match &self.output {
-            Some(Output::Parts(_)) => {
+            Some(OutputSpec::JsonPath(_)) => {
                 Err(Failure::usage("--watch cannot be combined with jsonpath")
                     .hint("-o json prints one object per line, which jq can filter"))
             }
-            Some(Output::Whole(_)) | None => Ok(self.format()),
+            Some(OutputSpec::Format(_)) | None => Ok(self.format()),
         }
     }
 
-    /// Picks the parts that were asked for, if any.
-    pub(crate) fn pick(&self, done: Done) -> Result<Done, Failure> {
+    /// Applies the JSONPath template, if any, to the command's output.
+    pub(crate) fn apply_jsonpath(&self, outcome: Outcome) -> Result<Outcome, Failure> {
         match &self.output {
-            Some(Output::Parts(path)) if !done.text.is_empty() => {
-                Ok(Done { text: path.of(&done.text)?, ..done })
+            Some(OutputSpec::JsonPath(path)) if !outcome.stdout.is_empty() => {
+                Ok(Outcome { stdout: path.evaluate(&outcome.stdout)?, ..outcome })
             }
-            Some(Output::Parts(_) | Output::Whole(_)) | None => Ok(done),
+            Some(OutputSpec::JsonPath(_) | OutputSpec::Format(_)) | None => Ok(outcome),
         }
     }
 
-    /// The way to the fleet. Reads the configuration file and the certificates; no agent hears of it before the first call.
+    /// Builds a client from the configuration file and the certificates. Does not connect.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let home = std::env::var_os("HOME").map(PathBuf::from);
-        let config = config::load(&self.connection, home.as_deref(), Path::new(config::SOCKET))?;
+        let config = config::load(
+            &self.connection,
+            home.as_deref(),
+            Path::new(config::DEFAULT_SOCKET_PATH),
+        )?;
         Client::new(config, self.connection.timeout)
     }
 
-    /// The context whose certificate is used, with its name; `None` if the command line names one.
-    pub(crate) fn login(&self) -> Option<(String, config::file::File)> {
-        let contexts = config::contexts::Contexts::of(&PathBuf::from(std::env::var_os("HOME")?));
-        let named = self.connection.context.clone().filter(|name| !name.is_empty());
-        let name = named.or_else(|| contexts.current().ok())?;
+    /// Returns the name and configuration of the context in use, or `None` if `--cert` overrides its certificate.
+    pub(crate) fn active_login(&self) -> Option<(String, config::file::ConfigFile)> {
+        let contexts =
+            config::contexts::Contexts::in_home(&PathBuf::from(std::env::var_os("HOME")?));
+        let requested = self.connection.context.clone().filter(|name| !name.is_empty());
+        let name = requested.or_else(|| contexts.current().ok())?;
         let file = contexts.read(&name).ok().filter(|_| self.connection.tls.cert.is_none())?;
         Some((name, file))
     }
 
-    /// The way to the agent of this machine, by its socket: the usual one, or one that `--endpoint` names.
-    pub(crate) fn own_agent(&self) -> Result<Client, Failure> {
+    /// Builds a client for the local agent's socket: the default one, or those given with `--endpoint`.
+    pub(crate) fn local_client(&self) -> Result<Client, Failure> {
         let endpoints = match &self.connection.endpoint[..] {
-            [] => vec![format!("{}{}", config::UNIX, config::SOCKET)],
-            given if given.iter().all(|endpoint| config::is_local(endpoint)) => given.to_vec(),
+            [] => vec![format!("{}{}", config::UNIX_PREFIX, config::DEFAULT_SOCKET_PATH)],
+            sockets if sockets.iter().all(|endpoint| config::is_local(endpoint)) => {
+                sockets.to_vec()
+            }
             _ => {
                 return Err(Failure::usage("--self uses the local agent's socket, so it cannot be combined with a remote --endpoint")
                     .hint("remove --endpoint, or name the node instead of --self"));

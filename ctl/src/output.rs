@@ -1,4 +1,4 @@
-//! What a command has to say, in the form that was asked for.
+//! Output formats, and writing to standard output and standard error.
 
 mod jsonpath;
 
@@ -9,7 +9,7 @@ use clap::ValueEnum as _;
 use serde::Serialize;
 
 use crate::error::{Exit, Failure};
-use crate::render::colour::printed;
+use crate::render::colour::prepare_for_output;
 use jsonpath::JsonPath;
 
 /// Forms of output.
@@ -26,65 +26,56 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// For people.
     pub(crate) const fn is_table(self) -> bool {
         matches!(self, Self::Table | Self::Wide)
     }
 
-    /// With everything.
     pub(crate) const fn is_wide(self) -> bool {
         matches!(self, Self::Wide)
     }
 }
 
-/// What `-o` asks for.
+/// The parsed value of `-o`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Output {
-    /// All of the answer, in that form.
-    Whole(Format),
-    /// Parts of it.
-    Parts(JsonPath),
+pub(crate) enum OutputSpec {
+    Format(Format),
+    JsonPath(JsonPath),
 }
 
-/// Reads what stands behind `-o`.
-pub(crate) fn output(given: &str) -> Result<Output, String> {
-    if let Some(path) = given.strip_prefix("jsonpath=") {
-        return JsonPath::read(path).map(Output::Parts);
+pub(crate) fn parse_output_spec(argument: &str) -> Result<OutputSpec, String> {
+    if let Some(path) = argument.strip_prefix("jsonpath=") {
+        return JsonPath::parse(path).map(OutputSpec::JsonPath);
     }
-    let whole = Format::from_str(given, false).map(Output::Whole);
-    whole.map_err(|_| "expected table, wide, json, yaml or jsonpath={.KEY}".to_owned())
+    let spec = Format::from_str(argument, false).map(OutputSpec::Format);
+    spec.map_err(|_| "expected table, wide, json, yaml or jsonpath={.KEY}".to_owned())
 }
 
-/// A command's end, if nothing went wrong.
+/// The output and exit code of a command that ran to completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Done {
-    /// For stdout.
-    pub(crate) text: String,
-    /// For stderr; may be empty.
-    pub(crate) complaint: String,
-    /// Most often [`Exit::Done`].
+pub(crate) struct Outcome {
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
     pub(crate) exit: Exit,
 }
 
-impl Done {
-    /// Text for stdout, and success.
-    pub(crate) fn printed(text: String) -> Self {
-        Self { text, complaint: String::new(), exit: Exit::Done }
+impl Outcome {
+    /// Returns a successful outcome that prints `stdout`.
+    pub(crate) fn success(stdout: String) -> Self {
+        Self { stdout, stderr: String::new(), exit: Exit::Success }
     }
 
-    /// The same, with these warnings on stderr.
+    /// Appends `warnings` to the standard error output.
     pub(crate) fn with_warnings(mut self, warnings: &[String]) -> Self {
-        self.complaint.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
+        self.stderr.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
         self
     }
 
-    /// The same, with another exit code.
     pub(crate) fn with_exit(self, exit: Exit) -> Self {
         Self { exit, ..self }
     }
 }
 
-/// An answer with one item for each node.
+/// JSON and YAML output with one item for each node.
 #[derive(Debug, Serialize)]
 pub(crate) struct PerNode<T> {
     pub(crate) nodes: Vec<T>,
@@ -96,33 +87,33 @@ impl<T> FromIterator<T> for PerNode<T> {
     }
 }
 
-/// Puts an answer into the form that was asked for; `table` makes the table.
-pub(crate) fn present(
+/// Formats `value` as JSON or YAML, or calls `table` for the table formats.
+pub(crate) fn format_output(
     format: Format,
-    answer: &impl Serialize,
+    value: &impl Serialize,
     table: impl FnOnce() -> String,
 ) -> Result<String, Failure> {
     match format {
         Format::Table | Format::Wide => Ok(table()),
-        Format::Json => json(answer),
-        Format::Yaml => yaml(answer),
+        Format::Json => to_json(value),
+        Format::Yaml => to_yaml(value),
     }
 }
 
-/// Prints something that more may follow; false if nobody reads any more.
-pub(crate) fn write(text: &str) -> Result<bool, Failure> {
-    write_after("", text)
+/// Writes and flushes `text`. Returns `false` if standard output is closed.
+pub(crate) fn write_stdout(text: &str) -> Result<bool, Failure> {
+    write_stdout_with_prefix("", text)
 }
 
-/// Prints a line on standard error. Whoever has closed that need not know.
-pub(crate) fn tell(line: &str) {
-    let _told = writeln!(std::io::stderr(), "{}", printed(line, false));
+/// Prints a line to standard error, ignoring write errors.
+pub(crate) fn print_stderr(line: &str) {
+    let _result = writeln!(std::io::stderr(), "{}", prepare_for_output(line, false));
 }
 
-/// As [`write`](fn@write), after a command to the terminal.
-pub(crate) fn write_after(command: &str, text: &str) -> Result<bool, Failure> {
+/// Like [`write_stdout`], but first writes `prefix`, which may contain terminal escape sequences.
+pub(crate) fn write_stdout_with_prefix(prefix: &str, text: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
-    let text = format!("{command}{}", printed(text, out.is_terminal()));
+    let text = format!("{prefix}{}", prepare_for_output(text, out.is_terminal()));
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
@@ -130,20 +121,19 @@ pub(crate) fn write_after(command: &str, text: &str) -> Result<bool, Failure> {
     }
 }
 
-pub(crate) fn json(answer: &impl Serialize) -> Result<String, Failure> {
-    serde_json::to_string_pretty(answer)
+pub(crate) fn to_json(value: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string_pretty(value)
         .map(|text| text + "\n")
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))
 }
 
-/// In one line.
-pub(crate) fn json_line(answer: &impl Serialize) -> Result<String, Failure> {
-    serde_json::to_string(answer)
+pub(crate) fn to_json_line(value: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string(value)
         .map(|text| text + "\n")
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))
 }
 
-pub(crate) fn yaml(answer: &impl Serialize) -> Result<String, Failure> {
-    lvsmesh_common::tree::yaml(answer)
+pub(crate) fn to_yaml(value: &impl Serialize) -> Result<String, Failure> {
+    lvsmesh_common::tree::yaml(value)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write YAML: {error}")))
 }

@@ -1,4 +1,4 @@
-//! Answers become text: pure, from messages to `String`.
+//! Pure functions that render gRPC responses as text.
 
 pub(crate) mod auth;
 pub(crate) mod certificates;
@@ -27,28 +27,26 @@ mod vip_holder;
 
 pub(crate) use lvsmesh_core::model::text::time;
 
-/// How a column stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Align {
-    /// Words.
     Left,
-    /// Numbers.
     Right,
 }
 
-/// Text of others, where a line end would make a row of its own.
-fn one_line(text: &str) -> String {
+/// Escapes control characters in untrusted text, so that a line break cannot start a new row.
+fn escape_to_one_line(text: &str) -> String {
     lvsmesh_core::model::text::printable(text, &[])
 }
 
-/// Rows below their headings, two blanks between columns, none at the end of a line. Widths are counted in characters.
-fn columns<const N: usize>(
+/// Aligns `rows` under `headings`, with two spaces between columns and no trailing spaces. Widths are counted in
+/// characters.
+fn format_columns<const N: usize>(
     headings: [(&str, Align); N],
     rows: &[[String; N]],
     indent: &str,
 ) -> String {
     let rows: Vec<[String; N]> =
-        rows.iter().map(|row| row.each_ref().map(|cell| one_line(cell))).collect();
+        rows.iter().map(|row| row.each_ref().map(|cell| escape_to_one_line(cell))).collect();
     let mut widths = headings.map(|(heading, _)| heading.chars().count());
     for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -72,8 +70,8 @@ fn columns<const N: usize>(
     text
 }
 
-/// A dash where there is nothing to say: an empty cell looks like a mistake.
-fn dash(text: &str) -> String {
+/// Returns `text`, or `-` if it is empty, because a blank cell looks like an error.
+fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }
 
@@ -82,13 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up_and_end_without_blanks() {
+    fn columns_are_aligned_without_trailing_spaces() {
         let headings = [("NAME", Align::Left), ("N", Align::Right), ("NOTE", Align::Left)];
         let rows = [
             ["a".to_owned(), "1000".to_owned(), String::new()],
             ["längst".to_owned(), "0".to_owned(), "x".to_owned()],
         ];
-        insta::assert_snapshot!(columns(headings, &rows, "  "), @r"
+        insta::assert_snapshot!(format_columns(headings, &rows, "  "), @r"
         NAME       N  NOTE
         a       1000
         längst     0  x

@@ -1,7 +1,7 @@
-//! The command itself as the root of the trace that it starts.
+//! OpenTelemetry tracing, with one span for the whole command.
 //!
-//! With `OTEL_EXPORTER_OTLP_ENDPOINT` in the environment the command's span is exported there, and agents continue its trace. With
-//! `TRACEPARENT` it is itself a child of whatever started it. Without either nothing is traced here, and agents start their own traces.
+//! If `OTEL_EXPORTER_OTLP_ENDPOINT` is set, the span is exported there and agents continue its trace. If `TRACEPARENT`
+//! is set, the span is a child of that trace. Otherwise lvsctl does not trace, and agents start their own traces.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,77 +21,78 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::error::{Exit, Failure};
 
-const PARENT: &str = "TRACEPARENT";
-const HEADER: &str = "traceparent";
-/// A receiver that is slow or gone must not keep an operator waiting.
+const TRACEPARENT_ENV: &str = "TRACEPARENT";
+const TRACEPARENT_HEADER: &str = "traceparent";
+/// Maximum time to flush spans, so that a slow or unreachable collector does not delay the operator.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sends what is left when it is shut down.
+/// Tracing state of the process. Call `shut_down` to flush pending spans.
 #[derive(Debug)]
 pub(crate) struct Telemetry {
-    traces: Option<SdkTracerProvider>,
-    parent: Option<String>,
+    tracer_provider: Option<SdkTracerProvider>,
+    traceparent: Option<String>,
 }
 
-/// Starts tracing, if the environment asks for it. To be called once, inside the runtime.
+/// Starts tracing if the environment enables it. Call it once, inside the runtime.
 pub(crate) fn start() -> Result<Telemetry, Failure> {
-    let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let parent = set(PARENT);
-    let way = Endpoint::find(Signal::Traces, None, set)
+    let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let traceparent = env_var(TRACEPARENT_ENV);
+    let endpoint = Endpoint::find(Signal::Traces, None, env_var)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot export traces: {error}")))?;
-    if way.is_none() && parent.is_none() {
-        return Ok(Telemetry { traces: None, parent });
+    if endpoint.is_none() && traceparent.is_none() {
+        return Ok(Telemetry { tracer_provider: None, traceparent });
     }
     let mut resource = Resource::builder()
         .with_attribute(opentelemetry::KeyValue::new("service.version", env!("CARGO_PKG_VERSION")));
-    if set("OTEL_SERVICE_NAME").is_none() {
+    if env_var("OTEL_SERVICE_NAME").is_none() {
         resource = resource.with_service_name("lvsctl");
     }
     let mut traces = SdkTracerProvider::builder().with_resource(resource.build());
-    if let Some(way) = way {
-        let exporter = way.spans(FLUSH_TIMEOUT).map_err(|error| {
-            Failure::new(Exit::Failed, format!("cannot export to {way}: {error}"))
+    if let Some(endpoint) = endpoint {
+        let exporter = endpoint.spans(FLUSH_TIMEOUT).map_err(|error| {
+            Failure::new(Exit::Failed, format!("cannot export to {endpoint}: {error}"))
         })?;
         traces = traces.with_batch_exporter(exporter);
     }
     let traces = traces.build();
     let layer = tracing_opentelemetry::layer()
         .with_tracer(traces.tracer("lvsctl"))
-        // Spans of the HTTP/2 client that carries spans away would beget more.
+        // Exclude the exporter's own HTTP/2 spans, because exporting them would create more spans.
         .with_filter(filter_fn(|metadata| metadata.target().starts_with("lvsmesh")));
     tracing_subscriber::registry()
         .with(layer)
         .try_init()
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot start tracing: {error}")))?;
-    Ok(Telemetry { traces: Some(traces), parent })
+    Ok(Telemetry { tracer_provider: Some(traces), traceparent })
 }
 
 impl Telemetry {
-    /// Makes `span` a child of what `TRACEPARENT` names. Must come before the span is first entered.
-    pub(crate) fn adopt(&self, span: &Span) {
-        if let Some(parent) = &self.parent {
-            let carrier = HashMap::from([(HEADER.to_owned(), parent.clone())]);
+    /// Makes `span` a child of the `TRACEPARENT` span. Call it before `span` is first entered.
+    pub(crate) fn set_span_parent(&self, span: &Span) {
+        if let Some(parent) = &self.traceparent {
+            let carrier = HashMap::from([(TRACEPARENT_HEADER.to_owned(), parent.clone())]);
             // Fails only without an OpenTelemetry layer, when there is no trace to join.
             let _ = span.set_parent(TraceContextPropagator::new().extract(&carrier));
         }
     }
 
-    /// Sends what is left. The exporter's thread needs the runtime while it does, so it is waited for elsewhere.
+    /// Flushes pending spans. Waits on a blocking thread, because the exporter needs the runtime to make progress.
     pub(crate) async fn shut_down(self) {
-        let Some(traces) = self.traces else { return };
+        let Some(traces) = self.tracer_provider else { return };
         let flush =
             tokio::task::spawn_blocking(move || traces.shutdown_with_timeout(FLUSH_TIMEOUT));
-        // A trace that is lost is not worth a word to somebody who asked about a fleet.
+        // A lost trace is not worth reporting to the operator.
         drop(tokio::time::timeout(FLUSH_TIMEOUT, flush).await);
     }
 }
 
-/// Writes the current span's context into a request about to be sent.
-pub(crate) fn inject(metadata: &mut MetadataMap) {
+/// Adds the current span's context to the metadata of an outgoing request.
+pub(crate) fn inject_trace_context(metadata: &mut MetadataMap) {
     let mut carrier = HashMap::new();
     TraceContextPropagator::new().inject_context(&Span::current().context(), &mut carrier);
-    let value = carrier.remove(HEADER).and_then(|value| MetadataValue::try_from(value).ok());
+    let value =
+        carrier.remove(TRACEPARENT_HEADER).and_then(|value| MetadataValue::try_from(value).ok());
     if let Some(value) = value {
-        metadata.insert(HEADER, value);
+        metadata.insert(TRACEPARENT_HEADER, value);
     }
 }

@@ -1,4 +1,4 @@
-//! Certificates, and why an agent does not accept them.
+//! Client certificates, and probes that diagnose why an agent rejects a connection.
 
 use std::fmt;
 use std::io::{self, Read as _, Write as _};
@@ -12,53 +12,52 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-use crate::error::{Exit, Failure, tls_refusal};
+use crate::error::{Exit, Failure, tls_error_message};
 
-/// The DNS name in every agent's certificate; which fleet it is of, its authority says.
+/// The DNS name in every agent's certificate. The CA identifies the fleet.
 const SERVER_NAME: &str = "lvsmesh";
 
-/// Longest wait for one more word of an agent that has just hung up.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Connect, read and write timeout of the diagnostic probes.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether the agent there speaks TLS alone.
+/// Probes whether the agent at `endpoint` requires TLS.
 ///
-/// To HTTP/2 in clear it answers with an alert and hangs up, and whether its answer or a broken pipe is seen first is a race. So: say no more than it
-/// reads, and listen.
-pub(crate) async fn is_wanted(endpoint: &str) -> bool {
-    /// First byte of an alert (RFC 8446, 5.1).
+/// Such an agent responds to plaintext HTTP/2 with an alert and closes the connection, so a normal call sees either the
+/// alert or a broken pipe. To avoid this race, the probe sends only as many bytes as the agent reads.
+pub(crate) async fn is_required(endpoint: &str) -> bool {
+    /// Content type of a TLS alert record (RFC 8446, 5.1).
     const ALERT: u8 = 21;
     let endpoint = endpoint.to_owned();
-    let asked = tokio::task::spawn_blocking(move || {
-        let mut socket = connect(&endpoint)?;
-        // As many bytes as a record's header has, none of which begins one.
+    let probe = tokio::task::spawn_blocking(move || {
+        let mut socket = connect_probe(&endpoint)?;
+        // Exactly the length of a TLS record header, but not a valid one.
         socket.write_all(b"PRI *")?;
         let mut first = [0];
         socket.read_exact(&mut first)?;
         io::Result::Ok(first == [ALERT])
     });
-    matches!(asked.await, Ok(Ok(true)))
+    matches!(probe.await, Ok(Ok(true)))
 }
 
-fn connect(endpoint: &str) -> io::Result<TcpStream> {
+fn connect_probe(endpoint: &str) -> io::Result<TcpStream> {
     let address =
         endpoint.to_socket_addrs()?.next().ok_or_else(|| io::Error::other("no address"))?;
-    let socket = TcpStream::connect_timeout(&address, PATIENCE)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    let socket = TcpStream::connect_timeout(&address, PROBE_TIMEOUT)?;
+    socket.set_read_timeout(Some(PROBE_TIMEOUT))?;
+    socket.set_write_timeout(Some(PROBE_TIMEOUT))?;
     Ok(socket)
 }
 
-/// A certificate or a key.
+/// A PEM certificate or key, inline or in a file.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Pem {
-    /// In that file.
     File(PathBuf),
     Text(String),
 }
 
 impl Pem {
-    /// As somebody wrote it: the text itself, or where it is.
-    pub(crate) fn of(text: String) -> Self {
+    /// Interprets a configuration value as inline PEM if it has a PEM header, and otherwise as a path.
+    pub(crate) fn from_config_value(text: String) -> Self {
         if text.contains("-----BEGIN ") { Self::Text(text) } else { Self::File(text.into()) }
     }
 }
@@ -73,13 +72,13 @@ impl fmt::Debug for Pem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => path.fmt(f),
-            // It may be a key.
+            // The text may be a private key.
             Self::Text(_) => f.write_str("(PEM)"),
         }
     }
 }
 
-/// An operator's certificate as PEM, with the fleet's authority.
+/// An operator's certificate and key, and the fleet's CA certificate, all as PEM.
 #[derive(Clone)]
 pub(crate) struct Certificates {
     ca: Vec<u8>,
@@ -110,8 +109,8 @@ impl Certificates {
         Ok(Self { ca: read(ca)?, cert: read(cert)?, key: read(key)? })
     }
 
-    /// For the connection that asks.
-    pub(crate) fn config(&self, timeout: Duration) -> ClientTlsConfig {
+    /// Returns the TLS configuration for gRPC connections.
+    pub(crate) fn tonic_config(&self, timeout: Duration) -> ClientTlsConfig {
         ClientTlsConfig::new()
             .domain_name(SERVER_NAME)
             .ca_certificate(Certificate::from_pem(&self.ca))
@@ -119,31 +118,32 @@ impl Certificates {
             .timeout(timeout)
     }
 
-    /// Whether they are certificates and a key that go together.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        self.client().map(drop).map_err(|error| error.to_string())
+    /// Checks that the certificates parse and that the key matches.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        self.rustls_config().map(drop).map_err(|error| error.to_string())
     }
 
-    /// What an agent that has hung up has against these certificates; `None` if it is not them.
+    /// Returns the TLS error with which the agent rejects these certificates, or `None` if it does not reject them.
     ///
-    /// In TLS 1.3 a server refuses a client's certificate after the client's handshake has ended. By then the call is on its way, and
-    /// whether its writer sees the alert or a broken pipe is a race. So: shake hands once more, say nothing, and listen.
-    pub(crate) async fn refusal(&self, endpoint: &str) -> Option<String> {
+    /// In TLS 1.3, a server rejects a client certificate after the client has completed its handshake. A normal call is
+    /// already being written by then, and sees either the alert or a broken pipe. To avoid this race, the probe repeats
+    /// the handshake and then only reads.
+    pub(crate) async fn probe_rejection(&self, endpoint: &str) -> Option<String> {
         let (certificates, endpoint) = (self.clone(), endpoint.to_owned());
-        let listening = tokio::task::spawn_blocking(move || certificates.listen(&endpoint));
-        let heard = listening.await.ok()?;
-        heard.err().and_then(|error| tls_refusal(&error))
+        let probe = tokio::task::spawn_blocking(move || certificates.handshake_and_read(&endpoint));
+        let result = probe.await.ok()?;
+        result.err().and_then(|error| tls_error_message(&error))
     }
 
-    fn listen(&self, endpoint: &str) -> io::Result<()> {
-        let mut socket = connect(endpoint)?;
+    fn handshake_and_read(&self, endpoint: &str) -> io::Result<()> {
+        let mut socket = connect_probe(endpoint)?;
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
-        let mut connection =
-            ClientConnection::new(Arc::new(self.client()?), name).map_err(io::Error::other)?;
+        let mut connection = ClientConnection::new(Arc::new(self.rustls_config()?), name)
+            .map_err(io::Error::other)?;
         while connection.is_handshaking() {
             connection.complete_io(&mut socket)?;
         }
-        // Session tickets may come before the verdict; a server that accepts us speaks HTTP/2 first.
+        // Session tickets may precede the alert. A server that accepts the certificate sends HTTP/2 data first.
         loop {
             if connection.read_tls(&mut socket)? == 0 {
                 return Ok(());
@@ -155,7 +155,7 @@ impl Certificates {
         }
     }
 
-    fn client(&self) -> io::Result<ClientConfig> {
+    fn rustls_config(&self) -> io::Result<ClientConfig> {
         let mut roots = RootCertStore::empty();
         for root in CertificateDer::pem_slice_iter(&self.ca) {
             roots.add(root.map_err(io::Error::other)?).map_err(io::Error::other)?;

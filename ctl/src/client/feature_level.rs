@@ -1,4 +1,5 @@
-//! An older agent drops the keys of a document that it does not know, and reports success. So it is asked for its feature level first.
+//! Checks an agent's feature level before a document is sent, because an older agent drops unknown keys and reports
+//! success.
 
 use lvsmesh_core::document::feature_level::{Need, newest_unsupported_key};
 use lvsmesh_core::model::Document;
@@ -9,33 +10,35 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
-/// The keys of a document that is to be sent: the newest one, unless every release knows them all.
+/// The feature level that a document's newest key requires. Holds `None` if every release supports all its keys.
 #[derive(Debug)]
-pub(crate) struct Keys(Option<Need>);
+pub(crate) struct RequiredLevel(Option<Need>);
 
-impl Keys {
-    pub(crate) fn of(document: &Document) -> Self {
+impl RequiredLevel {
+    pub(crate) fn for_document(document: &Document) -> Self {
         Self(newest_unsupported_key(document, OLDEST))
     }
 
-    /// Fails if the agent on this connection, or a leader that it forwards to, would drop a key. From level 4 on, an agent checks the leader itself.
+    /// Fails if the agent on this connection, or a leader that it forwards to, would drop a key. From level 4 on, an
+    /// agent checks the leader itself.
     pub(crate) async fn check(&self, control: &mut ControlClient<Channel>) -> Result<(), Status> {
         let Some(Need { path, word, level }) = &self.0 else { return Ok(()) };
         let mut agent = control.version(VersionRequest {}).await?.into_inner();
         if agent.level >= *level {
             return Ok(());
         }
-        // Older agents report no level. One of level 3 remembers requests once it knows that every member has that level, which it learns for a status.
-        let fleet_may_know = *level <= Feature::Audit.level();
-        if fleet_may_know && !agent.remembers_requests {
+        // Older agents report no level. A level 3 agent sets `remembers_requests` once it has seen that every member is
+        // at level 3. A status request makes it query the members.
+        let may_be_supported = *level <= Feature::Audit.level();
+        if may_be_supported && !agent.remembers_requests {
             control.status(StatusRequest::default()).await?;
             agent = control.version(VersionRequest {}).await?.into_inner();
         }
-        if fleet_may_know && agent.remembers_requests {
+        if may_be_supported && agent.remembers_requests {
             return Ok(());
         }
         let (node, version) = (agent.node, agent.version);
-        let or_others = if fleet_may_know { ", or another member," } else { "" };
+        let or_others = if may_be_supported { ", or another member," } else { "" };
         let mut refusal = Status::failed_precondition(format!(
             "{path}: `{word}` needs feature level {level}, which node `{node}` (version {version}){or_others} does not have; nothing was changed"
         ));

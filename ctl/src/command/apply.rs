@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::submit_revision::{Change, ChangeOptions};
+use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::error::Failure;
 use crate::manifest;
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,10 +33,12 @@ pub(crate) struct Apply {
 }
 
 impl Apply {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let Self { file, consent, expected_revision: expected } = self;
-        consent.check()?;
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let Self { file, consent: change_options, expected_revision } = self;
+        change_options.validate()?;
         let document = manifest::read(&file)?;
-        Change { document, expected, consent }.submit(&options.client()?, options.format()).await
+        ChangeRequest { document, expected_revision, change_options }
+            .submit(&options.client()?, options.format())
+            .await
     }
 }

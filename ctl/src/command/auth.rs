@@ -1,17 +1,17 @@
-//! `lvsctl auth`: who one is to a fleet, and what one may do there.
+//! `lvsctl auth`: the caller's identity and permissions.
 
 mod rpcs_per_command;
 
 use lvsmesh_proto::v1;
 use rpcs_per_command::{VERBS, Verb};
 
-use super::submit_revision::author;
-use crate::client::Repeat;
+use super::submit_revision::local_author;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, present};
-use crate::render::{self, auth::Answer};
+use crate::output::{Outcome, format_output};
+use crate::render::{self, auth::CommandAccess};
 
 /// Show your identity and permissions.
 #[derive(Debug, clap::Subcommand)]
@@ -34,38 +34,44 @@ pub(crate) struct CanI {
 }
 
 impl Auth {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
             Self::Whoami => {
-                let me = ask(options).await?;
-                present(options.format(), &me, || render::auth::table(&me)).map(Done::printed)
+                let identity = fetch_identity(options).await?;
+                format_output(options.format(), &identity, || {
+                    render::auth::identity_table(&identity)
+                })
+                .map(Outcome::success)
             }
             Self::CanI(CanI { list: true, .. }) => {
-                let me = ask(options).await?;
-                let answers: Vec<Answer> =
-                    VERBS.iter().map(|verb| verb.answer(&me.permissions)).collect();
-                present(options.format(), &answers, || render::auth::answers(&answers))
-                    .map(Done::printed)
+                let identity = fetch_identity(options).await?;
+                let access_list: Vec<CommandAccess> =
+                    VERBS.iter().map(|verb| verb.check_access(&identity.permissions)).collect();
+                format_output(options.format(), &access_list, || {
+                    render::auth::access_table(&access_list)
+                })
+                .map(Outcome::success)
             }
             Self::CanI(CanI { verb, list: false }) => {
                 let words = verb.join(" ");
-                let verb = Verb::called(&words).ok_or_else(|| {
+                let verb = Verb::find_by_name(&words).ok_or_else(|| {
                     Failure::usage(format!("unknown command `{words}`"))
                         .hint("`lvsctl auth can-i --list` lists the commands")
                 })?;
-                let answer = verb.answer(&ask(options).await?.permissions);
-                let exit = if answer.allowed { Exit::Done } else { Exit::Failed };
-                let text = present(options.format(), &answer, || format!("{}\n", answer.word()))?;
-                Ok(Done::printed(text).with_exit(exit))
+                let access = verb.check_access(&fetch_identity(options).await?.permissions);
+                let exit = if access.allowed { Exit::Success } else { Exit::Failed };
+                let text =
+                    format_output(options.format(), &access, || format!("{}\n", access.summary()))?;
+                Ok(Outcome::success(text).with_exit(exit))
             }
         }
     }
 }
 
-async fn ask(options: &Options) -> Result<v1::WhoAmIResponse, Failure> {
-    let request = v1::WhoAmIRequest { unverified_author: author() };
+async fn fetch_identity(options: &Options) -> Result<v1::WhoAmIResponse, Failure> {
+    let request = v1::WhoAmIRequest { unverified_author: local_author() };
     options
         .client()?
-        .call(Repeat::Freely, request, async |control, request| control.who_am_i(request).await)
+        .call(Retry::Idempotent, request, async |control, request| control.who_am_i(request).await)
         .await
 }

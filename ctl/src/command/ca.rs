@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::tell;
-use crate::output::{Done, present};
+use crate::output::print_stderr;
+use crate::output::{Outcome, format_output};
 use crate::render;
 
-/// How often `--wait` looks how far it is.
-const LOOK: Duration = Duration::from_millis(500);
+/// Polling interval of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Inspect or rotate the fleet's certificate authority.
 #[derive(Debug, clap::Subcommand)]
@@ -39,98 +39,109 @@ pub(crate) struct Rotate {
     wait: bool,
 
     /// Timeout for --wait. Exits with 8; the rotation continues.
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = span, requires = "wait")]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_deadline, requires = "wait")]
     deadline: Duration,
 }
 
-fn span(text: &str) -> Result<Duration, &'static str> {
+fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
     text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
 }
 
 impl Ca {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
         match self {
             Self::Status => {
-                let answer = ask(&client).await?;
-                let table = || render::certificates::page(&answer);
-                present(format, &answer, table).map(Done::printed)
+                let response = list_certificates(&client).await?;
+                let table = || render::certificates::status_report(&response);
+                format_output(format, &response, table).map(Outcome::success)
             }
             Self::Rotate(Rotate { without, wait, deadline }) => {
                 let renewal = renewal::Renewal::new()?;
-                let request =
-                    v1::RotateAuthorityRequest { without, renewal: renewal.request.clone() };
-                let mut begun = client
-                    .call(Repeat::Freely, request, async |control, request| {
+                let request = v1::RotateAuthorityRequest { without, renewal: renewal.csr.clone() };
+                let mut rotation = client
+                    .call(Retry::Idempotent, request, async |control, request| {
                         control.rotate_authority(request).await
                     })
                     .await?;
-                if !begun.ending.is_empty() {
-                    let names: Vec<&str> = begun.ending.iter().map(|it| it.name.as_str()).collect();
-                    tell(&format!(
+                if !rotation.ending.is_empty() {
+                    let names: Vec<&str> =
+                        rotation.ending.iter().map(|it| it.name.as_str()).collect();
+                    print_stderr(&format!(
                         "these logins will stop working when the old CA is retired; replace them with `lvsctl operator create`: {}",
                         names.join(", ")
                     ));
                 }
-                let client = match begun.renewed.take() {
-                    Some(login) => accepted(renewal.keep(login, options, client)?).await,
+                let client = match rotation.renewed.take() {
+                    Some(login) => {
+                        wait_until_login_accepted(renewal.save_login(login, options, client)?).await
+                    }
                     None => client,
                 };
                 if wait {
-                    settle(&client, &begun.to, deadline).await?;
+                    wait_for_rotation(&client, &rotation.to, deadline).await?;
                 }
-                let table = || render::certificates::begun(&begun, wait);
-                present(format, &begun, table).map(Done::printed)
+                let table = || render::certificates::rotation_result(&rotation, wait);
+                format_output(format, &rotation, table).map(Outcome::success)
             }
         }
     }
 }
 
-/// Waits until an agent accepts a new login, which takes seconds.
-async fn accepted(client: Client) -> Client {
-    let began = Instant::now();
-    while ask(&client).await.is_err() && began.elapsed() < Duration::from_secs(30) {
-        tokio::time::sleep(LOOK).await;
+/// Waits up to 30 s until an agent accepts the client's new certificate.
+async fn wait_until_login_accepted(client: Client) -> Client {
+    let started_at = Instant::now();
+    while list_certificates(&client).await.is_err()
+        && started_at.elapsed() < Duration::from_secs(30)
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     client
 }
 
-async fn ask(client: &Client) -> Result<v1::ListCertificatesResponse, Failure> {
+async fn list_certificates(client: &Client) -> Result<v1::ListCertificatesResponse, Failure> {
     let request = v1::ListCertificatesRequest {};
     client
-        .call(Repeat::Freely, request, async |control, request| {
+        .call(Retry::Idempotent, request, async |control, request| {
             control.list_certificates(request).await
         })
         .await
 }
 
-/// Waits until no authority but the new one is trusted, and says whom that waits for.
-async fn settle(client: &Client, to: &str, deadline: Duration) -> Result<(), Failure> {
-    let began = Instant::now();
-    let mut told = String::new();
+/// Waits until only the new CA is trusted, and prints which nodes the rotation is waiting for.
+async fn wait_for_rotation(
+    client: &Client,
+    new_ca_id: &str,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let started_at = Instant::now();
+    let mut last_printed = String::new();
     loop {
-        let answer = ask(client).await?;
-        let waits = match &answer.rotation {
-            Some(rotation) => render::certificates::waits_for(rotation),
-            None if answer.nodes.iter().all(|node| is_done(node, to)) => return Ok(()),
+        let response = list_certificates(client).await?;
+        let pending = match &response.rotation {
+            Some(rotation) => render::certificates::pending_nodes_suffix(rotation),
+            None if response.nodes.iter().all(|node| has_finished_rotation(node, new_ca_id)) => {
+                return Ok(());
+            }
             None => String::new(),
         };
-        if began.elapsed() >= deadline {
-            let span = text::duration(deadline);
-            let message = format!("the CA rotation did not finish within {span}{waits}");
+        if started_at.elapsed() >= timeout {
+            let timeout_text = text::duration(timeout);
+            let message = format!("the CA rotation did not finish within {timeout_text}{pending}");
             return Err(Failure::new(Exit::TimedOut, message).hint(
                 "the rotation continues in the background; `--without NODE` skips a node, which then has to rejoin",
             ));
         }
-        if !waits.is_empty() && told != waits {
-            tell(&format!("waiting{waits}"));
-            told = waits;
+        if !pending.is_empty() && last_printed != pending {
+            print_stderr(&format!("waiting{pending}"));
+            last_printed = pending;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether the node trusts the new authority alone; one that says nothing was not waited for.
-fn is_done(node: &v1::NodeCertificate, to: &str) -> bool {
-    !node.silent.is_empty() || node.trusts.iter().all(|authority| authority.id == to)
+/// Whether the node trusts only the new CA. A node that does not respond counts as done, because the rotation skipped
+/// it.
+fn has_finished_rotation(node: &v1::NodeCertificate, new_ca_id: &str) -> bool {
+    !node.silent.is_empty() || node.trusts.iter().all(|authority| authority.id == new_ca_id)
 }

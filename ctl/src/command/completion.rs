@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::completion_shells::Shell;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 
 const EXAMPLES: &str = "\
 The packages install these scripts. Otherwise:
@@ -26,14 +26,13 @@ impl Completion {
         clippy::unused_async,
         reason = "every command runs like this, and others ask an agent"
     )]
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let script = self.shell.script();
         let json = Json { script };
-        present(options.format(), &json, || script.to_owned()).map(Done::printed)
+        format_output(options.format(), &json, || script.to_owned()).map(Outcome::success)
     }
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     script: &'a str,

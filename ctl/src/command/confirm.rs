@@ -3,11 +3,11 @@
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::submit_revision::{author, request_id};
+use super::submit_revision::{local_author, new_request_id};
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -24,23 +24,22 @@ pub(crate) struct Confirm {
 }
 
 impl Confirm {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let revision = self.revision.unwrap_or(0);
-        let (unverified_author, name) = (author(), request_id());
-        let request_id = name.clone();
+        let (unverified_author, id) = (local_author(), new_request_id());
+        let request_id = id.clone();
         let request = v1::ConfirmRequest { revision, unverified_author, request_id };
-        let answer = options
+        let response = options
             .client()?
-            .change(&name, request, async |control, request| control.confirm(request).await)
+            .call_mutating(&id, request, async |control, request| control.confirm(request).await)
             .await?;
-        let revision = answer.revision;
+        let revision = response.revision;
         let json = Json { revision };
         let table = || format!("revision {revision} confirmed\n");
-        present(options.format(), &json, table).map(Done::printed)
+        format_output(options.format(), &json, table).map(Outcome::success)
     }
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json {
     revision: u64,

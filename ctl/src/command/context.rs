@@ -1,4 +1,4 @@
-//! `lvsctl context`: several fleets side by side.
+//! `lvsctl context`: switches between the saved logins of several fleets.
 
 use std::path::PathBuf;
 
@@ -6,10 +6,10 @@ use serde::Serialize;
 
 use crate::completion_argument_kinds::Names;
 use crate::config::contexts::Contexts;
-use crate::config::file::File;
+use crate::config::file::ConfigFile;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::render;
 
 /// Switch between fleets.
@@ -31,11 +31,11 @@ pub(crate) enum Context {
     },
 }
 
-/// Those of whoever runs this.
-pub(super) fn own() -> Result<Contexts, Failure> {
+/// Returns the contexts in the current user's home directory.
+pub(super) fn user_contexts() -> Result<Contexts, Failure> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
-    let none = || Failure::new(Exit::Failed, "cannot store contexts: HOME is not set");
-    home.as_deref().map(Contexts::of).ok_or_else(none)
+    let no_home_error = || Failure::new(Exit::Failed, "cannot store contexts: HOME is not set");
+    home.as_deref().map(Contexts::in_home).ok_or_else(no_home_error)
 }
 
 impl Context {
@@ -43,49 +43,48 @@ impl Context {
         clippy::unused_async,
         reason = "every command runs like this, and others ask an agent"
     )]
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let contexts = own()?;
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let contexts = user_contexts()?;
         match self {
             Self::List => list(&contexts, options),
             Self::Use { name } => {
-                contexts.choose(&name)?;
-                say(options, &name, format!("switched to context {name}\n"))
+                contexts.set_current(&name)?;
+                present_result(options, &name, format!("switched to context {name}\n"))
             }
             Self::Remove { name } => {
                 contexts.remove(&name)?;
-                say(options, &name, format!("removed context {name}\n"))
+                present_result(options, &name, format!("removed context {name}\n"))
             }
         }
     }
 }
 
-fn say(options: &Options, name: &str, text: String) -> Result<Done, Failure> {
-    let json = Named { name };
-    present(options.format(), &json, || text).map(Done::printed)
+fn present_result(options: &Options, name: &str, text: String) -> Result<Outcome, Failure> {
+    let json = NameJson { name };
+    format_output(options.format(), &json, || text).map(Outcome::success)
 }
 
-fn list(contexts: &Contexts, options: &Options) -> Result<Done, Failure> {
+fn list(contexts: &Contexts, options: &Options) -> Result<Outcome, Failure> {
     let current = contexts.current()?;
-    let mut all = Vec::new();
-    for name in contexts.all()? {
+    let mut entries = Vec::new();
+    for name in contexts.names()? {
         let file = contexts.read(&name)?;
-        let used = name == current;
-        all.push((name, used, file));
+        let in_use = name == current;
+        entries.push((name, in_use, file));
     }
-    let json = all.iter().map(listed).collect::<Vec<_>>();
+    let json = entries.iter().map(context_json).collect::<Vec<_>>();
     let table = || {
-        let rows = all.iter().map(|(name, used, file)| {
-            let File { operator, role, until, endpoints, fleet, .. } = file.clone();
-            (*used, [name.clone(), operator, role, until, endpoints.join(", "), fleet])
+        let rows = entries.iter().map(|(name, in_use, file)| {
+            let ConfigFile { operator, role, expires_at, endpoints, fleet, .. } = file.clone();
+            (*in_use, [name.clone(), operator, role, expires_at, endpoints.join(", "), fleet])
         });
         render::context::table(&rows.collect::<Vec<_>>(), options.format().is_wide())
     };
-    present(options.format(), &json, table).map(Done::printed)
+    format_output(options.format(), &json, table).map(Outcome::success)
 }
 
-/// One context.
 #[derive(Debug, Serialize)]
-struct Listed<'a> {
+struct ContextJson<'a> {
     name: &'a str,
     in_use: bool,
     fleet: &'a str,
@@ -95,13 +94,12 @@ struct Listed<'a> {
     endpoints: &'a [String],
 }
 
-fn listed((name, in_use, file): &(String, bool, File)) -> Listed<'_> {
-    let File { fleet, operator, role, until, endpoints, .. } = file;
-    Listed { name, in_use: *in_use, fleet, operator, role, until, endpoints }
+fn context_json((name, in_use, file): &(String, bool, ConfigFile)) -> ContextJson<'_> {
+    let ConfigFile { fleet, operator, role, expires_at, endpoints, .. } = file;
+    ContextJson { name, in_use: *in_use, fleet, operator, role, until: expires_at, endpoints }
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
-struct Named<'a> {
+struct NameJson<'a> {
     name: &'a str,
 }

@@ -16,7 +16,7 @@ impl Debug {
     pub(super) async fn run(
         self,
         options: &crate::options::Options,
-    ) -> Result<crate::output::Done, crate::error::Failure> {
+    ) -> Result<crate::output::Outcome, crate::error::Failure> {
         let Self::Bundle(bundle) = self;
         bundle.run(options).await
     }

@@ -6,14 +6,14 @@ use lvsmesh_core::document::{self};
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::get::{Desired, revision};
-use crate::client::Repeat;
+use super::get::{Desired, fetch_revision};
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::{Done, present};
-use crate::render::colour::Paint;
+use crate::output::{Outcome, format_output};
+use crate::render::colour::Painter;
 use crate::render::plan;
 
 const EXAMPLES: &str = "\
@@ -49,64 +49,67 @@ pub(crate) struct Diff {
 }
 
 impl Diff {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         if self.kernel {
-            return kernels(self.node.unwrap_or_default(), options).await;
+            return diff_kernels(self.node.unwrap_or_default(), options).await;
         }
         if self.from.is_none() && self.file.is_none() {
             return Err(Failure::usage("nothing to compare the fleet with").hint(
                 "specify a revision, a file with -f, or --kernel; see `lvsctl diff --help`",
             ));
         }
-        let read = self.file.map(|path| Ok((path.display().to_string(), manifest::read(&path)?)));
-        let read = read.transpose()?;
+        let from_file =
+            self.file.map(|path| Ok((path.display().to_string(), manifest::read(&path)?)));
+        let from_file = from_file.transpose()?;
         let client = options.client()?;
-        let before = revision(&client, self.from.unwrap_or(0)).await?;
-        let (to, after, warning) = match read {
+        let before = fetch_revision(&client, self.from.unwrap_or(0)).await?;
+        let (to, after, warning) = match from_file {
             Some((name, document)) => (name, document, ""),
             None => {
                 let Desired { revision, document, warning } =
-                    revision(&client, self.to.unwrap_or(0)).await?;
+                    fetch_revision(&client, self.to.unwrap_or(0)).await?;
                 (format!("revision {revision}"), document, warning)
             }
         };
         let from = format!("revision {}", before.revision);
         let changes = document::changes(&before.document, &after);
         let json = Json { from: &from, to: &to, changes: &changes };
-        let text = present(options.format(), &json, || table(&from, &to, &changes))?;
-        let exit = if changes.is_empty() { Exit::Done } else { Exit::Pending };
-        let complaint = if before.warning.is_empty() { warning } else { before.warning };
-        Ok(Done { complaint: complaint.to_owned(), exit, text })
+        let stdout =
+            format_output(options.format(), &json, || render_changes(&from, &to, &changes))?;
+        let exit = if changes.is_empty() { Exit::Success } else { Exit::Pending };
+        let stderr = if before.warning.is_empty() { warning } else { before.warning };
+        Ok(Outcome { stderr: stderr.to_owned(), exit, stdout })
     }
 }
 
-/// What is still to be done to kernels.
-async fn kernels(node: String, options: &Options) -> Result<Done, Failure> {
+/// Shows the pending kernel changes of `node`, or of all nodes if `node` is empty.
+async fn diff_kernels(node: String, options: &Options) -> Result<Outcome, Failure> {
     let request = v1::PlanRequest { node, ..v1::PlanRequest::default() };
-    let answer = options
+    let response = options
         .client()?
-        .call(Repeat::Freely, request, async |control, request| control.plan(request).await)
+        .call(Retry::Idempotent, request, async |control, request| control.plan(request).await)
         .await?;
-    let nodes = &answer.nodes;
-    let json = KernelJson { revision: answer.revision, nodes };
+    let nodes = &response.nodes;
+    let json = KernelJson { revision: response.revision, nodes };
     let table = || {
-        let idle = format!("in sync with revision {}", answer.revision);
-        let others = nodes.iter().flat_map(|node| {
+        let in_sync_text = format!("in sync with revision {}", response.revision);
+        let unmanaged = nodes.iter().flat_map(|node| {
             node.foreign
                 .iter()
                 .map(|key| format!("{}: {key} is not managed by lvsmesh, and is kept\n", node.node))
         });
-        plan::operations(nodes, &idle, Paint::of_stdout()) + &others.collect::<String>()
+        plan::node_operations(nodes, &in_sync_text, Painter::for_stdout())
+            + &unmanaged.collect::<String>()
     };
-    let text = present(options.format(), &json, table)?;
-    let as_planned = |node: &v1::PlannedNode| {
+    let text = format_output(options.format(), &json, table)?;
+    let is_in_sync = |node: &v1::PlannedNode| {
         node.count == 0 && node.withheld.is_empty() && node.fault.is_empty()
     };
-    let exit = if nodes.iter().all(as_planned) { Exit::Done } else { Exit::Pending };
-    Ok(Done::printed(text).with_exit(exit))
+    let exit = if nodes.iter().all(is_in_sync) { Exit::Success } else { Exit::Pending };
+    Ok(Outcome::success(text).with_exit(exit))
 }
 
-fn table(from: &str, to: &str, changes: &[String]) -> String {
+fn render_changes(from: &str, to: &str, changes: &[String]) -> String {
     let lines: String = changes.iter().map(|line| format!("  {line}\n")).collect();
     match changes.len() {
         0 => format!("{from} and {to} are identical\n"),
@@ -115,7 +118,6 @@ fn table(from: &str, to: &str, changes: &[String]) -> String {
     }
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     from: &'a str,
@@ -123,7 +125,6 @@ struct Json<'a> {
     changes: &'a [String],
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct KernelJson<'a> {
     revision: u64,
@@ -135,13 +136,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_difference_names_both_sides() {
-        let said = |changes: &[&str]| {
+    fn diff_output_names_both_sides() {
+        let render = |changes: &[&str]| {
             let changes: Vec<_> = changes.iter().map(|&line| line.to_owned()).collect();
-            table("revision 7", "lvs.yaml", &changes)
+            render_changes("revision 7", "lvs.yaml", &changes)
         };
-        assert_eq!(said(&[]), "revision 7 and lvs.yaml are identical\n");
-        assert_eq!(said(&["a: added"]), "revision 7 to lvs.yaml: 1 change\n  a: added\n");
-        assert!(said(&["a: added", "b: removed"]).contains("2 changes"));
+        assert_eq!(render(&[]), "revision 7 and lvs.yaml are identical\n");
+        assert_eq!(render(&["a: added"]), "revision 7 to lvs.yaml: 1 change\n  a: added\n");
+        assert!(render(&["a: added", "b: removed"]).contains("2 changes"));
     }
 }

@@ -9,16 +9,16 @@ use lvsmesh_proto::v1;
 use serde::Deserialize;
 use tonic::{Code, Response};
 
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::PerNode;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::render::doctor as render;
 
-/// The program that looks at a machine without an agent that runs.
-const AGENT: &str = "lvs-agent";
+/// The agent binary, which `--local` runs to diagnose a machine without a running agent.
+const AGENT_BINARY: &str = "lvs-agent";
 
 /// Diagnose a machine, and suggest fixes.
 #[derive(Debug, clap::Args)]
@@ -45,21 +45,25 @@ pub(crate) struct Doctor {
 }
 
 impl Doctor {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let answers = match self.local {
-            true => vec![self.here()?],
-            false => self.fleet(&options.client()?).await?,
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let reports = match self.local {
+            true => vec![self.diagnose_local()?],
+            false => self.diagnose_nodes(&options.client()?).await?,
         };
-        let text =
-            present(options.format(), &PerNode::from_iter(&answers), || render::table(&answers))?;
-        let healthy = answers.iter().all(|answer| answer.findings.is_empty());
-        Ok(Done::printed(text).with_exit(if healthy { Exit::Done } else { Exit::Degraded }))
+        let text = format_output(options.format(), &PerNode::from_iter(&reports), || {
+            render::table(&reports)
+        })?;
+        let healthy = reports.iter().all(|report| report.findings.is_empty());
+        Ok(Outcome::success(text).with_exit(if healthy { Exit::Success } else { Exit::Degraded }))
     }
 
-    /// Runs the agent's program, which may look into the kernel.
-    fn here(&self) -> Result<v1::ExamineResponse, Failure> {
-        let beside = std::env::current_exe().ok().map(|own| own.with_file_name(AGENT));
-        let program = beside.filter(|program| program.exists()).unwrap_or_else(|| AGENT.into());
+    /// Runs `lvs-agent doctor`, because the agent binary has the code to inspect the kernel.
+    fn diagnose_local(&self) -> Result<v1::ExamineResponse, Failure> {
+        let sibling_path = std::env::current_exe()
+            .ok()
+            .map(|lvsctl_path| lvsctl_path.with_file_name(AGENT_BINARY));
+        let program =
+            sibling_path.filter(|program| program.exists()).unwrap_or_else(|| AGENT_BINARY.into());
         let mut command = Command::new(&program);
         command.arg("doctor");
         if let Some(roles) = &self.roles {
@@ -68,30 +72,30 @@ impl Doctor {
         if let Some(config) = &self.config {
             command.arg("--config").arg(config);
         }
-        let failed = |reason: String| {
+        let doctor_error = |reason: String| {
             Failure::new(Exit::Failed, format!("{} doctor: {reason}", program.display()))
         };
         let output = command.output().map_err(|error| {
-            failed(error.to_string())
+            doctor_error(error.to_string())
                 .hint("--local needs lvs-agent on this machine, next to lvsctl or in PATH")
         })?;
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(failed(said.trim().trim_start_matches("error: ").to_owned()));
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            return Err(doctor_error(stderr.trim().trim_start_matches("error: ").to_owned()));
         }
-        let found: Found = serde_json::from_slice(&output.stdout)
-            .map_err(|error| failed(format!("invalid output: {error}")))?;
-        Ok(found.into())
+        let report: DoctorOutput = serde_json::from_slice(&output.stdout)
+            .map_err(|error| doctor_error(format!("invalid output: {error}")))?;
+        Ok(report.into())
     }
 
-    async fn fleet(&self, client: &Client) -> Result<Vec<v1::ExamineResponse>, Failure> {
+    async fn diagnose_nodes(&self, client: &Client) -> Result<Vec<v1::ExamineResponse>, Failure> {
         let status = client
-            .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+            .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
                 control.status(request).await
             })
             .await?;
-        let asked = &status.answered_by;
-        let name = self.node.as_ref().unwrap_or(asked);
+        let via_node = &status.answered_by;
+        let name = self.node.as_ref().unwrap_or(via_node);
         let mut nodes: Vec<&v1::NodeStatus> =
             status.nodes.iter().filter(|node| self.all || node.name == *name).collect();
         if nodes.is_empty() {
@@ -99,90 +103,93 @@ impl Doctor {
                 .hint("`lvsctl node list` lists the nodes"));
         }
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(join_all(nodes.into_iter().map(|node| examined(client, node, asked))).await)
+        Ok(join_all(nodes.into_iter().map(|node| diagnose_node(client, node, via_node))).await)
     }
 }
 
-/// What a node says of itself, or that it says nothing.
-pub(super) async fn examined(
+/// Returns the node's findings, or a single finding that explains why the node cannot be diagnosed.
+pub(super) async fn diagnose_node(
     client: &Client,
     node: &v1::NodeStatus,
-    asked: &str,
+    via_node: &str,
 ) -> v1::ExamineResponse {
     let name = &node.name;
-    let alone = |finding: Finding| v1::ExamineResponse {
+    let single_finding = |finding: Finding| v1::ExamineResponse {
         node: name.clone(),
         findings: vec![(&finding).into()],
     };
-    let silent = |reason: String| {
+    let unreachable_report = |reason: String| {
         let remedy =
             format!("check that the machine is up, and run `lvsctl doctor --local` on {name}");
-        alone(Finding::fault(Check::Unreachable, reason, remedy))
+        single_finding(Finding::fault(Check::Unreachable, reason, remedy))
     };
     if !node.sign_of_life.is_empty() {
-        let what = format!(
-            "its agent {}, but its gRPC port is unreachable from {asked}",
+        let problem = format!(
+            "its agent {}, but its gRPC port is unreachable from {via_node}",
             node.sign_of_life
         );
-        return alone(Finding::fault(
+        return single_finding(Finding::fault(
             Check::Port,
-            what,
+            problem,
             "open the gRPC and lease ports between all voters, in both directions",
         ));
     }
     if !node.reachable {
-        return silent(format!("its agent is unreachable from {asked}"));
+        return unreachable_report(format!("its agent is unreachable from {via_node}"));
     }
-    match examine(client, name).await {
-        Ok(Some(answer)) => answer,
-        Err(failure) => silent(failure.message),
-        // Either may be the one that does not know the question.
-        Ok(None) if name != asked && matches!(examine(client, asked).await, Ok(None)) => {
-            let what = format!("the agent on {asked} is too old to forward the request");
-            let remedy = format!("upgrade {asked}, or use another agent: --endpoint HOST");
-            alone(Finding::warning(Check::Outdated, what, remedy))
+    match call_examine(client, name).await {
+        Ok(Some(report)) => report,
+        Err(failure) => unreachable_report(failure.message),
+        // Either the target or the forwarding agent may lack the RPC.
+        Ok(None)
+            if name != via_node && matches!(call_examine(client, via_node).await, Ok(None)) =>
+        {
+            let problem = format!("the agent on {via_node} is too old to forward the request");
+            let remedy = format!("upgrade {via_node}, or use another agent: --endpoint HOST");
+            single_finding(Finding::warning(Check::Outdated, problem, remedy))
         }
         Ok(None) => {
-            let what = format!("its version, {}, does not support `lvsctl doctor`", node.version);
+            let problem =
+                format!("its version, {}, does not support `lvsctl doctor`", node.version);
             let remedy = format!(
                 "upgrade lvs-agent on {name}; until then, see its warnings in `lvsctl status`"
             );
-            alone(Finding::warning(Check::Outdated, what, remedy))
+            single_finding(Finding::warning(Check::Outdated, problem, remedy))
         }
     }
 }
 
-/// `None`: an agent on the way does not know the question.
-async fn examine(client: &Client, node: &str) -> Result<Option<v1::ExamineResponse>, Failure> {
+/// Calls the `Examine` RPC. Returns `None` if the target or the forwarding agent does not implement it.
+async fn call_examine(client: &Client, node: &str) -> Result<Option<v1::ExamineResponse>, Failure> {
     let request = v1::ExamineRequest { node: node.to_owned() };
     client
-        .call(Repeat::Freely, request, async |control, request| {
+        .call(Retry::Idempotent, request, async |control, request| {
             match control.examine(request).await {
                 Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-                answer => answer.map(|answer| answer.map(Some)),
+                result => result.map(|result| result.map(Some)),
             }
         })
         .await
 }
 
-/// What `lvs-agent doctor` prints.
+/// JSON output of `lvs-agent doctor`.
 #[derive(Debug, Deserialize)]
-struct Found {
+struct DoctorOutput {
     node: String,
-    findings: Vec<One>,
+    findings: Vec<FindingJson>,
 }
 
 #[derive(Debug, Deserialize)]
-struct One {
+struct FindingJson {
     name: String,
     severity: String,
     what: String,
     remedy: String,
 }
 
-impl From<Found> for v1::ExamineResponse {
-    fn from(Found { node, findings }: Found) -> Self {
-        let findings = findings.into_iter().map(|One { name, severity, what, remedy }| {
+impl From<DoctorOutput> for v1::ExamineResponse {
+    fn from(DoctorOutput { node, findings }: DoctorOutput) -> Self {
+        let findings = findings.into_iter().map(|FindingJson { name, severity, what, remedy }| {
             v1::Finding { name, severity, what, remedy }
         });
         Self { node, findings: findings.collect() }

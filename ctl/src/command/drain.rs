@@ -9,12 +9,12 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::submit_revision::{author, check_message};
-use crate::client::{Client, Repeat};
+use super::submit_revision::{check_message_len, local_author};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,16 +25,16 @@ Examples:
   lvsctl drain --director lvs-2 --wait          a director, for maintenance
   lvsctl undrain rs-1";
 
-/// How often a machine that is up again is asked whether it is ready.
-const LOOK: Duration = Duration::from_secs(1);
+/// Interval between readiness polls of a rebooted node.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a drain for a reboot says for itself.
-const REBOOT: &str = "the machine is shutting down";
+/// Default message of a `--for-reboot` drain.
+const REBOOT_MESSAGE: &str = "the machine is shutting down";
 
 /// Which real servers, or which director.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-struct Which {
+struct DrainTarget {
     /// A node's name, ADDRESS or ADDRESS:PORT.
     #[arg(value_name = "REAL SERVER", add = Names::RealServers)]
     what: Option<String>,
@@ -67,7 +67,7 @@ struct ServiceFilter {
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Drain {
     #[command(flatten)]
-    which: Which,
+    which: DrainTarget,
 
     #[command(flatten)]
     alone: ServiceFilter,
@@ -85,7 +85,7 @@ pub(crate) struct Drain {
     wait: bool,
 
     /// Timeout for --wait. Exits with 8, and leaves it drained.
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = span, requires = "wait")]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_deadline, requires = "wait")]
     deadline: Duration,
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct Drain {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Undrain {
     #[command(flatten)]
-    which: Which,
+    which: DrainTarget,
 
     #[command(flatten)]
     alone: ServiceFilter,
@@ -103,13 +103,13 @@ pub(crate) struct Undrain {
     for_reboot: bool,
 }
 
-fn span(text: &str) -> Result<Duration, &'static str> {
+fn parse_deadline(text: &str) -> Result<Duration, &'static str> {
     text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
 }
 
 impl ServiceFilter {
-    /// ` of service web`.
-    fn of(&self) -> String {
+    /// Returns ` of service NAME` for messages, or an empty string without a filter.
+    fn message_suffix(&self) -> String {
         if self.service.is_empty() {
             String::new()
         } else {
@@ -117,30 +117,32 @@ impl ServiceFilter {
         }
     }
 
-    /// ` --service web`.
-    fn option(&self) -> String {
+    /// Returns ` --service NAME` for suggested commands, or an empty string without a filter.
+    fn command_suffix(&self) -> String {
         if self.service.is_empty() { String::new() } else { format!(" --service {}", self.service) }
     }
 }
 
-impl Which {
-    /// The way to the fleet, and what is meant.
-    async fn found(self, options: &Options) -> Result<(Client, String), Failure> {
-        if let Some(what) = self.what {
-            return Ok((options.client()?, what));
+impl DrainTarget {
+    /// Returns the client to use and the target to drain. For `--self`, these are the local agent and its node name.
+    async fn resolve(self, options: &Options) -> Result<(Client, String), Failure> {
+        if let Some(target) = self.what {
+            return Ok((options.client()?, target));
         }
-        let client = options.own_agent()?;
+        let client = options.local_client()?;
         let request = v1::VersionRequest {};
-        let answer = client
-            .call(Repeat::Freely, request, async |control, request| control.version(request).await)
+        let response = client
+            .call(Retry::Idempotent, request, async |control, request| {
+                control.version(request).await
+            })
             .await?;
-        Ok((client, answer.node))
+        Ok((client, response.node))
     }
 }
 
 impl Drain {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        check_message(&self.message)?;
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        check_message_len(&self.message)?;
         if let Some(name) = self.which.director {
             return director::drain(
                 options,
@@ -151,84 +153,98 @@ impl Drain {
             .await;
         }
         let format = options.format();
-        let (client, what) = self.which.found(options).await?;
+        let (client, target) = self.which.resolve(options).await?;
         let message = match self.for_reboot && self.message.is_empty() {
-            true => REBOOT.to_owned(),
+            true => REBOOT_MESSAGE.to_owned(),
             false => self.message,
         };
         let (undo, for_reboot) = (false, self.for_reboot);
         let request = v1::DrainRequest {
-            what: what.clone(),
+            what: target.clone(),
             undo,
             message,
-            unverified_author: author(),
+            unverified_author: local_author(),
             for_reboot,
             service: self.alone.service.clone(),
         };
         let v1::DrainResponse { real_servers: drained, services, warnings } =
-            ask(&client, request).await?;
+            call_drain(&client, request).await?;
         if self.wait && !drained.is_empty() {
-            let left = wait::settle(&client, &drained, &services, self.deadline).await?;
-            if let Some(left) = left {
-                let span = text::duration(self.deadline);
-                let message = format!("connections remain after {span}: {}", wait::counted(&left));
+            let remaining =
+                wait::wait_until_drained(&client, &drained, &services, self.deadline).await?;
+            if let Some(remaining) = remaining {
+                let timeout_text = text::duration(self.deadline);
+                let message = format!(
+                    "connections remain after {timeout_text}: {}",
+                    wait::format_connections(&remaining)
+                );
                 let failure =
                     Failure { details: warnings, ..Failure::new(Exit::TimedOut, message) };
                 return Err(failure.hint("it stays drained; run the command again to keep waiting"));
             }
         }
         let waited = self.wait;
-        let alone = self.alone;
-        show(format, &drained, || {
+        let service_filter = self.alone;
+        present_real_servers(format, &drained, || {
             if drained.is_empty() {
-                return format!("{what} is not in any pool\n");
+                return format!("{target} is not in any pool\n");
             }
-            let end = if waited { ", and has no open connections left" } else { "" };
+            let suffix = if waited { ", and has no open connections left" } else { "" };
             format!(
-                "{} gets no new connections{}{end}; undo with `lvsctl undrain {what}{}`\n",
+                "{} gets no new connections{}{suffix}; undo with `lvsctl undrain {target}{}`\n",
                 drained.join(", "),
-                alone.of(),
-                alone.option()
+                service_filter.message_suffix(),
+                service_filter.command_suffix()
             )
         })
-        .map(|done| done.with_warnings(&warnings))
+        .map(|outcome| outcome.with_warnings(&warnings))
     }
 }
 
 impl Undrain {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         if let Some(name) = self.which.director {
             return director::undrain(options, name).await;
         }
-        let (client, what) = self.which.found(options).await?;
+        let (client, target) = self.which.resolve(options).await?;
         if self.for_reboot {
-            ready(&client, &what, options.connection.timeout).await?;
+            wait_until_converged(&client, &target, options.connection.timeout).await?;
         }
         let request = v1::DrainRequest {
-            what: what.clone(),
+            what: target.clone(),
             undo: true,
             message: String::new(),
-            unverified_author: author(),
+            unverified_author: local_author(),
             for_reboot: self.for_reboot,
             service: self.alone.service.clone(),
         };
-        let v1::DrainResponse { real_servers: back, warnings, .. } = ask(&client, request).await?;
-        let of = self.alone.of();
-        show(options.format(), &back, || match back.as_slice() {
-            [] => format!("{what} was not drained\n"),
-            back => format!("{} gets new connections{of} again\n", back.join(", ")),
+        let v1::DrainResponse { real_servers: undrained, warnings, .. } =
+            call_drain(&client, request).await?;
+        let service_suffix = self.alone.message_suffix();
+        present_real_servers(options.format(), &undrained, || match undrained.as_slice() {
+            [] => format!("{target} was not drained\n"),
+            undrained => {
+                format!("{} gets new connections{service_suffix} again\n", undrained.join(", "))
+            }
         })
-        .map(|done| done.with_warnings(&warnings))
+        .map(|outcome| outcome.with_warnings(&warnings))
     }
 }
 
-/// Waits until the agent of that node has set its machine up. Whatever the fleet knows of it may be from before the reboot.
-async fn ready(client: &Client, node: &str, patience: Duration) -> Result<(), Failure> {
-    let began = Instant::now();
+/// Waits until the node's agent is reachable and has converged, because the fleet's view of the node may predate the
+/// reboot.
+async fn wait_until_converged(
+    client: &Client,
+    node: &str,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let started_at = Instant::now();
     loop {
         let request = v1::StatusRequest::default();
         let status = client
-            .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+            .call(Retry::Idempotent, request, async |control, request| {
+                control.status(request).await
+            })
             .await?;
         let node_status = status.nodes.iter().find(|status| status.name == node);
         match node_status {
@@ -237,27 +253,33 @@ async fn ready(client: &Client, node: &str, patience: Duration) -> Result<(), Fa
                     .hint("--for-reboot requires a node with an agent"));
             }
             Some(status) if status.reachable && status.converged => return Ok(()),
-            Some(_) if began.elapsed() >= patience => {
+            Some(_) if started_at.elapsed() >= timeout => {
                 let message = format!("{node} is not ready yet, and stays drained");
                 return Err(Failure::new(Exit::TimedOut, message)
                     .hint(format!("diagnose it with `lvsctl doctor {node}`")));
             }
-            Some(_) => tokio::time::sleep(LOOK).await,
+            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-async fn ask(client: &Client, request: v1::DrainRequest) -> Result<v1::DrainResponse, Failure> {
+async fn call_drain(
+    client: &Client,
+    request: v1::DrainRequest,
+) -> Result<v1::DrainResponse, Failure> {
     client
-        .call(Repeat::Freely, request, async |control, request| control.drain(request).await)
+        .call(Retry::Idempotent, request, async |control, request| control.drain(request).await)
         .await
 }
 
-fn show(format: Format, found: &[String], table: impl FnOnce() -> String) -> Result<Done, Failure> {
-    present(format, &Json { real_servers: found }, table).map(Done::printed)
+fn present_real_servers(
+    format: Format,
+    real_servers: &[String],
+    table: impl FnOnce() -> String,
+) -> Result<Outcome, Failure> {
+    format_output(format, &Json { real_servers }, table).map(Outcome::success)
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     real_servers: &'a [String],
@@ -269,7 +291,7 @@ mod tests {
     use crate::command::Command;
 
     #[tokio::test]
-    async fn a_machine_is_named_or_is_this_one_and_then_its_own_agent_is_asked() {
+    async fn drain_needs_one_target_and_self_rejects_remote_endpoint() {
         #[rustfmt::skip]
         let cases = [
             ("drain rs-1",                                  true),
@@ -283,15 +305,16 @@ mod tests {
             ("drain --self --service web --for-reboot",     false),
             ("drain rs-1 --deadline 5m",                    false),
         ];
-        let read = |line: &str| Args::read(std::iter::once("lvsctl").chain(line.split(' ')));
+        let parse =
+            |line: &str| Args::parse_with_name(std::iter::once("lvsctl").chain(line.split(' ')));
         for (line, valid) in cases {
-            assert_eq!(read(line).is_ok(), valid, "{line}");
+            assert_eq!(parse(line).is_ok(), valid, "{line}");
         }
-        let (args, _) = read("undrain --self --endpoint 192.0.2.1").unwrap();
+        let (args, _) = parse("undrain --self --endpoint 192.0.2.1").unwrap();
         let Command::Undrain(undrain) = args.command else { panic!("{:?}", args.command) };
-        let refused = undrain.run(&args.options).await.unwrap_err();
+        let failure = undrain.run(&args.options).await.unwrap_err();
         assert_eq!(
-            refused.message,
+            failure.message,
             "--self uses the local agent's socket, so it cannot be combined with a remote --endpoint"
         );
     }

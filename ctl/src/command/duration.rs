@@ -1,16 +1,16 @@
-//! How long something is to last.
+//! Parser for duration arguments.
 
 use std::time::Duration;
 
 use lvsmesh_core::model::text;
 
-/// With days, which no duration of the document has.
-pub(super) fn span(text: &str) -> Result<Duration, &'static str> {
+/// Parses a non-zero duration. Unlike durations in the document, it may be given in days.
+pub(super) fn parse_duration_with_days(text: &str) -> Result<Duration, &'static str> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok());
-    let span = match days {
+    let duration = match days {
         Some(days) => days.checked_mul(24 * 3600).map(Duration::from_secs),
         None => text::parse_duration(text),
     };
-    let wrong = "expected a number with a unit, such as 90m, 2h or 7d";
-    span.filter(|span| !span.is_zero()).ok_or(wrong)
+    let error = "expected a number with a unit, such as 90m, 2h or 7d";
+    duration.filter(|duration| !duration.is_zero()).ok_or(error)
 }

@@ -8,13 +8,13 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
-use super::get::{Desired, desired};
+use super::get::{Desired, fetch_desired};
 use super::prompt;
-use super::submit_revision::{Change, ChangeOptions};
+use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::{Done, yaml};
+use crate::output::{Outcome, to_yaml};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,10 +32,10 @@ pub(crate) struct Edit {
 }
 
 impl Edit {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        self.consent.check()?;
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        self.consent.validate()?;
         let client = options.client()?;
-        let Desired { revision, document, warning } = desired(&client).await?;
+        let Desired { revision, document, warning } = fetch_desired(&client).await?;
         if !warning.is_empty() {
             return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be changed")
                 .hint("`lvsctl status` shows which nodes are reachable"));
@@ -43,74 +43,81 @@ impl Edit {
         let text = format!(
             "# Revision {revision} of fleet {}. To cancel, exit without making changes.\n{}",
             document.fleet.name,
-            yaml(&Tree(&document::encode(&document)))?
+            to_yaml(&Tree(&document::encode(&document)))?
         );
-        // Readable by its owner alone: there may be a password of VRRP in it.
+        // The file is readable only by its owner, because it may contain a VRRP password.
         let file = tempfile::Builder::new().prefix("lvsctl-").suffix(".yaml").tempfile();
-        let path = file.map_err(failed("create a temporary file"))?.into_temp_path();
-        fs::write(&path, &text).map_err(failed("write the temporary file"))?;
-        let Some(document) = edited(&path, &text)? else {
-            return Ok(Done::printed(format!("no edits; still at revision {revision}\n")));
+        let path = file.map_err(io_failure("create a temporary file"))?.into_temp_path();
+        fs::write(&path, &text).map_err(io_failure("write the temporary file"))?;
+        let Some(document) = edit_until_valid(&path, &text)? else {
+            return Ok(Outcome::success(format!("no edits; still at revision {revision}\n")));
         };
-        let change = Change { document, expected: Some(revision), consent: self.consent };
+        let change = ChangeRequest {
+            document,
+            expected_revision: Some(revision),
+            change_options: self.consent,
+        };
         match change.submit(&client, options.format()).await {
-            Ok(done) => Ok(done),
-            Err(failure) => Err(kept(path, failure)),
+            Ok(outcome) => Ok(outcome),
+            Err(failure) => Err(keep_edits(path, failure)),
         }
     }
 }
 
-/// Runs the editor until the file is a sound document, or whoever edits gives up; `None`: nothing was changed.
-fn edited(path: &Path, before: &str) -> Result<Option<Document>, Failure> {
+/// Reruns the editor until the file is a valid document or the user gives up. Returns `None` if the file is unchanged.
+fn edit_until_valid(path: &Path, original: &str) -> Result<Option<Document>, Failure> {
     loop {
         open_editor(path)?;
-        if fs::read(path).is_ok_and(|now| now == before.as_bytes()) {
+        if fs::read(path).is_ok_and(|contents| contents == original.as_bytes()) {
             return Ok(None);
         }
         let failure = match manifest::read(path) {
             Ok(document) => return Ok(Some(document)),
             Err(failure) => failure,
         };
-        let again = prompt::can_ask()
-            && prompt::ask(&format!("{}\nEdit it again? [y/N] ", failure.render()))?;
-        if !again {
-            let place = path.with_extension("kept.yaml");
-            let copied = fs::copy(path, &place).is_ok();
-            return Err(if copied { where_it_is(failure, &place) } else { failure });
+        let retry = prompt::is_interactive()
+            && prompt::ask_yes_no(&format!("{}\nEdit it again? [y/N] ", failure.render()))?;
+        if !retry {
+            let saved_path = path.with_extension("kept.yaml");
+            let copied = fs::copy(path, &saved_path).is_ok();
+            return Err(if copied { with_saved_path(failure, &saved_path) } else { failure });
         }
     }
 }
 
-/// As git and crontab do, the variable is a command of the shell with the file's name added as a word of its own.
+/// Runs `$VISUAL` or `$EDITOR` as a shell command with the path as a separate argument, as git and crontab do.
 fn open_editor(path: &Path) -> Result<(), Failure> {
-    let named = |name| std::env::var(name).ok().filter(|editor: &String| !editor.trim().is_empty());
-    let editor = named("VISUAL").or_else(|| named("EDITOR")).unwrap_or_else(|| "vi".to_owned());
+    let editor_from_env =
+        |name| std::env::var(name).ok().filter(|editor: &String| !editor.trim().is_empty());
+    let editor = editor_from_env("VISUAL")
+        .or_else(|| editor_from_env("EDITOR"))
+        .unwrap_or_else(|| "vi".to_owned());
     let mut shell = Command::new("/bin/sh");
-    let ended = shell.arg("-c").arg(format!("{editor} \"$1\"")).arg(&editor).arg(path).status();
-    match ended {
+    let result = shell.arg("-c").arg(format!("{editor} \"$1\"")).arg(&editor).arg(path).status();
+    match result {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(Failure::new(
             Exit::Failed,
             format!("`{editor}` exited with {status}; nothing was changed"),
         )
         .hint("set the editor with EDITOR")),
-        Err(error) => Err(failed("run the editor")(error)),
+        Err(error) => Err(io_failure("run the editor")(error)),
     }
 }
 
-/// Leaves the file where it is, and says so.
-fn kept(path: tempfile::TempPath, failure: Failure) -> Failure {
+/// Keeps the temporary file, and adds its path to `failure`.
+fn keep_edits(path: tempfile::TempPath, failure: Failure) -> Failure {
     match path.keep() {
-        Ok(path) => where_it_is(failure, &path),
+        Ok(path) => with_saved_path(failure, &path),
         Err(_) => failure,
     }
 }
 
-fn where_it_is(mut failure: Failure, path: &Path) -> Failure {
+fn with_saved_path(mut failure: Failure, path: &Path) -> Failure {
     failure.details.push(format!("your edits are saved in {}", path.display()));
     failure
 }
 
-fn failed(what: &'static str) -> impl FnOnce(std::io::Error) -> Failure {
-    move |error| Failure::new(Exit::Failed, format!("cannot {what}: {error}"))
+fn io_failure(action: &'static str) -> impl FnOnce(std::io::Error) -> Failure {
+    move |error| Failure::new(Exit::Failed, format!("cannot {action}: {error}"))
 }

@@ -1,4 +1,4 @@
-//! Single services and VIP groups, changed by the document's own keys against the revision in force.
+//! Adds, changes and removes single objects of the current revision, with `KEY=VALUE` settings.
 
 use std::path::Path;
 
@@ -6,29 +6,29 @@ use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::{Document, tiers};
 
-use super::get::{Desired, desired, named};
-use super::submit_revision::{Change, ChangeOptions};
+use super::get::{Desired, fetch_desired, object_name};
+use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 
-/// Somebody else's change of another thing is no reason to give up: it is tried again on the new revision.
-const ATTEMPTS: u32 = 5;
+/// Maximum number of attempts. After a conflict with a concurrent change, the edit is retried on the new revision.
+const MAX_ATTEMPTS: u32 = 5;
 
-/// What may be changed alone.
+/// A kind of object that can be edited individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Kind {
-    /// Its list in the document.
-    list: &'static str,
-    /// For people.
+pub(super) struct ObjectKind {
+    /// Document key of the list that holds these objects.
+    list_key: &'static str,
+    /// Name of the kind in messages.
     noun: &'static str,
 }
 
-pub(super) const SERVICE: Kind = Kind { list: "services", noun: "service" };
-pub(super) const POOL: Kind = Kind { list: "pools", noun: "pool" };
-pub(super) const VIP: Kind = Kind { list: "vips", noun: "VIP group" };
+pub(super) const SERVICE: ObjectKind = ObjectKind { list_key: "services", noun: "service" };
+pub(super) const POOL: ObjectKind = ObjectKind { list_key: "pools", noun: "pool" };
+pub(super) const VIP: ObjectKind = ObjectKind { list_key: "vips", noun: "VIP group" };
 
 /// A new object.
 #[derive(Clone, Debug, clap::Args)]
@@ -65,28 +65,28 @@ pub(crate) struct Remove {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Settings {
     /// Document keys, such as scheduler=rr, persistence=50s or 'addresses=[192.0.2.1]'. An empty value restores the default.
-    #[arg(value_name = "KEY=VALUE", required = true, value_parser = setting, add = Names::Keys)]
+    #[arg(value_name = "KEY=VALUE", required = true, value_parser = parse_setting, add = Names::Keys)]
     settings: Vec<Setting>,
 
     #[command(flatten)]
     consent: ChangeOptions,
 }
 
-/// One key with its new value.
+/// A parsed `KEY=VALUE` argument.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Setting {
-    given: String,
+    argument: String,
     path: Vec<String>,
-    /// `None`: the default.
+    /// `None` restores the default.
     value: Option<Value>,
 }
 
-pub(super) fn setting(given: &str) -> Result<Setting, String> {
-    let wrong = || format!("invalid `{given}`: expected KEY=VALUE");
-    let (key, value) = given.split_once('=').ok_or_else(wrong)?;
+pub(super) fn parse_setting(argument: &str) -> Result<Setting, String> {
+    let syntax_error = || format!("invalid `{argument}`: expected KEY=VALUE");
+    let (key, value) = argument.split_once('=').ok_or_else(syntax_error)?;
     let path: Vec<String> = key.split('.').map(ToOwned::to_owned).collect();
     if path.iter().any(String::is_empty) {
-        return Err(wrong());
+        return Err(syntax_error());
     }
     let value = match value {
         "" => None,
@@ -96,104 +96,125 @@ pub(super) fn setting(given: &str) -> Result<Setting, String> {
             Some(text::yaml(&text).map_err(|fault| fault.format_for_file(key))?)
         }
     };
-    Ok(Setting { given: given.to_owned(), path, value })
+    Ok(Setting { argument: argument.to_owned(), path, value })
 }
 
 impl Add {
-    pub(super) async fn run(self, kind: Kind, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
         let Self { name, settings: Settings { settings, consent } } = self;
-        let what = format!("add {} {name}", kind.noun);
-        submit(options, consent, &what, |document| add(document, kind, &name, &settings)).await
+        let description = format!("add {} {name}", kind.noun);
+        submit_edit(options, consent, &description, |document| {
+            add_object(document, kind, &name, &settings)
+        })
+        .await
     }
 }
 
 impl Set {
-    pub(super) async fn run(self, kind: Kind, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
         let Self { name, settings: Settings { settings, consent } } = self;
-        change(kind, &name, &settings, consent, options).await
+        submit_settings(kind, &name, &settings, consent, options).await
     }
 }
 
 impl Settings {
     /// Changes keys of `fleet`.
-    pub(super) async fn apply_to_fleet(self, options: &Options) -> Result<Done, Failure> {
-        let given: Vec<&str> = self.settings.iter().map(|setting| setting.given.as_str()).collect();
+    pub(super) async fn apply_to_fleet(self, options: &Options) -> Result<Outcome, Failure> {
+        let arguments: Vec<&str> =
+            self.settings.iter().map(|setting| setting.argument.as_str()).collect();
         let change = |document: &Document| {
             let mut tree = document::encode(document);
-            self.settings.iter().try_for_each(|setting| setting.put(entry(&mut tree, "fleet")))?;
+            self.settings
+                .iter()
+                .try_for_each(|setting| setting.apply_to(entry_mut(&mut tree, "fleet")))?;
             document::decode(&tree)
-                .map_err(|faults| Failure::faults("the changed document", &faults))
+                .map_err(|faults| Failure::from_faults("the changed document", &faults))
         };
-        submit(options, self.consent, &format!("set {} of the fleet", given.join(" ")), change)
+        submit_edit(
+            options,
+            self.consent,
+            &format!("set {} of the fleet", arguments.join(" ")),
+            change,
+        )
+        .await
+    }
+}
+
+/// Applies `settings` to the named object, and submits the document.
+pub(super) async fn submit_settings(
+    kind: ObjectKind,
+    name: &str,
+    settings: &[Setting],
+    change_options: ChangeOptions,
+    options: &Options,
+) -> Result<Outcome, Failure> {
+    let arguments: Vec<&str> = settings.iter().map(|setting| setting.argument.as_str()).collect();
+    let description = format!("set {} of {} {name}", arguments.join(" "), kind.noun);
+    submit_edit(options, change_options, &description, |document| {
+        set_object_fields(document, kind, name, settings)
+    })
+    .await
+}
+
+impl Remove {
+    pub(super) async fn run(self, kind: ObjectKind, options: &Options) -> Result<Outcome, Failure> {
+        let Self { name, consent } = self;
+        let description = format!("remove {} {name}", kind.noun);
+        submit_edit(options, consent, &description, |document| remove_object(document, kind, &name))
             .await
     }
 }
 
-/// Gives settings of an object other values.
-pub(super) async fn change(
-    kind: Kind,
-    name: &str,
-    settings: &[Setting],
-    consent: ChangeOptions,
-    options: &Options,
-) -> Result<Done, Failure> {
-    let given: Vec<&str> = settings.iter().map(|setting| setting.given.as_str()).collect();
-    let what = format!("set {} of {} {name}", given.join(" "), kind.noun);
-    submit(options, consent, &what, |document| set(document, kind, name, settings)).await
-}
-
-impl Remove {
-    pub(super) async fn run(self, kind: Kind, options: &Options) -> Result<Done, Failure> {
-        let Self { name, consent } = self;
-        let what = format!("remove {} {name}", kind.noun);
-        submit(options, consent, &what, |document| remove(document, kind, &name)).await
-    }
-}
-
-/// Applies what a file says of services, and of the VIP groups and pools that they name.
+/// Merges a file's services, and the VIP groups and pools that they use, into the document.
 pub(super) async fn merge_file(
     path: &Path,
-    consent: ChangeOptions,
+    change_options: ChangeOptions,
     options: &Options,
-) -> Result<Done, Failure> {
-    let (name, text) = manifest::text(path)?;
+) -> Result<Outcome, Failure> {
+    let (name, text) = manifest::read_text(path)?;
     let tree = text::yaml(&text)
         .map_err(|fault| Failure::new(Exit::Failed, fault.format_for_file(&name)))?;
-    let what = format!("services of {name}");
-    submit(options, consent, &what, |document| merge(document, &tree, &name)).await
+    let description = format!("services of {name}");
+    submit_edit(options, change_options, &description, |document| {
+        merge_objects(document, &tree, &name)
+    })
+    .await
 }
 
-/// Changes the document in force, and again if somebody else was faster.
-pub(super) async fn submit(
+/// Applies `change` to the current document and submits the result. Retries after a revision conflict.
+pub(super) async fn submit_edit(
     options: &Options,
-    mut consent: ChangeOptions,
-    what: &str,
+    mut change_options: ChangeOptions,
+    description: &str,
     change: impl Fn(&Document) -> Result<Document, Failure>,
-) -> Result<Done, Failure> {
-    consent.check()?;
-    if consent.message.is_empty() {
-        consent.message = what.chars().take(200).collect();
+) -> Result<Outcome, Failure> {
+    change_options.validate()?;
+    if change_options.message.is_empty() {
+        change_options.message = description.chars().take(200).collect();
     }
     let client = options.client()?;
     let mut attempt = 1;
     loop {
-        let Desired { revision, document, .. } = desired(&client).await?;
-        let (document, expected) = (change(&document)?, Some(revision));
-        let change = Change { document, expected, consent: consent.clone() };
+        let Desired { revision, document, .. } = fetch_desired(&client).await?;
+        let (document, expected_revision) = (change(&document)?, Some(revision));
+        let change =
+            ChangeRequest { document, expected_revision, change_options: change_options.clone() };
         match change.submit(&client, options.format()).await {
-            Err(failure) if failure.exit == Exit::Conflict && attempt < ATTEMPTS => attempt += 1,
-            ended => return ended,
+            Err(failure) if failure.exit == Exit::Conflict && attempt < MAX_ATTEMPTS => {
+                attempt += 1
+            }
+            result => return result,
         }
     }
 }
 
-fn add(
+fn add_object(
     document: &Document,
-    kind: Kind,
+    kind: ObjectKind,
     name: &str,
     settings: &[Setting],
 ) -> Result<Document, Failure> {
-    changed(document, kind, |objects| {
+    with_changed_list(document, kind, |objects| {
         if objects.iter().any(|object| is_named(object, name)) {
             let message = format!("{} `{name}` already exists", kind.noun);
             return Err(Failure::new(Exit::Failed, message)
@@ -201,120 +222,122 @@ fn add(
         }
         let mut object = Value::Map(vec![("name".to_owned(), name.into())]);
         if kind == POOL && settings.iter().all(|setting| setting.path[0] != "discovery") {
-            list_of(&mut object, "real_servers");
+            list_mut(&mut object, "real_servers");
         }
-        settings.iter().try_for_each(|setting| setting.put(&mut object))?;
+        settings.iter().try_for_each(|setting| setting.apply_to(&mut object))?;
         objects.push(object);
         Ok(())
     })
 }
 
-fn set(
+fn set_object_fields(
     document: &Document,
-    kind: Kind,
+    kind: ObjectKind,
     name: &str,
     settings: &[Setting],
 ) -> Result<Document, Failure> {
-    changed(document, kind, |objects| {
-        let place = find(objects, kind, name)?;
-        settings.iter().try_for_each(|setting| setting.put(&mut objects[place]))
+    with_changed_list(document, kind, |objects| {
+        let index = find_object_index(objects, kind, name)?;
+        settings.iter().try_for_each(|setting| setting.apply_to(&mut objects[index]))
     })
 }
 
-fn remove(document: &Document, kind: Kind, name: &str) -> Result<Document, Failure> {
-    changed(document, kind, |objects| {
-        let place = find(objects, kind, name)?;
-        objects.remove(place);
+fn remove_object(document: &Document, kind: ObjectKind, name: &str) -> Result<Document, Failure> {
+    with_changed_list(document, kind, |objects| {
+        let index = find_object_index(objects, kind, name)?;
+        objects.remove(index);
         Ok(())
     })
 }
 
-/// Puts the file's objects in the place of those of their names, or behind the others.
-fn merge(document: &Document, file: &Value, name: &str) -> Result<Document, Failure> {
-    let refused = |message: String| Failure::new(Exit::Failed, format!("{name}: {message}"));
+/// Replaces objects of the same name with those in `file`, and appends the others.
+fn merge_objects(document: &Document, file: &Value, name: &str) -> Result<Document, Failure> {
+    let file_error = |message: String| Failure::new(Exit::Failed, format!("{name}: {message}"));
     let Value::Map(lists) = file else {
-        return Err(refused(
+        return Err(file_error(
             "the file is not an lvsmesh document: expected keys such as `services`".to_owned(),
         ));
     };
     let mut tree = document::encode(document);
-    let mut given: Vec<(&str, &str)> = Vec::new();
+    let mut in_file: Vec<(&str, &str)> = Vec::new();
     for (list, objects) in lists {
         let (true, Value::List(objects)) =
             (["vips", "pools", "services"].contains(&list.as_str()), objects)
         else {
-            return Err(refused(format!(
+            return Err(file_error(format!(
                 "`{list}` is not allowed here: a service file contains services, and the vips and pools that they use"
             )));
         };
-        let known = list_of(&mut tree, list);
+        let existing = list_mut(&mut tree, list);
         for object in objects {
-            let Some(own) = named(object) else {
-                return Err(refused(format!("an entry of `{list}` has no name")));
+            let Some(item_name) = object_name(object) else {
+                return Err(file_error(format!("an entry of `{list}` has no name")));
             };
-            given.push((list, own));
-            match known.iter_mut().find(|known| is_named(known, own)) {
-                Some(known) => *known = object.clone(),
-                None => known.push(object.clone()),
+            in_file.push((list, item_name));
+            match existing.iter_mut().find(|existing| is_named(existing, item_name)) {
+                Some(existing) => *existing = object.clone(),
+                None => existing.push(object.clone()),
             }
         }
     }
-    let merged = document::decode(&tree).map_err(|faults| Failure::faults(name, &faults))?;
-    let services = merged.services.iter().filter(|it| given.contains(&("services", &it.name)));
-    let mut meant: Vec<(&str, &str)> = Vec::new();
+    let merged = document::decode(&tree).map_err(|faults| Failure::from_faults(name, &faults))?;
+    let services = merged.services.iter().filter(|it| in_file.contains(&("services", &it.name)));
+    let mut used: Vec<(&str, &str)> = Vec::new();
     for service in services {
-        meant.extend([("services", service.name.as_str()), ("vips", &service.vip)]);
+        used.extend([("services", service.name.as_str()), ("vips", &service.vip)]);
         if let Some(pool) = merged.pool(&service.pool) {
-            meant.extend(tiers(pool, |name| merged.pool(name)).map(|pool| ("pools", &*pool.name)));
+            used.extend(tiers(pool, |name| merged.pool(name)).map(|pool| ("pools", &*pool.name)));
         }
     }
-    match given.iter().find(|one| !meant.contains(one)) {
-        Some((list, own)) => Err(refused(format!("no service in this file uses {list}/{own}"))),
+    match in_file.iter().find(|item| !used.contains(item)) {
+        Some((list, item_name)) => {
+            Err(file_error(format!("no service in this file uses {list}/{item_name}")))
+        }
         None => Ok(merged),
     }
 }
 
-/// The document with one of its lists changed.
-fn changed(
+/// Returns a copy of the document with `change` applied to the list of `kind`.
+fn with_changed_list(
     document: &Document,
-    kind: Kind,
+    kind: ObjectKind,
     change: impl FnOnce(&mut Vec<Value>) -> Result<(), Failure>,
 ) -> Result<Document, Failure> {
     let mut tree = document::encode(document);
-    change(list_of(&mut tree, kind.list))?;
-    document::decode(&tree).map_err(|faults| Failure::faults("the changed document", &faults))
+    change(list_mut(&mut tree, kind.list_key))?;
+    document::decode(&tree).map_err(|faults| Failure::from_faults("the changed document", &faults))
 }
 
-/// A list of the document, which is empty if it is not there.
-fn list_of<'a>(tree: &'a mut Value, list: &str) -> &'a mut Vec<Value> {
-    let found = entry(tree, list);
-    if !matches!(found, Value::List(_)) {
-        *found = Value::List(Vec::new());
+/// Returns the list at key `list`, and creates an empty list if there is none.
+fn list_mut<'a>(tree: &'a mut Value, list: &str) -> &'a mut Vec<Value> {
+    let value = entry_mut(tree, list);
+    if !matches!(value, Value::List(_)) {
+        *value = Value::List(Vec::new());
     }
-    let Value::List(objects) = found else { unreachable!("it is already a list") };
+    let Value::List(objects) = value else { unreachable!("it is already a list") };
     objects
 }
 
-/// What stands at a key, made if it is not there. Whatever is no map becomes one.
-fn entry<'a>(tree: &'a mut Value, key: &str) -> &'a mut Value {
+/// Returns the value at `key`, and inserts null if it is missing. Replaces `tree` with a map if it is not one.
+fn entry_mut<'a>(tree: &'a mut Value, key: &str) -> &'a mut Value {
     if !matches!(tree, Value::Map(_)) {
         *tree = Value::Map(Vec::new());
     }
     let Value::Map(entries) = tree else { unreachable!("it is already a map") };
-    let place = entries.iter().position(|(known, _)| known == key).unwrap_or_else(|| {
+    let index = entries.iter().position(|(existing, _)| existing == key).unwrap_or_else(|| {
         entries.push((key.to_owned(), Value::Null));
         entries.len() - 1
     });
-    &mut entries[place].1
+    &mut entries[index].1
 }
 
 fn is_named(object: &Value, name: &str) -> bool {
-    named(object) == Some(name)
+    object_name(object) == Some(name)
 }
 
-fn find(objects: &[Value], kind: Kind, name: &str) -> Result<usize, Failure> {
+fn find_object_index(objects: &[Value], kind: ObjectKind, name: &str) -> Result<usize, Failure> {
     objects.iter().position(|object| is_named(object, name)).ok_or_else(|| {
-        let names: Vec<&str> = objects.iter().filter_map(named).collect();
+        let names: Vec<&str> = objects.iter().filter_map(object_name).collect();
         let failure = Failure::new(Exit::NotFound, format!("{} `{name}` not found", kind.noun));
         if names.is_empty() {
             failure
@@ -325,16 +348,16 @@ fn find(objects: &[Value], kind: Kind, name: &str) -> Result<usize, Failure> {
 }
 
 impl Setting {
-    fn put(&self, object: &mut Value) -> Result<(), Failure> {
-        let Some((last, way)) = self.path.split_last() else { return Ok(()) };
-        if way.is_empty() && last == "name" {
+    fn apply_to(&self, object: &mut Value) -> Result<(), Failure> {
+        let Some((last, parents)) = self.path.split_last() else { return Ok(()) };
+        if parents.is_empty() && last == "name" {
             return Err(Failure::usage(
                 "objects cannot be renamed: add a new one, and remove this one",
             ));
         }
-        let parent = way.iter().fold(object, |parent, key| entry(parent, key));
+        let parent = parents.iter().fold(object, |parent, key| entry_mut(parent, key));
         match &self.value {
-            Some(value) => *entry(parent, last) = value.clone(),
+            Some(value) => *entry_mut(parent, last) = value.clone(),
             None => {
                 if let Value::Map(entries) = parent {
                     entries.retain(|(key, _)| key != last);
@@ -351,7 +374,7 @@ mod tests {
 
     use super::*;
 
-    fn document() -> Document {
+    fn sample_document() -> Document {
         let address = |last| [192, 0, 2, last].into();
         let mut document = Document {
             vips: vec![Vip::new("web", "eth0", 51, vec![address(100)])],
@@ -363,47 +386,54 @@ mod tests {
         document
     }
 
-    fn settings(given: &[&str]) -> Vec<Setting> {
-        given.iter().map(|given| setting(given).unwrap()).collect()
+    fn parse_settings(arguments: &[&str]) -> Vec<Setting> {
+        arguments.iter().map(|arguments| parse_setting(arguments).unwrap()).collect()
     }
 
     #[test]
-    fn one_object_is_added_changed_and_removed_by_the_documents_keys() {
-        let before = document();
-        let keys = settings(&["vip=web", "port=81", "protocol=tcp", "pool=other"]);
-        let missing = add(&before, SERVICE, "more", &keys).unwrap_err();
+    fn objects_are_added_set_and_removed_by_document_keys() {
+        let before = sample_document();
+        let keys = parse_settings(&["vip=web", "port=81", "protocol=tcp", "pool=other"]);
+        let missing = add_object(&before, SERVICE, "more", &keys).unwrap_err();
         assert!(missing.details[0].contains("other"), "{:?}", missing.details);
-        let keys = settings(&["vip=web", "protocol=tcp", "pool=web", "port=80"]);
-        assert!(add(&before, SERVICE, "web", &keys).is_err(), "it is there");
+        let keys = parse_settings(&["vip=web", "protocol=tcp", "pool=web", "port=80"]);
+        assert!(add_object(&before, SERVICE, "web", &keys).is_err(), "it is there");
 
-        let set_keys = settings(&["scheduler=rr", "persistence=50s"]);
-        let after = set(&before, SERVICE, "web", &set_keys).unwrap();
+        let set_keys = parse_settings(&["scheduler=rr", "persistence=50s"]);
+        let after = set_object_fields(&before, SERVICE, "web", &set_keys).unwrap();
         let changes = document::changes(&before, &after);
         assert_eq!(changes.len(), 1);
         assert!(changes[0].contains("scheduler wlc -> rr"), "{changes:?}");
-        let back = set(&after, SERVICE, "web", &settings(&["scheduler=", "persistence="]));
-        assert_eq!(back.unwrap(), before);
+        let reverted = set_object_fields(
+            &after,
+            SERVICE,
+            "web",
+            &parse_settings(&["scheduler=", "persistence="]),
+        );
+        assert_eq!(reverted.unwrap(), before);
 
-        assert!(remove(&before, SERVICE, "web").unwrap().services.is_empty());
-        assert!(remove(&before, VIP, "web").is_err(), "a service needs it");
-        let unknown = remove(&before, VIP, "wbe").unwrap_err();
+        assert!(remove_object(&before, SERVICE, "web").unwrap().services.is_empty());
+        assert!(remove_object(&before, VIP, "web").is_err(), "a service needs it");
+        let unknown = remove_object(&before, VIP, "wbe").unwrap_err();
         assert_eq!(unknown.exit, Exit::NotFound);
-        let keys = settings(&["addresses=[192.0.2.101]", "interface=eth1", "vrrp.vrid=52"]);
-        assert_eq!(add(&before, VIP, "mail", &keys).unwrap().vips[1].vrrp.vrid, 52);
-        for wrong in ["scheduler", "=rr", "a..b=1"] {
-            assert!(setting(wrong).is_err(), "{wrong}");
+        let keys = parse_settings(&["addresses=[192.0.2.101]", "interface=eth1", "vrrp.vrid=52"]);
+        assert_eq!(add_object(&before, VIP, "mail", &keys).unwrap().vips[1].vrrp.vrid, 52);
+        for invalid in ["scheduler", "=rr", "a..b=1"] {
+            assert!(parse_setting(invalid).is_err(), "{invalid}");
         }
-        assert!(set(&before, SERVICE, "web", &settings(&["name=other"])).is_err());
+        assert!(
+            set_object_fields(&before, SERVICE, "web", &parse_settings(&["name=other"])).is_err()
+        );
     }
 
     #[test]
-    fn a_services_file_changes_that_service_and_what_it_names() {
-        let before = document();
-        let merged = |text: &str| {
+    fn service_file_changes_only_its_services_and_their_dependencies() {
+        let before = sample_document();
+        let merge_yaml = |text: &str| {
             let tree = text::yaml(&Text::decode(text.into()).unwrap()).unwrap();
-            merge(&before, &tree, "mail.yaml")
+            merge_objects(&before, &tree, "mail.yaml")
         };
-        let after = merged(
+        let after = merge_yaml(
             "pools: [{name: mail, real_servers: [{address: 192.0.2.4, port: 25}]}]\n\
              services: [{name: mail, vip: web, port: 25, protocol: tcp, pool: mail}]\n",
         )
@@ -412,10 +442,10 @@ mod tests {
             document::changes(&before, &after),
             ["pools/mail: added", "services/mail: added"]
         );
-        let stranger = "pools: [{name: web, real_servers: [{address: 192.0.2.4, port: 80}]}]";
-        let refused = merged(stranger).unwrap_err();
-        assert_eq!(refused.message, "mail.yaml: no service in this file uses pools/web");
-        let refused = merged("fleet: {name: blue}").unwrap_err();
-        assert!(refused.message.starts_with("mail.yaml: `fleet` is not allowed here"));
+        let unrelated_pool = "pools: [{name: web, real_servers: [{address: 192.0.2.4, port: 80}]}]";
+        let failure = merge_yaml(unrelated_pool).unwrap_err();
+        assert_eq!(failure.message, "mail.yaml: no service in this file uses pools/web");
+        let failure = merge_yaml("fleet: {name: blue}").unwrap_err();
+        assert!(failure.message.starts_with("mail.yaml: `fleet` is not allowed here"));
     }
 }

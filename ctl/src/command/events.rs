@@ -6,15 +6,15 @@ use lvsmesh_proto::v1;
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
 
-use super::get::STALE;
-use crate::client::{Client, Repeat};
+use super::get::STALE_WARNING;
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, json_line, present, write};
+use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
 use crate::render;
 
-/// When no agent answers any more, they are all asked again after this.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Delay before reconnecting after the event stream ends or fails.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// List events: failovers, health changes, unreachable nodes.
 #[derive(Debug, clap::Args)]
@@ -29,48 +29,48 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let client = options.client()?;
         let request = v1::ListEventsRequest { limit: self.limit };
-        let answer = client
-            .call(Repeat::Freely, request, async |control, request| {
+        let response = client
+            .call(Retry::Idempotent, request, async |control, request| {
                 control.list_events(request).await
             })
             .await?;
         if self.watch {
-            return follow(client, answer.events, options.format_of_stream()?).await;
+            return follow_events(client, response.events, options.stream_format()?).await;
         }
-        let json = answer.events.iter().map(v1::Event::timed).collect::<Vec<_>>();
+        let json = response.events.iter().map(v1::Event::timed).collect::<Vec<_>>();
         let format = options.format();
-        let text = present(format, &json, || match answer.events.is_empty() {
+        let text = format_output(format, &json, || match response.events.is_empty() {
             true => "no events yet\n".to_owned(),
-            false => render::events::table(&answer.events, format.is_wide()),
+            false => render::events::table(&response.events, format.is_wide()),
         })?;
-        let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
-        Ok(Done { complaint, ..Done::printed(text) })
+        let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
+        Ok(Outcome { stderr, ..Outcome::success(text) })
     }
 }
 
-/// Prints these events and every later one, each once. When an agent ends or is cut off, the next one goes on where it was.
-async fn follow(
+/// Prints `initial` and then each new event exactly once. If the stream breaks, resumes on the next agent.
+async fn follow_events(
     mut client: Client,
-    known: Vec<v1::Event>,
+    initial: Vec<v1::Event>,
     format: Format,
-) -> Result<Done, Failure> {
-    let mut after = known.last().map_or(0, |last| last.number);
-    if !print(&known, format)? {
-        return Ok(Done::printed(String::new()));
+) -> Result<Outcome, Failure> {
+    let mut after = initial.last().map_or(0, |last| last.number);
+    if !print_events(&initial, format)? {
+        return Ok(Outcome::success(String::new()));
     }
     loop {
         let request = v1::WatchEventsRequest { after };
-        let opened =
-            client.stream(request, async |control, request| control.watch_events(request).await);
+        let opened = client
+            .open_stream(request, async |control, request| control.watch_events(request).await);
         match opened.await {
-            Ok(mut pieces) => {
-                while let Some(Ok(v1::WatchEventsResponse { events })) = pieces.next().await {
+            Ok(mut stream) => {
+                while let Some(Ok(v1::WatchEventsResponse { events })) = stream.next().await {
                     after = events.last().map_or(after, |last| last.number);
-                    if !print(&events, format)? {
-                        return Ok(Done::printed(String::new()));
+                    if !print_events(&events, format)? {
+                        return Ok(Outcome::success(String::new()));
                     }
                 }
             }
@@ -78,21 +78,21 @@ async fn follow(
                 if matches!(failure.exit, Exit::Failed | Exit::NoQuorum | Exit::TimedOut) => {}
             Err(failure) => return Err(failure),
         }
-        client.turn();
-        sleep(AGAIN).await;
+        client.rotate_endpoints();
+        sleep(RECONNECT_DELAY).await;
     }
 }
 
-/// Prints events so that more can follow; false if nobody reads any more.
-fn print(events: &[v1::Event], format: Format) -> Result<bool, Failure> {
+/// Prints events in a format that can be appended to. Returns `false` if standard output is closed.
+fn print_events(events: &[v1::Event], format: Format) -> Result<bool, Failure> {
     if events.is_empty() {
         return Ok(true);
     }
     let trees = events.iter().map(v1::Event::timed);
     let text = match format {
         Format::Table | Format::Wide => render::events::table(events, format.is_wide()),
-        Format::Json => trees.map(|json| json_line(&json)).collect::<Result<String, _>>()?,
-        Format::Yaml => present(format, &trees.collect::<Vec<_>>(), String::new)?,
+        Format::Json => trees.map(|json| to_json_line(&json)).collect::<Result<String, _>>()?,
+        Format::Yaml => format_output(format, &trees.collect::<Vec<_>>(), String::new)?,
     };
-    write(&text)
+    write_stdout(&text)
 }

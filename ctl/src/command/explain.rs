@@ -3,11 +3,11 @@
 use lvsmesh_proto::v1;
 
 use super::watch::WatchOption;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::render::explain as render;
 
 const EXAMPLES: &str = "\
@@ -40,10 +40,12 @@ pub(crate) struct Explain {
 }
 
 impl Explain {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let Self { service, real_server, again } = self;
         let request = v1::ExplainRequest { service, real_server };
-        again.answer(options, async |client, format| explain(client, format, &request).await).await
+        again
+            .run_or_watch(options, async |client, format| explain(client, format, &request).await)
+            .await
     }
 }
 
@@ -51,12 +53,12 @@ async fn explain(
     client: &Client,
     format: Format,
     request: &v1::ExplainRequest,
-) -> Result<Done, Failure> {
-    let answer = client
-        .call(Repeat::Freely, request.clone(), async |control, request| {
+) -> Result<Outcome, Failure> {
+    let response = client
+        .call(Retry::Idempotent, request.clone(), async |control, request| {
             control.explain(request).await
         })
         .await?;
-    let whole = format.is_wide() || !request.real_server.is_empty();
-    present(format, &answer, || render::table(&answer, whole)).map(Done::printed)
+    let detailed = format.is_wide() || !request.real_server.is_empty();
+    format_output(format, &response, || render::table(&response, detailed)).map(Outcome::success)
 }

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use lvsmesh_core::model::{Document, Peers};
 use lvsmesh_proto::v1;
 
-use super::get::{Desired, desired};
-use crate::client::Repeat;
+use super::get::{Desired, fetch_desired};
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 use lvsmesh_interop::export::keepalived::ExportContext;
 use lvsmesh_interop::export::{Exported, ipvsadm, keepalived};
 
@@ -38,22 +38,22 @@ pub(crate) enum Export {
 }
 
 impl Export {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let mut known = ExportContext::default();
         if let Self::Keepalived { agent_config: Some(file), .. } = &self {
-            let (_, text) = manifest::text(file)?;
+            let (_, text) = manifest::read_text(file)?;
             let invalid = |error| Failure::usage(format!("invalid {}: {error}", file.display()));
             known.agent = toml::from_str(text.as_str()).map_err(invalid)?;
         }
         if let Some(file) = &self.source().file {
-            return print(&self, &manifest::read(file)?, &known);
+            return render_export(&self, &manifest::read(file)?, &known);
         }
         let client = options.client()?;
-        let Desired { document, warning, .. } = desired(&client).await?;
+        let Desired { document, warning, .. } = fetch_desired(&client).await?;
         if document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast) {
             let request = v1::StatusRequest::default();
             let status = client
-                .call(Repeat::Freely, request, async |control, request| {
+                .call(Retry::Idempotent, request, async |control, request| {
                     control.status(request).await
                 })
                 .await?;
@@ -65,11 +65,10 @@ impl Export {
                 .map(|node| (node.name, node.addresses.iter().flat_map(|it| it.parse()).collect()))
                 .collect();
         }
-        let done = print(&self, &document, &known)?;
-        Ok(Done { complaint: format!("{warning}{}", done.complaint), ..done })
+        let outcome = render_export(&self, &document, &known)?;
+        Ok(Outcome { stderr: format!("{warning}{}", outcome.stderr), ..outcome })
     }
 
-    /// Which document.
     const fn source(&self) -> &ExportSource {
         match self {
             Self::Keepalived { source, .. } | Self::Ipvsadm { source } => source,
@@ -85,22 +84,26 @@ pub(crate) struct ExportSource {
     file: Option<PathBuf>,
 }
 
-fn print(export: &Export, document: &Document, known: &ExportContext) -> Result<Done, Failure> {
+fn render_export(
+    export: &Export,
+    document: &Document,
+    known: &ExportContext,
+) -> Result<Outcome, Failure> {
     let Exported { text, notes } = match export {
         Export::Keepalived { node, .. } => {
             if let Some(node) = node {
-                is_preferred(document, node)?;
+                check_preferred_director(document, node)?;
             }
             keepalived::export(document, node.as_deref(), known)
         }
         Export::Ipvsadm { .. } => ipvsadm::export(document),
     };
-    let complaint = notes.iter().map(|note| format!("note: {note}\n")).collect();
-    Ok(Done { complaint, ..Done::printed(text) })
+    let stderr = notes.iter().map(|note| format!("note: {note}\n")).collect();
+    Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 
-/// A director that no group prefers has no place in their order.
-fn is_preferred(document: &Document, node: &str) -> Result<(), Failure> {
+/// Fails if VIP groups list preferred directors and `node` is not among them, because its priority would be undefined.
+fn check_preferred_director(document: &Document, node: &str) -> Result<(), Failure> {
     let preferred: Vec<&str> =
         document.vips.iter().flat_map(|vip| &vip.preference).map(String::as_str).collect();
     if preferred.is_empty() || preferred.contains(&node) {

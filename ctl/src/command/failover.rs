@@ -2,11 +2,11 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::Repeat;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 
 /// Move the VIPs to another director.
 #[derive(Debug, clap::Args)]
@@ -23,20 +23,21 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let request = v1::FailoverRequest { to: self.to };
-        let answer = options
+        let response = options
             .client()?
-            .call(Repeat::IfUndone, request, async |control, request| {
+            .call(Retry::IfNotExecuted, request, async |control, request| {
                 control.failover(request).await
             })
             .await?;
-        present(options.format(), &answer, || table(&answer)).map(Done::printed)
+        format_output(options.format(), &response, || render_result(&response))
+            .map(Outcome::success)
     }
 }
 
-fn table(answer: &v1::FailoverResponse) -> String {
-    let v1::FailoverResponse { from, to, epoch, only_leadership } = answer;
+fn render_result(response: &v1::FailoverResponse) -> String {
+    let v1::FailoverResponse { from, to, epoch, only_leadership } = response;
     if *only_leadership {
         return format!(
             "`{to}` is the Raft leader; routed VIP groups do not move, see `lvsctl drain --director`\n"
@@ -54,17 +55,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_says_from_where_to_where() {
-        let moved = |from: &str| {
-            table(&v1::FailoverResponse {
+    fn failover_output_names_old_and_new_holder() {
+        let render = |from: &str| {
+            render_result(&v1::FailoverResponse {
                 from: from.into(),
                 to: "lvs-2".into(),
                 epoch: 4,
                 only_leadership: false,
             })
         };
-        assert_eq!(moved("lvs-1"), "the VIPs moved from `lvs-1` to `lvs-2` (epoch 4)\n");
-        assert_eq!(moved(""), "the VIPs moved to `lvs-2` (epoch 4)\n");
-        assert_eq!(moved("lvs-2"), "`lvs-2` already holds the VIPs (epoch 4)\n");
+        assert_eq!(render("lvs-1"), "the VIPs moved from `lvs-1` to `lvs-2` (epoch 4)\n");
+        assert_eq!(render(""), "the VIPs moved to `lvs-2` (epoch 4)\n");
+        assert_eq!(render("lvs-2"), "`lvs-2` already holds the VIPs (epoch 4)\n");
     }
 }

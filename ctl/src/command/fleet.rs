@@ -3,7 +3,7 @@
 use super::edit_object_fields::Settings;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 
 /// Change fleet-wide settings.
 #[derive(Debug, clap::Subcommand)]
@@ -13,7 +13,7 @@ pub(crate) enum Fleet {
 }
 
 impl Fleet {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let Self::Set(settings) = self;
         settings.apply_to_fleet(options).await
     }

@@ -6,11 +6,11 @@ use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
 use super::watch::WatchOption;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present, yaml};
+use crate::output::{Format, Outcome, format_output, to_yaml};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -36,17 +36,17 @@ impl Part {
         }
     }
 
-    /// Leaves nothing else in a document, and of a list only the object of that name.
-    fn of(self, document: Value, name: Option<&str>) -> Result<Value, Failure> {
+    /// Reduces `document` to this section and, with `name`, to the object of that name.
+    fn select(self, document: Value, name: Option<&str>) -> Result<Value, Failure> {
         let Value::Map(mut entries) = document else { return Ok(document) };
         entries.retain(|(key, _)| key == self.key());
         if let (Some(name), Some((key, Value::List(objects)))) = (name, entries.first_mut()) {
-            let names: Vec<&str> = objects.iter().filter_map(named).collect();
+            let names: Vec<&str> = objects.iter().filter_map(object_name).collect();
             if !names.contains(&name) {
                 let failure = Failure::new(Exit::NotFound, format!("{key} has no `{name}`"));
                 return Err(failure.hint(format!("available names: {}", names.join(", "))));
             }
-            objects.retain(|object| named(object) == Some(name));
+            objects.retain(|object| object_name(object) == Some(name));
         }
         Ok(Value::Map(entries))
     }
@@ -79,26 +79,29 @@ pub(crate) struct Get {
 }
 
 impl Get {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        // A document has no table: without a form it is YAML.
-        let ask = async |client: &Client, format| {
-            let answer = ask(client, self.revision).await?;
-            print(format, answer, |document| match self.part {
-                Some(part) => part.of(document, self.name.as_deref()),
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        // A document has no table format, so the default is YAML.
+        let fetch_and_render = async |client: &Client, format| {
+            let response = call_get(client, self.revision).await?;
+            render_document(format, response, |document| match self.part {
+                Some(part) => part.select(document, self.name.as_deref()),
                 None => Ok(document),
             })
         };
-        self.again.answer(options, ask).await
+        self.again.run_or_watch(options, fetch_and_render).await
     }
 }
 
-/// For an answer that no leader has confirmed.
-pub(super) const STALE: &str = "warning: the leader is unreachable; a newer revision may exist\n";
+/// Warning for a response that the leader has not confirmed.
+pub(super) const STALE_WARNING: &str =
+    "warning: the leader is unreachable; a newer revision may exist\n";
 
-/// A revision (0: the newest), as the agent tells it.
-async fn ask(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure> {
+/// Calls the `Get` RPC. Revision 0 is the latest.
+async fn call_get(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure> {
     let request = v1::GetRequest { revision };
-    client.call(Repeat::Freely, request, async |control, request| control.get(request).await).await
+    client
+        .call(Retry::Idempotent, request, async |control, request| control.get(request).await)
+        .await
 }
 
 /// The desired state of the fleet.
@@ -106,26 +109,30 @@ async fn ask(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure>
 pub(super) struct Desired {
     pub(super) revision: u64,
     pub(super) document: Document,
-    /// [`STALE`], if it is.
+    /// [`STALE_WARNING`] if the response may be stale, otherwise empty.
     pub(super) warning: &'static str,
 }
 
-/// Asks for the newest revision.
-pub(super) async fn desired(client: &Client) -> Result<Desired, Failure> {
-    revision(client, 0).await
+/// Fetches the latest revision.
+pub(super) async fn fetch_desired(client: &Client) -> Result<Desired, Failure> {
+    fetch_revision(client, 0).await
 }
 
-/// Asks for a revision; 0 is the newest.
-pub(super) async fn revision(client: &Client, wanted: u64) -> Result<Desired, Failure> {
-    let v1::GetResponse { revision, document, stale, .. } = ask(client, wanted).await?;
-    let document = if revision == 0 { empty(client).await? } else { known(revision, document)? };
-    Ok(Desired { revision, document, warning: if stale { STALE } else { "" } })
+/// Fetches and decodes a revision. Revision 0 is the latest.
+pub(super) async fn fetch_revision(client: &Client, number: u64) -> Result<Desired, Failure> {
+    let v1::GetResponse { revision, document, stale, .. } = call_get(client, number).await?;
+    let document = if revision == 0 {
+        empty_document(client).await?
+    } else {
+        decode_document(revision, document)?
+    };
+    Ok(Desired { revision, document, warning: if stale { STALE_WARNING } else { "" } })
 }
 
-/// The document of a fleet to which nothing has been applied yet.
-async fn empty(client: &Client) -> Result<Document, Failure> {
+/// Returns the document of a fleet that has no revision yet.
+async fn empty_document(client: &Client) -> Result<Document, Failure> {
     let status =
-        client.call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+        client.call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         });
     let mut document = Document::default();
@@ -133,7 +140,7 @@ async fn empty(client: &Client) -> Result<Document, Failure> {
     Ok(document)
 }
 
-fn known(revision: u64, document: Option<v1::Document>) -> Result<Document, Failure> {
+fn decode_document(revision: u64, document: Option<v1::Document>) -> Result<Document, Failure> {
     Document::try_from(document.unwrap_or_default()).map_err(|_| {
         Failure::new(
             Exit::Failed,
@@ -145,38 +152,39 @@ fn known(revision: u64, document: Option<v1::Document>) -> Result<Document, Fail
     })
 }
 
-/// A document, as `apply` takes it; YAML says the revision in a comment, and what operators have said in place of it. JSON cannot.
-fn print(
+/// Renders a document that `apply` accepts. The revision and the active drains and overrides become comments in YAML.
+/// JSON has no comments, so they go to standard error.
+fn render_document(
     format: Format,
-    answer: v1::GetResponse,
-    pick: impl FnOnce(Value) -> Result<Value, Failure>,
-) -> Result<Done, Failure> {
-    let v1::GetResponse { revision, document, stale, standing } = answer;
-    let document = known(revision, document)?;
-    let tree = pick(document::encode(&document))?;
-    let warning = if stale { STALE } else { "" };
-    let about = |mark: &str| {
+    response: v1::GetResponse,
+    select: impl FnOnce(Value) -> Result<Value, Failure>,
+) -> Result<Outcome, Failure> {
+    let v1::GetResponse { revision, document, stale, standing } = response;
+    let document = decode_document(revision, document)?;
+    let tree = select(document::encode(&document))?;
+    let warning = if stale { STALE_WARNING } else { "" };
+    let header = |prefix: &str| {
         let lines = std::iter::once(format!("revision {revision}")).chain(standing.iter().cloned());
-        // Whatever somebody wrote, it stays in its line.
-        let plain = |line: String| line.replace(|c: char| c.is_control() || is_break(c), " ");
-        lines.map(|line| format!("{mark}{}\n", plain(line))).collect::<String>()
+        // Replace line breaks, so that a message cannot escape its comment line.
+        let single_line =
+            |line: String| line.replace(|c: char| c.is_control() || is_unicode_line_break(c), " ");
+        lines.map(|line| format!("{prefix}{}\n", single_line(line))).collect::<String>()
     };
     let (text, note) = match format {
         Format::Table | Format::Wide | Format::Yaml => {
-            (format!("{}{}", about("# "), yaml(&Tree(&tree))?), String::new())
+            (format!("{}{}", header("# "), to_yaml(&Tree(&tree))?), String::new())
         }
-        Format::Json => (present(Format::Json, &Tree(&tree), String::new)?, about("")),
+        Format::Json => (format_output(Format::Json, &Tree(&tree), String::new)?, header("")),
     };
-    Ok(Done { complaint: format!("{note}{warning}"), ..Done::printed(text) })
+    Ok(Outcome { stderr: format!("{note}{warning}"), ..Outcome::success(text) })
 }
 
-/// What ends a line for some readers of YAML, beside control characters.
-const fn is_break(c: char) -> bool {
+/// Whether `c` is a Unicode separator that some YAML parsers treat as a line break.
+const fn is_unicode_line_break(c: char) -> bool {
     matches!(c, '\u{2028}' | '\u{2029}')
 }
 
-/// The name of an object of the document.
-pub(super) fn named(object: &Value) -> Option<&str> {
+pub(super) fn object_name(object: &Value) -> Option<&str> {
     let Value::Map(entries) = object else { return None };
     let (_, name) = entries.iter().find(|(key, _)| key == "name")?;
     if let Value::Text(name) = name { Some(name) } else { None }

@@ -4,12 +4,12 @@ mod filter;
 
 use lvsmesh_proto::v1;
 
-use super::get::STALE;
+use super::get::STALE_WARNING;
 use super::watch::WatchOption;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::render;
 use filter::HistoryFilter;
 
@@ -40,55 +40,59 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let show = async |client: &Client, format| self.show(client, format).await;
-        self.again.answer(options, show).await
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let show = async |client: &Client, format| self.fetch_and_render(client, format).await;
+        self.again.run_or_watch(options, show).await
     }
 
-    async fn show(&self, client: &Client, format: Format) -> Result<Done, Failure> {
-        let mut answer = self.ask(client).await?;
+    async fn fetch_and_render(&self, client: &Client, format: Format) -> Result<Outcome, Failure> {
+        let mut response = self.fetch_history(client).await?;
         if self.acts {
-            answer.revisions.clear();
+            response.revisions.clear();
         }
-        let most = if self.limit == 0 { usize::MAX } else { self.limit as usize };
-        let nothing = answer.revisions.is_empty() && answer.acts.is_empty();
-        let table = || match nothing && self.about.is_one() {
-            true => format!("no recorded change affects {}\n", self.about.told()),
-            false => render::history::table(&answer.revisions, &answer.acts, self.limit),
+        let max_entries = if self.limit == 0 { usize::MAX } else { self.limit as usize };
+        let is_empty = response.revisions.is_empty() && response.acts.is_empty();
+        let table = || match is_empty && self.about.is_set() {
+            true => format!("no recorded change affects {}\n", self.about.describe()),
+            false => render::history::table(&response.revisions, &response.acts, self.limit),
         };
         let text = if self.acts {
-            let acts = answer.acts.iter().take(most).map(|it| it.timed());
-            present(format, &acts.collect::<Vec<_>>(), table)?
+            let acts = response.acts.iter().take(max_entries).map(|it| it.timed());
+            format_output(format, &acts.collect::<Vec<_>>(), table)?
         } else {
-            let revisions = answer.revisions.iter().take(most).map(|it| it.timed());
-            present(format, &revisions.collect::<Vec<_>>(), table)?
+            let revisions = response.revisions.iter().take(max_entries).map(|it| it.timed());
+            format_output(format, &revisions.collect::<Vec<_>>(), table)?
         };
-        let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
-        Ok(Done { complaint, ..Done::printed(text) })
+        let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
+        Ok(Outcome { stderr, ..Outcome::success(text) })
     }
 
-    /// The whole history, if what is about one object has to be found in it.
-    async fn ask(&self, client: &Client) -> Result<v1::HistoryResponse, Failure> {
-        let limit = if self.about.is_one() { 0 } else { self.limit };
+    /// Fetches the history. With a filter, fetches all of it and filters on the client.
+    async fn fetch_history(&self, client: &Client) -> Result<v1::HistoryResponse, Failure> {
+        let limit = if self.about.is_set() { 0 } else { self.limit };
         let request = v1::HistoryRequest { limit };
         let history = client
-            .call(Repeat::Freely, request, async |control, request| control.history(request).await)
+            .call(Retry::Idempotent, request, async |control, request| {
+                control.history(request).await
+            })
             .await?;
-        if !self.about.is_one() {
+        if !self.about.is_set() {
             return Ok(history);
         }
         let Some(name) = &self.about.real_server else {
-            return Ok(self.about.pick(history, &[]));
+            return Ok(self.about.apply(history, &[]));
         };
         let request = v1::StatusRequest::default();
         let status = client
-            .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+            .call(Retry::Idempotent, request, async |control, request| {
+                control.status(request).await
+            })
             .await?;
-        if !filter::is_place(name, &status.nodes) {
-            let failure = format!("`{name}` is not a node, ADDRESS or ADDRESS:PORT");
-            return Err(Failure::new(Exit::NotFound, failure)
+        if !filter::is_valid_target(name, &status.nodes) {
+            let message = format!("`{name}` is not a node, ADDRESS or ADDRESS:PORT");
+            return Err(Failure::new(Exit::NotFound, message)
                 .hint("`lvsctl status` lists nodes and real servers"));
         }
-        Ok(self.about.pick(history, &status.nodes))
+        Ok(self.about.apply(history, &status.nodes))
     }
 }

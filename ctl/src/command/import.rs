@@ -1,4 +1,4 @@
-//! `lvsctl import`: files are read here; what they say is read in `interchange`.
+//! `lvsctl import`. This module reads the files, and `lvsmesh_interop` parses them.
 
 mod files;
 
@@ -8,16 +8,16 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_proto::v1;
 
-use crate::client::Repeat;
+use crate::client::Retry;
 use crate::completion_argument_kinds;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present, yaml};
+use crate::output::{Format, Outcome, format_output, to_yaml};
 use lvsmesh_interop::import;
 use lvsmesh_interop::import::build_document::ImportSettings;
 use lvsmesh_interop::import::keepalived::{Source, Text};
 
-use files::Disk;
+use files::LocalFiles;
 
 /// Convert a keepalived or ipvsadm configuration, or a live IPVS table, to a document.
 #[derive(Debug, clap::Subcommand)]
@@ -51,7 +51,7 @@ pub(crate) struct Keepalived {
     files: Vec<PathBuf>,
 
     /// A director's node name and its configuration. May be repeated.
-    #[arg(long, value_name = "NAME=FILE", value_parser = named_file)]
+    #[arg(long, value_name = "NAME=FILE", value_parser = parse_node_file)]
     node: Vec<(String, PathBuf)>,
 
     /// keepalived's --config-id, which selects lines that begin with `@`. Default: the name in --node.
@@ -89,7 +89,7 @@ pub(crate) struct ImportOptions {
     strict: bool,
 }
 
-fn named_file(text: &str) -> Result<(String, PathBuf), String> {
+fn parse_node_file(text: &str) -> Result<(String, PathBuf), String> {
     match text.split_once('=') {
         Some((name, file)) if lvsmesh_core::model::text::is_name(name) && !file.is_empty() => {
             Ok((name.to_owned(), file.into()))
@@ -101,32 +101,42 @@ fn named_file(text: &str) -> Result<(String, PathBuf), String> {
 }
 
 impl Import {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
-            Self::Keepalived(arguments) => keepalived(options.chosen(), &arguments),
+            Self::Keepalived(arguments) => {
+                import_keepalived(options.requested_format(), &arguments)
+            }
             Self::Ipvsadm { file, given } => {
-                needs_interface(&given)?;
-                let names = names(&given)?;
+                require_vip_interface(&given)?;
+                let names = import_names(&given)?;
                 let Text { name, text, .. } = files::read(&file)?;
-                print(options.chosen(), import::ipvsadm::import(&name, &text, &names), &given)
+                render_import(
+                    options.requested_format(),
+                    import::ipvsadm::import(&name, &text, &names),
+                    &given,
+                )
             }
             Self::Kernel { node, given } => {
-                needs_interface(&given)?;
-                let names = names(&given)?;
+                require_vip_interface(&given)?;
+                let names = import_names(&given)?;
                 let request = v1::ListIpvsRequest { node };
-                let answer = options
+                let response = options
                     .client()?
-                    .call(Repeat::Freely, request, async |control, request| {
+                    .call(Retry::Idempotent, request, async |control, request| {
                         control.list_ipvs(request).await
                     })
                     .await?;
-                print(options.chosen(), import::live_ipvs_table::import(&answer, &names), &given)
+                render_import(
+                    options.requested_format(),
+                    import::live_ipvs_table::import(&response, &names),
+                    &given,
+                )
             }
         }
     }
 }
 
-fn keepalived(format: Option<Format>, import: &Keepalived) -> Result<Done, Failure> {
+fn import_keepalived(format: Option<Format>, import: &Keepalived) -> Result<Outcome, Failure> {
     let named = import.node.iter().map(|(name, file)| (Some(name.clone()), file));
     let nameless = import.files.iter().map(|file| (None, file));
     let mut sources = Vec::new();
@@ -136,71 +146,72 @@ fn keepalived(format: Option<Format>, import: &Keepalived) -> Result<Done, Failu
     if sources.is_empty() {
         return Err(Failure::usage("no input: specify a keepalived.conf, or --node NAME=FILE"));
     }
-    let names = names(&import.given)?;
-    let mut made = import::keepalived::import(&sources, &Disk, import.id.as_deref(), &names);
-    let Some(directory) = import.out.as_ref().filter(|_| !made.document.vips.is_empty()) else {
-        if made.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
-            let why = "scripts and tracking need an `agent.toml` on each director: import with --out DIR to generate them";
-            made.report.prepend_differences(vec![why.to_owned()]);
+    let names = import_names(&import.given)?;
+    let mut imported =
+        import::keepalived::import(&sources, &LocalFiles, import.id.as_deref(), &names);
+    let Some(directory) = import.out.as_ref().filter(|_| !imported.document.vips.is_empty()) else {
+        if imported.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
+            let reason = "scripts and tracking need an `agent.toml` on each director: import with --out DIR to generate them";
+            imported.report.prepend_differences(vec![reason.to_owned()]);
         }
-        return print(format, made, &import.given);
+        return render_import(format, imported, &import.given);
     };
-    let mut written = vec![
+    let mut outputs = vec![
         (
             PathBuf::from(format!("{}.yaml", names.fleet)),
-            yaml(&Tree(&document::encode(&made.document)))?,
+            to_yaml(&Tree(&document::encode(&imported.document)))?,
         ),
-        ("report.txt".into(), made.report.text()),
+        ("report.txt".into(), imported.report.text()),
     ];
-    for (name, file) in &made.agents {
+    for (name, file) in &imported.agents {
         let text = file.text().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
-        written.push((PathBuf::from(name).join("agent.toml"), text));
+        outputs.push((PathBuf::from(name).join("agent.toml"), text));
     }
-    let text = files::write_new(directory, &written)?;
-    Ok(Done { text, ..print(format, made, &import.given)? })
+    let stdout = files::write_new_files(directory, &outputs)?;
+    Ok(Outcome { stdout, ..render_import(format, imported, &import.given)? })
 }
 
-/// A table says nothing about interfaces.
-fn needs_interface(given: &ImportOptions) -> Result<(), Failure> {
-    if given.vip_interface.is_some() {
+/// Requires `--vip-interface`, because an IPVS table does not record interfaces.
+fn require_vip_interface(import_options: &ImportOptions) -> Result<(), Failure> {
+    if import_options.vip_interface.is_some() {
         return Ok(());
     }
     Err(Failure::usage("an IPVS table does not record the interface of its VIPs")
         .hint("specify the directors' interface: --vip-interface eth0"))
 }
 
-fn names(given: &ImportOptions) -> Result<ImportSettings, Failure> {
-    if !lvsmesh_core::model::text::is_name(&given.fleet) {
-        let fleet = &given.fleet;
+fn import_names(import_options: &ImportOptions) -> Result<ImportSettings, Failure> {
+    if !lvsmesh_core::model::text::is_name(&import_options.fleet) {
+        let fleet = &import_options.fleet;
         return Err(Failure::usage(format!("--fleet: `{fleet}` is not a valid name"))
             .hint("use 1 to 63 characters of a-z, 0-9 and `-`"));
     }
     Ok(ImportSettings {
-        fleet: given.fleet.clone(),
-        interface: given.vip_interface.clone(),
-        vrid: given.vip_vrid,
+        fleet: import_options.fleet.clone(),
+        interface: import_options.vip_interface.clone(),
+        vrid: import_options.vip_vrid,
     })
 }
 
-/// The document to standard output, the report to standard error or its file. A document without a VIP group is none: whoever applies it empties
-/// a fleet.
-fn print(
+/// Renders the document for standard output, and the report for standard error or the `--report` file. A document
+/// without a VIP group is an error, because applying it would empty a fleet.
+fn render_import(
     format: Option<Format>,
-    made: import::Import,
-    given: &ImportOptions,
-) -> Result<Done, Failure> {
-    let import::Import { document, report, .. } = made;
+    imported: import::Import,
+    import_options: &ImportOptions,
+) -> Result<Outcome, Failure> {
+    let import::Import { document, report, .. } = imported;
     let tree = document::encode(&document);
-    let text = match format {
-        None | Some(Format::Table | Format::Wide | Format::Yaml) => yaml(&Tree(&tree))?,
-        Some(Format::Json) => present(Format::Json, &Tree(&tree), String::new)?,
+    let stdout = match format {
+        None | Some(Format::Table | Format::Wide | Format::Yaml) => to_yaml(&Tree(&tree))?,
+        Some(Format::Json) => format_output(Format::Json, &Tree(&tree), String::new)?,
     };
-    let complaint = match &given.report {
+    let stderr = match &import_options.report {
         None => report.text(),
         Some(file) => {
-            let json = file.extension().is_some_and(|extension| extension == "json");
-            let report = if json {
-                present(Format::Json, &report.json(), String::new)?
+            let is_json = file.extension().is_some_and(|extension| extension == "json");
+            let report = if is_json {
+                format_output(Format::Json, &report.json(), String::new)?
             } else {
                 report.text()
             };
@@ -210,17 +221,17 @@ fn print(
             String::new()
         }
     };
-    let exit = if given.strict && (report.has_loss() || report.differs) {
+    let exit = if import_options.strict && (report.has_loss() || report.differs) {
         Exit::Pending
     } else {
-        Exit::Done
+        Exit::Success
     };
     if document.vips.is_empty() {
-        let exit = if exit == Exit::Done { Exit::Failed } else { exit };
+        let exit = if exit == Exit::Success { Exit::Failed } else { exit };
         let mut failure = Failure::new(exit, "the input contains nothing that can be imported");
         failure.details.extend(report.reason());
-        let complaint = complaint + &failure.render();
-        return Ok(Done { text: String::new(), complaint, exit });
+        let stderr = stderr + &failure.render();
+        return Ok(Outcome { stdout: String::new(), stderr, exit });
     }
-    Ok(Done { text, complaint, exit })
+    Ok(Outcome { stdout, stderr, exit })
 }

@@ -1,4 +1,4 @@
-//! `lvsctl ipvs`: what ipvsadm shows and does, for any node of the fleet.
+//! `lvsctl ipvs`: ipvsadm's commands, for any node of the fleet.
 
 mod config;
 mod conns;

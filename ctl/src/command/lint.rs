@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::error::Failure;
 use crate::manifest;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,20 +27,19 @@ pub(crate) struct Lint {
 
 impl Lint {
     #[expect(clippy::unused_async, reason = "each command is run alike")]
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let document = manifest::read(&self.file)?;
-        super::submit_revision::check_length(&lvsmesh_proto::v1::Document::from(&document))?;
+        super::submit_revision::check_request_len(&lvsmesh_proto::v1::Document::from(&document))?;
         let warnings = document::lint(&document);
         let json = Json { warnings: &warnings };
         let table = || {
             let lines: String = warnings.iter().map(|line| format!("warning: {line}\n")).collect();
             format!("{} is valid\n{lines}", self.file.display())
         };
-        present(options.format(), &json, table).map(Done::printed)
+        format_output(options.format(), &json, table).map(Outcome::success)
     }
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     warnings: &'a [String],

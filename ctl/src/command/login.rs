@@ -1,4 +1,4 @@
-//! `lvsctl login`: takes over what `lvsctl operator create` has written.
+//! `lvsctl login`: imports a credentials file from `lvsctl operator create` as a context.
 
 use std::path::PathBuf;
 
@@ -6,12 +6,12 @@ use lvsmesh_core::model::text::is_name;
 use serde::Serialize;
 
 use super::context;
-use crate::config::contexts::DEFAULT;
-use crate::config::file::File;
+use crate::config::contexts::DEFAULT_CONTEXT;
+use crate::config::file::ConfigFile;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::tls::{Certificates, Pem};
 
 /// Add a context from a file written by `lvsctl operator create`.
@@ -30,70 +30,77 @@ impl Login {
         clippy::unused_async,
         reason = "every command runs like this, and others ask an agent"
     )]
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let (source, text) = manifest::text(&self.file)?;
-        let file = File::parse(&source, &text)?;
-        let wrong = |why: &str| {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let (source, text) = manifest::read_text(&self.file)?;
+        let file = ConfigFile::parse(&source, &text)?;
+        let invalid_file = |reason: &str| {
             Failure::new(
                 Exit::Failed,
-                format!("{source} is not a credentials file from `lvsctl operator create`: {why}"),
+                format!(
+                    "{source} is not a credentials file from `lvsctl operator create`: {reason}"
+                ),
             )
             .hint(
                 "create one with `lvsctl operator create NAME --role ROLE`, as root on a director",
             )
         };
         let (Some(ca), Some(cert), Some(key)) = (&file.ca, &file.cert, &file.key) else {
-            return Err(wrong("it needs `ca`, `cert` and `key`"));
+            return Err(invalid_file("it needs `ca`, `cert` and `key`"));
         };
         if [ca, cert, key].into_iter().any(|pem| matches!(pem, Pem::File(_))) {
-            return Err(wrong(
+            return Err(invalid_file(
                 "it refers to certificates in other files instead of embedding them",
             ));
         }
         if file.endpoints.is_empty() {
-            return Err(wrong("`endpoints` is empty"));
+            return Err(invalid_file("`endpoints` is empty"));
         }
-        Certificates::read(ca, cert, key)?.check().map_err(|why| wrong(&why))?;
+        Certificates::read(ca, cert, key)?.validate().map_err(|reason| invalid_file(&reason))?;
         let name = self.name.unwrap_or_else(|| file.fleet.clone());
-        if !is_name(&name) || name == DEFAULT {
+        if !is_name(&name) || name == DEFAULT_CONTEXT {
             return Err(Failure::usage(format!("invalid context name `{name}`"))
                 .hint("choose a name with --as: 1 to 63 characters of a-z, 0-9 and `-`"));
         }
-        let contexts = context::own()?;
-        let before = File::read(&contexts.file(&name))?;
-        if let Some(before) = before.as_ref().filter(|before| before.operator != file.operator) {
-            let (theirs, yours) = (&before.operator, &file.operator);
-            let why = format!(
-                "context `{name}` belongs to operator {theirs}, but {source} is a login for operator {yours}"
+        let contexts = context::user_contexts()?;
+        let existing = ConfigFile::read(&contexts.config_path(&name))?;
+        if let Some(existing) =
+            existing.as_ref().filter(|existing| existing.operator != file.operator)
+        {
+            let (old_operator, new_operator) = (&existing.operator, &file.operator);
+            let reason = format!(
+                "context `{name}` belongs to operator {old_operator}, but {source} is a login for operator {new_operator}"
             );
-            return Err(Failure::new(Exit::Failed, why).hint(format!(
+            return Err(Failure::new(Exit::Failed, reason).hint(format!(
                 "use --as to keep both, or delete the existing context and its key with `lvsctl context remove {name}`"
             )));
         }
-        if before.is_some_and(|before| before.ca != file.ca) {
-            let why = format!("context `{name}` belongs to another fleet, or to an older CA");
-            return Err(Failure::new(Exit::Failed, why).hint(format!(
+        if existing.is_some_and(|existing| existing.ca != file.ca) {
+            let reason = format!("context `{name}` belongs to another fleet, or to an older CA");
+            return Err(Failure::new(Exit::Failed, reason).hint(format!(
                 "use --as to keep both, or delete the existing context with `lvsctl context remove {name}`"
             )));
         }
-        contexts.keep(&name, &file)?;
-        contexts.choose(&name)?;
-        let json =
-            Json { name: &name, operator: &file.operator, role: &file.role, until: &file.until };
-        let text = present(options.format(), &json, || {
-            let File { operator, role, until, .. } = &file;
-            format!("logged in to {name} as {operator} ({role}), valid until {until}\n")
+        contexts.save(&name, &file)?;
+        contexts.set_current(&name)?;
+        let json = Json {
+            name: &name,
+            operator: &file.operator,
+            role: &file.role,
+            until: &file.expires_at,
+        };
+        let text = format_output(options.format(), &json, || {
+            let ConfigFile { operator, role, expires_at, .. } = &file;
+            format!("logged in to {name} as {operator} ({role}), valid until {expires_at}\n")
         })?;
-        let mut done = Done::printed(text);
+        let mut outcome = Outcome::success(text);
         if self.file.as_os_str() != "-" {
-            done.complaint =
+            outcome.stderr =
                 format!("{source} contains the private key and is no longer needed: delete it\n");
         }
-        Ok(done)
+        Ok(outcome)
     }
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     name: &'a str,

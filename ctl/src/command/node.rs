@@ -5,11 +5,11 @@ use serde::Serialize;
 
 use super::prompt;
 use super::watch::WatchOption;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::render;
 
 /// List or remove nodes.
@@ -45,10 +45,12 @@ pub(crate) enum Node {
 }
 
 impl Node {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
-            Self::List(again) => again.answer(options, list).await,
-            Self::CanStop { name } => can_stop(&options.client()?, options.format(), &name).await,
+            Self::List(watch) => watch.run_or_watch(options, list).await,
+            Self::CanStop { name } => {
+                check_can_stop(&options.client()?, options.format(), &name).await
+            }
             Self::Remove { name, yes, force } => {
                 remove(&options.client()?, options.format(), name, yes, force).await
             }
@@ -56,17 +58,17 @@ impl Node {
     }
 }
 
-async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
+async fn list(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::StatusRequest::default();
-    let answer = client
-        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+    let status = client
+        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
         .await?;
-    present(format, &answer.nodes, || render::node::table(&answer.nodes, format.is_wide()))
-        .map(Done::printed)
+    format_output(format, &status.nodes, || render::node::table(&status.nodes, format.is_wide()))
+        .map(Outcome::success)
 }
 
-async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, Failure> {
-    let status = known(client, name).await?;
+async fn check_can_stop(client: &Client, format: Format, name: &str) -> Result<Outcome, Failure> {
+    let status = fetch_status_with_node(client, name).await?;
     let node = status.nodes.iter().find(|node| node.name == name);
     let outage = node.and_then(|node| node.stop_outage.clone()).ok_or_else(|| {
         Failure::new(
@@ -75,21 +77,21 @@ async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, F
         )
         .hint("use an upgraded agent: --endpoint HOST")
     })?;
-    let dark = status.vips.iter().find(|vip| vip.holder.is_empty());
-    let reason = dark.map_or(outage, |vip| match vip.routed {
-        Some(_) => render::routed_vips::dark(vip),
+    let unheld_vip = status.vips.iter().find(|vip| vip.holder.is_empty());
+    let reason = unheld_vip.map_or(outage, |vip| match vip.routed {
+        Some(_) => render::routed_vips::unserved_message(vip),
         None => format!("VIP group {} already has no holder", vip.name),
     });
-    let json = CanStop { name, can_stop: reason.is_empty(), reason: &reason };
-    let text = present(format, &json, || match reason.as_str() {
+    let json = CanStopJson { name, can_stop: reason.is_empty(), reason: &reason };
+    let text = format_output(format, &json, || match reason.as_str() {
         "" => format!("{name} can be stopped\n"),
         reason => format!("{name} cannot be stopped without an outage: {reason}\n"),
     })?;
     let warnings = Vec::from_iter(
         node.map(|node| node.stop_warning.clone()).filter(|it| !it.is_empty() && reason.is_empty()),
     );
-    Ok(Done::printed(text).with_warnings(&warnings).with_exit(if reason.is_empty() {
-        Exit::Done
+    Ok(Outcome::success(text).with_warnings(&warnings).with_exit(if reason.is_empty() {
+        Exit::Success
     } else {
         Exit::Degraded
     }))
@@ -101,16 +103,16 @@ async fn remove(
     name: String,
     yes: bool,
     force: bool,
-) -> Result<Done, Failure> {
+) -> Result<Outcome, Failure> {
     if !yes {
-        known(client, &name).await?;
+        fetch_status_with_node(client, &name).await?;
     }
-    if !yes && !confirmed(&name)? {
+    if !yes && !confirm_removal(&name)? {
         return Err(Failure::new(Exit::Failed, format!("node `{name}` was not removed")));
     }
     let request = v1::RemoveNodeRequest { name: name.clone() };
-    let answer = client
-        .call(Repeat::IfUndone, request, async |control, request| {
+    let response = client
+        .call(Retry::IfNotExecuted, request, async |control, request| {
             if force {
                 control.force_remove_node(request).await
             } else {
@@ -118,11 +120,11 @@ async fn remove(
             }
         })
         .await?;
-    let json = Removed { name: &name, answer: &answer };
-    let text = present(format, &json, || {
-        let still = match answer.pools.as_slice() {
+    let json = RemovedJson { name: &name, answer: &response };
+    let text = format_output(format, &json, || {
+        let pools_note = match response.pools.as_slice() {
             [] => String::new(),
-            pools if answer.keeps_traffic => format!(
+            pools if response.keeps_traffic => format!(
                 "still listed in pool {}, where it gets traffic until you remove it from the document, because the cluster version is below 3\n",
                 pools.join(", ")
             ),
@@ -130,7 +132,7 @@ async fn remove(
                 format!("still listed in pool {}, where it gets no traffic\n", pools.join(", "))
             }
         };
-        let announced = match answer.still_announced.as_slice() {
+        let route_warning = match response.still_announced.as_slice() {
             [] => String::new(),
             groups => format!(
                 "warning: the node's agent was unreachable, so it may announce a spare (backup) route to VIP group {} until you run `lvs-agent leave` on it\n",
@@ -138,30 +140,32 @@ async fn remove(
             ),
         };
         format!(
-            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n{announced}{still}",
-            answer.id
+            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n{route_warning}{pools_note}",
+            response.id
         )
     })?;
-    Ok(Done::printed(text))
+    Ok(Outcome::success(text))
 }
 
-/// Nobody is asked about a node that is not there.
-async fn known(client: &Client, name: &str) -> Result<v1::StatusResponse, Failure> {
+/// Fetches the status, and fails if the fleet has no node `name`.
+async fn fetch_status_with_node(
+    client: &Client,
+    name: &str,
+) -> Result<v1::StatusResponse, Failure> {
     let request = v1::StatusRequest::default();
-    let answer = client
-        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+    let status = client
+        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
         .await?;
-    if answer.nodes.iter().any(|node| node.name == name) {
-        return Ok(answer);
+    if status.nodes.iter().any(|node| node.name == name) {
+        return Ok(status);
     }
-    let names: Vec<&str> = answer.nodes.iter().map(|node| node.name.as_str()).collect();
+    let names: Vec<&str> = status.nodes.iter().map(|node| node.name.as_str()).collect();
     Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
         .hint(format!("the fleet has {}", names.join(", "))))
 }
 
-/// Says what will happen, and asks if there is somebody to ask.
-fn confirmed(name: &str) -> Result<bool, Failure> {
-    prompt::confirmed(
+fn confirm_removal(name: &str) -> Result<bool, Failure> {
+    prompt::confirm(
         &format!("removing node `{name}` is permanent: it will no longer vote or get traffic"),
         &format!(
             "This permanently removes node `{name}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
@@ -169,17 +173,15 @@ fn confirmed(name: &str) -> Result<bool, Failure> {
     )
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
-struct CanStop<'a> {
+struct CanStopJson<'a> {
     name: &'a str,
     can_stop: bool,
     reason: &'a str,
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
-struct Removed<'a> {
+struct RemovedJson<'a> {
     name: &'a str,
     #[serde(flatten)]
     answer: &'a v1::RemoveNodeResponse,

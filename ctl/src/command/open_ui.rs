@@ -5,12 +5,12 @@ use std::process::{Command, Stdio};
 use lvsmesh_proto::v1::{OpenPageRequest, OpenPageResponse};
 use qrcodegen::{QrCode, QrCodeEcc};
 
-use crate::client::Repeat;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, present};
-use crate::render::colour::Code;
+use crate::output::{Outcome, format_output};
+use crate::render::colour::AnsiCode;
 use crate::render::time;
 
 /// Print a login link for the web UI, and open it if there is a desktop.
@@ -26,47 +26,47 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let format = options.format();
         let node = self.node.unwrap_or_default();
         let request = OpenPageRequest { node, ..OpenPageRequest::default() };
-        // A second link does no harm.
-        let answer = options
+        // A retry only creates a second link, which is harmless.
+        let response = options
             .client()?
-            .call(Repeat::Freely, request, async |control, request| {
+            .call(Retry::Idempotent, request, async |control, request| {
                 control.open_page(request).await
             })
             .await?;
-        let picture = if self.qr { picture(&answer.link)? } else { String::new() };
-        let text = present(format, &answer, || format!("{picture}{}", said(&answer)))?;
+        let qr_code = if self.qr { render_qr_code(&response.link)? } else { String::new() };
+        let text =
+            format_output(format, &response, || format!("{qr_code}{}", render_link(&response)))?;
         if format.is_table() && !self.qr {
-            browse(&answer.link);
+            open_in_browser(&response.link);
         }
-        Ok(Done::printed(text))
+        Ok(Outcome::success(text))
     }
 }
 
-/// For people.
-fn said(answer: &OpenPageResponse) -> String {
-    let mut text = format!("{}\n", answer.link);
-    if answer.end_unix_ms > 0 {
-        let minutes = answer.link_seconds / 60;
-        let end = time(answer.end_unix_ms);
+fn render_link(response: &OpenPageResponse) -> String {
+    let mut text = format!("{}\n", response.link);
+    if response.end_unix_ms > 0 {
+        let minutes = response.link_seconds / 60;
+        let end = time(response.end_unix_ms);
         text += &format!(
             "\nThe link logs in one browser and is valid for {minutes} minutes. The session lasts until {end}.\n"
         );
     }
-    if !answer.fingerprint.is_empty() {
+    if !response.fingerprint.is_empty() {
         text += &format!(
             "The browser will warn about the self-signed certificate. Continue if its SHA-256 fingerprint is\n  {}\n",
-            answer.fingerprint
+            response.fingerprint
         );
     }
     text
 }
 
-/// Two rows of the code in one line, dark on light whatever the terminal's colours are.
-fn picture(link: &str) -> Result<String, Failure> {
+/// Renders `link` as a QR code with two rows per line, black on white regardless of the terminal's colours.
+fn render_qr_code(link: &str) -> Result<String, Failure> {
     let code = QrCode::encode_text(link, QrCodeEcc::Low).map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot create the QR code: {error}"))
     })?;
@@ -74,7 +74,7 @@ fn picture(link: &str) -> Result<String, Failure> {
     let (first, last) = (-2, code.size() + 2);
     let mut text = String::new();
     for row in (first..last).step_by(2) {
-        text.push(Code::BlackOnWhite.mark());
+        text.push(AnsiCode::BlackOnWhite.placeholder());
         for column in first..last {
             text.push(match (code.get_module(column, row), code.get_module(column, row + 1)) {
                 (true, true) => '█',
@@ -83,13 +83,13 @@ fn picture(link: &str) -> Result<String, Failure> {
                 (false, false) => ' ',
             });
         }
-        text.extend([Code::Reset.mark(), '\n']);
+        text.extend([AnsiCode::Reset.placeholder(), '\n']);
     }
     Ok(text)
 }
 
-/// Hands the link to the desktop, if there is one. It has been printed all the same.
-fn browse(link: &str) {
+/// Opens `link` in a browser if there is a desktop. Errors are ignored, because the link is also printed.
+fn open_in_browser(link: &str) {
     let desktop = ["WAYLAND_DISPLAY", "DISPLAY"];
     if desktop.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty())) {
         let quiet = Stdio::null;
@@ -103,15 +103,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_says_for_whom_it_is_and_what_the_browser_will_say() {
-        let answer = OpenPageResponse {
+    fn link_output_shows_validity_and_certificate_fingerprint() {
+        let response = OpenPageResponse {
             node: "lvs-1".into(),
             link: "https://192.0.2.1:7403/#abc".into(),
             link_seconds: 600,
             end_unix_ms: 1_709_210_096_000,
             fingerprint: "AB:CD".into(),
         };
-        insta::assert_snapshot!(said(&answer), @r"
+        insta::assert_snapshot!(render_link(&response), @r"
         https://192.0.2.1:7403/#abc
 
         The link logs in one browser and is valid for 10 minutes. The session lasts until 2024-02-29T12:34:56Z.
@@ -120,17 +120,18 @@ mod tests {
         ");
         let insecure =
             OpenPageResponse { link: "http://192.0.2.1:7403/".into(), ..Default::default() };
-        assert_eq!(said(&insecure), "http://192.0.2.1:7403/\n");
+        assert_eq!(render_link(&insecure), "http://192.0.2.1:7403/\n");
     }
 
     #[test]
-    fn a_phone_can_read_the_picture() {
-        let picture = picture("https://192.0.2.1:7403/#aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa").unwrap();
-        let lines: Vec<&str> = picture.lines().collect();
+    fn qr_code_is_square_and_has_finder_pattern() {
+        let qr_code =
+            render_qr_code("https://192.0.2.1:7403/#aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa").unwrap();
+        let lines: Vec<&str> = qr_code.lines().collect();
         // A square: each line is two rows high.
         let width = lines[0].chars().filter(|c| " █▀▄".contains(*c)).count();
         assert_eq!(lines.len(), width.div_ceil(2));
-        // The upper left finder, behind the border.
-        assert!(lines[1].contains("  █▀▀▀▀▀█"), "{picture}");
+        // The upper left finder pattern, inside the border.
+        assert!(lines[1].contains("  █▀▀▀▀▀█"), "{qr_code}");
     }
 }

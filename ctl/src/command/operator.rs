@@ -8,13 +8,13 @@ use lvsmesh_proto::v1;
 use rcgen::{CertificateParams, KeyPair};
 use serde::Serialize;
 
-use super::get::STALE;
-use crate::client::{Client, Repeat};
+use super::get::STALE_WARNING;
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
-use crate::config::file::File;
+use crate::config::file::ConfigFile;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::private_file::write_private;
 use crate::render::{self, time};
 use crate::tls::Pem;
@@ -45,7 +45,7 @@ pub(crate) struct Create {
     role: String,
 
     /// Validity, such as 8h or 30d.
-    #[arg(long = "for", value_name = "DURATION", default_value = "30d", value_parser = lifetime)]
+    #[arg(long = "for", value_name = "DURATION", default_value = "30d", value_parser = parse_lifetime)]
     lifetime: Duration,
 
     /// Output file, readable only by you; `-` is standard output. Default: NAME.login.
@@ -57,36 +57,37 @@ pub(crate) struct Create {
     pem: Option<PathBuf>,
 }
 
-/// Days beside the units of other durations.
-pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
+/// Parses a non-zero duration that may also be given in days.
+pub(super) fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    let span = match days {
+    let duration = match days {
         Some(days) => Some(Duration::from_secs(u64::from(days) * 24 * 60 * 60)),
         None => parse_duration(text),
     };
-    span.filter(|span| !span.is_zero())
+    duration
+        .filter(|duration| !duration.is_zero())
         .ok_or_else(|| format!("invalid duration `{text}`: expected a value such as 8h or 30d"))
 }
 
 impl Operator {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
         match self {
-            Self::Create(wish) => create(&client, format, wish).await,
+            Self::Create(args) => create(&client, format, args).await,
             Self::List => list(&client, format).await,
             Self::Revoke { which } => revoke(&client, format, which).await,
         }
     }
 }
 
-async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, Failure> {
-    let Create { name, role, lifetime, file, pem } = wish;
+async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
+    let Create { name, role, lifetime, file, pem } = args;
     let as_pem = pem.is_some();
     let file = pem.or(file).unwrap_or_else(|| PathBuf::from(format!("{name}.login")));
-    let printed = !as_pem && file == Path::new("-");
-    let shown = file.display().to_string();
-    if !printed && file.exists() {
-        return Err(Failure::new(Exit::Failed, format!("{shown} already exists")).hint(
+    let to_stdout = !as_pem && file == Path::new("-");
+    let display_path = file.display().to_string();
+    if !to_stdout && file.exists() {
+        return Err(Failure::new(Exit::Failed, format!("{display_path} already exists")).hint(
             if as_pem {
                 "choose a directory that does not exist yet"
             } else {
@@ -94,57 +95,57 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
             },
         ));
     }
-    let failed =
+    let key_error =
         |error: rcgen::Error| Failure::new(Exit::Failed, format!("cannot generate a key: {error}"));
-    let key = KeyPair::generate().map_err(failed)?;
-    // The key stays here: the fleet sees what it signed.
-    let request = CertificateParams::default().serialize_request(&key).map_err(failed)?;
+    let key = KeyPair::generate().map_err(key_error)?;
+    // The private key stays on this machine. The fleet receives only the signing request.
+    let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
     let request = v1::CreateOperatorRequest {
         name,
         role,
         lifetime_ms: u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX),
         request: request.der().to_vec(),
     };
-    let answer = client
-        .call(Repeat::IfUndone, request, async |control, request| {
+    let response = client
+        .call(Retry::IfNotExecuted, request, async |control, request| {
             control.create_operator(request).await
         })
         .await?;
-    let operator = answer.operator.unwrap_or_default();
-    let parts = [
-        ("ca.pem", answer.authority.clone()),
-        ("cert.pem", answer.certificate.clone()),
+    let operator = response.operator.unwrap_or_default();
+    let pem_files = [
+        ("ca.pem", response.authority.clone()),
+        ("cert.pem", response.certificate.clone()),
         ("key.pem", key.serialize_pem()),
     ];
-    let login = File {
-        endpoints: answer.endpoints,
-        ca: Some(Pem::Text(answer.authority)),
-        cert: Some(Pem::Text(answer.certificate)),
+    let login = ConfigFile {
+        endpoints: response.endpoints,
+        ca: Some(Pem::Text(response.authority)),
+        cert: Some(Pem::Text(response.certificate)),
         key: Some(Pem::Text(key.serialize_pem())),
         insecure: false,
-        fleet: answer.fleet,
+        fleet: response.fleet,
         operator: operator.name.clone(),
         role: operator.role.clone(),
-        until: time(operator.end_unix_ms),
+        expires_at: time(operator.end_unix_ms),
     };
-    if printed {
-        return Ok(Done::printed(login.text()));
+    if to_stdout {
+        return Ok(Outcome::success(login.to_yaml()));
     }
     let written = match as_pem {
         true => std::fs::create_dir(&file).and_then(|()| {
-            parts
+            pem_files
                 .iter()
                 .try_for_each(|(name, text)| write_private(&file.join(name), text.as_bytes()))
         }),
-        false => write_private(&file, login.text().as_bytes()),
+        false => write_private(&file, login.to_yaml().as_bytes()),
     };
     written.map_err(|error| {
-        Failure::new(Exit::Failed, format!("cannot write {shown}: {error}"))
+        Failure::new(Exit::Failed, format!("cannot write {display_path}: {error}"))
             .hint(format!("revoke the certificate with `lvsctl operator revoke {}`", operator.id))
     })?;
-    let json = Json { operator: &operator, file: &shown };
-    present(format, &json, || {
-        let next = match as_pem {
+    let json = Json { operator: &operator, file: &display_path };
+    format_output(format, &json, || {
+        let next_steps = match as_pem {
             true => "It contains ca.pem, cert.pem and key.pem, readable only by you.".to_owned(),
             false => format!(
                 "Transfer it securely to the operator's machine, and run\n\n  lvsctl login {}",
@@ -152,42 +153,43 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
             ),
         };
         format!(
-            "{shown} contains the credentials of operator {} ({}), valid until {}. {next}\n",
-            operator.name, operator.role, login.until
+            "{display_path} contains the credentials of operator {} ({}), valid until {}. {next_steps}\n",
+            operator.name, operator.role, login.expires_at
         )
     })
-    .map(Done::printed)
+    .map(Outcome::success)
 }
 
-async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
+async fn list(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListOperatorsRequest {};
-    let answer = client
-        .call(Repeat::Freely, request, async |control, request| {
+    let response = client
+        .call(Retry::Idempotent, request, async |control, request| {
             control.list_operators(request).await
         })
         .await?;
-    let text = present(format, &answer.operators, || {
-        render::operator_certificates::table(&answer.operators)
+    let text = format_output(format, &response.operators, || {
+        render::operator_certificates::table(&response.operators)
     })?;
-    let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
-    Ok(Done { complaint, ..Done::printed(text) })
+    let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
+    Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 
-async fn revoke(client: &Client, format: Format, which: String) -> Result<Done, Failure> {
-    let request = v1::RevokeOperatorRequest { which };
-    let answer = client
-        .call(Repeat::IfUndone, request, async |control, request| {
+async fn revoke(client: &Client, format: Format, name_or_id: String) -> Result<Outcome, Failure> {
+    let request = v1::RevokeOperatorRequest { which: name_or_id };
+    let response = client
+        .call(Retry::IfNotExecuted, request, async |control, request| {
             control.revoke_operator(request).await
         })
         .await?;
     let table = || {
-        let line = |one: &v1::Operator| format!("certificate {} of {} revoked\n", one.id, one.name);
-        answer.operators.iter().map(line).collect()
+        let line = |operator: &v1::Operator| {
+            format!("certificate {} of {} revoked\n", operator.id, operator.name)
+        };
+        response.operators.iter().map(line).collect()
     };
-    present(format, &answer.operators, table).map(Done::printed)
+    format_output(format, &response.operators, table).map(Outcome::success)
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     operator: &'a v1::Operator,
@@ -199,11 +201,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lifetime_may_be_in_days() {
-        assert_eq!(lifetime("30d"), Ok(Duration::from_secs(30 * 86_400)));
-        assert_eq!(lifetime("8h"), Ok(Duration::from_secs(8 * 3600)));
-        for wrong in ["0d", "d", "-1d", "30", "99999999999d"] {
-            assert!(lifetime(wrong).is_err(), "{wrong}");
+    fn lifetime_accepts_days() {
+        assert_eq!(parse_lifetime("30d"), Ok(Duration::from_secs(30 * 86_400)));
+        assert_eq!(parse_lifetime("8h"), Ok(Duration::from_secs(8 * 3600)));
+        for invalid in ["0d", "d", "-1d", "30", "99999999999d"] {
+            assert!(parse_lifetime(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use lvsmesh_proto::v1;
 
-use super::duration::span;
-use super::submit_revision::{author, check_message};
-use crate::client::Repeat;
+use super::duration::parse_duration_with_days;
+use super::submit_revision::{check_message_len, local_author};
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::render::time;
 
 const EXAMPLES: &str = "\
@@ -46,7 +46,7 @@ pub(crate) struct Override {
     clear: bool,
 
     /// Expire after this long, such as 2h or 7d. Default: never.
-    #[arg(long = "for", value_name = "DURATION", value_parser = span)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_with_days)]
     lifetime: Option<Duration>,
 
     /// The reason, shown in the status; at most 1000 bytes.
@@ -55,42 +55,42 @@ pub(crate) struct Override {
 }
 
 impl Override {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        check_message(&self.message)?;
-        let lifetime_ms = self.lifetime.map_or(0, |span| span.as_millis());
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        check_message_len(&self.message)?;
+        let lifetime_ms = self.lifetime.map_or(0, |lifetime| lifetime.as_millis());
         let request = v1::SetOverrideRequest {
             what: self.what.clone(),
             weight: self.weight,
             up: (self.up || self.down).then_some(self.up),
             lifetime_ms: u64::try_from(lifetime_ms).unwrap_or(u64::MAX),
             message: self.message.clone(),
-            unverified_author: author(),
+            unverified_author: local_author(),
         };
-        let answer = options
+        let response = options
             .client()?
-            .call(Repeat::Freely, request, async |control, request| {
+            .call(Retry::Idempotent, request, async |control, request| {
                 control.set_override(request).await
             })
             .await?;
-        let text = present(options.format(), &answer, || self.told(&answer))?;
-        Ok(Done::printed(text).with_warnings(&answer.warnings))
+        let text = format_output(options.format(), &response, || self.render_result(&response))?;
+        Ok(Outcome::success(text).with_warnings(&response.warnings))
     }
 
-    fn told(&self, answer: &v1::SetOverrideResponse) -> String {
-        let what = &self.what;
-        let all = answer.real_servers.join(", ");
-        let said = match (self.weight, self.up) {
-            _ if self.clear && all.is_empty() => {
-                return format!("{what} had no override\n");
+    fn render_result(&self, response: &v1::SetOverrideResponse) -> String {
+        let target = &self.what;
+        let real_servers = response.real_servers.join(", ");
+        let effect = match (self.weight, self.up) {
+            _ if self.clear && real_servers.is_empty() => {
+                return format!("{target} had no override\n");
             }
-            _ if self.clear => return format!("{all}: override cleared\n"),
+            _ if self.clear => return format!("{real_servers}: override cleared\n"),
             (Some(weight), _) => format!("weight {weight}"),
             (None, true) => "forced up, regardless of its health check".to_owned(),
             (None, false) => "forced down, regardless of its health check".to_owned(),
         };
-        match answer.end_unix_ms {
-            0 => format!("{all}: {said}, until `lvsctl override {what} --clear`\n"),
-            end => format!("{all}: {said}, until {}\n", time(end)),
+        match response.end_unix_ms {
+            0 => format!("{real_servers}: {effect}, until `lvsctl override {target} --clear`\n"),
+            end => format!("{real_servers}: {effect}, until {}\n", time(end)),
         }
     }
 }
@@ -101,7 +101,7 @@ mod tests {
     use crate::args::Args;
 
     #[test]
-    fn one_thing_is_said_at_a_time() {
+    fn override_requires_exactly_one_action() {
         #[rustfmt::skip]
         let cases = [
             ("override rs-1 --weight 5 --for 7d",      true),
@@ -118,8 +118,8 @@ mod tests {
         ];
         for (line, valid) in cases {
             let words = std::iter::once("lvsctl").chain(line.split(' '));
-            assert_eq!(Args::read(words).is_ok(), valid, "{line}");
+            assert_eq!(Args::parse_with_name(words).is_ok(), valid, "{line}");
         }
-        assert_eq!(span("7d"), Ok(Duration::from_secs(7 * 24 * 3600)));
+        assert_eq!(parse_duration_with_days("7d"), Ok(Duration::from_secs(7 * 24 * 3600)));
     }
 }

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use lvsmesh_proto::v1;
 
-use crate::client::{Keys, Repeat};
+use crate::client::{RequiredLevel, Retry};
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::{Done, present};
-use crate::render::colour::Paint;
+use crate::output::{Outcome, format_output};
+use crate::render::colour::Painter;
 use crate::render::plan;
 
 const EXAMPLES: &str = "\
@@ -32,22 +32,23 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let Self { file, expected_revision } = self;
         let document = manifest::read(&file)?;
-        let (keys, document) = (Keys::of(&document), Some(v1::Document::from(&document)));
+        let (required_level, document) =
+            (RequiredLevel::for_document(&document), Some(v1::Document::from(&document)));
         let request = v1::PlanRequest { document, expected_revision, node: String::new() };
-        let answer = options
+        let response = options
             .client()?
-            .call(Repeat::Freely, request, async |control, request| {
-                keys.check(control).await?;
+            .call(Retry::Idempotent, request, async |control, request| {
+                required_level.check(control).await?;
                 control.plan(request).await
             })
             .await?;
-        let apply = plan::command(&file, answer.revision);
-        let table = || plan::table(&answer, &apply, Paint::of_stdout());
-        let text = present(options.format(), &answer, table)?;
-        let exit = if answer.unchanged { Exit::Done } else { Exit::Pending };
-        Ok(Done::printed(text).with_exit(exit))
+        let apply = plan::format_apply_command(&file, response.revision);
+        let table = || plan::table(&response, &apply, Painter::for_stdout());
+        let text = format_output(options.format(), &response, table)?;
+        let exit = if response.unchanged { Exit::Success } else { Exit::Pending };
+        Ok(Outcome::success(text).with_exit(exit))
     }
 }

@@ -3,7 +3,7 @@
 use super::edit_object_fields::{Add, POOL, Remove, Set};
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,7 +25,7 @@ pub(crate) enum Pool {
 }
 
 impl Pool {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
             Self::Add(add) => add.run(POOL, options).await,
             Self::Set(set) => set.run(POOL, options).await,

@@ -2,11 +2,11 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::render::probe::table;
 
 /// Test the way of a client's packets to each real server of a service, and name the hop that fails.
@@ -24,26 +24,28 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (service, real_server) = (self.service, self.real_server.unwrap_or_default());
         let request =
             v1::ProbeServiceRequest { service: service.clone(), real_server, node: String::new() };
         let client: Client = options.client()?;
-        let answer = client
-            .call(Repeat::Freely, request, async |control, request| {
+        let response = client
+            .call(Retry::Idempotent, request, async |control, request| {
                 control.probe_service(request).await
             })
             .await?;
-        let mut complaint: String =
-            answer.errors.iter().map(|error| format!("error: {error}\n")).collect();
-        if answer.paths.is_empty() {
-            complaint += &format!("no director forwards there; see `lvsctl explain {service}`\n");
-        } else if answer.paths.iter().flat_map(|it| &it.hops).all(|hop| hop.result == "unknown") {
-            complaint +=
+        let mut stderr: String =
+            response.errors.iter().map(|error| format!("error: {error}\n")).collect();
+        if response.paths.is_empty() {
+            stderr += &format!("no director forwards there; see `lvsctl explain {service}`\n");
+        } else if response.paths.iter().flat_map(|it| &it.hops).all(|hop| hop.result == "unknown") {
+            stderr +=
                 "nothing could be tested: a probe needs a single TCP port and a second machine\n";
         }
-        let passed = complaint.is_empty() && answer.paths.iter().all(|it| it.failed_hop.is_empty());
-        let done = Done::printed(present(options.format(), &answer, || table(&answer.paths))?);
-        Ok(Done { complaint, exit: if passed { Exit::Done } else { Exit::Degraded }, ..done })
+        let passed = stderr.is_empty() && response.paths.iter().all(|it| it.failed_hop.is_empty());
+        let outcome = Outcome::success(format_output(options.format(), &response, || {
+            table(&response.paths)
+        })?);
+        Ok(Outcome { stderr, exit: if passed { Exit::Success } else { Exit::Degraded }, ..outcome })
     }
 }

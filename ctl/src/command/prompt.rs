@@ -1,29 +1,29 @@
-//! Says what will happen, and asks if there is somebody to ask.
+//! Interactive confirmation prompts.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
 use crate::error::{Exit, Failure};
 
-/// Whether somebody can answer.
-pub(super) fn can_ask() -> bool {
+/// Whether standard input and standard error are both terminals.
+pub(super) fn is_interactive() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
-/// Puts the question to whoever sits at the terminal; anything but a yes is a no.
-pub(super) fn ask(question: &str) -> Result<bool, Failure> {
+/// Prompts on standard error. Returns `true` only for `y`, `Y` or `yes`.
+pub(super) fn ask_yes_no(question: &str) -> Result<bool, Failure> {
     let mut stderr = std::io::stderr().lock();
-    let asked = stderr.write_all(question.as_bytes()).and_then(|()| stderr.flush());
-    let mut answer = String::new();
-    asked.and_then(|()| std::io::stdin().lock().read_line(&mut answer)).map_err(|error| {
+    let written = stderr.write_all(question.as_bytes()).and_then(|()| stderr.flush());
+    let mut input = String::new();
+    written.and_then(|()| std::io::stdin().lock().read_line(&mut input)).map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot prompt for confirmation: {error}"))
     })?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    Ok(matches!(input.trim(), "y" | "Y" | "yes"))
 }
 
-/// Puts the question. Without a terminal nobody can answer: then it is wrong usage not to have said `--yes`, and `unasked` says to what.
-pub(super) fn confirmed(unasked: &str, question: &str) -> Result<bool, Failure> {
+/// Prompts for confirmation. Without a terminal, fails with `usage_error` and a hint to add `--yes`.
+pub(super) fn confirm(usage_error: &str, question: &str) -> Result<bool, Failure> {
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::usage(unasked).hint("if that is intended, add --yes"));
+        return Err(Failure::usage(usage_error).hint("if that is intended, add --yes"));
     }
-    ask(question)
+    ask_yes_no(question)
 }

@@ -9,13 +9,13 @@ use lvsmesh_core::model::text::is_name;
 use lvsmesh_core::model::{Document, PoolSource, RealServer};
 use lvsmesh_proto::v1;
 
-use super::edit_object_fields::submit;
+use super::edit_object_fields::submit_edit;
 use super::submit_revision::ChangeOptions;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -41,7 +41,7 @@ pub(crate) enum Realserver {
 pub(crate) struct Add {
     /// ADDRESS or ADDRESS:PORT. The default port is the service's.
     #[arg(value_name = "ADDRESS[:PORT]")]
-    which: Which,
+    which: RealServerRef,
 
     /// The pool.
     #[arg(long, value_name = "NAME", add = Names::Pools)]
@@ -58,7 +58,7 @@ pub(crate) struct Add {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Set {
     #[command(flatten)]
-    named: Named,
+    named: RealServerSelector,
 
     /// The weight.
     #[arg(short, long, value_name = "N")]
@@ -71,7 +71,7 @@ pub(crate) struct Set {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Remove {
     #[command(flatten)]
-    named: Named,
+    named: RealServerSelector,
 
     #[command(flatten)]
     consent: ChangeOptions,
@@ -79,25 +79,25 @@ pub(crate) struct Remove {
 
 /// Real servers that pools list.
 #[derive(Clone, Debug, clap::Args)]
-struct Named {
+struct RealServerSelector {
     /// A node's name or ADDRESS, for all its ports, or ADDRESS:PORT.
     #[arg(value_name = "REAL SERVER", add = Names::RealServers)]
-    which: Which,
+    which: RealServerRef,
 
     /// Only in this pool. Default: all pools that list it.
     #[arg(long, value_name = "NAME", add = Names::Pools)]
     pool: Option<String>,
 }
 
-/// A real server as people name it.
+/// A real server argument: an address, an address with a port, or a node name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Which {
+enum RealServerRef {
     Address(IpAddr),
-    Port(SocketAddr),
+    AddressAndPort(SocketAddr),
     Node(String),
 }
 
-impl FromStr for Which {
+impl FromStr for RealServerRef {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -105,7 +105,7 @@ impl FromStr for Which {
             return Ok(Self::Address(address));
         }
         match text.parse() {
-            Ok(at) => Ok(Self::Port(at)),
+            Ok(socket_addr) => Ok(Self::AddressAndPort(socket_addr)),
             Err(_) if is_name(text) => Ok(Self::Node(text.to_owned())),
             Err(_) => Err(
                 "expected a node's name, ADDRESS or ADDRESS:PORT, such as 192.168.3.3:80 or [fd00::3]:80",
@@ -114,41 +114,50 @@ impl FromStr for Which {
     }
 }
 
-impl fmt::Display for Which {
+impl fmt::Display for RealServerRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address(address) => address.fmt(f),
-            Self::Port(at) => at.fmt(f),
+            Self::AddressAndPort(socket_addr) => socket_addr.fmt(f),
             Self::Node(name) => name.fmt(f),
         }
     }
 }
 
 impl Realserver {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
-            Self::Add(Add { which, pool, weight, consent }) => {
-                let what = format!("add {which} to pool {pool}");
-                submit(options, consent, &what, |document| add(document, &which, &pool, weight))
+            Self::Add(Add { which: target, pool, weight, consent }) => {
+                let description = format!("add {target} to pool {pool}");
+                submit_edit(options, consent, &description, |document| {
+                    add_real_server(document, &target, &pool, weight)
+                })
+                .await
+            }
+            Self::Set(Set { named: selector, weight, consent }) => {
+                let description = format!("weight of {} to {weight}", selector.which);
+                selector
+                    .submit_change(
+                        options,
+                        consent,
+                        &description,
+                        |real_server| real_server.weight = weight,
+                        false,
+                    )
                     .await
             }
-            Self::Set(Set { named, weight, consent }) => {
-                let what = format!("weight of {} to {weight}", named.which);
-                named.change(options, consent, &what, |one| one.weight = weight, false).await
-            }
-            Self::Remove(Remove { named, consent }) => {
-                let what = format!("remove {}", named.which);
-                named.change(options, consent, &what, |_| {}, true).await
+            Self::Remove(Remove { named: selector, consent }) => {
+                let description = format!("remove {}", selector.which);
+                selector.submit_change(options, consent, &description, |_| {}, true).await
             }
         }
     }
 }
 
-/// Those of a node.
-async fn addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> {
+async fn fetch_node_addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> {
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
         .await?;
     let node = status.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("node `{name}` not found"))
@@ -157,11 +166,20 @@ async fn addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> 
     Ok(node.addresses.iter().filter_map(|address| address.parse().ok()).collect())
 }
 
-fn add(document: &Document, which: &Which, pool: &str, weight: u32) -> Result<Document, Failure> {
-    let new = match which {
-        Which::Address(address) => RealServer::new(*address, usual_port(document, pool), weight),
-        Which::Port(at) => RealServer::new(at.ip(), at.port(), weight),
-        Which::Node(name) => {
+fn add_real_server(
+    document: &Document,
+    target: &RealServerRef,
+    pool: &str,
+    weight: u32,
+) -> Result<Document, Failure> {
+    let new = match target {
+        RealServerRef::Address(address) => {
+            RealServer::new(*address, default_port(document, pool), weight)
+        }
+        RealServerRef::AddressAndPort(socket_addr) => {
+            RealServer::new(socket_addr.ip(), socket_addr.port(), weight)
+        }
+        RealServerRef::Node(name) => {
             let message = format!("`{name}` is not an address");
             return Err(
                 Failure::usage(message).hint("`lvsctl node list` shows the nodes' addresses")
@@ -169,15 +187,15 @@ fn add(document: &Document, which: &Which, pool: &str, weight: u32) -> Result<Do
         }
     };
     let mut document = document.clone();
-    let Some(found) = document.pools.iter_mut().find(|one| one.name == pool) else {
+    let Some(target_pool) = document.pools.iter_mut().find(|one| one.name == pool) else {
         return Err(Failure::new(Exit::NotFound, format!("pool `{pool}` not found")));
     };
-    let PoolSource::Listed(listed) = &mut found.source else {
+    let PoolSource::Listed(listed) = &mut target_pool.source else {
         let message = format!("the real servers of {pool} come from service discovery");
         return Err(Failure::new(Exit::Failed, message).hint("add it in the discovery source"));
     };
     if listed.iter().any(|one| one.socket_addr() == new.socket_addr()) {
-        let message = format!("pool `{pool}` already lists {which}");
+        let message = format!("pool `{pool}` already lists {target}");
         return Err(Failure::new(Exit::Failed, message)
             .hint("change its weight with `lvsctl realserver set`"));
     }
@@ -185,8 +203,9 @@ fn add(document: &Document, which: &Which, pool: &str, weight: u32) -> Result<Do
     Ok(document)
 }
 
-/// The port of the pool's first real server, or else of its first service; 0 keeps the client's.
-fn usual_port(document: &Document, pool: &str) -> u16 {
+/// Returns the port of the pool's first real server, or else of its first service. Port 0 keeps the client's
+/// destination port.
+fn default_port(document: &Document, pool: &str) -> u16 {
     let listed = document.pool(pool).and_then(|pool| match &pool.source {
         PoolSource::Listed(listed) => listed.first().map(|first| first.port),
         PoolSource::Discovery(_) => None,
@@ -198,37 +217,38 @@ fn usual_port(document: &Document, pool: &str) -> u16 {
     })
 }
 
-impl Named {
-    /// Changes these real servers, or takes them out.
-    async fn change(
+impl RealServerSelector {
+    /// Applies `change` to the selected real servers, or removes them if `remove` is set, and submits the document.
+    async fn submit_change(
         &self,
         options: &Options,
-        consent: ChangeOptions,
-        what: &str,
+        change_options: ChangeOptions,
+        description: &str,
         change: impl Fn(&mut RealServer),
-        removes: bool,
-    ) -> Result<Done, Failure> {
-        consent.check()?;
+        remove: bool,
+    ) -> Result<Outcome, Failure> {
+        change_options.validate()?;
         let addresses = match &self.which {
-            Which::Node(name) => addresses(&options.client()?, name).await?,
-            Which::Address(_) | Which::Port(_) => vec![],
+            RealServerRef::Node(name) => fetch_node_addresses(&options.client()?, name).await?,
+            RealServerRef::Address(_) | RealServerRef::AddressAndPort(_) => vec![],
         };
-        let changed = |document: &Document| self.changed(document, &addresses, &change, removes);
-        submit(options, consent, what, changed).await
+        let edit = |document: &Document| self.edit_document(document, &addresses, &change, remove);
+        submit_edit(options, change_options, description, edit).await
     }
 
-    /// `addresses`: the node's, if one is named.
-    fn changed(
+    /// Returns a copy of `document` with the selected real servers changed or removed. `addresses` are the addresses of
+    /// the selected node, if any.
+    fn edit_document(
         &self,
         document: &Document,
         addresses: &[IpAddr],
         change: impl Fn(&mut RealServer),
-        removes: bool,
+        remove: bool,
     ) -> Result<Document, Failure> {
-        let is_named = |one: &RealServer| match &self.which {
-            Which::Address(address) => one.address == *address,
-            Which::Port(at) => one.socket_addr() == *at,
-            Which::Node(_) => addresses.contains(&one.address),
+        let is_selected = |real_server: &RealServer| match &self.which {
+            RealServerRef::Address(address) => real_server.address == *address,
+            RealServerRef::AddressAndPort(socket_addr) => real_server.socket_addr() == *socket_addr,
+            RealServerRef::Node(_) => addresses.contains(&real_server.address),
         };
         let mut document = document.clone();
         let (mut found, mut discovered) = (false, Vec::new());
@@ -239,22 +259,25 @@ impl Named {
             match &mut pool.source {
                 PoolSource::Discovery(_) => discovered.push(pool.name.clone()),
                 PoolSource::Listed(listed) => {
-                    found |= listed.iter().any(is_named);
-                    listed.iter_mut().filter(|one| is_named(one)).for_each(&change);
-                    listed.retain(|one| !(removes && is_named(one)));
+                    found |= listed.iter().any(is_selected);
+                    listed
+                        .iter_mut()
+                        .filter(|real_server| is_selected(real_server))
+                        .for_each(&change);
+                    listed.retain(|real_server| !(remove && is_selected(real_server)));
                 }
             }
         }
         if found {
             return Ok(document);
         }
-        let which = &self.which;
+        let target = &self.which;
         let failure = Failure::new(
             Exit::NotFound,
             match &self.pool {
-                None => format!("no pool lists {which}"),
+                None => format!("no pool lists {target}"),
                 Some(pool) if document.pool(pool).is_none() => format!("pool `{pool}` not found"),
-                Some(pool) => format!("pool `{pool}` does not list {which}"),
+                Some(pool) => format!("pool `{pool}` does not list {target}"),
             },
         );
         Err(match discovered.as_slice() {
@@ -273,7 +296,7 @@ mod tests {
 
     use super::*;
 
-    fn document() -> Document {
+    fn sample_document() -> Document {
         let real = |last, port| RealServer::new([192, 0, 2, last].into(), port, 1);
         Document {
             pools: vec![
@@ -284,7 +307,7 @@ mod tests {
         }
     }
 
-    /// Of each pool.
+    /// Returns the real server weights of each pool.
     fn weights(document: &Document) -> Vec<Vec<u32>> {
         let listed = document.pools.iter().map(|pool| match &pool.source {
             PoolSource::Listed(all) => all.iter().map(|one| one.weight).collect(),
@@ -294,36 +317,44 @@ mod tests {
     }
 
     #[test]
-    fn the_real_servers_that_are_named_get_the_weight_or_go() {
-        let changed = |which: &str, pool: Option<&str>, removes| {
+    fn selected_real_servers_are_reweighted_or_removed() {
+        let edit = |which: &str, pool: Option<&str>, removes| {
             let (which, pool) = (which.parse().unwrap(), pool.map(ToOwned::to_owned));
             let addresses = [[192, 0, 2, 4].into()];
-            let change = |one: &mut RealServer| one.weight = 0;
-            let document = Named { which, pool }.changed(&document(), &addresses, change, removes);
+            let change = |real_server: &mut RealServer| real_server.weight = 0;
+            let document = RealServerSelector { which, pool }.edit_document(
+                &sample_document(),
+                &addresses,
+                change,
+                removes,
+            );
             document.map(|document| weights(&document)).map_err(|failure| failure.message)
         };
-        let set = |which: &str, pool| changed(which, pool, false);
+        let set = |which: &str, pool| edit(which, pool, false);
         assert_eq!(set("192.0.2.3", None), Ok(vec![vec![0, 0, 1], vec![0]]));
         assert_eq!(set("192.0.2.3:80", Some("web")), Ok(vec![vec![0, 1, 1], vec![1]]));
         assert_eq!(set("192.0.2.9", None), Err("no pool lists 192.0.2.9".into()));
         assert_eq!(set("192.0.2.3", Some("wbe")), Err("pool `wbe` not found".into()));
         assert_eq!(set("web-1", None), Ok(vec![vec![1, 1, 0], vec![1]]), "it is 192.0.2.4");
-        let remove = |which: &str, pool| changed(which, pool, true);
+        let remove = |which: &str, pool| edit(which, pool, true);
         assert_eq!(remove("192.0.2.3", None), Ok(vec![vec![1], vec![]]));
         assert_eq!(remove("192.0.2.3:81", Some("web")), Ok(vec![vec![1, 1], vec![1]]));
-        assert!("192.0.2".parse::<Which>().is_err());
-        assert_eq!("[2001:db8::3]:80".parse::<Which>().unwrap().to_string(), "[2001:db8::3]:80");
+        assert!("192.0.2".parse::<RealServerRef>().is_err());
+        assert_eq!(
+            "[2001:db8::3]:80".parse::<RealServerRef>().unwrap().to_string(),
+            "[2001:db8::3]:80"
+        );
     }
 
     #[test]
-    fn a_real_server_is_added_once() {
+    fn duplicate_or_invalid_real_server_is_not_added() {
         let added = |which: &str, pool: &str| {
-            let document = add(&document(), &which.parse().unwrap(), pool, 3);
+            let document = add_real_server(&sample_document(), &which.parse().unwrap(), pool, 3);
             document.map(|document| weights(&document)).map_err(|failure| failure.message)
         };
         assert_eq!(added("192.0.2.4:80", "mail"), Ok(vec![vec![1, 1, 1], vec![1, 3]]));
-        let there = added("192.0.2.3:80", "mail").unwrap_err();
-        assert_eq!(there, "pool `mail` already lists 192.0.2.3:80");
+        let duplicate = added("192.0.2.3:80", "mail").unwrap_err();
+        assert_eq!(duplicate, "pool `mail` already lists 192.0.2.3:80");
         assert_eq!(added("192.0.2.4:80", "mial").unwrap_err(), "pool `mial` not found");
         assert_eq!(added("web-1", "mail").unwrap_err(), "`web-1` is not an address");
     }

@@ -1,11 +1,11 @@
 //! `lvsctl rollback`.
 
-use super::get::revision;
-use super::submit_revision::{Change, ChangeOptions};
+use super::get::fetch_revision;
+use super::submit_revision::{ChangeOptions, ChangeRequest};
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -26,14 +26,16 @@ pub(crate) struct Rollback {
 }
 
 impl Rollback {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let Self { revision: wanted, mut consent } = self;
-        consent.check()?;
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let Self { revision: target_revision, consent: mut change_options } = self;
+        change_options.validate()?;
         let client = options.client()?;
-        let document = revision(&client, wanted).await?.document;
-        if consent.message.is_empty() {
-            consent.message = format!("rollback to revision {wanted}");
+        let document = fetch_revision(&client, target_revision).await?.document;
+        if change_options.message.is_empty() {
+            change_options.message = format!("rollback to revision {target_revision}");
         }
-        Change { document, expected: None, consent }.submit(&client, options.format()).await
+        ChangeRequest { document, expected_revision: None, change_options }
+            .submit(&client, options.format())
+            .await
     }
 }

@@ -2,12 +2,14 @@
 
 use std::path::PathBuf;
 
-use super::edit_object_fields::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
+use super::edit_object_fields::{
+    Add, Remove, SERVICE, Setting, merge_file, parse_setting, submit_settings,
+};
 use super::submit_revision::ChangeOptions;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::Done;
+use crate::output::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,7 +40,7 @@ pub(crate) struct Set {
     #[arg(
         value_name = "KEY=VALUE",
         required_unless_present = "file",
-        value_parser = setting,
+        value_parser = parse_setting,
         add = Names::Keys
     )]
     settings: Vec<Setting>,
@@ -52,14 +54,14 @@ pub(crate) struct Set {
 }
 
 impl Service {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
             Self::Add(add) => add.run(SERVICE, options).await,
             Self::Set(Set { name, settings, file, consent }) => match (file, name) {
                 (Some(file), _) => merge_file(&file, consent, options).await,
                 (None, name) => {
                     let name = name.unwrap_or_default();
-                    change(SERVICE, &name, &settings, consent, options).await
+                    submit_settings(SERVICE, &name, &settings, consent, options).await
                 }
             },
             Self::Remove(remove) => remove.run(SERVICE, options).await,

@@ -10,12 +10,12 @@ use lvsmesh_core::command::Candidate;
 use lvsmesh_core::model::{Role, text};
 use lvsmesh_proto::v1;
 
-use crate::client::Repeat;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::render::simulation;
 
 const EXAMPLES: &str = "\
@@ -38,60 +38,63 @@ pub(crate) struct Simulate {
 
     /// Simulate a fleet with this node; the default role is realserver. Without this option, the fleet's own nodes are used.
     #[arg(long, value_name = "NAME=ADDRESS[,ROLE]")]
-    node: Vec<Machine>,
+    node: Vec<NodeSpec>,
 }
 
-/// A node as people name it.
+/// A simulated node, from `--node NAME=ADDRESS[,ROLE]` or from the fleet's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Machine {
+struct NodeSpec {
     name: String,
     addresses: Vec<IpAddr>,
     roles: BTreeSet<Role>,
 }
 
-impl FromStr for Machine {
+impl FromStr for NodeSpec {
     type Err = String;
 
-    fn from_str(given: &str) -> Result<Self, Self::Err> {
-        let wrong = || {
+    fn from_str(argument: &str) -> Result<Self, Self::Err> {
+        let syntax_error = || {
             format!(
-                "invalid `{given}`: expected NAME=ADDRESS[,ROLE], such as lvs-1=192.168.3.101,director"
+                "invalid `{argument}`: expected NAME=ADDRESS[,ROLE], such as lvs-1=192.168.3.101,director"
             )
         };
-        let (name, rest) = given.split_once('=').ok_or_else(wrong)?;
+        let (name, rest) = argument.split_once('=').ok_or_else(syntax_error)?;
         let mut words = rest.split(',');
-        let address = words.next().and_then(|address| address.parse().ok()).ok_or_else(wrong)?;
-        let roles = words.map(role).collect::<Option<BTreeSet<Role>>>().ok_or_else(wrong)?;
+        let address =
+            words.next().and_then(|address| address.parse().ok()).ok_or_else(syntax_error)?;
+        let roles =
+            words.map(parse_role).collect::<Option<BTreeSet<Role>>>().ok_or_else(syntax_error)?;
         if !text::is_name(name) {
-            return Err(wrong());
+            return Err(syntax_error());
         }
         let roles = if roles.is_empty() { [Role::RealServer].into() } else { roles };
         Ok(Self { name: name.to_owned(), addresses: vec![address], roles })
     }
 }
 
-fn role(word: &str) -> Option<Role> {
-    match word {
+fn parse_role(name: &str) -> Option<Role> {
+    match name {
         "director" => Some(Role::Director),
         "realserver" => Some(Role::RealServer),
         _ => None,
     }
 }
 
-impl Machine {
-    /// Its ports make no difference.
-    fn candidate(self) -> Option<Candidate> {
+impl NodeSpec {
+    /// Converts the node to a join candidate. The ports are placeholders that the simulation ignores.
+    fn into_candidate(self) -> Option<Candidate> {
         let Self { name, addresses, roles } = self;
-        let at = SocketAddr::new(*addresses.first()?, 7400);
-        Some(Candidate { name, roles, addresses, grpc: at, lease: at })
+        let address = SocketAddr::new(*addresses.first()?, 7400);
+        Some(Candidate { name, roles, addresses, grpc: address, lease: address })
     }
 }
 
 impl Simulate {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let document = manifest::read(&self.file)?;
-        let machines = if self.node.is_empty() { members(options).await? } else { self.node };
-        let names: Vec<String> = machines.iter().map(|machine| machine.name.clone()).collect();
+        let nodes =
+            if self.node.is_empty() { fetch_fleet_nodes(options).await? } else { self.node };
+        let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         let known: BTreeSet<&String> = names.iter().collect();
         if known.len() < names.len() {
             return Err(Failure::usage("two nodes have the same name"));
@@ -101,31 +104,30 @@ impl Simulate {
                 .hint(format!("available nodes: {}", names.join(", "))));
         }
         let dead: BTreeSet<String> = self.kill.into_iter().collect();
-        let mut candidates = machines.into_iter().filter_map(Machine::candidate);
+        let mut candidates = nodes.into_iter().filter_map(NodeSpec::into_candidate);
         let first = candidates.next().ok_or_else(|| Failure::usage("the fleet has no nodes"))?;
-        let made = simulate(document, first, candidates.collect(), &dead);
-        let table = || simulation::table(&made);
-        present(options.format(), &simulation::json(&made), table).map(Done::printed)
+        let result = simulate(document, first, candidates.collect(), &dead);
+        let table = || simulation::table(&result);
+        format_output(options.format(), &simulation::json(&result), table).map(Outcome::success)
     }
 }
 
-/// The fleet's own nodes.
-async fn members(options: &Options) -> Result<Vec<Machine>, Failure> {
+async fn fetch_fleet_nodes(options: &Options) -> Result<Vec<NodeSpec>, Failure> {
     let request = v1::StatusRequest::default();
-    let answer = options
+    let status = options
         .client()?
-        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
         .await
         .map_err(|failure| match failure.hint {
             Some(_) => failure,
             None => failure.hint("define the nodes with --node to simulate without an agent"),
         })?;
-    let machine = |node: v1::NodeStatus| Machine {
+    let to_spec = |node: v1::NodeStatus| NodeSpec {
         name: node.name,
         addresses: node.addresses.iter().filter_map(|address| address.parse().ok()).collect(),
-        roles: node.roles.iter().filter_map(|word| role(word)).collect(),
+        roles: node.roles.iter().filter_map(|name| parse_role(name)).collect(),
     };
-    Ok(answer.nodes.into_iter().map(machine).collect())
+    Ok(status.nodes.into_iter().map(to_spec).collect())
 }
 
 #[cfg(test)]
@@ -133,12 +135,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_a_name_an_address_and_roles() {
-        let read = |given: &str| given.parse::<Machine>().map(|machine| machine.roles.len());
-        assert_eq!(read("rs-1=192.0.2.3"), Ok(1));
-        assert_eq!(read("lvs-1=fd00::1,director,realserver"), Ok(2));
-        for wrong in ["rs-1", "rs-1=web", "=192.0.2.3", "RS=192.0.2.3", "rs-1=192.0.2.3,boss"] {
-            assert!(read(wrong).is_err(), "{wrong}");
+    fn node_argument_parses_name_address_and_roles() {
+        let role_count =
+            |argument: &str| argument.parse::<NodeSpec>().map(|machine| machine.roles.len());
+        assert_eq!(role_count("rs-1=192.0.2.3"), Ok(1));
+        assert_eq!(role_count("lvs-1=fd00::1,director,realserver"), Ok(2));
+        for invalid in ["rs-1", "rs-1=web", "=192.0.2.3", "RS=192.0.2.3", "rs-1=192.0.2.3,boss"] {
+            assert!(role_count(invalid).is_err(), "{invalid}");
         }
     }
 }

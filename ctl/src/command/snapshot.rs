@@ -7,10 +7,10 @@ use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
 
 use super::{prompt, submit_revision};
-use crate::client::{Client, Keys, Repeat};
+use crate::client::{Client, RequiredLevel, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::private_file::write_private;
 use crate::render;
 
@@ -54,81 +54,88 @@ pub(crate) struct Restore {
 }
 
 impl Snapshot {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let format = options.format();
         match self {
-            Self::Save { file, stale } => save(&options.client()?, format, &file, stale).await,
-            Self::Inspect { file } => inspect(format, &file),
+            Self::Save { file, stale } => {
+                save_snapshot(&options.client()?, format, &file, stale).await
+            }
+            Self::Inspect { file } => inspect_snapshot(format, &file),
             Self::Restore(arguments) => {
-                let backup = read(&arguments.file)?;
-                restore(&options.client()?, format, arguments, backup).await
+                let backup = read_snapshot(&arguments.file)?;
+                restore_snapshot(&options.client()?, format, arguments, backup).await
             }
         }
     }
 }
 
-/// Streams a snapshot into a file: whole or not at all, and read back before it has its name.
-async fn save(client: &Client, format: Format, file: &Path, stale: bool) -> Result<Done, Failure> {
+/// Downloads a snapshot, verifies it, and writes it to `file` atomically.
+async fn save_snapshot(
+    client: &Client,
+    format: Format,
+    file: &Path,
+    stale: bool,
+) -> Result<Outcome, Failure> {
     let request = v1::SaveSnapshotRequest { stale };
-    let mut pieces = client
-        .stream(request, async |control, request| control.save_snapshot(request).await)
+    let mut stream = client
+        .open_stream(request, async |control, request| control.save_snapshot(request).await)
         .await?;
     let mut bytes = Vec::new();
-    while let Some(piece) = client.next(&mut pieces).await? {
-        bytes.extend(piece.piece);
+    while let Some(chunk) = client.next_message(&mut stream).await? {
+        bytes.extend(chunk.piece);
     }
-    let backup = decoded("the snapshot from the agent", &bytes)?;
-    // The state has whatever secrets the document has.
+    let backup = decode_snapshot("the snapshot from the agent", &bytes)?;
+    // The snapshot contains the document's secrets.
     write_private(file, &bytes).map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot write {}: {error}", file.display()))
     })?;
     let name = file.display().to_string();
-    let text = present(format, &render::snapshot::json(&name, &backup), || {
+    let text = format_output(format, &render::snapshot::json(&name, &backup), || {
         format!("revision {} saved to {name} ({} bytes)\n", backup.state.revision(), bytes.len())
     })?;
-    let mut done = Done::printed(text);
+    let mut outcome = Outcome::success(text);
     if stale {
         "warning: the snapshot was not confirmed by a quorum; a newer revision may exist\n"
-            .clone_into(&mut done.complaint);
+            .clone_into(&mut outcome.stderr);
     }
-    Ok(done)
+    Ok(outcome)
 }
 
-/// Checks a file and says what is in it, without asking anybody.
-fn inspect(format: Format, file: &Path) -> Result<Done, Failure> {
-    let backup = read(file)?;
+/// Verifies a snapshot file and prints a summary, without contacting an agent.
+fn inspect_snapshot(format: Format, file: &Path) -> Result<Outcome, Failure> {
+    let backup = read_snapshot(file)?;
     let name = file.display().to_string();
-    present(format, &render::snapshot::json(&name, &backup), || {
+    format_output(format, &render::snapshot::json(&name, &backup), || {
         render::snapshot::table(&name, &backup)
     })
-    .map(Done::printed)
+    .map(Outcome::success)
 }
 
-/// Everything that can be found wrong with a file here.
-fn read(file: &Path) -> Result<Backup, Failure> {
+/// Reads and verifies a snapshot file.
+fn read_snapshot(file: &Path) -> Result<Backup, Failure> {
     let name = file.display().to_string();
     let bytes = fs::read(file)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot read {name}: {error}")))?;
-    decoded(&name, &bytes)
+    decode_snapshot(&name, &bytes)
 }
 
-fn decoded(name: &str, bytes: &[u8]) -> Result<Backup, Failure> {
+fn decode_snapshot(name: &str, bytes: &[u8]) -> Result<Backup, Failure> {
     backup::decode(bytes).map_err(|error| {
-        Failure::new(Exit::Failed, format!("{name}: {}", crate::error::chain(&error)))
+        Failure::new(Exit::Failed, format!("{name}: {}", crate::error::error_chain(&error)))
             .hint(error.hint())
     })
 }
 
-/// Applies the desired state of a snapshot, against the revision that the changes were shown for.
-async fn restore(
+/// Previews and then applies the document in a snapshot. Fails if the revision changes after the preview.
+async fn restore_snapshot(
     client: &Client,
     format: Format,
-    restore: Restore,
+    args: Restore,
     backup: Backup,
-) -> Result<Done, Failure> {
-    let name = restore.file.display().to_string();
-    let saved = backup.state.revision();
-    if saved == 0 {
+) -> Result<Outcome, Failure> {
+    let name = args.file.display().to_string();
+    let saved_revision = backup.state.revision();
+    if saved_revision == 0 {
         let text = format!(
             "{name} contains no document: none was ever applied to fleet `{}`",
             backup.state.fleet()
@@ -136,7 +143,7 @@ async fn restore(
         return Err(Failure::new(Exit::Failed, text));
     }
     let current = client
-        .call(Repeat::Freely, v1::GetRequest { revision: 0 }, async |control, request| {
+        .call(Retry::Idempotent, v1::GetRequest { revision: 0 }, async |control, request| {
             control.get(request).await
         })
         .await?;
@@ -144,54 +151,59 @@ async fn restore(
         return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be restored")
             .hint("`lvsctl status` shows which nodes are reachable; docs/recovery.md explains how to recover from a lost quorum"));
     }
-    let taken = render::time(backup.header.taken_unix_ms);
-    let message = match restore.message.as_str() {
-        "" => format!("restored revision {saved} from a snapshot of {taken}"),
-        given => given.to_owned(),
+    let taken_at = render::time(backup.header.taken_unix_ms);
+    let message = match args.message.as_str() {
+        "" => format!("restored revision {saved_revision} from a snapshot of {taken_at}"),
+        custom => custom.to_owned(),
     };
     let request = v1::ApplyRequest {
         document: Some(v1::Document::from(&**backup.state.document())),
         expected_revision: Some(current.revision),
         message,
-        unverified_author: submit_revision::author(),
+        unverified_author: submit_revision::local_author(),
         dry_run: true,
-        // It expects a revision, so that it is recognised without a name.
+        // No request ID is needed, because `expected_revision` identifies a repeated request.
         request_id: String::new(),
     };
-    let keys = Keys::of(backup.state.document());
-    let rehearsal = ask(client, &keys, request.clone()).await?;
-    if rehearsal.unchanged || restore.dry_run {
-        let pending = !rehearsal.unchanged;
-        let text = present(format, &submit_revision::json(&rehearsal, true), || {
-            submit_revision::table(&rehearsal, true, &[])
+    let required_level = RequiredLevel::for_document(backup.state.document());
+    let preview = call_apply(client, &required_level, request.clone()).await?;
+    if preview.unchanged || args.dry_run {
+        let pending = !preview.unchanged;
+        let text = format_output(format, &submit_revision::result_json(&preview, true), || {
+            submit_revision::render_result(&preview, true, &[])
         })?;
-        return Ok(Done::printed(text).with_exit(if pending { Exit::Pending } else { Exit::Done }));
+        return Ok(Outcome::success(text).with_exit(if pending {
+            Exit::Pending
+        } else {
+            Exit::Success
+        }));
     }
     let question = format!(
-        "Revision {saved} of fleet `{}`, saved {taken}, compared with the fleet's revision {}:\n{}Restore it? [y/N] ",
+        "Revision {saved_revision} of fleet `{}`, saved {taken_at}, compared with the fleet's revision {}:\n{}Restore it? [y/N] ",
         backup.state.fleet(),
         current.revision,
-        rehearsal.changes.iter().map(|change| format!("  {change}\n")).collect::<String>(),
+        preview.changes.iter().map(|change| format!("  {change}\n")).collect::<String>(),
     );
-    let unasked = format!("restoring revision {saved} replaces the fleet's document");
-    if !restore.yes && !prompt::confirmed(&unasked, &question)? {
+    let usage_error = format!("restoring revision {saved_revision} replaces the fleet's document");
+    if !args.yes && !prompt::confirm(&usage_error, &question)? {
         return Err(Failure::new(Exit::Failed, "nothing was restored"));
     }
-    let answer = ask(client, &keys, v1::ApplyRequest { dry_run: false, ..request }).await?;
-    let text = present(format, &submit_revision::json(&answer, false), || {
-        submit_revision::table(&answer, false, &[])
+    let response =
+        call_apply(client, &required_level, v1::ApplyRequest { dry_run: false, ..request }).await?;
+    let text = format_output(format, &submit_revision::result_json(&response, false), || {
+        submit_revision::render_result(&response, false, &[])
     })?;
-    Ok(Done::printed(text))
+    Ok(Outcome::success(text))
 }
 
-async fn ask(
+async fn call_apply(
     client: &Client,
-    keys: &Keys,
+    required_level: &RequiredLevel,
     request: v1::ApplyRequest,
 ) -> Result<v1::ApplyResponse, Failure> {
     client
-        .call(Repeat::IfUndone, request, async |control, request| {
-            keys.check(control).await?;
+        .call(Retry::IfNotExecuted, request, async |control, request| {
+            required_level.check(control).await?;
             control.apply(request).await
         })
         .await
@@ -202,22 +214,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_no_snapshot_is_refused_with_its_name_and_what_to_do() {
+    fn invalid_snapshot_is_rejected_with_file_name_and_hint() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("a.snapshot");
         fs::write(&file, "fleet: {name: web}\n").unwrap();
-        let failure = inspect(Format::Table, &file).unwrap_err();
+        let failure = inspect_snapshot(Format::Table, &file).unwrap_err();
         assert!(failure.message.contains("a.snapshot: not an lvsmesh snapshot"), "{failure:?}");
         assert!(failure.hint.unwrap().contains("snapshot save"));
         fs::write(&file, "lvsmesh snaps").unwrap();
-        let failure = inspect(Format::Table, &file).unwrap_err();
+        let failure = inspect_snapshot(Format::Table, &file).unwrap_err();
         assert!(failure.message.contains("it is truncated"), "{failure:?}");
-        let failure = inspect(Format::Table, &dir.path().join("none")).unwrap_err();
+        let failure = inspect_snapshot(Format::Table, &dir.path().join("none")).unwrap_err();
         assert!(failure.message.starts_with("cannot read "), "{failure:?}");
     }
 
     #[test]
-    fn a_file_is_replaced_whole_and_only_its_owner_may_read_it() {
+    fn private_file_is_replaced_atomically_with_mode_0600() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("a.snapshot");

@@ -7,15 +7,14 @@ use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
 
 use super::watch::{Screen, WatchOption};
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::tell;
-use crate::output::{Done, Format, present};
+use crate::output::print_stderr;
+use crate::output::{Format, Outcome, format_output};
 use crate::render;
 
-/// Between attempts to find an agent that answers.
-const AGAIN: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// Show the status of VIPs, services and nodes.
 #[derive(Debug, clap::Args)]
@@ -25,70 +24,72 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let client = options.client()?;
         if self.again.watch {
-            watch(&client, options.format_of_stream()?).await
+            watch_status(&client, options.stream_format()?).await
         } else {
-            show(&client, options.format()).await
+            show_status(&client, options.format()).await
         }
     }
 }
 
-async fn show(client: &Client, format: Format) -> Result<Done, Failure> {
+async fn show_status(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::StatusRequest::default();
-    let answer = client
-        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+    let status = client
+        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
         .await?;
-    let text = shown(format, &answer)?;
-    let done = Done::printed(text);
-    if answer.quorum {
-        let degraded = render::status::degraded(&answer);
+    let text = format_status(format, &status)?;
+    let outcome = Outcome::success(text);
+    if status.quorum {
+        let degraded = render::status::degraded_reasons(&status);
         if degraded.is_empty() {
-            return Ok(done);
+            return Ok(outcome);
         }
-        let complaint = degraded.iter().map(|line| format!("degraded: {line}\n")).collect();
-        return Ok(Done { complaint, exit: Exit::Degraded, ..done });
+        let stderr = degraded.iter().map(|line| format!("degraded: {line}\n")).collect();
+        return Ok(Outcome { stderr, exit: Exit::Degraded, ..outcome });
     }
-    // The answer stands all the same: what this node does is worth knowing.
-    let complaint = without_quorum(&answer).render();
-    Ok(Done { complaint, exit: Exit::NoQuorum, ..done })
+    // Print the status anyway, because this node's own view is still useful.
+    let stderr = no_quorum_error(&status).render();
+    Ok(Outcome { stderr, exit: Exit::NoQuorum, ..outcome })
 }
 
-fn shown(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {
+fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {
     let table = || render::status::table(status, format.is_wide());
-    present(format, &render::status::json(status), table)
+    format_output(format, &render::status::json(status), table)
 }
 
-/// Why the node that answered knows of no leader with a majority.
-fn without_quorum(answer: &v1::StatusResponse) -> Failure {
+/// Builds an error that explains why the responding node sees no leader with a quorum.
+fn no_quorum_error(status: &v1::StatusResponse) -> Failure {
     let failure = |message: &str| Failure::new(Exit::NoQuorum, message);
-    let own = answer.nodes.iter().find(|node| node.name == answer.answered_by);
-    if own.is_some_and(|node| matches!(node.raft.as_str(), "removed" | "copy" | "superseded")) {
+    let responder = status.nodes.iter().find(|node| node.name == status.answered_by);
+    if responder.is_some_and(|node| matches!(node.raft.as_str(), "removed" | "copy" | "superseded"))
+    {
         let message = format!(
             "{} is not a fleet member: see its warnings in the status output above",
-            answer.answered_by
+            status.answered_by
         );
         return failure(&message)
             .hint("for the fleet's status, use one of its nodes: --endpoint HOST");
     }
-    if let Some(fault) = answer.nodes.iter().find_map(|node| node.faults.first()) {
+    if let Some(fault) = status.nodes.iter().find_map(|node| node.faults.first()) {
         return failure("no quorum").hint(fault);
     }
-    let voters = answer.nodes.iter().filter(|node| node.raft != "learner");
-    let reached = voters.clone().filter(|node| node.reachable).count();
-    if reached > voters.count() / 2 {
+    let voters = status.nodes.iter().filter(|node| node.raft != "learner");
+    let reachable_voters = voters.clone().filter(|node| node.reachable).count();
+    if reachable_voters > voters.count() / 2 {
         return failure("no leader yet: an election is in progress").hint("try again in a moment");
     }
     failure("no quorum: a majority of the voters is unreachable")
         .hint("start the voters that are down, or, after a network partition, use an agent on the other side: --endpoint HOST. Meanwhile, real servers keep their VIPs, and directors that are not also real servers keep their IPVS tables")
 }
 
-/// Prints a status whenever an agent sends one, until nobody reads. If that agent stops, the next one that can be reached takes its place.
-async fn watch(client: &Client, format: Format) -> Result<Done, Failure> {
+/// Prints each status that the agent streams, until standard output is closed. If the agent stops, reconnects to the
+/// first reachable one.
+async fn watch_status(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let open = async || {
         client
-            .stream(v1::StatusRequest::default(), async |control, request| {
+            .open_stream(v1::StatusRequest::default(), async |control, request| {
                 control.watch(request).await
             })
             .await
@@ -98,27 +99,29 @@ async fn watch(client: &Client, format: Format) -> Result<Done, Failure> {
     loop {
         let status = match statuses.next().await {
             Some(Ok(status)) => status,
-            Some(Err(status)) if !has_stopped(&status) => return Err(Failure::of(&status)),
+            Some(Err(status)) if !is_disconnect(&status) => {
+                return Err(Failure::from_status(&status));
+            }
             Some(Err(_)) | None => {
-                tell("the agent has stopped; waiting to reconnect");
+                print_stderr("the agent has stopped; waiting to reconnect");
                 statuses = loop {
                     match open().await {
                         Ok(statuses) => break statuses,
                         Err(failure) if failure.exit == Exit::Denied => return Err(failure),
-                        Err(_) => tokio::time::sleep(AGAIN).await,
+                        Err(_) => tokio::time::sleep(RECONNECT_DELAY).await,
                     }
                 };
                 continue;
             }
         };
-        if !screen.show(&shown(format, &status)?)? {
-            return Ok(Done::printed(String::new()));
+        if !screen.print(&format_status(format, &status)?)? {
+            return Ok(Outcome::success(String::new()));
         }
     }
 }
 
-/// Whether a stream broke off because its agent, or the way to it, is gone.
-fn has_stopped(status: &CallStatus) -> bool {
+/// Whether a stream error was caused by a stopped agent or a lost connection.
+fn is_disconnect(status: &CallStatus) -> bool {
     std::error::Error::source(status).is_some() || status.code() == Code::Unavailable
 }
 
@@ -127,17 +130,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_no_quorum_says_why() {
+    fn no_quorum_error_names_the_cause() {
         let node = |name: &str, raft: &str, reachable| v1::NodeStatus {
             name: name.to_owned(),
             raft: raft.to_owned(),
             reachable,
             ..v1::NodeStatus::default()
         };
-        let seen = |other: v1::NodeStatus, own: v1::NodeStatus| {
+        let error_for = |other: v1::NodeStatus, own: v1::NodeStatus| {
             let answered_by = own.name.clone();
             let nodes = vec![other, own];
-            without_quorum(&v1::StatusResponse {
+            no_quorum_error(&v1::StatusResponse {
                 answered_by,
                 nodes,
                 ..v1::StatusResponse::default()
@@ -148,11 +151,11 @@ mod tests {
             (node("a", "voter", false),  node("b", "voter", true),   "no quorum: a majority of the voters is unreachable"),
             (node("a", "voter", true),   node("b", "voter", true),   "no leader yet: an election is in progress"),
             (node("a", "voter", true),   node("b", "removed", true), "b is not a fleet member: see its warnings in the status output above"),
-            // What others are is not what this one is.
+            // Another node's removal does not affect the responding node.
             (node("a", "removed", true), node("b", "voter", true),   "no leader yet: an election is in progress"),
         ];
         for (other, own, expected) in cases {
-            assert_eq!(seen(other, own).message, expected);
+            assert_eq!(error_for(other, own).message, expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What every command does that makes a new revision: it asks before something is taken away, sends the document, and waits for it.
+//! Shared flow of commands that create a revision: confirm removals, send the document, and wait for the rollout.
 
 mod apply_request;
 mod drain_before_removal;
@@ -9,74 +9,90 @@ use lvsmesh_core::document::{self};
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::get::desired;
+use super::get::fetch_desired;
 use super::prompt;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::render::pending_change;
 pub(super) use apply_request::{
-    Change, ChangeOptions, author, check_length, check_message, request_id,
+    ChangeOptions, ChangeRequest, check_message_len, check_request_len, local_author,
+    new_request_id,
 };
-use removals::{Losses, MOST};
+use removals::{DEFAULT_MAX_DELETE, Removals};
 
-impl Change {
-    /// Asks if somebody can answer and something would be lost, then sends it, and says what came of it.
-    pub(super) async fn submit(mut self, client: &Client, format: Format) -> Result<Done, Failure> {
-        self.consent.check()?;
-        // What the present document is warned of its author has read.
-        let mut read = Vec::new();
-        let consent = &self.consent;
-        let ask = !consent.dry_run && !consent.yes && prompt::can_ask();
-        if ask || consent.max_delete.is_some() {
-            let before = desired(client).await?;
-            let lost = Losses::between(&before.document, &self.document);
-            lost.within(consent.max_delete.unwrap_or(MOST))?;
-            if ask {
-                read = document::advice(&before.document);
+impl ChangeRequest {
+    /// Submits the change and renders the result. On a terminal, first prompts for confirmation if objects would be
+    /// removed.
+    pub(super) async fn submit(
+        mut self,
+        client: &Client,
+        format: Format,
+    ) -> Result<Outcome, Failure> {
+        self.change_options.validate()?;
+        // Warnings that already apply to the current document are not repeated.
+        let mut known_warnings = Vec::new();
+        let change_options = &self.change_options;
+        let should_prompt =
+            !change_options.dry_run && !change_options.yes && prompt::is_interactive();
+        if should_prompt || change_options.max_delete.is_some() {
+            let before = fetch_desired(client).await?;
+            let removals = Removals::between(&before.document, &self.document);
+            removals.check_limit(change_options.max_delete.unwrap_or(DEFAULT_MAX_DELETE))?;
+            if should_prompt {
+                known_warnings = document::advice(&before.document);
             }
-            if ask && !lost.is_none() {
+            if should_prompt && !removals.is_empty() {
                 let lines = document::changes(&before.document, &self.document);
-                if !prompt::ask(&lost.question(&lines))? {
+                if !prompt::ask_yes_no(&removals.confirmation_prompt(&lines))? {
                     return Err(Failure::new(Exit::Failed, "nothing was changed"));
                 }
             }
-            if !lost.is_none() {
-                // What was agreed to is what was shown, or counted.
-                self.expected.get_or_insert(before.revision);
+            if !removals.is_empty() {
+                // Pin the revision, so that only the removals that were shown or counted are applied.
+                self.expected_revision.get_or_insert(before.revision);
             }
         }
-        let (dry_run, wait) = (self.consent.dry_run, self.consent.wait);
-        let drained = match self.consent.drain.filter(|_| !dry_run) {
-            Some(patience) => drain_before_removal::see_off(client, &self, patience).await?,
+        let (dry_run, wait) = (self.change_options.dry_run, self.change_options.wait);
+        let drain_revision = match self.change_options.drain.filter(|_| !dry_run) {
+            Some(timeout) => {
+                drain_before_removal::drain_removed_real_servers(client, &self, timeout).await?
+            }
             None => None,
         };
-        self.expected = drained.or(self.expected);
-        let (mut answer, standing) = self.send(client).await?;
-        if drained == Some(answer.confirms) {
-            // This command's own.
-            answer.confirms = 0;
+        self.expected_revision = drain_revision.or(self.expected_revision);
+        let (mut response, trial) = self.send(client).await?;
+        if drain_revision == Some(response.confirms) {
+            // Do not warn about confirming this command's own drain revision.
+            response.confirms = 0;
         }
-        let json = Json { trial: standing.clone(), ..json(&answer, dry_run) };
-        let told = || standing.as_ref().map(pending_change::line).unwrap_or_default();
-        let text = present(format, &json, || table(&answer, dry_run, &read) + &told())?;
-        let pending = dry_run && !answer.unchanged;
+        let json = Json { trial: trial.clone(), ..result_json(&response, dry_run) };
+        let pending_note =
+            || trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default();
+        let stdout = format_output(format, &json, || {
+            render_result(&response, dry_run, &known_warnings) + &pending_note()
+        })?;
+        let pending = dry_run && !response.unchanged;
         if let Some(until) = wait.filter(|_| !dry_run) {
-            let waited = wait::wait(client, answer.revision, until).await;
-            if let Err(failure) = waited {
-                // The change is made, whatever became of it.
-                return Ok(Done { text, complaint: failure.render(), exit: failure.exit });
+            let result = wait::wait_for_rollout(client, response.revision, until).await;
+            if let Err(failure) = result {
+                // The change is committed even though the wait failed.
+                return Ok(Outcome { stdout, stderr: failure.render(), exit: failure.exit });
             }
         }
-        Ok(Done::printed(text).with_exit(if pending { Exit::Pending } else { Exit::Done }))
+        Ok(Outcome::success(stdout).with_exit(if pending { Exit::Pending } else { Exit::Success }))
     }
 }
 
-/// `read`: warnings that are no news.
-pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) -> String {
-    let v1::ApplyResponse { revision, unchanged, changes, .. } = answer;
+/// Renders the result of an apply, omitting `known_warnings`.
+pub(super) fn render_result(
+    response: &v1::ApplyResponse,
+    dry_run: bool,
+    known_warnings: &[String],
+) -> String {
+    let v1::ApplyResponse { revision, unchanged, changes, .. } = response;
     if *unchanged {
-        let confirmed = match (answer.confirms, dry_run) {
+        let confirmed = match (response.confirms, dry_run) {
             (0, _) => "",
             (_, true) => {
                 "warning: this revision is awaiting confirmation; applying the same document without --confirm-within would confirm it\n"
@@ -87,8 +103,9 @@ pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) 
         };
         return format!("revision {revision} already matches; nothing changed\n{confirmed}");
     }
-    let news = warnings(answer).into_iter().filter(|line| !read.contains(line));
-    let warnings: String = news.map(|line| format!("warning: {line}\n")).collect();
+    let new_warnings =
+        collect_warnings(response).into_iter().filter(|line| !known_warnings.contains(line));
+    let warnings: String = new_warnings.map(|line| format!("warning: {line}\n")).collect();
     let mut text = match (dry_run, changes.len()) {
         (true, 1) => format!("1 change to revision {revision} (dry run, nothing changed):\n"),
         (true, count) => {
@@ -103,17 +120,17 @@ pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) 
     text + &warnings
 }
 
-fn warnings(answer: &v1::ApplyResponse) -> Vec<String> {
-    let confirms = (answer.confirms > 0).then(|| {
-        let revision = answer.confirms;
+fn collect_warnings(response: &v1::ApplyResponse) -> Vec<String> {
+    let confirms = (response.confirms > 0).then(|| {
+        let revision = response.confirms;
         format!(
             "revision {revision} is awaiting confirmation: a change without --confirm-within also confirms it"
         )
     });
-    answer.warnings.iter().cloned().chain(confirms).collect()
+    response.warnings.iter().cloned().chain(confirms).collect()
 }
 
-/// The result of a change.
+/// JSON and YAML output of a change.
 #[derive(Debug, Serialize)]
 pub(super) struct Json {
     #[serde(flatten)]
@@ -123,9 +140,9 @@ pub(super) struct Json {
     trial: Option<v1::Trial>,
 }
 
-pub(super) fn json(answer: &v1::ApplyResponse, dry_run: bool) -> Json {
+pub(super) fn result_json(response: &v1::ApplyResponse, dry_run: bool) -> Json {
     Json {
-        answer: v1::ApplyResponse { warnings: warnings(answer), ..answer.clone() },
+        answer: v1::ApplyResponse { warnings: collect_warnings(response), ..response.clone() },
         dry_run,
         trial: None,
     }
@@ -135,31 +152,34 @@ pub(super) fn json(answer: &v1::ApplyResponse, dry_run: bool) -> Json {
 mod tests {
     use super::*;
 
-    fn answer(unchanged: bool, changes: &[&str]) -> v1::ApplyResponse {
+    fn apply_response(unchanged: bool, changes: &[&str]) -> v1::ApplyResponse {
         let changes = changes.iter().map(|&change| change.to_owned()).collect();
         v1::ApplyResponse { revision: 7, unchanged, changes, ..Default::default() }
     }
 
     #[test]
-    fn an_apply_says_what_it_did() {
-        let one = answer(false, &["services/web: scheduler wlc -> rr"]);
+    fn apply_output_lists_changes_and_new_warnings() {
+        let one_change = apply_response(false, &["services/web: scheduler wlc -> rr"]);
         assert_eq!(
-            table(&one, false, &[]),
+            render_result(&one_change, false, &[]),
             "revision 7: 1 change\n  services/web: scheduler wlc -> rr\n"
         );
         assert_eq!(
-            table(&one, true, &[]),
+            render_result(&one_change, true, &[]),
             "1 change to revision 7 (dry run, nothing changed):\n  services/web: scheduler wlc -> rr\n"
         );
-        let two = answer(false, &["a: added", "b: removed"]);
-        assert_eq!(table(&two, false, &[]), "revision 7: 2 changes\n  a: added\n  b: removed\n");
-        let warned = v1::ApplyResponse { warnings: vec!["x: beware".to_owned()], ..two };
-        assert!(table(&warned, false, &[]).ends_with("  b: removed\nwarning: x: beware\n"));
-        let read = table(&warned, false, &["x: beware".to_owned()]);
-        assert!(read.ends_with("  b: removed\n"), "{read}");
+        let two_changes = apply_response(false, &["a: added", "b: removed"]);
+        assert_eq!(
+            render_result(&two_changes, false, &[]),
+            "revision 7: 2 changes\n  a: added\n  b: removed\n"
+        );
+        let warned = v1::ApplyResponse { warnings: vec!["x: beware".to_owned()], ..two_changes };
+        assert!(render_result(&warned, false, &[]).ends_with("  b: removed\nwarning: x: beware\n"));
+        let filtered = render_result(&warned, false, &["x: beware".to_owned()]);
+        assert!(filtered.ends_with("  b: removed\n"), "{filtered}");
         for dry_run in [false, true] {
-            let same = v1::ApplyResponse { unchanged: true, ..warned.clone() };
-            let text = table(&same, dry_run, &[]);
+            let unchanged_response = v1::ApplyResponse { unchanged: true, ..warned.clone() };
+            let text = render_result(&unchanged_response, dry_run, &[]);
             assert_eq!(text, "revision 7 already matches; nothing changed\n");
         }
     }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::get::STALE;
-use super::operator::lifetime;
-use crate::client::{Client, Repeat};
+use super::get::STALE_WARNING;
+use super::operator::parse_lifetime;
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::render;
 
 /// Manage join tokens.
@@ -25,7 +25,7 @@ pub(crate) enum Token {
     /// Revoke a join token. Nodes that joined with it stay.
     Revoke {
         /// An ID from `lvsctl token list`, or the whole token.
-        #[arg(value_parser = id, add = Names::Tokens)]
+        #[arg(value_parser = parse_token_id, add = Names::Tokens)]
         id: String,
     },
 }
@@ -42,7 +42,7 @@ pub(crate) struct Create {
     uses: u32,
 
     /// Validity, such as 1h or 7d.
-    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = lifetime)]
+    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = parse_lifetime)]
     lifetime: Duration,
 
     /// Only for machines whose names match this pattern, such as web-*.
@@ -54,27 +54,27 @@ pub(crate) struct Create {
     from: String,
 }
 
-/// The id in a whole token: its secret stays here.
+/// Extracts the ID from a whole token, so that the token's secret is never sent.
 #[expect(clippy::unnecessary_wraps, reason = "a parser of arguments may fail")]
-fn id(text: &str) -> Result<String, Infallible> {
+fn parse_token_id(text: &str) -> Result<String, Infallible> {
     let text = text.trim().to_ascii_lowercase();
     let id = text.strip_prefix("lvsmesh-").and_then(|rest| rest.split('-').next());
     Ok(id.unwrap_or(&text).to_owned())
 }
 
 impl Token {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
         match self {
-            Self::Create(wish) => create(&client, format, wish).await,
+            Self::Create(args) => create(&client, format, args).await,
             Self::List => list(&client, format).await,
             Self::Revoke { id } => revoke(&client, format, id).await,
         }
     }
 }
 
-async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, Failure> {
-    let Create { roles, uses, lifetime, name, from } = wish;
+async fn create(client: &Client, format: Format, args: Create) -> Result<Outcome, Failure> {
+    let Create { roles, uses, lifetime, name, from } = args;
     let request = v1::CreateTokenRequest {
         roles,
         uses,
@@ -82,38 +82,39 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
         names: name,
         from,
     };
-    let answer = client
-        .call(Repeat::IfUndone, request, async |control, request| {
+    let response = client
+        .call(Retry::IfNotExecuted, request, async |control, request| {
             control.create_token(request).await
         })
         .await?;
-    let text = present(format, &answer, || render::token::command(&answer))?;
-    Ok(Done::printed(text))
+    let text = format_output(format, &response, || render::token::join_command(&response))?;
+    Ok(Outcome::success(text))
 }
 
-async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
+async fn list(client: &Client, format: Format) -> Result<Outcome, Failure> {
     let request = v1::ListTokensRequest {};
-    let answer = client
-        .call(Repeat::Freely, request, async |control, request| control.list_tokens(request).await)
+    let response = client
+        .call(Retry::Idempotent, request, async |control, request| {
+            control.list_tokens(request).await
+        })
         .await?;
-    let text = present(format, &answer.tokens, || render::token::table(&answer.tokens))?;
-    let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
-    Ok(Done { complaint, ..Done::printed(text) })
+    let text = format_output(format, &response.tokens, || render::token::table(&response.tokens))?;
+    let stderr = if response.stale { STALE_WARNING.to_owned() } else { String::new() };
+    Ok(Outcome { stderr, ..Outcome::success(text) })
 }
 
-async fn revoke(client: &Client, format: Format, id: String) -> Result<Done, Failure> {
+async fn revoke(client: &Client, format: Format, id: String) -> Result<Outcome, Failure> {
     let request = v1::RevokeTokenRequest { id: id.clone() };
     client
-        .call(Repeat::IfUndone, request, async |control, request| {
+        .call(Retry::IfNotExecuted, request, async |control, request| {
             control.revoke_token(request).await
         })
         .await?;
     let json = Json { id: &id };
     let table = || format!("token {id} revoked\n");
-    present(format, &json, table).map(Done::printed)
+    format_output(format, &json, table).map(Outcome::success)
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     id: &'a str,
@@ -124,9 +125,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_named_by_its_id_or_whole() {
+    fn token_argument_accepts_id_or_whole_token() {
         for text in ["abcd2345", "lvsmesh-abcd2345-secret-pin", " LVSMESH-ABCD2345-SECRET-PIN\n"] {
-            assert_eq!(id(text).unwrap(), "abcd2345", "{text:?}");
+            assert_eq!(parse_token_id(text).unwrap(), "abcd2345", "{text:?}");
         }
     }
 }

@@ -14,12 +14,12 @@ use tonic::Streaming;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, json_line, present, write};
+use crate::output::{Format, Outcome, format_output, to_json_line, write_stdout};
 use crate::render::top::{self, View};
 use terminal::{Key, Terminal};
 
-/// When no agent answers any more, they are all asked again after this.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Delay before reconnecting after the traffic stream ends or fails.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// Show live traffic of services, real servers and directors.
 #[derive(Debug, clap::Args)]
@@ -34,58 +34,63 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let format = options.format();
-        let times = if self.once { Some(1) } else { self.iterations };
+        let iterations = if self.once { Some(1) } else { self.iterations };
         let client = options.client()?;
-        let terminal = match (times, format) {
+        let terminal = match (iterations, format) {
             (None, Format::Table | Format::Wide) => Terminal::open(),
             _ => None,
         };
         match terminal {
-            Some(terminal) => follow(client, terminal).await,
-            None => print(client, format, times).await,
+            Some(terminal) => run_interactive(client, terminal).await,
+            None => print_samples(client, format, iterations).await,
         }
     }
 }
 
-/// What is known; `None`: no agent answers at the moment.
-type Seen = Option<Box<WatchTrafficResponse>>;
+/// A traffic sample, or `None` while no agent responds.
+type TrafficUpdate = Option<Box<WatchTrafficResponse>>;
 
-/// Figures as they come. If the agent ends, the next one that can be reached goes on. Ends with an error if none answers from the start, or refuses.
-fn figures(client: Client) -> impl Stream<Item = Result<Seen, Failure>> {
+/// Streams traffic samples, and reconnects to the next agent if the stream ends. Ends with an error if the first
+/// connection fails or access is denied.
+fn traffic_updates(client: Client) -> impl Stream<Item = Result<TrafficUpdate, Failure>> {
     struct Source {
         client: Client,
-        open: Option<Streaming<WatchTrafficResponse>>,
-        /// An agent has answered.
-        answered: bool,
+        stream: Option<Streaming<WatchTrafficResponse>>,
+        /// Whether any agent has responded yet.
+        has_connected: bool,
     }
-    let source = Source { client, open: None, answered: false };
+    let source = Source { client, stream: None, has_connected: false };
     stream::unfold(Some(source), async |source| {
         let mut source = source?;
-        if let Some(open) = &mut source.open {
-            if let Some(Ok(figures)) = open.next().await {
-                source.answered = true;
-                return Some((Ok(Some(Box::new(figures))), Some(source)));
+        if let Some(samples) = &mut source.stream {
+            if let Some(Ok(sample)) = samples.next().await {
+                source.has_connected = true;
+                return Some((Ok(Some(Box::new(sample))), Some(source)));
             }
-            source.open = None;
-            source.client.turn();
+            source.stream = None;
+            source.client.rotate_endpoints();
             return Some((Ok(None), Some(source)));
         }
-        if source.answered {
-            sleep(AGAIN).await;
+        if source.has_connected {
+            sleep(RECONNECT_DELAY).await;
         }
-        let call = async |control: &mut _, request| watch(control, request).await;
-        match source.client.stream(WatchTrafficRequest {}, call).await {
-            Ok(mut open) => match open.next().await {
-                Some(Ok(figures)) => {
-                    source = Source { open: Some(open), answered: true, ..source };
-                    Some((Ok(Some(Box::new(figures))), Some(source)))
+        let call = async |control: &mut _, request| call_watch_traffic(control, request).await;
+        match source.client.open_stream(WatchTrafficRequest {}, call).await {
+            Ok(mut samples) => match samples.next().await {
+                Some(Ok(sample)) => {
+                    source = Source { stream: Some(samples), has_connected: true, ..source };
+                    Some((Ok(Some(Box::new(sample))), Some(source)))
                 }
-                Some(Err(status)) if !source.answered => Some((Err(Failure::of(&status)), None)),
-                Some(Err(_)) | None => Some((Ok(None), Some(Source { answered: true, ..source }))),
+                Some(Err(status)) if !source.has_connected => {
+                    Some((Err(Failure::from_status(&status)), None))
+                }
+                Some(Err(_)) | None => {
+                    Some((Ok(None), Some(Source { has_connected: true, ..source })))
+                }
             },
-            Err(failure) if source.answered && failure.exit != Exit::Denied => {
+            Err(failure) if source.has_connected && failure.exit != Exit::Denied => {
                 Some((Ok(None), Some(source)))
             }
             Err(failure) => Some((Err(failure), None)),
@@ -93,61 +98,65 @@ fn figures(client: Client) -> impl Stream<Item = Result<Seen, Failure>> {
     })
 }
 
-async fn watch(
+async fn call_watch_traffic(
     control: &mut lvsmesh_proto::v1::control_client::ControlClient<tonic::transport::Channel>,
     request: tonic::Request<WatchTrafficRequest>,
 ) -> Result<tonic::Response<Streaming<WatchTrafficResponse>>, tonic::Status> {
     control.watch_traffic(request).await
 }
 
-/// Prints figures one after the other.
-async fn print(client: Client, format: Format, times: Option<u32>) -> Result<Done, Failure> {
-    let mut figures = pin!(figures(client));
+/// Prints one sample after another, for scripts and pipes.
+async fn print_samples(
+    client: Client,
+    format: Format,
+    iterations: Option<u32>,
+) -> Result<Outcome, Failure> {
+    let mut updates = pin!(traffic_updates(client));
     let mut printed = 0;
-    while let Some(seen) = figures.next().await {
-        let Some(seen) = seen? else { continue };
-        let json = top::json(&seen);
+    while let Some(sample) = updates.next().await {
+        let Some(sample) = sample? else { continue };
+        let json = top::json(&sample);
         let text = match format {
-            // One a line, so that a reader knows where each ends.
-            Format::Json if times != Some(1) => json_line(&json)?,
-            Format::Yaml if times != Some(1) => {
-                format!("---\n{}", present(format, &json, String::new)?)
+            // One object per line, so that the stream can be parsed line by line.
+            Format::Json if iterations != Some(1) => to_json_line(&json)?,
+            Format::Yaml if iterations != Some(1) => {
+                format!("---\n{}", format_output(format, &json, String::new)?)
             }
             Format::Table | Format::Wide | Format::Json | Format::Yaml => {
-                present(format, &json, || top::page(&seen))?
+                format_output(format, &json, || top::plain_report(&sample))?
             }
         };
         printed += 1;
-        if times == Some(printed) {
-            return Ok(Done::printed(text));
+        if iterations == Some(printed) {
+            return Ok(Outcome::success(text));
         }
         let gap = if format.is_table() { "\n" } else { "" };
-        if !write(&format!("{text}{gap}"))? {
+        if !write_stdout(&format!("{text}{gap}"))? {
             break;
         }
     }
-    Ok(Done::printed(String::new()))
+    Ok(Outcome::success(String::new()))
 }
 
-/// Fills the screen until somebody quits.
-async fn follow(client: Client, mut terminal: Terminal) -> Result<Done, Failure> {
-    let mut figures = pin!(figures(client));
+/// Runs the full-screen view until the user quits.
+async fn run_interactive(client: Client, mut terminal: Terminal) -> Result<Outcome, Failure> {
+    let mut updates = pin!(traffic_updates(client));
     let mut view = View::default();
     loop {
         let (width, height) = terminal.size();
-        terminal.show(&view.screen(width, height, terminal.colours));
+        terminal.draw(&view.render_frame(width, height, terminal.colours));
         tokio::select! {
-            seen = figures.next() => match seen {
-                Some(seen) => view.see(seen?),
+            update = updates.next() => match update {
+                Some(update) => view.update(update?),
                 None => break,
             },
-            event = terminal.next() => match event {
+            event = terminal.next_key() => match event {
                 Key::Quit => break,
                 Key::Resized => {}
-                Key::Left => view.sort(-1),
-                Key::Right => view.sort(1),
-                Key::Reverse => view.reverse(),
-                Key::List => view.list(),
+                Key::Left => view.shift_sort_column(-1),
+                Key::Right => view.shift_sort_column(1),
+                Key::Reverse => view.toggle_reverse(),
+                Key::ToggleList => view.toggle_list_mode(),
                 Key::Up => view.scroll(-1),
                 Key::Down => view.scroll(1),
                 Key::PageUp => view.scroll(-isize::try_from(height / 2).unwrap_or(1)),
@@ -156,5 +165,5 @@ async fn follow(client: Client, mut terminal: Terminal) -> Result<Done, Failure>
             },
         }
     }
-    Ok(Done::printed(String::new()))
+    Ok(Outcome::success(String::new()))
 }

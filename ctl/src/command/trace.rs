@@ -2,11 +2,11 @@
 
 use lvsmesh_proto::v1;
 
-use crate::client::Repeat;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::render::trace as render;
 
 const EXAMPLES: &str = "\
@@ -27,12 +27,13 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let request = v1::TraceRequest { revision: self.revision };
-        let answer = options
+        let response = options
             .client()?
-            .call(Repeat::Freely, request, async |control, request| control.trace(request).await)
+            .call(Retry::Idempotent, request, async |control, request| control.trace(request).await)
             .await?;
-        present(options.format(), &answer, || render::table(&answer)).map(Done::printed)
+        format_output(options.format(), &response, || render::table(&response))
+            .map(Outcome::success)
     }
 }

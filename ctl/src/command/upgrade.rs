@@ -4,11 +4,11 @@ use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
 use super::prompt;
-use super::submit_revision::author;
-use crate::client::{Client, Repeat};
+use super::submit_revision::local_author;
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use crate::render::upgrade as render;
 
 /// Follow a rolling upgrade, and finalize it.
@@ -25,23 +25,23 @@ pub(crate) enum Upgrade {
 }
 
 impl Upgrade {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
-        let status = status(&client).await?;
+        let status = fetch_upgrade_status(&client).await?;
         let Self::Finalize { yes } = self else {
             let table = || render::table(&status);
-            return present(format, &render::json(&status), table).map(Done::printed);
+            return format_output(format, &render::json(&status), table).map(Outcome::success);
         };
         let (from, to) = (status.cluster_version, status.latest);
         let question = format!(
             "This raises the cluster version from {from} to {to}. Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
         );
-        if from < to && !yes && prompt::can_ask() && !prompt::ask(&question)? {
+        if from < to && !yes && prompt::is_interactive() && !prompt::ask_yes_no(&question)? {
             return Err(Failure::new(Exit::Failed, "nothing was changed"));
         }
-        let request = v1::FinalizeUpgradeRequest { unverified_author: author() };
+        let request = v1::FinalizeUpgradeRequest { unverified_author: local_author() };
         let v1::FinalizeUpgradeResponse { from, to } = client
-            .call(Repeat::Freely, request, async |control, request| {
+            .call(Retry::Idempotent, request, async |control, request| {
                 control.finalize_upgrade(request).await
             })
             .await?;
@@ -52,15 +52,15 @@ impl Upgrade {
                 "cluster version raised from {from} to {to}; nodes can no longer be downgraded\n"
             ),
         };
-        present(format, &json, table).map(Done::printed)
+        format_output(format, &json, table).map(Outcome::success)
     }
 }
 
-async fn status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
+async fn fetch_upgrade_status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
     client
-        .call(Repeat::Freely, v1::GetUpgradeRequest {}, async |control, request| {
+        .call(Retry::Idempotent, v1::GetUpgradeRequest {}, async |control, request| {
             match control.get_upgrade(request).await {
-                // Reported as unavailable, so that the next endpoint is asked.
+                // Map the error to `Unavailable`, so that the next endpoint is tried.
                 Err(status) if status.code() == Code::Unimplemented => {
                     let agent = control.version(v1::VersionRequest {}).await?.into_inner();
                     Err(Status::unavailable(format!(
@@ -68,7 +68,7 @@ async fn status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
                         agent.node, agent.version
                     )))
                 }
-                answer => answer,
+                result => result,
             }
         })
         .await

@@ -4,43 +4,46 @@ use lvsmesh_proto::v1;
 use lvsmesh_proto::version::{build, commit};
 use serde::Serialize;
 
-use crate::client::Repeat;
+use crate::client::Retry;
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 
-const OURS: &str = env!("CARGO_PKG_VERSION");
+const LVSCTL_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Print the versions of this program and of the agent.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Version {}
 
 impl Version {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let request = v1::VersionRequest {};
-        let answer = options
+        let result = options
             .client()?
-            .call(Repeat::Freely, request, async |control, request| control.version(request).await)
+            .call(Retry::Idempotent, request, async |control, request| {
+                control.version(request).await
+            })
             .await;
-        let agent = answer.as_ref().ok();
+        let agent = result.as_ref().ok();
         let json = Json {
-            lvsctl: OURS,
+            lvsctl: LVSCTL_VERSION,
             lvs_agent: agent.map(|it| &*it.version),
             lvsctl_commit: commit(),
             lvs_agent_commit: agent.map(|it| &*it.commit),
             node: agent.map(|it| &*it.node),
             fleet: agent.map(|it| &*it.fleet),
         };
-        let done = Done::printed(present(options.format(), &json, || table(agent))?);
-        Ok(match answer {
-            Ok(_) => done,
-            // Its own version it knows without asking.
-            Err(failure) => Done { complaint: failure.render(), exit: failure.exit, ..done },
+        let outcome =
+            Outcome::success(format_output(options.format(), &json, || render_versions(agent))?);
+        Ok(match result {
+            Ok(_) => outcome,
+            // Print lvsctl's own version even if no agent responds.
+            Err(failure) => Outcome { stderr: failure.render(), exit: failure.exit, ..outcome },
         })
     }
 }
 
-fn table(agent: Option<&v1::VersionResponse>) -> String {
+fn render_versions(agent: Option<&v1::VersionResponse>) -> String {
     let agent = agent.map(|v1::VersionResponse { version, commit, node, fleet, .. }| {
         let commit = if commit.is_empty() { String::new() } else { format!("{commit}, ") };
         format!("lvs-agent {version} ({commit}node {node} of fleet {fleet})\n")
@@ -48,7 +51,6 @@ fn table(agent: Option<&v1::VersionResponse>) -> String {
     format!("lvsctl {}\n{}", build(), agent.unwrap_or_default())
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     lvsctl: &'a str,
@@ -64,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_own_version_comes_first_and_needs_no_agent() {
+    fn lvsctl_version_is_printed_first_even_without_agent() {
         let build = build();
         let agent = v1::VersionResponse {
             version: "0.2.0".into(),
@@ -74,9 +76,9 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            table(Some(&agent)),
+            render_versions(Some(&agent)),
             format!("lvsctl {build}\nlvs-agent 0.2.0 (1a2b3c4, node lvs-1 of fleet blue)\n")
         );
-        assert_eq!(table(None), format!("lvsctl {build}\n"));
+        assert_eq!(render_versions(None), format!("lvsctl {build}\n"));
     }
 }

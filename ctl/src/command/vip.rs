@@ -1,17 +1,17 @@
-//! `lvsctl vip`: who answers for the VIPs; and one change of the desired state, made against the revision that was read.
+//! `lvsctl vip`: shows the holders, edits VIP groups, and hands them to or from an external VRRP router.
 
 use lvsmesh_core::model::{Coexist, Document, NoQuorum};
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::{Add, Remove, Set, VIP};
-use super::get::{Desired, desired};
-use super::submit_revision::{author, request_id};
+use super::get::{Desired, fetch_desired};
+use super::submit_revision::{local_author, new_request_id};
 use super::watch::WatchOption;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, present};
+use crate::output::{Format, Outcome, format_output};
 use crate::render;
 
 /// Inspect or change VIP groups, and take them over from keepalived.
@@ -57,38 +57,38 @@ pub(crate) enum Vip {
 }
 
 impl Vip {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
         match self {
             Self::Add(add) => add.run(VIP, options).await,
             Self::Set(set) => set.run(VIP, options).await,
             Self::Remove(remove) => remove.run(VIP, options).await,
-            Self::Status { group, again } => {
+            Self::Status { group, again: watch } => {
                 let status =
-                    async |client: &_, format| status(client, format, group.as_deref()).await;
-                again.answer(options, status).await
+                    async |client: &_, format| show_status(client, format, group.as_deref()).await;
+                watch.run_or_watch(options, status).await
             }
             Self::Take { group, priority } => {
-                can_preempt(&client, &group, priority).await?;
-                set(&client, format, &group, Coexist::Contest, Some(priority)).await
+                check_can_preempt(&client, &group, priority).await?;
+                submit_coexistence(&client, format, &group, Coexist::Contest, Some(priority)).await
             }
             Self::Yield { group, priority } => {
-                set(&client, format, &group, Coexist::Yield, priority).await
+                submit_coexistence(&client, format, &group, Coexist::Yield, priority).await
             }
         }
     }
 }
 
 /// Fails if the group's external master has a higher priority.
-async fn can_preempt(client: &Client, group: &str, priority: u8) -> Result<(), Failure> {
+async fn check_can_preempt(client: &Client, group: &str, priority: u8) -> Result<(), Failure> {
     let request = v1::StatusRequest::default();
     let status = client
-        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
         .await?;
     match status.vips.iter().find(|vip| vip.name == group).map(|vip| vip.external_priority) {
-        Some(other) if other > priority.into() => {
+        Some(external_priority) if external_priority > priority.into() => {
             let message = format!(
-                "priority {priority} cannot preempt the external VRRP master, which has {other}"
+                "priority {priority} cannot preempt the external VRRP master, which has {external_priority}"
             );
             Err(Failure::new(Exit::Failed, message)
                 .hint("lower its priority, or stop it: the fleet then takes over"))
@@ -97,60 +97,65 @@ async fn can_preempt(client: &Client, group: &str, priority: u8) -> Result<(), F
     }
 }
 
-/// Changes how a group lives beside a foreign VRRP router.
-async fn set(
+/// Submits a revision that sets the group's `vrrp.coexist` and `vrrp.priority`.
+async fn submit_coexistence(
     client: &Client,
     format: Format,
     group: &str,
     coexist: Coexist,
     priority: Option<u8>,
-) -> Result<Done, Failure> {
-    let Desired { revision, mut document, .. } = desired(client).await?;
-    let priority = priority.unwrap_or_else(|| lowest(&document));
-    change(&mut document, group, coexist, priority)?;
-    let word = match coexist {
+) -> Result<Outcome, Failure> {
+    let Desired { revision, mut document, .. } = fetch_desired(client).await?;
+    let priority = priority.unwrap_or_else(|| min_priority(&document));
+    set_coexistence(&mut document, group, coexist, priority)?;
+    let subcommand = match coexist {
         Coexist::Contest => "take",
         Coexist::Yield => "yield",
     };
-    let name = request_id();
+    let id = new_request_id();
     let request = v1::ApplyRequest {
         document: Some(v1::Document::from(&document)),
-        // What somebody else has changed in between is not undone.
+        // Do not overwrite a concurrent change.
         expected_revision: Some(revision),
-        message: format!("lvsctl vip {word} {group}"),
-        unverified_author: author(),
+        message: format!("lvsctl vip {subcommand} {group}"),
+        unverified_author: local_author(),
         dry_run: false,
-        request_id: name.clone(),
+        request_id: id.clone(),
     };
-    let answer = client
-        .change(&name, request, async |control, request| control.apply(request).await)
+    let response = client
+        .call_mutating(&id, request, async |control, request| control.apply(request).await)
         .await?;
-    present(format, &answer, || table(&answer, group, coexist, priority)).map(Done::printed)
+    format_output(format, &response, || render_result(&response, group, coexist, priority))
+        .map(Outcome::success)
 }
 
-async fn status(client: &Client, format: Format, group: Option<&str>) -> Result<Done, Failure> {
-    let Desired { document, .. } = desired(client).await?;
+async fn show_status(
+    client: &Client,
+    format: Format,
+    group: Option<&str>,
+) -> Result<Outcome, Failure> {
+    let Desired { document, .. } = fetch_desired(client).await?;
     let request = v1::StatusRequest::default();
-    let answer = client
-        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+    let status = client
+        .call(Retry::Idempotent, request, async |control, request| control.status(request).await)
         .await?;
     if let Some(group) = group {
-        known(&document, group)?;
+        check_group_exists(&document, group)?;
     }
-    let groups = render::vip::groups(&document, &answer, group);
-    let json = render::vip::json(&document, &answer, &groups);
-    let text = present(format, &json, || render::vip::table(&document, &answer, &groups))?;
-    let done = Done::printed(text);
-    if answer.quorum {
-        return Ok(done);
+    let groups = render::vip::select_groups(&document, &status, group);
+    let json = render::vip::json(&document, &status, &groups);
+    let text = format_output(format, &json, || render::vip::table(&document, &status, &groups))?;
+    let outcome = Outcome::success(text);
+    if status.quorum {
+        return Ok(outcome);
     }
     let failure =
         Failure::new(Exit::NoQuorum, "no quorum: a majority of the voters is unreachable");
-    Ok(Done { complaint: failure.render(), exit: Exit::NoQuorum, ..done })
+    Ok(Outcome { stderr: failure.render(), exit: Exit::NoQuorum, ..outcome })
 }
 
-/// That the document has that group.
-fn known(document: &Document, group: &str) -> Result<(), Failure> {
+/// Fails if the document has no VIP group named `group`.
+fn check_group_exists(document: &Document, group: &str) -> Result<(), Failure> {
     let names: Vec<&str> = document.vips.iter().map(|vip| vip.name.as_str()).collect();
     if names.contains(&group) {
         return Ok(());
@@ -162,18 +167,19 @@ fn known(document: &Document, group: &str) -> Result<(), Failure> {
     Err(Failure::new(Exit::NotFound, format!("VIP group {group:?} not found")).hint(hint))
 }
 
-/// The lowest priority that a group may have: a holder without a lease stays below it.
-fn lowest(document: &Document) -> u8 {
+/// Returns the lowest valid VRRP priority. Unless `no_quorum` is `strict`, priority 1 is reserved for a holder without
+/// a lease.
+fn min_priority(document: &Document) -> u8 {
     if document.fleet.no_quorum == NoQuorum::Strict { 1 } else { 2 }
 }
 
-fn change(
+fn set_coexistence(
     document: &mut Document,
     group: &str,
     coexist: Coexist,
     priority: u8,
 ) -> Result<(), Failure> {
-    known(document, group)?;
+    check_group_exists(document, group)?;
     if document.routed().any(|vip| vip.name == group) {
         return Err(Failure::usage(format!("VIP group {group} is routed and does not use VRRP"))
             .hint("`lvsctl drain --director` moves traffic off a director"));
@@ -185,8 +191,13 @@ fn change(
     Ok(())
 }
 
-fn table(answer: &v1::ApplyResponse, group: &str, coexist: Coexist, priority: u8) -> String {
-    let v1::ApplyResponse { revision, unchanged, changes, .. } = answer;
+fn render_result(
+    response: &v1::ApplyResponse,
+    group: &str,
+    coexist: Coexist,
+    priority: u8,
+) -> String {
+    let v1::ApplyResponse { revision, unchanged, changes, .. } = response;
     let mut text = if *unchanged {
         format!("revision {revision} already matches; nothing changed\n")
     } else {
@@ -214,7 +225,7 @@ mod tests {
 
     use super::*;
 
-    fn document() -> Document {
+    fn sample_document() -> Document {
         let yaml = "fleet: {name: blue}\nvips: [{name: web, addresses: [192.0.2.100], interface: eth0, vrrp: {vrid: 51}}]";
         decode(
             &lvsmesh_common::text::yaml(&lvsmesh_common::text::Text::decode(yaml.into()).unwrap())
@@ -224,55 +235,56 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_taken_and_given_back_and_nothing_else_changes() {
-        let before = document();
+    fn take_then_yield_restores_the_document() {
+        let before = sample_document();
         let mut taken = before.clone();
-        change(&mut taken, "web", Coexist::Contest, 254).unwrap();
+        set_coexistence(&mut taken, "web", Coexist::Contest, 254).unwrap();
         let vrrp = &taken.vips[0].vrrp;
         assert_eq!((vrrp.coexist, vrrp.priority), (Coexist::Contest, 254));
-        change(&mut taken, "web", Coexist::Yield, 200).unwrap();
+        set_coexistence(&mut taken, "web", Coexist::Yield, 200).unwrap();
         assert_eq!(taken, before);
     }
 
     #[test]
-    fn what_is_given_back_has_the_lowest_priority_that_the_fleet_allows() {
+    fn yield_defaults_to_lowest_valid_priority() {
         for policy in NoQuorum::ALL {
-            let mut given = document();
-            given.fleet.no_quorum = policy;
-            let priority = lowest(&given);
-            change(&mut given, "web", Coexist::Yield, priority).unwrap();
+            let mut yielded = sample_document();
+            yielded.fleet.no_quorum = policy;
+            let priority = min_priority(&yielded);
+            set_coexistence(&mut yielded, "web", Coexist::Yield, priority).unwrap();
             let faults =
                 |document: &Document| decode(&lvsmesh_core::document::encode(document)).err();
-            assert_eq!(faults(&given), None, "{policy:?}");
-            given.vips[0].vrrp.priority -= 1;
-            assert!(faults(&given).is_some(), "{policy:?}");
+            assert_eq!(faults(&yielded), None, "{policy:?}");
+            yielded.vips[0].vrrp.priority -= 1;
+            assert!(faults(&yielded).is_some(), "{policy:?}");
         }
     }
 
     #[test]
-    fn a_group_that_is_not_there_is_not_found() {
-        let failure = change(&mut document(), "wbe", Coexist::Contest, 254).unwrap_err();
+    fn unknown_group_is_not_found() {
+        let failure =
+            set_coexistence(&mut sample_document(), "wbe", Coexist::Contest, 254).unwrap_err();
         assert_eq!(failure.exit, Exit::NotFound);
         assert_eq!(failure.message, "VIP group \"wbe\" not found");
         assert_eq!(failure.hint.as_deref(), Some("the document has web"));
     }
 
     #[test]
-    fn the_answer_says_what_happens_next() {
-        let answer = v1::ApplyResponse {
+    fn take_and_yield_output_describes_next_step() {
+        let response = v1::ApplyResponse {
             revision: 7,
             changes: vec!["vips/web: vrrp.coexist yield -> contest".into()],
             ..Default::default()
         };
-        let text = table(&answer, "web", Coexist::Contest, 254);
+        let text = render_result(&response, "web", Coexist::Contest, 254);
         assert!(
             text.starts_with(
                 "revision 7\n  vips/web: vrrp.coexist yield -> contest\nthe holder advertises `web` with priority 254, and takes "
             ),
             "{text}"
         );
-        let again = v1::ApplyResponse { unchanged: true, changes: vec![], ..answer };
-        let text = table(&again, "web", Coexist::Yield, 1);
+        let repeated = v1::ApplyResponse { unchanged: true, changes: vec![], ..response };
+        let text = render_result(&repeated, "web", Coexist::Yield, 1);
         assert!(
             text.starts_with(
                 "revision 7 already matches; nothing changed\nthe holder advertises `web` with priority 1, and yields "

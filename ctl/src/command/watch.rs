@@ -1,4 +1,4 @@
-//! `-w`: an answer again, whenever it changes.
+//! `--watch`: prints a command's output again whenever it changes.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -6,13 +6,12 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, tell, write_after};
+use crate::output::{Format, Outcome, print_stderr, write_stdout_with_prefix};
 
-/// How often the fleet is asked.
-const OFTEN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Moves to the upper left corner and clears the screen.
-const CLEAR: &str = "\x1b[H\x1b[2J";
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Whether once is enough.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
@@ -23,34 +22,35 @@ pub(crate) struct WatchOption {
 }
 
 impl WatchOption {
-    /// What `ask` answers; with `--watch` each answer that differs from the one before, until nobody reads. An agent that stops is waited for, or the next one asked.
-    pub(super) async fn answer(
+    /// Runs `query` once. With `--watch`, polls it and prints each changed result until standard output is closed.
+    /// Transient errors after the first result are retried.
+    pub(super) async fn run_or_watch(
         self,
         options: &Options,
-        ask: impl AsyncFn(&Client, Format) -> Result<Done, Failure>,
-    ) -> Result<Done, Failure> {
+        query: impl AsyncFn(&Client, Format) -> Result<Outcome, Failure>,
+    ) -> Result<Outcome, Failure> {
         let client = options.client()?;
         if !self.watch {
-            return ask(&client, options.format()).await;
+            return query(&client, options.format()).await;
         }
-        let format = options.format_of_stream()?;
+        let format = options.stream_format()?;
         let mut screen = Screen::new(format);
-        let mut last = ask(&client, format).await?;
+        let mut last = query(&client, format).await?;
         loop {
-            if !screen.show(&last.text)? {
-                return Ok(Done::printed(String::new()));
+            if !screen.print(&last.stdout)? {
+                return Ok(Outcome::success(String::new()));
             }
-            last.complaint.lines().for_each(tell);
-            let mut waits = false;
+            last.stderr.lines().for_each(print_stderr);
+            let mut is_retrying = false;
             last = loop {
-                tokio::time::sleep(OFTEN).await;
-                match ask(&client, format).await {
-                    Ok(done) if done.text != last.text || waits => break done,
+                tokio::time::sleep(POLL_INTERVAL).await;
+                match query(&client, format).await {
+                    Ok(outcome) if outcome.stdout != last.stdout || is_retrying => break outcome,
                     Ok(_) => {}
-                    Err(failure) if !passes(&failure) => return Err(failure),
-                    Err(failure) if !waits => {
-                        tell(&format!("{}; waiting", failure.message));
-                        waits = true;
+                    Err(failure) if !is_transient(&failure) => return Err(failure),
+                    Err(failure) if !is_retrying => {
+                        print_stderr(&format!("{}; waiting", failure.message));
+                        is_retrying = true;
                     }
                     Err(_) => {}
                 }
@@ -59,31 +59,32 @@ impl WatchOption {
     }
 }
 
-/// Whether another try may help.
-pub(super) fn passes(failure: &Failure) -> bool {
+/// Whether a retry may succeed.
+pub(super) fn is_transient(failure: &Failure) -> bool {
     matches!(failure.exit, Exit::Failed | Exit::NoQuorum | Exit::TimedOut)
 }
 
-/// Where answers follow each other: on a terminal each takes the place of the one before, elsewhere a blank line parts them.
+/// Output for successive results. On a terminal, each table replaces the previous one. Otherwise a blank line separates
+/// the results.
 #[derive(Debug)]
 pub(super) struct Screen {
-    clears: bool,
-    first: bool,
+    should_clear: bool,
+    is_first: bool,
 }
 
 impl Screen {
     pub(super) fn new(format: Format) -> Self {
-        Self { clears: format.is_table() && std::io::stdout().is_terminal(), first: true }
+        Self { should_clear: format.is_table() && std::io::stdout().is_terminal(), is_first: true }
     }
 
-    /// False if nobody reads any more.
-    pub(super) fn show(&mut self, text: &str) -> Result<bool, Failure> {
-        let lead = match (self.clears, self.first) {
-            (true, _) => CLEAR,
+    /// Prints `text`. Returns `false` if standard output is closed.
+    pub(super) fn print(&mut self, text: &str) -> Result<bool, Failure> {
+        let prefix = match (self.should_clear, self.is_first) {
+            (true, _) => CLEAR_SCREEN,
             (false, true) => "",
             (false, false) => "\n",
         };
-        self.first = false;
-        write_after(lead, text)
+        self.is_first = false;
+        write_stdout_with_prefix(prefix, text)
     }
 }

@@ -1,4 +1,4 @@
-//! The line before the cursor: which fleet it would ask, and what that fleet has, if it answers soon.
+//! Parses the command line being completed, and queries the fleet that it selects.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -8,36 +8,36 @@ use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use crate::args::Args;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::error::Failure;
 use crate::options::Options;
 
-/// Nobody waits longer for a list.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Maximum time to wait for candidates from the fleet.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// So many revisions are offered: whoever wants an older one knows its number.
-const REVISIONS: u32 = 30;
+/// Number of recent revisions to offer.
+const MAX_REVISIONS: u32 = 30;
 
-/// Its words, as far as they make sense.
+/// An incomplete command line, parsed as far as possible.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Line {
+pub(super) struct CommandLine {
     matches: ArgMatches,
 }
 
-impl Line {
-    /// Of the words before the one that is to be completed.
-    pub(super) fn read(words: &[OsString]) -> Self {
+impl CommandLine {
+    /// Parses the words before the one being completed, ignoring errors.
+    pub(super) fn parse(words: &[OsString]) -> Self {
         let matches = Args::command().ignore_errors(true).try_get_matches_from(words);
         Self { matches: matches.unwrap_or_default() }
     }
 
-    /// Whether that is its command, or the first word of it.
-    pub(super) fn begins(&self, command: &str) -> bool {
+    /// Whether the top-level subcommand is `command`.
+    pub(super) fn has_subcommand(&self, command: &str) -> bool {
         self.matches.subcommand_name() == Some(command)
     }
 
-    /// What it gives an argument of its command.
-    pub(super) fn values(&self, argument: &str) -> Vec<String> {
+    /// Returns the non-empty values of `argument` of the innermost subcommand.
+    pub(super) fn argument_values(&self, argument: &str) -> Vec<String> {
         let mut matches = &self.matches;
         while let Some((_, inner)) = matches.subcommand() {
             matches = inner;
@@ -47,74 +47,78 @@ impl Line {
         values.filter(|value| !value.is_empty()).collect()
     }
 
-    pub(super) fn status(&self) -> v1::StatusResponse {
+    pub(super) fn fetch_status(&self) -> v1::StatusResponse {
         let request = v1::StatusRequest::default();
         let call = async |client: &Client| {
-            let call = client.call(Repeat::Freely, request, async |control, request| {
+            let call = client.call(Retry::Idempotent, request, async |control, request| {
                 control.status(request).await
             });
             call.await
         };
-        self.ask(call)
+        self.query_or_default(call)
     }
 
-    /// Of the service that it names, if it names one; after `undrain` those that are drained.
-    pub(super) fn real_servers(&self) -> Vec<v1::RealServerStatus> {
-        let service = self.values("service").pop();
-        let services = self.status().services.into_iter();
+    /// Fetches the real servers, limited to the service on the command line, if any. For `undrain`, returns only
+    /// drained ones.
+    pub(super) fn fetch_real_servers(&self) -> Vec<v1::RealServerStatus> {
+        let service = self.argument_values("service").pop();
+        let services = self.fetch_status().services.into_iter();
         let services = services.filter(|it| service.as_ref().is_none_or(|name| it.name == *name));
         let all = services.flat_map(|service| {
-            let behind = service.sorry.into_iter().flat_map(|sorry| sorry.real_servers);
-            service.real_servers.into_iter().chain(behind)
+            let sorry_servers = service.sorry.into_iter().flat_map(|sorry| sorry.real_servers);
+            service.real_servers.into_iter().chain(sorry_servers)
         });
-        all.filter(|it| !self.begins("undrain") || it.state == "drains").collect()
+        all.filter(|it| !self.has_subcommand("undrain") || it.state == "drains").collect()
     }
 
-    pub(super) fn revisions(&self) -> Vec<v1::Revision> {
-        let request = v1::HistoryRequest { limit: REVISIONS };
+    pub(super) fn fetch_revisions(&self) -> Vec<v1::Revision> {
+        let request = v1::HistoryRequest { limit: MAX_REVISIONS };
         let call = async |client: &Client| {
-            let call = client.call(Repeat::Freely, request, async |control, request| {
+            let call = client.call(Retry::Idempotent, request, async |control, request| {
                 control.history(request).await
             });
             call.await
         };
-        self.ask(call).revisions
+        self.query_or_default(call).revisions
     }
 
-    pub(super) fn tokens(&self) -> Vec<v1::Token> {
+    pub(super) fn fetch_tokens(&self) -> Vec<v1::Token> {
         let request = v1::ListTokensRequest {};
         let call = async |client: &Client| {
-            let call = client.call(Repeat::Freely, request, async |control, request| {
+            let call = client.call(Retry::Idempotent, request, async |control, request| {
                 control.list_tokens(request).await
             });
             call.await
         };
-        self.ask(call).tokens
+        self.query_or_default(call).tokens
     }
 
-    pub(super) fn operators(&self) -> Vec<v1::Operator> {
+    pub(super) fn fetch_operators(&self) -> Vec<v1::Operator> {
         let request = v1::ListOperatorsRequest {};
         let call = async |client: &Client| {
-            let call = client.call(Repeat::Freely, request, async |control, request| {
+            let call = client.call(Retry::Idempotent, request, async |control, request| {
                 control.list_operators(request).await
             });
             call.await
         };
-        self.ask(call).operators
+        self.query_or_default(call).operators
     }
 
-    /// The answer of the fleet that the whole line would ask; nothing if there is none soon.
-    fn ask<A: Default>(&self, call: impl AsyncFnOnce(&Client) -> Result<A, Failure>) -> A {
+    /// Runs `call` against the fleet that the command line selects. Returns the default value on any error or timeout.
+    fn query_or_default<A: Default>(
+        &self,
+        call: impl AsyncFnOnce(&Client) -> Result<A, Failure>,
+    ) -> A {
         let Ok(mut options) = Options::from_arg_matches(&self.matches) else { return A::default() };
-        options.connection.timeout = PATIENCE;
+        options.connection.timeout = QUERY_TIMEOUT;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let Ok(runtime) = runtime else { return A::default() };
-        let answer = runtime.block_on(async {
+        let response = runtime.block_on(async {
             let client = options.client().ok()?;
-            timeout(PATIENCE, call(&client)).await.ok()?.ok()
+            timeout(QUERY_TIMEOUT, call(&client)).await.ok()?.ok()
         });
-        // A name that is still being looked up is not waited for.
+        // Do not wait for a pending DNS lookup.
         runtime.shutdown_background();
-        answer.unwrap_or_default()
+        response.unwrap_or_default()
     }
 }

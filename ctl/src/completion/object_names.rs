@@ -1,4 +1,4 @@
-//! The names that there are.
+//! Completion candidates for each kind of argument.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -9,60 +9,63 @@ use lvsmesh_core::document;
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1;
 
-use super::command_line::Line;
+use super::command_line::CommandLine;
 use crate::args::Args;
 use crate::completion_argument_kinds::Names;
 use crate::config::contexts::Contexts;
 use crate::render::time;
 
-/// A word, and what it is.
-fn word(word: &str, about: &str) -> CompletionCandidate {
-    CompletionCandidate::new(word).help((!about.is_empty()).then(|| about.to_owned().into()))
+fn candidate(word: &str, description: &str) -> CompletionCandidate {
+    CompletionCandidate::new(word)
+        .help((!description.is_empty()).then(|| description.to_owned().into()))
 }
 
-/// Each word once, with what was said of it first.
-fn once<'a>(words: impl IntoIterator<Item = (&'a String, &'a String)>) -> Vec<CompletionCandidate> {
+/// Builds candidates from `(value, description)` pairs, keeping the first of each duplicate value.
+fn unique_candidates<'a>(
+    words: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> Vec<CompletionCandidate> {
     let mut seen = BTreeSet::new();
     let words = words.into_iter().filter(|(text, _)| seen.insert(*text));
-    words.map(|(text, about)| word(text, about)).collect()
+    words.map(|(text, description)| candidate(text, description)).collect()
 }
 
-/// Those that there are; none if nobody can be asked.
-pub(super) fn there(names: Names, line: &Line) -> Vec<CompletionCandidate> {
+/// Returns the candidates of the kind `names`. Those that come from the fleet are empty if no agent responds.
+pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCandidate> {
     match names {
         Names::Nodes | Names::Directors => {
-            let director = |it: &v1::NodeStatus| it.roles.iter().any(|role| role == "director");
-            let nodes = line.status().nodes.into_iter();
-            let nodes = nodes.filter(|node| names == Names::Nodes || director(node));
-            nodes.map(|node| word(&node.name, &node.roles.join(", "))).collect()
+            let is_director = |it: &v1::NodeStatus| it.roles.iter().any(|role| role == "director");
+            let nodes = line.fetch_status().nodes.into_iter();
+            let nodes = nodes.filter(|node| names == Names::Nodes || is_director(node));
+            nodes.map(|node| candidate(&node.name, &node.roles.join(", "))).collect()
         }
         Names::Services => {
-            let about = |it: &v1::ServiceStatus| word(&it.name, &it.listens.join(", "));
-            line.status().services.iter().map(about).collect()
+            let describe = |it: &v1::ServiceStatus| candidate(&it.name, &it.listens.join(", "));
+            line.fetch_status().services.iter().map(describe).collect()
         }
         Names::Pools => {
-            let about =
-                |it: &v1::PoolStatus| word(&it.name, &format!("{} real servers", it.real_servers));
-            line.status().pools.iter().map(about).collect()
+            let describe = |it: &v1::PoolStatus| {
+                candidate(&it.name, &format!("{} real servers", it.real_servers))
+            };
+            line.fetch_status().pools.iter().map(describe).collect()
         }
         Names::Vips => {
-            let about = |it: &v1::VipStatus| word(&it.name, &it.addresses.join(", "));
-            line.status().vips.iter().map(about).collect()
+            let describe = |it: &v1::VipStatus| candidate(&it.name, &it.addresses.join(", "));
+            line.fetch_status().vips.iter().map(describe).collect()
         }
-        Names::Objects => match line.values("part").first().map(String::as_str) {
+        Names::Objects => match line.argument_values("part").first().map(String::as_str) {
             Some("fleet") => vec![],
-            Some("pools") => there(Names::Pools, line),
-            Some("vips") => there(Names::Vips, line),
-            None if line.begins("pool") => there(Names::Pools, line),
-            None if line.begins("vip") => there(Names::Vips, line),
-            Some(_) | None => there(Names::Services, line),
+            Some("pools") => candidates(Names::Pools, line),
+            Some("vips") => candidates(Names::Vips, line),
+            None if line.has_subcommand("pool") => candidates(Names::Pools, line),
+            None if line.has_subcommand("vip") => candidates(Names::Vips, line),
+            Some(_) | None => candidates(Names::Services, line),
         },
         Names::Keys => {
-            let kind = if line.begins("vip") {
+            let kind = if line.has_subcommand("vip") {
                 "Vip"
-            } else if line.begins("pool") {
+            } else if line.has_subcommand("pool") {
                 "Pool"
-            } else if line.begins("fleet") {
+            } else if line.has_subcommand("fleet") {
                 "Fleet"
             } else {
                 "Service"
@@ -70,37 +73,39 @@ pub(super) fn there(names: Names, line: &Line) -> Vec<CompletionCandidate> {
             let keys =
                 document::objects().filter(|it| it.name == kind).flat_map(document::Object::names);
             let keys = keys.filter(|key| *key != "name");
-            keys.map(|key| word(&format!("{key}="), "")).collect()
+            keys.map(|key| candidate(&format!("{key}="), "")).collect()
         }
         Names::RealServers => {
-            let all = line.real_servers();
+            let all = line.fetch_real_servers();
             let nodes = all.iter().filter(|it| !it.node.is_empty());
             let nodes = nodes.map(|it| (&it.node, &it.address));
-            once(nodes.chain(all.iter().map(|it| (&it.address, &it.node))))
+            unique_candidates(nodes.chain(all.iter().map(|it| (&it.address, &it.node))))
         }
         Names::Revisions => {
-            let about = |it: &v1::Revision| {
+            let describe = |it: &v1::Revision| {
                 let changes = || it.changes.join("; ");
-                let why = if it.message.is_empty() { changes() } else { it.message.clone() };
-                word(
+                let summary = if it.message.is_empty() { changes() } else { it.message.clone() };
+                candidate(
                     &it.revision.to_string(),
-                    &format!("{} {}: {why}", time(it.unix_ms), it.author),
+                    &format!("{} {}: {summary}", time(it.unix_ms), it.author),
                 )
             };
-            line.revisions().iter().map(about).collect()
+            line.fetch_revisions().iter().map(describe).collect()
         }
         Names::Tokens => {
-            let tokens = line.tokens();
-            tokens.iter().map(|token| word(&token.id, &token.roles.join(", "))).collect()
+            let tokens = line.fetch_tokens();
+            tokens.iter().map(|token| candidate(&token.id, &token.roles.join(", "))).collect()
         }
-        Names::Operators => once(line.operators().iter().map(|one| (&one.name, &one.role))),
-        Names::Roles => OperatorRole::ALL.into_iter().map(|it| word(it.name(), "")).collect(),
+        Names::Operators => unique_candidates(
+            line.fetch_operators().iter().map(|operator| (&operator.name, &operator.role)),
+        ),
+        Names::Roles => OperatorRole::ALL.into_iter().map(|it| candidate(it.name(), "")).collect(),
         Names::Contexts => {
             let home = std::env::var_os("HOME").map(PathBuf::from);
-            let Some(contexts) = home.as_deref().map(Contexts::of) else { return vec![] };
+            let Some(contexts) = home.as_deref().map(Contexts::in_home) else { return vec![] };
             let fleet = |name| contexts.read(name).map(|file| file.fleet).unwrap_or_default();
-            let names = contexts.all().unwrap_or_default();
-            names.iter().map(|name| word(name, &fleet(name))).collect()
+            let names = contexts.names().unwrap_or_default();
+            names.iter().map(|name| candidate(name, &fleet(name))).collect()
         }
         Names::Forms => [
             ("table", "human-readable"),
@@ -110,17 +115,17 @@ pub(super) fn there(names: Names, line: &Line) -> Vec<CompletionCandidate> {
             ("jsonpath=", "selected fields: jsonpath={.services[*].name}"),
         ]
         .into_iter()
-        .map(|(form, about)| word(form, about))
+        .map(|(value, describe)| candidate(value, describe))
         .collect(),
         Names::Commands => {
             let mut command = Args::command();
-            for word in line.values("verb") {
+            for word in line.argument_values("verb") {
                 let Some(next) = command.find_subcommand(&word) else { return vec![] };
                 command = next.clone();
             }
-            let about = |it: &Command| it.get_about().map(ToString::to_string);
+            let describe = |it: &Command| it.get_about().map(ToString::to_string);
             let commands = command.get_subcommands();
-            commands.map(|it| word(it.get_name(), &about(it).unwrap_or_default())).collect()
+            commands.map(|it| candidate(it.get_name(), &describe(it).unwrap_or_default())).collect()
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Contexts: several fleets side by side, one file each below `~/.config/lvsmesh/contexts`, and a file that names the one in use.
+//! Saved logins for several fleets. Each context is a file in `~/.config/lvsmesh/contexts`, where the file `current`
+//! names the one in use.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -7,17 +8,16 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::text::is_name;
 
-use super::file::File;
+use super::file::ConfigFile;
 use crate::error::{Exit, Failure};
 use crate::private_file::write_private;
 
-/// What `config.yaml` says, or without it this machine's agent.
-pub(crate) const DEFAULT: &str = "default";
+/// Name of the context that uses `config.yaml`, or the local agent if that file is missing.
+pub(crate) const DEFAULT_CONTEXT: &str = "default";
 
-/// What follows a context's name.
-const ENDING: &str = ".yaml";
+const FILE_SUFFIX: &str = ".yaml";
 
-/// Those of one user.
+/// The saved contexts of one user.
 #[derive(Clone, Debug)]
 pub(crate) struct Contexts {
     /// `~/.config/lvsmesh`
@@ -25,96 +25,96 @@ pub(crate) struct Contexts {
 }
 
 impl Contexts {
-    pub(crate) fn of(home: &Path) -> Self {
+    pub(crate) fn in_home(home: &Path) -> Self {
         Self { dir: home.join(".config/lvsmesh") }
     }
 
-    /// The file that says what holds in that context.
-    pub(crate) fn file(&self, name: &str) -> PathBuf {
+    /// Returns the path of the context's configuration file.
+    pub(crate) fn config_path(&self, name: &str) -> PathBuf {
         match name {
-            DEFAULT => self.dir.join("config.yaml"),
-            name => self.dir.join("contexts").join(format!("{name}{ENDING}")),
+            DEFAULT_CONTEXT => self.dir.join("config.yaml"),
+            name => self.dir.join("contexts").join(format!("{name}{FILE_SUFFIX}")),
         }
     }
 
-    /// Names the one in use.
-    fn mark(&self) -> PathBuf {
+    /// Returns the path of the file that names the current context.
+    fn current_marker_path(&self) -> PathBuf {
         self.dir.join("contexts/current")
     }
 
-    /// The one in use.
+    /// Returns the name of the current context.
     pub(crate) fn current(&self) -> Result<String, Failure> {
-        let mark = self.mark();
-        match fs::read_to_string(&mark) {
+        let marker_path = self.current_marker_path();
+        match fs::read_to_string(&marker_path) {
             Ok(name) => Ok(name.trim().to_owned()),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT.to_owned()),
-            Err(error) => Err(failed("read", &mark, &error)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT_CONTEXT.to_owned()),
+            Err(error) => Err(io_failure("read", &marker_path, &error)),
         }
     }
 
-    /// What holds in that context; of the default one perhaps nothing.
-    pub(crate) fn read(&self, name: &str) -> Result<File, Failure> {
-        let unknown = || {
+    /// Reads a context's configuration. The default context may have no file, and is then empty.
+    pub(crate) fn read(&self, name: &str) -> Result<ConfigFile, Failure> {
+        let not_found = || {
             Failure::new(Exit::NotFound, format!("context `{name}` not found"))
                 .hint("`lvsctl context list` lists them; `lvsctl login FILE` adds one")
         };
         if !is_name(name) {
-            return Err(unknown());
+            return Err(not_found());
         }
-        match File::read(&self.file(name))? {
+        match ConfigFile::read(&self.config_path(name))? {
             Some(file) => Ok(file),
-            None if name == DEFAULT => Ok(File::default()),
-            None => Err(unknown()),
+            None if name == DEFAULT_CONTEXT => Ok(ConfigFile::default()),
+            None => Err(not_found()),
         }
     }
 
-    /// All that there are, by name, the default one first.
-    pub(crate) fn all(&self) -> Result<Vec<String>, Failure> {
+    /// Returns all context names: the default context first, then the others in sorted order.
+    pub(crate) fn names(&self) -> Result<Vec<String>, Failure> {
         let dir = self.dir.join("contexts");
         let entries = match fs::read_dir(&dir) {
             Ok(entries) => entries.collect::<io::Result<Vec<_>>>(),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(vec![]),
             Err(error) => Err(error),
         };
-        let entries = entries.map_err(|error| failed("read", &dir, &error))?;
+        let entries = entries.map_err(|error| io_failure("read", &dir, &error))?;
         let names = entries.iter().filter_map(|entry| {
             let file = entry.file_name();
-            let name = file.to_str()?.strip_suffix(ENDING)?;
+            let name = file.to_str()?.strip_suffix(FILE_SUFFIX)?;
             is_name(name).then(|| name.to_owned())
         });
-        let mut names: Vec<String> = names.filter(|name| name != DEFAULT).collect();
+        let mut names: Vec<String> = names.filter(|name| name != DEFAULT_CONTEXT).collect();
         names.sort();
-        names.insert(0, DEFAULT.to_owned());
+        names.insert(0, DEFAULT_CONTEXT.to_owned());
         Ok(names)
     }
 
-    /// Uses that one from now on.
-    pub(crate) fn choose(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn set_current(&self, name: &str) -> Result<(), Failure> {
         self.read(name)?;
-        self.write(&self.mark(), &format!("{name}\n"))
+        self.write(&self.current_marker_path(), &format!("{name}\n"))
     }
 
-    /// Keeps what holds in a context.
-    pub(crate) fn keep(&self, name: &str, file: &File) -> Result<(), Failure> {
-        self.write(&self.file(name), &file.text())
+    /// Creates or replaces a context.
+    pub(crate) fn save(&self, name: &str, file: &ConfigFile) -> Result<(), Failure> {
+        self.write(&self.config_path(name), &file.to_yaml())
     }
 
-    /// Forgets one, with the key in it.
+    /// Deletes a context, including its private key. If it was current, switches to the default context.
     pub(crate) fn remove(&self, name: &str) -> Result<(), Failure> {
         self.read(name)?;
-        let file = self.file(name);
-        fs::remove_file(&file).map_err(|error| failed("remove", &file, &error))?;
-        if self.current()? == name { self.choose(DEFAULT) } else { Ok(()) }
+        let file = self.config_path(name);
+        fs::remove_file(&file).map_err(|error| io_failure("remove", &file, &error))?;
+        if self.current()? == name { self.set_current(DEFAULT_CONTEXT) } else { Ok(()) }
     }
 
     fn write(&self, file: &Path, text: &str) -> Result<(), Failure> {
         let dir = self.dir.join("contexts");
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-        made.and_then(|()| write_private(file, text.as_bytes()))
-            .map_err(|error| failed("write", file, &error))
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        created
+            .and_then(|()| write_private(file, text.as_bytes()))
+            .map_err(|error| io_failure("write", file, &error))
     }
 }
 
-fn failed(doing: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::new(Exit::Failed, format!("cannot {doing} {}: {error}", path.display()))
+fn io_failure(action: &str, path: &Path, error: &io::Error) -> Failure {
+    Failure::new(Exit::Failed, format!("cannot {action} {}: {error}", path.display()))
 }

@@ -1,4 +1,5 @@
-//! What `config.yaml` and the files of contexts say: whom to ask and as whom. What `lvsctl operator create` writes is such a file, with everything in it.
+//! The format of `config.yaml` and of context files: endpoints and credentials. `lvsctl operator create` writes this
+//! format with the certificates embedded.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use lvsmesh_core::document::{Object, Value};
 use crate::error::{Exit, Failure};
 use crate::tls::Pem;
 
-const FILE: Object = Object {
+const SCHEMA: Object = Object {
     name: "File",
     keys: &[
         Key::new("endpoints", Kind::List(&Kind::Text("address")), "Agents to connect to"),
@@ -26,24 +27,24 @@ const FILE: Object = Object {
     planned: &[],
 };
 
-/// What a file says.
+/// The contents of `config.yaml`, a context file or a login file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct File {
+pub(crate) struct ConfigFile {
     pub(crate) endpoints: Vec<String>,
     pub(crate) ca: Option<Pem>,
     pub(crate) cert: Option<Pem>,
     pub(crate) key: Option<Pem>,
     pub(crate) insecure: bool,
-    /// For people, as the following.
+    /// The fleet's name. Informational only, like `operator`, `role` and `until`.
     pub(crate) fleet: String,
     pub(crate) operator: String,
     pub(crate) role: String,
-    /// When the certificate ends.
-    pub(crate) until: String,
+    /// Expiry time of the certificate.
+    pub(crate) expires_at: String,
 }
 
-impl File {
-    /// Reads it; `None`: there is none.
+impl ConfigFile {
+    /// Reads the file at `path`. Returns `None` if it does not exist.
     pub(crate) fn read(path: &Path) -> Result<Option<Self>, Failure> {
         let name = path.display().to_string();
         match text::file(path) {
@@ -58,30 +59,30 @@ impl File {
             text::yaml(text).map_err(|fault| Failure::usage(fault.format_for_file(name)))?;
         match &mut tree {
             Value::Null => return Ok(Self::default()),
-            // A key without a value is one that is not used at the moment.
+            // Treat a key without a value as absent.
             Value::Map(entries) => entries.retain(|(_, value)| *value != Value::Null),
-            // What it is instead may be a key, and is not shown.
+            // Do not show the value in the error, because it may be a private key.
             Value::Bool(_)
             | Value::Integer(_)
             | Value::Float(_)
             | Value::Text(_)
             | Value::List(_) => {
-                let why = format!("invalid {name}: expected keys such as `endpoints: …`");
-                return Err(Failure::usage(why));
+                let message = format!("invalid {name}: expected keys such as `endpoints: …`");
+                return Err(Failure::usage(message));
             }
         }
         let mut faults = Faults::default();
-        let mut map = Map::open(At { path: String::new(), value: &tree }, &FILE, &mut faults);
+        let mut map = Map::open(At { path: String::new(), value: &tree }, &SCHEMA, &mut faults);
         let file = Self {
-            endpoints: map.optional("endpoints", endpoint_list).unwrap_or_default(),
-            ca: map.optional("ca", string).map(Pem::of),
-            cert: map.optional("cert", string).map(Pem::of),
-            key: map.optional("key", string).map(Pem::of),
-            insecure: map.optional("insecure", truth).unwrap_or_default(),
+            endpoints: map.optional("endpoints", parse_endpoint_list).unwrap_or_default(),
+            ca: map.optional("ca", string).map(Pem::from_config_value),
+            cert: map.optional("cert", string).map(Pem::from_config_value),
+            key: map.optional("key", string).map(Pem::from_config_value),
+            insecure: map.optional("insecure", parse_lenient_bool).unwrap_or_default(),
             fleet: map.optional("fleet", string).unwrap_or_default(),
             operator: map.optional("operator", string).unwrap_or_default(),
             role: map.optional("role", string).unwrap_or_default(),
-            until: map.optional("until", string).unwrap_or_default(),
+            expires_at: map.optional("until", string).unwrap_or_default(),
         };
         if faults.0.is_empty() {
             return Ok(file);
@@ -90,17 +91,17 @@ impl File {
         Err(Failure { details, ..Failure::usage(format!("invalid {name}")) })
     }
 
-    /// As it is written for somebody to take elsewhere.
-    pub(crate) fn text(&self) -> String {
+    /// Serializes the configuration as a login file.
+    pub(crate) fn to_yaml(&self) -> String {
         let mut text =
             "# This file contains an operator's private key. Keep it secret.\n".to_owned();
-        let words = [
+        let metadata = [
             ("fleet", &self.fleet),
             ("operator", &self.operator),
             ("role", &self.role),
-            ("until", &self.until),
+            ("until", &self.expires_at),
         ];
-        for (key, value) in words.into_iter().filter(|(_, value)| !value.is_empty()) {
+        for (key, value) in metadata.into_iter().filter(|(_, value)| !value.is_empty()) {
             text += &format!("{key}: \"{value}\"\n");
         }
         text += "endpoints:\n";
@@ -121,8 +122,8 @@ impl File {
     }
 }
 
-/// `true`, or another word that YAML once had for it.
-fn truth(at: At<'_>, faults: &mut Faults) -> bool {
+/// Parses a boolean, also in the YAML 1.1 spellings such as `yes` and `off`.
+fn parse_lenient_bool(at: At<'_>, faults: &mut Faults) -> bool {
     let Value::Text(word) = at.value else { return boolean(at, faults) };
     match word.to_ascii_lowercase().as_str() {
         "yes" | "y" | "on" => true,
@@ -131,8 +132,8 @@ fn truth(at: At<'_>, faults: &mut Faults) -> bool {
     }
 }
 
-/// Several, or one without brackets.
-fn endpoint_list(at: At<'_>, faults: &mut Faults) -> Vec<String> {
+/// Parses a list of endpoints, or a single string.
+fn parse_endpoint_list(at: At<'_>, faults: &mut Faults) -> Vec<String> {
     match at.value {
         Value::Text(_) => vec![string(at, faults)],
         Value::Null

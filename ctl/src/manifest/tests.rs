@@ -1,6 +1,6 @@
 use super::*;
 
-fn text(value: &str) -> Value {
+fn text_value(value: &str) -> Value {
     Value::Text(value.into())
 }
 
@@ -22,35 +22,38 @@ fn yaml_and_json_give_the_same_tree() {
     assert_eq!(pool[0].1, Value::Integer(1));
     assert_eq!(pool[1].1, Value::Null);
     assert_eq!(pool[2].1, Value::Float(1.5));
-    assert_eq!(pool[4].1, text("no"), "a word, not a truth value");
+    assert_eq!(pool[4].1, text_value("no"), "a word, not a truth value");
 }
 
 #[test]
-fn a_key_that_is_there_twice_is_kept_twice() {
+fn duplicate_key_is_preserved_by_parser() {
     let tree = parse("name: x\nname: y\n");
-    assert_eq!(tree, Value::Map(vec![("name".into(), text("x")), ("name".into(), text("y"))]));
+    assert_eq!(
+        tree,
+        Value::Map(vec![("name".into(), text_value("x")), ("name".into(), text_value("y"))])
+    );
 }
 
-/// What is said of a file with these bytes.
-fn refusal(bytes: &[u8]) -> Failure {
+/// Returns the error for a file with these contents, with the directory removed from the message.
+fn read_error(bytes: &[u8]) -> Failure {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("lvs.yaml");
     std::fs::write(&path, bytes).unwrap();
     let failure = read(&path).unwrap_err();
     assert_eq!((failure.exit, failure.message.lines().count()), (Exit::Failed, 1));
-    let place = format!("{}/", directory.path().display());
-    Failure { message: failure.message.replace(&place, ""), ..failure }
+    let prefix = format!("{}/", directory.path().display());
+    Failure { message: failure.message.replace(&prefix, ""), ..failure }
 }
 
 #[test]
-fn a_syntax_error_says_where() {
-    let failure = refusal(b"fleet:\n  name: blue\n vips: [\n");
+fn syntax_error_includes_line_number() {
+    let failure = read_error(b"fleet:\n  name: blue\n vips: [\n");
     let line: u32 = failure.message.split(':').nth(1).unwrap().parse().unwrap();
     assert!((3..=4).contains(&line), "{}", failure.message);
 }
 
 #[test]
-fn what_is_no_document_is_called_by_its_name() {
+fn non_document_input_gets_a_specific_error() {
     #[rustfmt::skip]
     let cases: [(&[u8], &str, Option<&str>); 6] = [
         (b"\n",                                             "lvs.yaml contains no document", None),
@@ -61,15 +64,18 @@ fn what_is_no_document_is_called_by_its_name() {
         (b"-A -t 192.0.2.1:80 -s rr\n",                     "lvs.yaml is not an lvsmesh document, but a list of ipvsadm rules", Some("lvsctl import ipvsadm")),
     ];
     for (bytes, message, hint) in cases {
-        let failure = refusal(bytes);
+        let failure = read_error(bytes);
         assert_eq!(failure.message, message);
-        let given = failure.hint.unwrap_or_default();
-        assert!(hint.map_or(given.is_empty(), |hint| given.contains(hint)), "{given}");
+        let actual_hint = failure.hint.unwrap_or_default();
+        assert!(
+            hint.map_or(actual_hint.is_empty(), |hint| actual_hint.contains(hint)),
+            "{actual_hint}"
+        );
     }
 }
 
 #[test]
-fn a_wrong_document_is_refused_with_every_fault() {
+fn invalid_document_is_rejected_with_every_fault() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("lvs.yaml");
     std::fs::write(&file, "fleet: {name: blue}\nvips: 3\nservices:\n- {name: web, schedular: rr}\nfleet: {name: green}\n").unwrap();

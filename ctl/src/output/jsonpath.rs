@@ -1,59 +1,60 @@
-//! Parts of an answer, picked as kubectl does: `jsonpath={.services[*].name}`.
+//! kubectl-style JSONPath output, such as `jsonpath={.services[*].name}`.
 
 use serde_json::Value;
 
 use crate::error::{Exit, Failure};
 
-/// Text, and in braces what is to stand there.
+/// A template of literal text and JSONPath queries in braces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct JsonPath(Vec<Piece>);
+pub(crate) struct JsonPath(Vec<Segment>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum Segment {
     Text(String),
-    Picked(serde_json_path::JsonPath),
+    Query(serde_json_path::JsonPath),
 }
 
 impl JsonPath {
-    /// Reads what stands behind `jsonpath=`.
-    pub(crate) fn read(text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
+    /// Parses the template that follows `jsonpath=`.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let mut segments = Vec::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('{') {
             let (path, after) =
                 after.split_once('}').ok_or_else(|| format!("`{{{after}` has no closing brace"))?;
             if !before.is_empty() {
-                pieces.push(Piece::Text(before.to_owned()));
+                segments.push(Segment::Text(before.to_owned()));
             }
-            pieces.push(match path.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
-                Some(text) => Piece::Text(text.replace(r"\n", "\n").replace(r"\t", "\t")),
-                None => Piece::Picked(query(path)?),
+            segments.push(match path.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
+                Some(text) => Segment::Text(text.replace(r"\n", "\n").replace(r"\t", "\t")),
+                None => Segment::Query(parse_query(path)?),
             });
             rest = after;
         }
         if !rest.is_empty() {
-            pieces.push(Piece::Text(rest.to_owned()));
+            segments.push(Segment::Text(rest.to_owned()));
         }
-        match pieces.iter().any(|piece| matches!(piece, Piece::Picked(_))) {
-            true => Ok(Self(pieces)),
+        match segments.iter().any(|segment| matches!(segment, Segment::Query(_))) {
+            true => Ok(Self(segments)),
             false => {
                 Err("it selects nothing: expected a path in braces, such as {.revision}".into())
             }
         }
     }
 
-    /// What it picks from an answer that was written as JSON.
-    pub(crate) fn of(&self, json: &str) -> Result<String, Failure> {
-        let failed =
+    /// Evaluates the template against a JSON text.
+    pub(crate) fn evaluate(&self, json: &str) -> Result<String, Failure> {
+        let parse_error =
             |error| Failure::new(Exit::Failed, format!("cannot parse the response: {error}"));
-        let answer: Value = serde_json::from_str(json).map_err(failed)?;
+        let root: Value = serde_json::from_str(json).map_err(parse_error)?;
         let mut text = String::new();
-        for piece in &self.0 {
-            match piece {
-                Piece::Text(own) => text += own,
-                Piece::Picked(path) => {
-                    let picked: Vec<String> = path.query(&answer).into_iter().map(shown).collect();
-                    text += &picked.join(" ");
+        for segment in &self.0 {
+            match segment {
+                Segment::Text(literal) => text += literal,
+                Segment::Query(path) => {
+                    let matches: Vec<String> =
+                        path.query(&root).into_iter().map(format_value).collect();
+                    text += &matches.join(" ");
                 }
             }
         }
@@ -64,8 +65,8 @@ impl JsonPath {
     }
 }
 
-/// kubectl leaves out the `$` of RFC 9535.
-fn query(path: &str) -> Result<serde_json_path::JsonPath, String> {
+/// Parses an RFC 9535 query. The leading `$` is optional, as in kubectl.
+fn parse_query(path: &str) -> Result<serde_json_path::JsonPath, String> {
     let rest = path.strip_prefix('$').unwrap_or(path);
     let parsed = serde_json_path::JsonPath::parse(&format!("${rest}")).ok();
     parsed.filter(|_| !rest.is_empty()).ok_or_else(|| {
@@ -73,7 +74,7 @@ fn query(path: &str) -> Result<serde_json_path::JsonPath, String> {
     })
 }
 
-fn shown(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
@@ -87,9 +88,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_of_an_answer_are_picked_as_kubectl_does() {
+    fn jsonpath_selects_fields_like_kubectl() {
         let json = r#"{"revision": 7, "nodes": [{"name": "a", "up": true}, {"name": "b"}]}"#;
-        let picked = |path: &str| JsonPath::read(path).unwrap().of(json).unwrap();
+        let select = |path: &str| JsonPath::parse(path).unwrap().evaluate(json).unwrap();
         #[rustfmt::skip]
         let cases = [
             ("{.revision}",                             "7\n"),
@@ -102,12 +103,12 @@ mod tests {
             (r#"at {.revision}{"\n"}{.nodes[0].name}"#, "at 7\na\n"),
         ];
         for (path, expected) in cases {
-            assert_eq!(picked(path), expected, "{path}");
+            assert_eq!(select(path), expected, "{path}");
         }
-        for wrong in
+        for invalid in
             ["", ".revision", "{.revision", "{revision}", "{.nodes[x]}", "{range .nodes[*]}", "{}"]
         {
-            assert!(JsonPath::read(wrong).is_err(), "{wrong}");
+            assert!(JsonPath::parse(invalid).is_err(), "{invalid}");
         }
     }
 }

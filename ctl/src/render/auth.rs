@@ -1,22 +1,22 @@
-//! Who somebody is, and what they may do.
+//! Output of `lvsctl auth`.
 
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1::WhoAmIResponse;
 use serde::Serialize;
 
 use super::Align::Left;
-use super::{columns, time};
+use super::{format_columns, time};
 
-/// What an agent says about a command.
+/// Whether the caller may run a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Answer {
+pub(crate) struct CommandAccess {
     #[serde(rename = "command")]
     pub(crate) verb: &'static str,
-    /// The least role that may run it.
+    /// The lowest role that may run the command.
     #[serde(rename = "role", serialize_with = "displayed")]
     pub(crate) needs: OperatorRole,
     pub(crate) allowed: bool,
-    /// If so, for the machine of that node alone; else empty.
+    /// The only node for which the command is allowed. Empty if there is no such restriction.
     pub(crate) only: String,
 }
 
@@ -27,9 +27,9 @@ fn displayed<S: serde::Serializer>(
     serializer.collect_str(value)
 }
 
-impl Answer {
-    /// `yes`, `no`.
-    pub(crate) fn word(&self) -> String {
+impl CommandAccess {
+    /// Returns `yes`, `no` or `yes, only for NODE`.
+    pub(crate) fn summary(&self) -> String {
         match (self.allowed, self.only.as_str()) {
             (false, _) => "no".to_owned(),
             (true, "") => "yes".to_owned(),
@@ -38,29 +38,29 @@ impl Answer {
     }
 }
 
-/// One line a fact.
-pub(crate) fn table(me: &WhoAmIResponse) -> String {
-    let until = match me.end_unix_ms {
+pub(crate) fn identity_table(identity: &WhoAmIResponse) -> String {
+    let until = match identity.end_unix_ms {
         0 => "-".to_owned(),
         end => time(end),
     };
-    let from = if me.from.is_empty() { "this machine" } else { &me.from };
+    let from = if identity.from.is_empty() { "this machine" } else { &identity.from };
     let rows = [
-        ("name", me.name.as_str()),
-        ("role", &me.role),
-        ("fleet", &me.fleet),
+        ("name", identity.name.as_str()),
+        ("role", &identity.role),
+        ("fleet", &identity.fleet),
         ("from", from),
         ("until", &until),
-        ("agent", &me.node),
+        ("agent", &identity.node),
     ];
-    rows.map(|(what, value)| format!("{what:<7}{value}\n")).concat()
+    rows.map(|(label, value)| format!("{label:<7}{value}\n")).concat()
 }
 
-/// One line a command.
-pub(crate) fn answers(answers: &[Answer]) -> String {
-    let row = |one: &Answer| [one.verb.to_owned(), one.needs.to_string(), one.word()];
+pub(crate) fn access_table(answers: &[CommandAccess]) -> String {
+    let row = |access: &CommandAccess| {
+        [access.verb.to_owned(), access.needs.to_string(), access.summary()]
+    };
     let rows: Vec<[String; 3]> = answers.iter().map(row).collect();
-    columns([("COMMAND", Left), ("NEEDS", Left), ("ALLOWED", Left)], &rows, "")
+    format_columns([("COMMAND", Left), ("NEEDS", Left), ("ALLOWED", Left)], &rows, "")
 }
 
 #[cfg(test)]
@@ -68,8 +68,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_reads_who_one_is() {
-        let mut me = WhoAmIResponse {
+    fn whoami_shows_name_role_source_and_expiry() {
+        let mut identity = WhoAmIResponse {
             name: "operator/ada".into(),
             role: "editor".into(),
             fleet: "web".into(),
@@ -78,7 +78,7 @@ mod tests {
             node: "lvs-1".into(),
             permissions: vec![],
         };
-        insta::assert_snapshot!(table(&me), @r"
+        insta::assert_snapshot!(identity_table(&identity), @r"
         name   operator/ada
         role   editor
         fleet  web
@@ -86,7 +86,7 @@ mod tests {
         until  2024-02-29T12:34:56Z
         agent  lvs-1
         ");
-        (me.from, me.end_unix_ms) = (String::new(), 0);
-        assert!(table(&me).contains("from   this machine\nuntil  -\n"));
+        (identity.from, identity.end_unix_ms) = (String::new(), 0);
+        assert!(identity_table(&identity).contains("from   this machine\nuntil  -\n"));
     }
 }

@@ -1,4 +1,4 @@
-//! Certificates, and the authorities behind them.
+//! Output of `lvsctl ca`: node certificates, CAs and rotation progress.
 
 use std::collections::BTreeMap;
 
@@ -8,31 +8,31 @@ use lvsmesh_proto::v1::{
 };
 
 use super::Align::Left;
-use super::{columns, dash, time};
+use super::{format_columns, or_dash, time};
 
-/// So much of an id tells authorities apart.
-const SHORT: usize = 8;
+/// Number of characters of a CA ID that are shown.
+const SHORT_ID_LEN: usize = 8;
 
-fn short(id: &str) -> &str {
-    id.get(..SHORT).unwrap_or(id)
+fn short_id(id: &str) -> &str {
+    id.get(..SHORT_ID_LEN).unwrap_or(id)
 }
 
-/// Who makes the certificates, the authorities, the nodes, and what is under way.
-pub(crate) fn page(answer: &ListCertificatesResponse) -> String {
-    let made_by = match answer.made_by.as_str() {
+/// Renders `lvsctl ca status`: the issuer, any rotation in progress, the CAs and the node certificates.
+pub(crate) fn status_report(response: &ListCertificatesResponse) -> String {
+    let issuer_line = match response.made_by.as_str() {
         "fleet" => "certificates are issued and renewed by the built-in CA\n",
         "files" => "certificates come from the files in agent.toml (external CA)\n",
         _ => return "TLS is disabled: the agents run with --insecure\n".to_owned(),
     };
-    let mut page = made_by.to_owned();
-    if let Some(rotation) = &answer.rotation {
-        page.push_str(&progress(rotation));
+    let mut text = issuer_line.to_owned();
+    if let Some(rotation) = &response.rotation {
+        text.push_str(&rotation_progress(rotation));
     }
-    format!("{page}\n{}\n{}", authorities(&answer.nodes), nodes(&answer.nodes))
+    format!("{text}\n{}\n{}", ca_table(&response.nodes), node_certificate_table(&response.nodes))
 }
 
-fn progress(rotation: &Rotation) -> String {
-    let (from, to) = (short(&rotation.from), short(&rotation.to));
+fn rotation_progress(rotation: &Rotation) -> String {
+    let (from, to) = (short_id(&rotation.from), short_id(&rotation.to));
     let step = match rotation.step.as_str() {
         "trust" => format!("step 1 of 2, adding {to} to the trusted CAs of every node"),
         _ => format!("step 2 of 2, reissuing all certificates from {to}"),
@@ -48,53 +48,57 @@ fn progress(rotation: &Rotation) -> String {
     lines
 }
 
-/// ` for web-1: it does not answer; …`, or nothing.
-pub(crate) fn waits_for(rotation: &Rotation) -> String {
-    let each =
+/// Returns ` for NODE: REASON; …` for the nodes that the rotation waits for, or an empty string.
+pub(crate) fn pending_nodes_suffix(rotation: &Rotation) -> String {
+    let pending =
         rotation.waits_for.iter().map(|awaited| format!("{}: {}", awaited.node, awaited.reason));
-    let each: Vec<_> = each.collect();
-    if each.is_empty() { String::new() } else { format!(" for {}", each.join("; ")) }
+    let pending: Vec<_> = pending.collect();
+    if pending.is_empty() { String::new() } else { format!(" for {}", pending.join("; ")) }
 }
 
-fn authorities(nodes: &[NodeCertificate]) -> String {
-    let mut known = BTreeMap::<&str, (&Authority, Vec<&str>)>::new();
+fn ca_table(nodes: &[NodeCertificate]) -> String {
+    let mut by_id = BTreeMap::<&str, (&Authority, Vec<&str>)>::new();
     for node in nodes {
         for authority in &node.trusts {
-            known.entry(&authority.id).or_insert((authority, Vec::new())).1.push(&node.node);
+            by_id.entry(&authority.id).or_insert((authority, Vec::new())).1.push(&node.node);
         }
     }
-    let asked = nodes.iter().filter(|node| node.silent.is_empty()).count();
-    let rows = known.values().map(|(authority, trusted_by)| {
-        let everybody = trusted_by.len() == asked;
+    let responding_count = nodes.iter().filter(|node| node.silent.is_empty()).count();
+    let rows = by_id.values().map(|(authority, trusted_by)| {
+        let is_trusted_by_all = trusted_by.len() == responding_count;
         let keys = nodes.iter().filter(|node| node.keys.contains(&authority.id));
         let keys: Vec<_> = keys.map(|node| node.node.as_str()).collect();
         [
-            short(&authority.id).to_owned(),
+            short_id(&authority.id).to_owned(),
             authority.name.clone(),
             time(authority.end_unix_ms),
-            if everybody { "all reachable nodes".to_owned() } else { trusted_by.join(", ") },
-            dash(&keys.join(", ")),
+            if is_trusted_by_all {
+                "all reachable nodes".to_owned()
+            } else {
+                trusted_by.join(", ")
+            },
+            or_dash(&keys.join(", ")),
         ]
     });
     let headings =
         [("CA", Left), ("NAME", Left), ("EXPIRES", Left), ("TRUSTED BY", Left), ("KEY ON", Left)];
-    columns(headings, &rows.collect::<Vec<_>>(), "")
+    format_columns(headings, &rows.collect::<Vec<_>>(), "")
 }
 
-fn nodes(nodes: &[NodeCertificate]) -> String {
+fn node_certificate_table(nodes: &[NodeCertificate]) -> String {
     let rows = nodes.iter().map(|node| match node.silent.as_str() {
-        "" => [node.node.clone(), dash(short(&node.authority)), time(node.end_unix_ms)],
+        "" => [node.node.clone(), or_dash(short_id(&node.authority)), time(node.end_unix_ms)],
         reason => [node.node.clone(), "-".to_owned(), format!("unknown: {reason}")],
     });
     let headings = [("NODE", Left), ("ISSUER", Left), ("EXPIRES", Left)];
-    columns(headings, &rows.collect::<Vec<_>>(), "")
+    format_columns(headings, &rows.collect::<Vec<_>>(), "")
 }
 
-/// What `lvsctl ca rotate` says. `over`: it has waited for the end.
-pub(crate) fn begun(answer: &RotateAuthorityResponse, over: bool) -> String {
-    let to = short(&answer.to);
-    if over {
-        let tokens = match answer.tokens {
+/// Renders the result of `lvsctl ca rotate`. `is_complete` is set if the command waited until the rotation ended.
+pub(crate) fn rotation_result(response: &RotateAuthorityResponse, is_complete: bool) -> String {
+    let to = short_id(&response.to);
+    if is_complete {
+        let tokens = match response.tokens {
             0 => String::new(),
             1 => "1 join token was invalidated with the old CA: create another with `lvsctl token create`\n"
                 .to_owned(),
@@ -106,8 +110,8 @@ pub(crate) fn begun(answer: &RotateAuthorityResponse, over: bool) -> String {
             "CA {to} now issues the fleet's certificates, and no other CA is trusted\n{tokens}"
         );
     }
-    let verb = if answer.under_way { "is already replacing" } else { "is replacing" };
-    let tokens = match answer.tokens {
+    let verb = if response.under_way { "is already replacing" } else { "is replacing" };
+    let tokens = match response.tokens {
         0 => String::new(),
         1 => "1 join token becomes invalid when the new CA starts issuing certificates: after that, create another with `lvsctl token create`\n"
             .to_owned(),
@@ -123,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replacement_names_the_nodes_it_waits_for() {
+    fn rotation_status_lists_pending_nodes() {
         let authority = |id: &str| Authority {
             id: format!("{id}aaaaaaaaaaaa"),
             name: "CN=lvsmesh fleet web".into(),
@@ -137,17 +141,17 @@ mod tests {
             trusts: vec![old.clone(), new.clone()],
             ..NodeCertificate::default()
         };
-        let off = NodeCertificate {
+        let unreachable = NodeCertificate {
             node: "web-2".into(),
             silent: "no answer".into(),
             ..NodeCertificate::default()
         };
-        let answer = ListCertificatesResponse {
+        let response = ListCertificatesResponse {
             made_by: "fleet".into(),
             nodes: vec![
                 NodeCertificate { keys: vec![old.id.clone(), new.id.clone()], ..node("lvs-1") },
                 NodeCertificate { trusts: vec![old.clone()], ..node("web-1") },
-                off,
+                unreachable,
             ],
             rotation: Some(Rotation {
                 from: old.id.clone(),
@@ -162,7 +166,7 @@ mod tests {
                 begun_unix_ms: 1_767_225_599_000,
             }),
         };
-        insta::assert_snapshot!(page(&answer), @r"
+        insta::assert_snapshot!(status_report(&response), @r"
         certificates are issued and renewed by the built-in CA
         CA newaaaaa is replacing oldaaaaa, started 2025-12-31T23:59:59Z by local/lvs-1: step 1 of 2, adding newaaaaa to the trusted CAs of every node
           waiting for web-2: it is unreachable

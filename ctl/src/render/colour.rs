@@ -1,48 +1,49 @@
-//! Colours for people who look at a terminal. Whatever is coloured says the same without.
+//! Terminal colours. The output carries the same information without them.
 
 use std::io::IsTerminal as _;
 
-/// What a line is about.
+/// The semantic colour of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// Something comes, or is well.
+    /// Green: an addition, or a healthy state.
     Added,
-    /// Something changes, or is to be looked at.
+    /// Yellow: a modification or a warning.
     Changed,
-    /// Something goes.
+    /// Red: a removal.
     Removed,
 }
 
-/// Whether to use colours.
+/// Colours text if the flag is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Paint(pub(crate) bool);
+pub(crate) struct Painter(pub(crate) bool);
 
-impl Paint {
-    /// On a terminal that can, unless `NO_COLOR` is set.
-    pub(crate) fn of_stdout() -> Self {
-        let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        let dumb = set("TERM").is_none_or(|term| term == "dumb");
-        Self(std::io::stdout().is_terminal() && !dumb && set("NO_COLOR").is_none())
+impl Painter {
+    /// Enables colours if standard output is a colour terminal and `NO_COLOR` is not set.
+    pub(crate) fn for_stdout() -> Self {
+        let env_var = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let is_dumb = env_var("TERM").is_none_or(|term| term == "dumb");
+        Self(std::io::stdout().is_terminal() && !is_dumb && env_var("NO_COLOR").is_none())
     }
 
-    pub(crate) fn tone(self, tone: Tone, text: &str) -> String {
+    pub(crate) fn paint(self, tone: Tone, text: &str) -> String {
         if self.0 {
-            format!("{}{text}{}", Code::Tone(tone).mark(), Code::Reset.mark())
+            format!("{}{text}{}", AnsiCode::Tone(tone).placeholder(), AnsiCode::Reset.placeholder())
         } else {
             text.to_owned()
         }
     }
 }
 
-/// A command to the terminal. Until the text is printed it is a Unicode noncharacter, because every control character in the text is escaped then.
+/// An ANSI colour code. Rendered text holds a Unicode noncharacter as its placeholder, because all control characters
+/// are escaped when the text is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Code {
+pub(crate) enum AnsiCode {
     Tone(Tone),
     Reset,
     BlackOnWhite,
 }
 
-impl Code {
+impl AnsiCode {
     const ALL: [Self; 5] = [
         Self::Tone(Tone::Added),
         Self::Tone(Tone::Changed),
@@ -51,11 +52,11 @@ impl Code {
         Self::BlackOnWhite,
     ];
 
-    pub(crate) const fn mark(self) -> char {
-        self.forms().0
+    pub(crate) const fn placeholder(self) -> char {
+        self.placeholder_and_escape().0
     }
 
-    const fn forms(self) -> (char, &'static str) {
+    const fn placeholder_and_escape(self) -> (char, &'static str) {
         match self {
             Self::Tone(Tone::Added) => ('\u{fdd0}', "\x1b[32m"),
             Self::Tone(Tone::Changed) => ('\u{fdd1}', "\x1b[33m"),
@@ -66,9 +67,11 @@ impl Code {
     }
 }
 
-/// Text as it may be printed: without control characters other than line ends and tabs, and with colours on a terminal.
-pub(crate) fn printed(text: &str, terminal: bool) -> String {
+/// Escapes control characters other than newline and tab. On a terminal, also replaces the colour placeholders with
+/// ANSI codes.
+pub(crate) fn prepare_for_output(text: &str, is_terminal: bool) -> String {
     let text = lvsmesh_core::model::text::printable(text, &['\n', '\t']);
-    let codes = Code::ALL.into_iter().filter(|_| terminal).map(Code::forms);
-    codes.fold(text, |text, (mark, code)| text.replace(mark, code))
+    let codes =
+        AnsiCode::ALL.into_iter().filter(|_| is_terminal).map(AnsiCode::placeholder_and_escape);
+    codes.fold(text, |text, (placeholder, code)| text.replace(placeholder, code))
 }

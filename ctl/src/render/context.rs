@@ -1,16 +1,25 @@
-//! Contexts.
+//! Output of `lvsctl context list`.
 
 use super::Align::Left;
-use super::{columns, dash};
+use super::{format_columns, or_dash};
 
-/// One line a context: its name, operator, role, end, agents, and if `wide` its fleet. A star marks the one in use.
+/// Renders one row per context, with a star on the current one. Each entry is `(is current, [name, operator, role,
+/// expiry, agents, fleet])`. The fleet is shown only if `wide`.
 pub(crate) fn table(contexts: &[(bool, [String; 6])], wide: bool) -> String {
     let rows: Vec<[String; 7]> = contexts
         .iter()
-        .map(|(used, [name, operator, role, until, agents, fleet])| {
-            let mark = if *used { "*" } else { "" }.to_owned();
-            let fleet = if wide { dash(fleet) } else { String::new() };
-            [mark, name.clone(), dash(operator), dash(role), dash(until), dash(agents), fleet]
+        .map(|(is_current, [name, operator, role, until, agents, fleet])| {
+            let mark = if *is_current { "*" } else { "" }.to_owned();
+            let fleet = if wide { or_dash(fleet) } else { String::new() };
+            [
+                mark,
+                name.clone(),
+                or_dash(operator),
+                or_dash(role),
+                or_dash(until),
+                or_dash(agents),
+                fleet,
+            ]
         })
         .collect();
     let headings = [
@@ -22,5 +31,5 @@ pub(crate) fn table(contexts: &[(bool, [String; 6])], wide: bool) -> String {
         ("AGENTS", Left),
         (if wide { "FLEET" } else { "" }, Left),
     ];
-    columns(headings, &rows, "")
+    format_columns(headings, &rows, "")
 }

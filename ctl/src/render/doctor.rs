@@ -1,43 +1,45 @@
-//! What is wrong with machines.
+//! Output of `lvsctl doctor`.
 
 use lvsmesh_core::doctor::Severity;
 use lvsmesh_proto::v1::{ExamineResponse, Finding};
 
-/// One line for each thing that is wrong, and one that counts them.
-pub(crate) fn table(answers: &[ExamineResponse]) -> String {
+/// Renders one line per finding, and a summary line.
+pub(crate) fn table(reports: &[ExamineResponse]) -> String {
     let mut text = String::new();
-    // A fault of the last node comes before a warning of the first.
+    // List the faults of all nodes before any warning.
     for severity in [Severity::Fault, Severity::Warning] {
-        for ExamineResponse { node, findings } in answers {
-            for found in findings.iter().filter(|found| found.severity == severity.name()) {
-                let Finding { name, severity, what, remedy } = found;
+        for ExamineResponse { node, findings } in reports {
+            for finding in findings.iter().filter(|finding| finding.severity == severity.name()) {
+                let Finding { name, severity, what, remedy } = finding;
                 text += &format!("{severity}: {node}: {what}; {remedy} [{name}]\n");
             }
         }
     }
-    text + &count(answers)
+    text + &summary_line(reports)
 }
 
-fn count(answers: &[ExamineResponse]) -> String {
-    let who = match answers {
-        [one] => one.node.clone(),
+fn summary_line(reports: &[ExamineResponse]) -> String {
+    let subject = match reports {
+        [only_report] => only_report.node.clone(),
         several => format!("{} nodes", several.len()),
     };
-    let found = |severity: Severity| {
-        let findings = answers.iter().flat_map(|answer| &answer.findings);
-        findings.filter(|found| found.severity == severity.name()).count()
+    let count_findings = |severity: Severity| {
+        let findings = reports.iter().flat_map(|report| &report.findings);
+        findings.filter(|count_findings| count_findings.severity == severity.name()).count()
     };
-    let plural = |count: usize, what: &str| match count {
+    let plural = |count: usize, noun: &str| match count {
         0 => None,
-        1 => Some(format!("1 {what}")),
-        count => Some(format!("{count} {what}s")),
+        1 => Some(format!("1 {noun}")),
+        count => Some(format!("{count} {noun}s")),
     };
-    let counted =
-        [plural(found(Severity::Fault), "fault"), plural(found(Severity::Warning), "warning")];
-    let counted: Vec<String> = counted.into_iter().flatten().collect();
-    match counted.is_empty() {
-        true => format!("{who}: healthy\n"),
-        false => format!("{who}: {}\n", counted.join(", ")),
+    let counts = [
+        plural(count_findings(Severity::Fault), "fault"),
+        plural(count_findings(Severity::Warning), "warning"),
+    ];
+    let counts: Vec<String> = counts.into_iter().flatten().collect();
+    match counts.is_empty() {
+        true => format!("{subject}: healthy\n"),
+        false => format!("{subject}: {}\n", counts.join(", ")),
     }
 }
 
@@ -45,7 +47,7 @@ fn count(answers: &[ExamineResponse]) -> String {
 mod tests {
     use super::*;
 
-    fn answer(node: &str, findings: &[(&str, &str)]) -> ExamineResponse {
+    fn node_report(node: &str, findings: &[(&str, &str)]) -> ExamineResponse {
         let finding = |(severity, name): &(&str, &str)| Finding {
             name: (*name).to_owned(),
             severity: (*severity).to_owned(),
@@ -56,19 +58,19 @@ mod tests {
     }
 
     #[test]
-    fn faults_come_first_and_the_last_line_counts() {
-        let answers = [
-            answer("lvs-1", &[("warning", "clock")]),
-            answer("lvs-2", &[("fault", "port"), ("warning", "fsync")]),
-            answer("rs-1", &[]),
+    fn faults_precede_warnings_and_summary_counts_both() {
+        let reports = [
+            node_report("lvs-1", &[("warning", "clock")]),
+            node_report("lvs-2", &[("fault", "port"), ("warning", "fsync")]),
+            node_report("rs-1", &[]),
         ];
-        insta::assert_snapshot!(table(&answers), @r"
+        insta::assert_snapshot!(table(&reports), @r"
         fault: lvs-2: port is wrong; put it right [port]
         warning: lvs-1: clock is wrong; put it right [clock]
         warning: lvs-2: fsync is wrong; put it right [fsync]
         3 nodes: 1 fault, 2 warnings
         ");
-        assert_eq!(table(&answers[2..]), "rs-1: healthy\n");
-        assert_eq!(table(&[answer("a", &[]), answer("b", &[])]), "2 nodes: healthy\n");
+        assert_eq!(table(&reports[2..]), "rs-1: healthy\n");
+        assert_eq!(table(&[node_report("a", &[]), node_report("b", &[])]), "2 nodes: healthy\n");
     }
 }

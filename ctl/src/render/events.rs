@@ -1,16 +1,16 @@
-//! Events.
+//! Output of `lvsctl events`.
 
 use lvsmesh_core::events::Kind;
 use lvsmesh_proto::v1::Event;
 
 use super::time;
 
-/// One line an event, so that more can follow; `wide`: with its kind, by which programs tell events apart.
+/// Renders one line per event, with fixed column widths so that more lines can be appended. `wide` adds the event kind.
 pub(crate) fn table(events: &[Event], wide: bool) -> String {
-    let longest = Kind::ALL.iter().map(|kind| kind.name().len()).max().unwrap_or_default();
+    let kind_width = Kind::ALL.iter().map(|kind| kind.name().len()).max().unwrap_or_default();
     let line = |event: &Event| {
         let Event { number, kind, text, .. } = event;
-        let kind = if wide { format!("{kind:<longest$}  ") } else { String::new() };
+        let kind = if wide { format!("{kind:<kind_width$}  ") } else { String::new() };
         format!("{number:>6}  {}  {kind}{text}\n", time(event.unix_ms))
     };
     events.iter().map(line).collect()
@@ -19,10 +19,10 @@ pub(crate) fn table(events: &[Event], wide: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{Format, present};
+    use crate::output::{Format, format_output};
 
     #[test]
-    fn an_event_is_a_line_and_what_does_not_apply_is_left_out() {
+    fn event_renders_as_one_line_and_omits_empty_fields() {
         let event = Event {
             number: 7,
             unix_ms: 1_709_210_096_789,
@@ -36,7 +36,7 @@ mod tests {
         assert_eq!(table(&events, false), line);
         let kind = "node-lost            node lvs-1";
         assert_eq!(table(&events, true), line.replace("node lvs-1", kind));
-        insta::assert_snapshot!(present(Format::Yaml, &events[0].timed(), String::new).unwrap(), @r#"
+        insta::assert_snapshot!(format_output(Format::Yaml, &events[0].timed(), String::new).unwrap(), @r#"
         number: 7
         unix_ms: 1709210096789
         kind: node-lost

@@ -1,11 +1,11 @@
-//! Why real servers have the weights that they have.
+//! Output of `lvsctl explain`: the factors behind each real server's weight.
 
 use lvsmesh_proto::v1::{
     ExplainResponse, ExplainedLink, ExplainedPool, ExplainedRealServer, KernelWeight,
 };
 
-/// One line for each real server, and for those of which there is more to say, or with `whole` for all, each link of the chain.
-pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
+/// Renders one line per real server, followed by its factors if it needs attention or if `detailed` is set.
+pub(crate) fn table(response: &ExplainResponse, detailed: bool) -> String {
     let ExplainResponse {
         service,
         listens,
@@ -16,12 +16,12 @@ pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
         verdict,
         reasons,
         routed,
-    } = answer;
+    } = response;
     let mut text = format!("service {service}  {}  {scheduler}\n", listens.join(", "));
     let routes = routed
         .iter()
         .flat_map(|it| &it.directors)
-        .map(|it| format!("{} ({})", it.director, super::routed_vips::state(it)));
+        .map(|it| format!("{} ({})", it.director, super::routed_vips::route_state(it)));
     text += &match holder.as_str() {
         _ if routed.is_some() => {
             format!("routed through {}\n", routes.collect::<Vec<_>>().join(", "))
@@ -30,64 +30,68 @@ pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
             .to_owned(),
         holder => format!("{holder} holds the VIP\n"),
     };
-    // The line above says that nobody holds.
+    // Without a holder, the previous line already explains the verdict.
     if !verdict.is_empty() && (!holder.is_empty() || routed.is_some()) {
-        let why: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
-        text += &format!("{verdict}{}{}\n", if why.is_empty() { "" } else { ": " }, why.join("; "));
+        let messages: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
+        text += &format!(
+            "{verdict}{}{}\n",
+            if messages.is_empty() { "" } else { ": " },
+            messages.join("; ")
+        );
         text.extend(reasons.iter().flat_map(|it| &it.fix).map(|fix| format!("fix: {fix}\n")));
     }
     for KernelWeight { director, reason, .. } in unread {
         text += &format!("cannot read the IPVS table of {director}: {reason}\n");
     }
     for pool in pools {
-        text += &format!("\n{}", head(pool));
+        text += &format!("\n{}", pool_heading(pool));
         for real_server in &pool.real_servers {
-            text += &headline(real_server);
-            if whole || is_odd(real_server) {
-                text += &chain(real_server);
+            text += &real_server_summary(real_server);
+            if detailed || needs_attention(real_server) {
+                text += &render_factors(real_server);
             }
         }
     }
     text
 }
 
-fn head(pool: &ExplainedPool) -> String {
+fn pool_heading(pool: &ExplainedPool) -> String {
     let ExplainedPool { name, serves, reason, real_servers } = pool;
     let verdict = if *serves { "serves" } else { "does not serve" };
     let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    let none = if real_servers.is_empty() { ", and has no real servers" } else { "" };
-    format!("pool {name} {verdict}{reason}{none}\n")
+    let empty_note = if real_servers.is_empty() { ", and has no real servers" } else { "" };
+    format!("pool {name} {verdict}{reason}{empty_note}\n")
 }
 
-fn headline(real_server: &ExplainedRealServer) -> String {
+fn real_server_summary(real_server: &ExplainedRealServer) -> String {
     let ExplainedRealServer { address, node, weight, links, .. } = real_server;
     let node = if node.is_empty() { String::new() } else { format!(" ({node})") };
-    let held: Vec<&str> =
+    let blockers: Vec<&str> =
         links.iter().filter(|link| link.holds_back).map(|link| link.name.as_str()).collect();
-    let by = held.join(", ");
+    let blocked_by = blockers.join(", ");
     let verdict = match weight {
-        Some(0) => format!("no new connections, open ones continue; blocked by: {by}"),
+        Some(0) => format!("no new connections, open ones continue; blocked by: {blocked_by}"),
         Some(weight) => format!("new connections, with weight {weight}"),
-        None => format!("no traffic; blocked by: {by}"),
+        None => format!("no traffic; blocked by: {blocked_by}"),
     };
     format!("{address}{node}  {verdict}\n")
 }
 
-/// Whether a look at the chain is worth the while: something but the pool holds it back, or a kernel has something else than it should.
-fn is_odd(real_server: &ExplainedRealServer) -> bool {
+/// Whether a factor other than the pool blocks the real server, or a kernel's weight differs from the desired one.
+fn needs_attention(real_server: &ExplainedRealServer) -> bool {
     let ExplainedRealServer { links, kernels, weight, .. } = real_server;
-    let held = links.iter().any(|link| link.holds_back && link.name != "pool");
-    // A director that is to have nothing gives a reason, too.
+    let is_blocked = links.iter().any(|link| link.holds_back && link.name != "pool");
+    // A director that should have no entry also reports a reason, but has no `listen`.
     let differs = |it: &KernelWeight| !it.reason.is_empty() && !it.listen.is_empty();
-    held || kernels.iter().any(differs) || (weight.is_some() && kernels.is_empty())
+    is_blocked || kernels.iter().any(differs) || (weight.is_some() && kernels.is_empty())
 }
 
-fn chain(real_server: &ExplainedRealServer) -> String {
+fn render_factors(real_server: &ExplainedRealServer) -> String {
     let ExplainedRealServer { links, kernels, .. } = real_server;
-    let several = kernels.iter().any(|one| {
+    let has_several_listens = kernels.iter().any(|one| {
         kernels.iter().any(|two| one.director == two.director && one.listen != two.listen)
     });
-    let name = |it: &KernelWeight| match several {
+    let name = |it: &KernelWeight| match has_several_listens {
         true => format!("{} {}", it.director, it.listen),
         false => it.director.clone(),
     };
@@ -103,25 +107,25 @@ fn chain(real_server: &ExplainedRealServer) -> String {
         }
     }
     for (name, kernel) in names.iter().zip(kernels) {
-        text += &format!("  {name:<width$}  {}\n", in_kernel(kernel));
+        text += &format!("  {name:<width$}  {}\n", format_kernel_entry(kernel));
     }
     text
 }
 
-/// `weight 0, 12 connections, 3 persistence templates`.
-fn in_kernel(kernel: &KernelWeight) -> String {
+/// Formats a kernel entry, such as `weight 0, 12 connections, 3 persistence templates`.
+fn format_kernel_entry(kernel: &KernelWeight) -> String {
     let KernelWeight { weight, active, inactive, persistent, reason, .. } = kernel;
     let mut parts = match weight {
         Some(weight) => vec![format!("weight {weight}")],
         None => vec!["not in its IPVS table".to_owned()],
     };
-    for (count, what) in
+    for (count, noun) in
         [(active, "connection"), (inactive, "inactive one"), (persistent, "persistence template")]
     {
         match count {
             0 => {}
-            1 => parts.push(format!("1 {what}")),
-            count => parts.push(format!("{count} {what}s")),
+            1 => parts.push(format!("1 {noun}")),
+            count => parts.push(format!("{count} {noun}s")),
         }
     }
     let parts = parts.join(", ");
@@ -136,14 +140,19 @@ mod tests {
         ExplainedLink { name: name.into(), holds_back, what: what.into(), remedy: remedy.into() }
     }
 
-    fn kernel(director: &str, weight: Option<u32>, active: u32, reason: &str) -> KernelWeight {
+    fn kernel_weight(
+        director: &str,
+        weight: Option<u32>,
+        active: u32,
+        reason: &str,
+    ) -> KernelWeight {
         let listen = weight.map_or("", |_| "tcp 192.168.3.100:80").to_owned();
         let (director, reason) = (director.to_owned(), reason.to_owned());
         KernelWeight { director, listen, weight, active, inactive: 2, persistent: 1, reason }
     }
 
-    fn answer() -> ExplainResponse {
-        let fine = [
+    fn sample_response() -> ExplainResponse {
+        let passing = [
             link("weight", false, "3, from the document", ""),
             link("pool", false, "web serves", ""),
         ];
@@ -152,30 +161,33 @@ mod tests {
             node: "rs-1".into(),
             weight: Some(0),
             links: vec![
-                fine[0].clone(),
+                passing[0].clone(),
                 link(
                     "drain",
                     true,
                     "drained by operator/ann: new kernel",
                     "undrain it with `lvsctl undrain rs-1`",
                 ),
-                fine[1].clone(),
+                passing[1].clone(),
             ],
             kernels: vec![
-                kernel("lvs-1", Some(3), 12, "is to be 0"),
-                kernel("lvs-2", Some(0), 0, ""),
+                kernel_weight("lvs-1", Some(3), 12, "is to be 0"),
+                kernel_weight("lvs-2", Some(0), 0, ""),
             ],
         };
         let serving = ExplainedRealServer {
             address: "192.168.3.4:80".into(),
             weight: Some(3),
-            links: fine.to_vec(),
-            kernels: vec![kernel("lvs-1", Some(3), 7, ""), kernel("lvs-2", Some(3), 0, "")],
+            links: passing.to_vec(),
+            kernels: vec![
+                kernel_weight("lvs-1", Some(3), 7, ""),
+                kernel_weight("lvs-2", Some(3), 0, ""),
+            ],
             ..<_>::default()
         };
-        let standing_by = ExplainedRealServer {
+        let standby = ExplainedRealServer {
             address: "192.168.3.9:80".into(),
-            links: vec![fine[0].clone(), link("pool", true, "pool web serves", "")],
+            links: vec![passing[0].clone(), link("pool", true, "pool web serves", "")],
             kernels: vec![KernelWeight { director: "lvs-1".into(), ..<_>::default() }],
             ..<_>::default()
         };
@@ -192,7 +204,7 @@ mod tests {
             holder: "lvs-1".into(),
             pools: vec![
                 pool("web", true, "", vec![drained, serving]),
-                pool("spare", false, "pool web serves", vec![standing_by]),
+                pool("spare", false, "pool web serves", vec![standby]),
             ],
             unread: vec![],
             ..Default::default()
@@ -200,8 +212,8 @@ mod tests {
     }
 
     #[test]
-    fn one_look_finds_what_holds_traffic_back() {
-        insta::assert_snapshot!(table(&answer(), false), @r"
+    fn explain_marks_factors_that_block_traffic() {
+        insta::assert_snapshot!(table(&sample_response(), false), @r"
         service web  tcp 192.168.3.100:80  wlc
         lvs-1 holds the VIP
 
@@ -218,19 +230,19 @@ mod tests {
         pool spare does not serve: pool web serves
         192.168.3.9:80  no traffic; blocked by: pool
         ");
-        let nobody = ExplainResponse { holder: String::new(), ..answer() };
+        let without_holder = ExplainResponse { holder: String::new(), ..sample_response() };
         assert!(
-            table(&nobody, false)
+            table(&without_holder, false)
                 .contains("\nno director holds the VIP, so clients get no response")
         );
     }
 
     #[test]
-    fn whoever_asks_for_one_sees_its_whole_chain() {
-        let mut answer = answer();
-        answer.pools.truncate(1);
-        answer.pools[0].real_servers.remove(0);
-        assert!(!table(&answer, false).contains("from the document"));
-        assert!(table(&answer, true).contains("from the document"));
+    fn detailed_output_shows_factors_of_healthy_real_server() {
+        let mut response = sample_response();
+        response.pools.truncate(1);
+        response.pools[0].real_servers.remove(0);
+        assert!(!table(&response, false).contains("from the document"));
+        assert!(table(&response, true).contains("from the document"));
     }
 }

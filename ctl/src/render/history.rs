@@ -1,37 +1,48 @@
-//! Revisions.
+//! Output of `lvsctl history`.
 
 use lvsmesh_proto::v1::{Act, Revision};
 
 use super::time;
 
-/// One block a revision or an act, newest first; at most so many, or all for 0.
-pub(crate) fn table(revisions: &[Revision], acts: &[Act], limit: u32) -> String {
-    if revisions.is_empty() && acts.is_empty() {
+/// Renders revisions and audit log entries, newest first. Shows at most `limit` of them, or all if it is 0.
+pub(crate) fn table(revisions: &[Revision], audit_entries: &[Act], limit: u32) -> String {
+    if revisions.is_empty() && audit_entries.is_empty() {
         return "no changes yet\n".to_owned();
     }
-    // What was done at a revision came after it. Clocks of machines differ, so times do not say it.
-    let mut blocks: Vec<((u64, bool), String)> =
-        acts.iter().map(|act| ((act.revision, true), act_block(act))).collect();
-    blocks.extend(revisions.iter().map(|revision| ((revision.revision, false), block(revision))));
-    blocks.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
+    // Sort by revision rather than time, because the nodes' clocks differ. An audit log entry is newer than its
+    // revision.
+    let mut blocks: Vec<((u64, bool), String)> = audit_entries
+        .iter()
+        .map(|entry| ((entry.revision, true), audit_entry_block(entry)))
+        .collect();
+    blocks.extend(
+        revisions.iter().map(|revision| ((revision.revision, false), revision_block(revision))),
+    );
+    blocks.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
     let limit = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     let blocks: Vec<String> = blocks.into_iter().take(limit).map(|(_, block)| block).collect();
     blocks.join("\n")
 }
 
-/// `operator/ada from 192.0.2.7`.
-fn who(author: &str, from: &str) -> String {
+/// Formats an author, such as `operator/ada from 192.0.2.7`.
+fn format_author(author: &str, from: &str) -> String {
     if from.is_empty() { author.to_owned() } else { format!("{author} from {from}") }
 }
 
-fn act_block(act: &Act) -> String {
-    let Act { unix_ms, author, from, what, revision: _ } = act;
-    format!("{}  {}\n  {}\n", time(*unix_ms), who(author, from), what.replace('\n', "\n    "))
+fn audit_entry_block(entry: &Act) -> String {
+    let Act { unix_ms, author, from, what, revision: _ } = entry;
+    format!(
+        "{}  {}\n  {}\n",
+        time(*unix_ms),
+        format_author(author, from),
+        what.replace('\n', "\n    ")
+    )
 }
 
-fn block(revision: &Revision) -> String {
+fn revision_block(revision: &Revision) -> String {
     let Revision { revision, author, unix_ms, message, changes, from } = revision;
-    let mut text = format!("revision {revision}  {}  {}\n", time(*unix_ms), who(author, from));
+    let mut text =
+        format!("revision {revision}  {}  {}\n", time(*unix_ms), format_author(author, from));
     for line in message.lines() {
         text += &format!("    {line}\n");
     }

@@ -1,9 +1,9 @@
-//! Nodes.
+//! The node table of `lvsctl status` and `lvsctl node list`.
 
 use lvsmesh_proto::v1::NodeStatus;
 
 use super::Align::{Left, Right};
-use super::{Align, columns, dash};
+use super::{Align, format_columns, or_dash};
 
 const HEADINGS: [(&str, Align); 8] = [
     ("NODE", Left),
@@ -16,16 +16,18 @@ const HEADINGS: [(&str, Align); 8] = [
     ("STATE", Left),
 ];
 
-/// One line a node; `wide`: with what its agent has done to its kernel, and what in there is not lvsmesh's.
+/// Renders one row per node. `wide` adds the counts of kernel operations and drift repairs, and unmanaged IPVS
+/// services.
 pub(crate) fn table(nodes: &[NodeStatus], wide: bool) -> String {
     if !wide {
-        return columns(HEADINGS, &nodes.iter().map(row).collect::<Vec<_>>(), "");
+        return format_columns(HEADINGS, &nodes.iter().map(node_row).collect::<Vec<_>>(), "");
     }
     let rows = nodes.iter().map(|node| {
-        let [name, id, roles, raft, addresses, revision, version, state] = row(node);
-        let figure = |figure: u64| if node.reachable { figure.to_string() } else { "-".to_owned() };
-        let (operations, repaired) = (figure(node.operations), figure(node.drift_repaired));
-        let foreign = dash(&node.foreign.join(", "));
+        let [name, id, roles, raft, addresses, revision, version, state] = node_row(node);
+        let counter =
+            |counter: u64| if node.reachable { counter.to_string() } else { "-".to_owned() };
+        let (operations, repaired) = (counter(node.operations), counter(node.drift_repaired));
+        let foreign = or_dash(&node.foreign.join(", "));
         [name, id, roles, raft, addresses, revision, version, state, operations, repaired, foreign]
     });
     let [name, id, roles, raft, addresses, revision, version, state] = HEADINGS;
@@ -42,24 +44,23 @@ pub(crate) fn table(nodes: &[NodeStatus], wide: bool) -> String {
         ("REPAIRED", Right),
         ("FOREIGN SERVICES", Left),
     ];
-    columns(headings, &rows.collect::<Vec<_>>(), "")
+    format_columns(headings, &rows.collect::<Vec<_>>(), "")
 }
 
-fn row(node: &NodeStatus) -> [String; 8] {
+fn node_row(node: &NodeStatus) -> [String; 8] {
     [
         node.name.clone(),
         node.id.to_string(),
-        dash(&node.roles.join(", ")),
-        dash(&node.raft),
-        dash(&node.addresses.join(", ")),
+        or_dash(&node.roles.join(", ")),
+        or_dash(&node.raft),
+        or_dash(&node.addresses.join(", ")),
         if node.reachable { node.revision.to_string() } else { "-".into() },
-        dash(&node.version),
-        state(node).to_owned(),
+        or_dash(&node.version),
+        convergence_state(node).to_owned(),
     ]
 }
 
-/// In one word, whether the node does what it should.
-fn state(node: &NodeStatus) -> &'static str {
+fn convergence_state(node: &NodeStatus) -> &'static str {
     match (node.reachable, node.converged) {
         (false, _) => "unreachable",
         (true, true) => "converged",

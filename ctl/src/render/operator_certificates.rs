@@ -1,19 +1,18 @@
-//! Certificates of operators.
+//! Output of `lvsctl operator list`.
 
 use lvsmesh_proto::v1::Operator;
 
 use super::Align::Left;
-use super::{columns, time};
+use super::{format_columns, time};
 
-/// One line a certificate.
 pub(crate) fn table(operators: &[Operator]) -> String {
-    let row = |one: &Operator| {
-        let Operator { id, name, role, end_unix_ms, author, outgoing } = one.clone();
+    let row = |operator: &Operator| {
+        let Operator { id, name, role, end_unix_ms, author, outgoing } = operator.clone();
         let end = if outgoing { "when the CA rotation ends".to_owned() } else { time(end_unix_ms) };
         [name, role, end, author, id]
     };
     let rows: Vec<[String; 5]> = operators.iter().map(row).collect();
     let headings =
         [("OPERATOR", Left), ("ROLE", Left), ("EXPIRES", Left), ("CREATED BY", Left), ("ID", Left)];
-    columns(headings, &rows, "")
+    format_columns(headings, &rows, "")
 }

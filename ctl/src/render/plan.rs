@@ -1,25 +1,25 @@
-//! What a document would do to the fleet.
+//! Output of `lvsctl plan`: a document's effect on the fleet.
 
 use std::path::Path;
 
 use lvsmesh_core::document::{Change, Effect};
 use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation};
 
-use super::colour::{Paint, Tone};
+use super::colour::{Painter, Tone};
 
-/// Operations of one node that people read.
-const SHOWN: usize = 30;
+/// Maximum number of operations listed for one node.
+const MAX_SHOWN_OPERATIONS: usize = 30;
 
-/// The whole answer. `apply`: the command that does what is said here.
-pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String {
+/// Renders the plan. `apply_command` is the command line that applies it.
+pub(crate) fn table(response: &PlanResponse, apply_command: &str, painter: Painter) -> String {
     let PlanResponse { revision, unchanged, changes, warnings, nodes, outages, connections_cut } =
-        answer;
+        response;
     if *unchanged {
         return format!("revision {revision} already matches; there is nothing to change\n");
     }
     let count = if changes.len() == 1 { "1 change" } else { &format!("{} changes", changes.len()) };
     let outage = |line: &String| {
-        paint.tone(Tone::Removed, &format!("OUTAGE after this change: {line}")) + "\n"
+        painter.paint(Tone::Removed, &format!("OUTAGE after this change: {line}")) + "\n"
     };
     let mut text: String = outages.iter().map(outage).collect();
     text += &format!("{count} to revision {revision}:\n");
@@ -29,63 +29,67 @@ pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String 
             Some(Effect::Removed) => ('-', Tone::Removed),
             Some(Effect::Modified(_)) | None => ('~', Tone::Changed),
         };
-        text += &format!("  {}\n", paint.tone(tone, &format!("{sign} {change}")));
+        text += &format!("  {}\n", painter.paint(tone, &format!("{sign} {change}")));
     }
-    text += &format!("\n{}", operations(nodes, "nothing to do", paint));
-    text += &match connections_cut.unwrap_or_else(|| cut(nodes)) {
+    text += &format!("\n{}", node_operations(nodes, "nothing to do", painter));
+    text += &match connections_cut.unwrap_or_else(|| dropped_connections(nodes)) {
         0 => "\nno open connections are dropped\n".to_owned(),
-        1 => format!("\n{}\n", paint.tone(Tone::Removed, "1 open connection is dropped")),
+        1 => format!("\n{}\n", painter.paint(Tone::Removed, "1 open connection is dropped")),
         count => {
             let line = format!("{count} open connections are dropped");
-            format!("\n{}\n", paint.tone(Tone::Removed, &line))
+            format!("\n{}\n", painter.paint(Tone::Removed, &line))
         }
     };
     for warning in warnings {
-        text += &format!("{}\n", paint.tone(Tone::Changed, &format!("warning: {warning}")));
+        text += &format!("{}\n", painter.paint(Tone::Changed, &format!("warning: {warning}")));
     }
-    text + &format!("\nTo apply exactly this plan:\n  {apply}\n")
+    text + &format!("\nTo apply exactly this plan:\n  {apply_command}\n")
 }
 
-/// What each node does to its kernel. `idle`: what is said of one that does nothing.
-pub(crate) fn operations(nodes: &[PlannedNode], idle: &str, paint: Paint) -> String {
+/// Renders each node's kernel operations. `idle_text` is shown for a node without any.
+pub(crate) fn node_operations(nodes: &[PlannedNode], idle_text: &str, painter: Painter) -> String {
     let mut text = String::new();
-    for (place, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         let holds = if node.holding { ", which holds the VIPs" } else { "" };
         let name = format!("{}{holds}", node.node);
         if !node.fault.is_empty() {
             let line = format!("! no plan from {name}: {}", node.fault);
-            text += &format!("{}\n", paint.tone(Tone::Changed, &line));
+            text += &format!("{}\n", painter.paint(Tone::Changed, &line));
             continue;
         }
-        let whats = |node: &PlannedNode| -> Vec<String> {
+        let descriptions = |node: &PlannedNode| -> Vec<String> {
             node.operations.iter().map(|operation| operation.what.clone()).collect()
         };
-        let same = nodes[..place].iter().find(|other| {
-            node.count > 0 && other.count == node.count && whats(other) == whats(node)
+        let identical_node = nodes[..index].iter().find(|other| {
+            node.count > 0 && other.count == node.count && descriptions(other) == descriptions(node)
         });
-        text += &match (same, node.count) {
+        text += &match (identical_node, node.count) {
             (_, 0) if !node.withheld.is_empty() => format!("{name}: cannot apply the change\n"),
-            (_, 0) => format!("{name}: {idle}\n"),
+            (_, 0) => format!("{name}: {idle_text}\n"),
             (Some(other), _) => format!("{name}: the same as {}\n", other.node),
             (None, 1) => format!("{name}: 1 operation\n"),
             (None, count) => format!("{name}: {count} operations\n"),
         };
-        if same.is_none() {
-            text +=
-                &node.operations.iter().take(SHOWN).map(|it| line(it, paint)).collect::<String>();
-            let more = node.count.saturating_sub(SHOWN as u64);
+        if identical_node.is_none() {
+            text += &node
+                .operations
+                .iter()
+                .take(MAX_SHOWN_OPERATIONS)
+                .map(|it| operation_line(it, painter))
+                .collect::<String>();
+            let more = node.count.saturating_sub(MAX_SHOWN_OPERATIONS as u64);
             if more > 0 {
                 text += &format!("  and {more} more; -o json lists all\n");
             }
         }
         for line in &node.withheld {
-            text += &format!("  {}\n", paint.tone(Tone::Changed, &format!("! {line}")));
+            text += &format!("  {}\n", painter.paint(Tone::Changed, &format!("! {line}")));
         }
     }
     text
 }
 
-fn line(operation: &PlannedOperation, paint: Paint) -> String {
+fn operation_line(operation: &PlannedOperation, painter: Painter) -> String {
     let PlannedOperation { what, kind, connections_cut, later, .. } = operation;
     let (sign, tone) = match kind.as_str() {
         "add" => ('+', Tone::Added),
@@ -93,24 +97,24 @@ fn line(operation: &PlannedOperation, paint: Paint) -> String {
         _ => ('~', Tone::Changed),
     };
     let later = if *later { ", once its agent is ready" } else { "" };
-    let cut = match connections_cut {
+    let dropped = match connections_cut {
         0 => String::new(),
         1 => ", which drops 1 open connection".to_owned(),
         count => format!(", which drops {count} open connections"),
     };
-    format!("  {}\n", paint.tone(tone, &format!("{sign} {what}{later}{cut}")))
+    format!("  {}\n", painter.paint(tone, &format!("{sign} {what}{later}{dropped}")))
 }
 
-/// Of the node that has the clients' connections: the others have copies at most.
-fn cut(nodes: &[PlannedNode]) -> u64 {
+/// Counts the dropped connections on the holder only, because other directors have at most copies of them.
+fn dropped_connections(nodes: &[PlannedNode]) -> u64 {
     nodes.iter().filter(|node| node.holding).map(|node| node.connections_cut).sum()
 }
 
-/// The command that applies the file to that revision alone, as a shell takes it.
-pub(crate) fn command(file: &Path, revision: u64) -> String {
+/// Returns the shell-quoted command that applies `file` only if the fleet is still at `revision`.
+pub(crate) fn format_apply_command(file: &Path, revision: u64) -> String {
     let file = file.display().to_string();
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./+:@%".contains(c);
-    let file = match !file.is_empty() && file.chars().all(plain) {
+    let is_shell_safe = |c: char| c.is_ascii_alphanumeric() || "-_./+:@%".contains(c);
+    let file = match !file.is_empty() && file.chars().all(is_shell_safe) {
         true => file,
         false => format!("'{}'", file.replace('\'', r"'\''")),
     };
@@ -132,7 +136,7 @@ mod tests {
         PlannedNode { node: name.into(), operations, count, connections_cut, ..Default::default() }
     }
 
-    fn answer() -> PlanResponse {
+    fn sample_response() -> PlanResponse {
         let operations = || {
             vec![
                 operation("set service tcp 192.168.3.100:80 to rr", 0, false),
@@ -145,7 +149,8 @@ mod tests {
             ]
         };
         let standby = node("lvs-2", operations());
-        let silent = PlannedNode { fault: "request timed out".into(), ..node("web-2", vec![]) };
+        let unreachable =
+            PlannedNode { fault: "request timed out".into(), ..node("web-2", vec![]) };
         PlanResponse {
             revision: 7,
             unchanged: false,
@@ -156,16 +161,16 @@ mod tests {
                 standby,
                 node("web-1", vec![]),
                 PlannedNode { withheld: vec!["no IPVS".into()], ..node("lvs-3", vec![]) },
-                silent,
+                unreachable,
             ],
             ..Default::default()
         }
     }
 
     #[test]
-    fn a_plan_says_what_happens_where_and_to_whom() {
-        let apply = command(Path::new("lvs.yaml"), 7);
-        insta::assert_snapshot!(table(&answer(), &apply, Paint(false)), @r"
+    fn plan_lists_changes_operations_and_dropped_connections() {
+        let apply = format_apply_command(Path::new("lvs.yaml"), 7);
+        insta::assert_snapshot!(table(&sample_response(), &apply, Painter(false)), @r"
         2 changes to revision 7:
           ~ services/web: scheduler wlc -> rr
           - pools/old: removed
@@ -186,26 +191,28 @@ mod tests {
         To apply exactly this plan:
           lvsctl apply -f lvs.yaml --expected-revision 7
         ");
-        let same = PlanResponse { revision: 7, unchanged: true, ..PlanResponse::default() };
+        let unchanged = PlanResponse { revision: 7, unchanged: true, ..PlanResponse::default() };
         let text = "revision 7 already matches; there is nothing to change\n";
-        assert_eq!(table(&same, "", Paint(true)), text);
+        assert_eq!(table(&unchanged, "", Painter(true)), text);
     }
 
     #[test]
-    fn colours_add_nothing_to_the_text() {
-        let coloured =
-            crate::render::colour::printed(&table(&answer(), "lvsctl apply", Paint(true)), true);
+    fn coloured_plan_has_same_text_as_plain_plan() {
+        let coloured = crate::render::colour::prepare_for_output(
+            &table(&sample_response(), "lvsctl apply", Painter(true)),
+            true,
+        );
         assert!(coloured.contains("\x1b[31m- pools/old: removed\x1b[0m"), "{coloured}");
         let mut plain = coloured;
         for colour in ["\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"] {
             plain = plain.replace(colour, "");
         }
-        assert_eq!(plain, table(&answer(), "lvsctl apply", Paint(false)));
+        assert_eq!(plain, table(&sample_response(), "lvsctl apply", Painter(false)));
     }
 
     #[test]
-    fn the_command_survives_a_shell() {
-        let file = |name: &str| command(Path::new(name), 3);
+    fn apply_command_quotes_file_name_for_shell() {
+        let file = |name: &str| format_apply_command(Path::new(name), 3);
         assert_eq!(file("a/b.yaml"), "lvsctl apply -f a/b.yaml --expected-revision 3");
         assert_eq!(file("it's; rm"), r"lvsctl apply -f 'it'\''s; rm' --expected-revision 3");
     }

@@ -4,14 +4,14 @@ use lvsmesh_core::command::Announcement;
 use lvsmesh_proto::v1::{DirectorRoute, VipStatus};
 
 use super::Align::{Left, Right};
-use super::columns;
+use super::format_columns;
 
-/// One row for each director of each routed group; empty if there is none.
+/// Renders one row per director of each routed group. Returns an empty string if no group is routed.
 pub(super) fn table<'a>(vips: impl Iterator<Item = &'a VipStatus>) -> String {
     let mut rows: Vec<[String; 7]> = Vec::new();
     for (vip, routed) in vips.filter_map(|vip| Some((vip, vip.routed.as_ref()?))) {
         let mut name = format!("{}  {}", vip.name, vip.addresses.join(", "));
-        rows.extend(routed.directors.iter().map(|it| row(std::mem::take(&mut name), it)));
+        rows.extend(routed.directors.iter().map(|it| route_row(std::mem::take(&mut name), it)));
         if routed.directors.is_empty() {
             rows.push([&name, "none", "", "", "", "", ""].map(str::to_owned));
         }
@@ -19,7 +19,7 @@ pub(super) fn table<'a>(vips: impl Iterator<Item = &'a VipStatus>) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    columns(
+    format_columns(
         [
             ("ROUTED VIP", Left),
             ("DIRECTOR", Left),
@@ -34,7 +34,7 @@ pub(super) fn table<'a>(vips: impl Iterator<Item = &'a VipStatus>) -> String {
     )
 }
 
-fn row(group: String, route: &DirectorRoute) -> [String; 7] {
+fn route_row(group: String, route: &DirectorRoute) -> [String; 7] {
     let count = |up: usize| match route.route().is_some() && route.sessions_unknown.is_empty() {
         true => format!("{up}/{} up", route.sessions.len()),
         false => "unknown".to_owned(),
@@ -48,43 +48,47 @@ fn row(group: String, route: &DirectorRoute) -> [String; 7] {
     };
     let counted = route.route().is_some() && route.packets_unknown.is_empty();
     let packets = if counted { route.packets_per_second.to_string() } else { "-".to_owned() };
-    let why = if route.reason.is_empty() { &route.sessions_unknown } else { &route.reason };
+    let reason = if route.reason.is_empty() { &route.sessions_unknown } else { &route.reason };
     [
         group,
         route.director.clone(),
-        state(route).to_owned(),
+        route_state(route).to_owned(),
         bgp,
         bfd,
         packets,
-        super::one_line(why),
+        super::escape_to_one_line(reason),
     ]
 }
 
-/// The announcement as a router receives it.
-pub(crate) fn state(route: &DirectorRoute) -> &'static str {
+/// Returns the name of the announcement state as the router sees it, or `unknown`.
+pub(crate) fn route_state(route: &DirectorRoute) -> &'static str {
     route.route().map_or("unknown", |it| it.effective().name())
 }
 
-/// One line for each director that should carry traffic and does not, or may not.
-pub(super) fn degraded(vip: &VipStatus) -> Vec<String> {
+/// Returns one line for each undrained director whose route is not ready.
+pub(super) fn degraded_reasons(vip: &VipStatus) -> Vec<String> {
     let Some(routed) = &vip.routed else { return Vec::new() };
     let name = &vip.name;
     if vip.holder.is_empty() {
-        return vec![dark(vip)];
+        return vec![unserved_message(vip)];
     }
-    let unready =
-        routed.directors.iter().filter(|it| !it.drained && state(it) != Announcement::Ready.name());
+    let unready = routed
+        .directors
+        .iter()
+        .filter(|it| !it.drained && route_state(it) != Announcement::Ready.name());
     unready
-        .map(|it| format!("the route of {} to VIP group {name} is {}", it.director, state(it)))
+        .map(|it| {
+            format!("the route of {} to VIP group {name} is {}", it.director, route_state(it))
+        })
         .collect()
 }
 
-/// The line for a group of either kind that no director serves.
-pub(crate) fn dark(vip: &VipStatus) -> String {
-    let what = if vip.routed.is_some() {
+/// Returns the message for a VIP group, routed or not, that no director serves.
+pub(crate) fn unserved_message(vip: &VipStatus) -> String {
+    let problem = if vip.routed.is_some() {
         "is not announced by any reachable director"
     } else {
         "has no holder"
     };
-    format!("VIP group {} {what}", vip.name)
+    format!("VIP group {} {problem}", vip.name)
 }

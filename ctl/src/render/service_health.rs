@@ -1,4 +1,4 @@
-//! A service's verdict, as the agent sent it. An agent before 0.2.0 sends none; its counts stand in here and nowhere else.
+//! A service's health verdict. Agents before 0.2.0 send none, so only this module derives one from their counts.
 
 use std::fmt;
 
@@ -8,23 +8,23 @@ use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, VipStatus};
 #[derive(Debug)]
 pub(crate) struct Verdict {
     pub(crate) level: Level,
-    /// The worst reason.
-    why: Option<String>,
+    /// The most severe reason.
+    reason: Option<String>,
 }
 
 impl Verdict {
-    pub(crate) fn of(service: &ServiceStatus, vips: &[VipStatus]) -> Self {
+    pub(crate) fn for_service(service: &ServiceStatus, vips: &[VipStatus]) -> Self {
         if service.verdict.is_empty() {
-            return Self::counted(service, vips);
+            return Self::from_legacy_counts(service, vips);
         }
         let level = Level::ALL.into_iter().find(|level| level.name() == service.verdict);
         Self {
             level: level.unwrap_or(Level::Unknown),
-            why: service.reasons.first().map(|it| it.message.clone()),
+            reason: service.reasons.first().map(|it| it.message.clone()),
         }
     }
 
-    fn counted(service: &ServiceStatus, vips: &[VipStatus]) -> Self {
+    fn from_legacy_counts(service: &ServiceStatus, vips: &[VipStatus]) -> Self {
         let sorry = service.sorry.iter().find(|sorry| !sorry.reason.is_empty());
         let sorry =
             sorry.map(|it| Why::Sorry { pool: it.pool.clone(), because: it.reason.clone() });
@@ -39,25 +39,25 @@ impl Verdict {
                 .then_some(Why::RealServersDown { down, total: service.real_servers.len() }));
         Self {
             level: reason.as_ref().map_or(Level::Serving, Why::level),
-            why: reason.map(|it| it.to_string()),
+            reason: reason.map(|it| it.to_string()),
         }
     }
 
-    /// Whether clients fail, or may.
+    /// Whether the service is down or may be down.
     pub(crate) fn is_alarm(&self) -> bool {
         self.level >= Level::Unknown
     }
 }
 
 impl fmt::Display for Verdict {
-    /// `down: nobody holds the VIP`
+    /// Formats as `LEVEL: REASON`, such as `down: no director holds the VIP`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.level.name())?;
-        self.why.iter().try_for_each(|why| write!(f, ": {why}"))
+        self.reason.iter().try_for_each(|reason| write!(f, ": {reason}"))
     }
 }
 
-/// Whether an operator or the document wants it as it is.
+/// Whether the real server's state is intended by the document or an operator, rather than caused by a failure.
 pub(crate) fn is_intended(real_server: &RealServerStatus) -> bool {
     real_server.intended.unwrap_or(
         (real_server.serving || real_server.reason.is_empty()) && real_server.state != "down",

@@ -1,4 +1,4 @@
-//! A fleet that is only thought of.
+//! Output of `lvsctl simulate`.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use lvsmesh_core::kernel_planner::RealServerView;
 use serde::Serialize;
 
 use super::Align::Left;
-use super::columns;
+use super::format_columns;
 
-pub(crate) fn table(made: &Simulation) -> String {
-    let Simulation { holder, voters, living, services, unnoticed, routed, all_routed } = made;
+pub(crate) fn table(simulation: &Simulation) -> String {
+    let Simulation { holder, voters, living, services, unnoticed, routed, all_routed } = simulation;
     let holder = match holder {
         Some(name) if *living <= voters / 2 => format!("{name}, without a lease"),
         Some(name) => name.clone(),
@@ -31,16 +31,19 @@ pub(crate) fn table(made: &Simulation) -> String {
     }
     let mut rows: Vec<[String; 3]> = Vec::new();
     for service in services {
-        let instead = service.active_sorry_pool().map(|it| format!("on sorry pool {}", it.pool));
+        let sorry_note = service.active_sorry_pool().map(|it| format!("on sorry pool {}", it.pool));
         let ready = format!("{}/{} ready", service.ready(), service.real_servers.len());
-        rows.push([service.name.clone(), ready, instead.unwrap_or_default()]);
+        rows.push([service.name.clone(), ready, sorry_note.unwrap_or_default()]);
         rows.extend(service.real_servers.iter().map(|real| {
-            let state = state(real);
+            let state = real_server_state(real);
             [format!("  {}", real.address), format!("weight {}", real.weight), state]
         }));
     }
     if !rows.is_empty() {
-        text += &format!("\n{}", columns([("SERVICE", Left), ("", Left), ("", Left)], &rows, ""));
+        text += &format!(
+            "\n{}",
+            format_columns([("SERVICE", Left), ("", Left), ("", Left)], &rows, "")
+        );
     }
     for line in unnoticed {
         text += &format!(
@@ -50,7 +53,7 @@ pub(crate) fn table(made: &Simulation) -> String {
     text
 }
 
-fn state(real: &RealServerView) -> String {
+fn real_server_state(real: &RealServerView) -> String {
     let state = if real.serving { "serving" } else { "out" };
     match &real.reason {
         Some(reason) => format!("{state}: {reason}"),
@@ -58,7 +61,6 @@ fn state(real: &RealServerView) -> String {
     }
 }
 
-/// The outcome of a simulation.
 #[derive(Debug, Serialize)]
 pub(crate) struct Json<'a> {
     holder: &'a str,
@@ -70,7 +72,6 @@ pub(crate) struct Json<'a> {
     routed: &'a BTreeMap<String, Vec<String>>,
 }
 
-/// A simulated service.
 #[derive(Debug, Serialize)]
 pub(crate) struct ServiceJson<'a> {
     name: &'a str,
@@ -79,7 +80,6 @@ pub(crate) struct ServiceJson<'a> {
     real_servers: Vec<RealServerJson<'a>>,
 }
 
-/// A simulated real server.
 #[derive(Debug, Serialize)]
 pub(crate) struct RealServerJson<'a> {
     address: String,
@@ -88,8 +88,8 @@ pub(crate) struct RealServerJson<'a> {
     reason: &'a str,
 }
 
-pub(crate) fn json(made: &Simulation) -> Json<'_> {
-    let services = made.services.iter().map(|service| {
+pub(crate) fn json(simulation: &Simulation) -> Json<'_> {
+    let services = simulation.services.iter().map(|service| {
         let real_servers = service.real_servers.iter().map(|real| RealServerJson {
             address: real.address.to_string(),
             weight: real.weight,
@@ -104,11 +104,11 @@ pub(crate) fn json(made: &Simulation) -> Json<'_> {
         }
     });
     Json {
-        holder: made.holder.as_deref().unwrap_or_default(),
-        voters: made.voters,
-        living_voters: made.living,
+        holder: simulation.holder.as_deref().unwrap_or_default(),
+        voters: simulation.voters,
+        living_voters: simulation.living,
         services: services.collect(),
-        unnoticed: &made.unnoticed,
-        routed: &made.routed,
+        unnoticed: &simulation.unnoticed,
+        routed: &simulation.routed,
     }
 }

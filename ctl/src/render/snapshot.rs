@@ -1,23 +1,23 @@
-//! What is in a snapshot.
+//! The summary of a snapshot, for `lvsctl snapshot`.
 
 use lvsmesh_core::model::Role;
 use lvsmesh_proto::backup::Backup;
 use serde::Serialize;
 
 use super::Align::{Left, Right};
-use super::{columns, time};
+use super::{format_columns, time};
 
-fn roles(backup: &Backup, index: usize) -> String {
+fn member_roles(backup: &Backup, index: usize) -> String {
     let member = backup.state.members().nth(index);
-    let word = |role: &Role| match role {
+    let role_name = |role: &Role| match role {
         Role::Director => "director",
         Role::RealServer => "realserver",
     };
-    let roles = member.into_iter().flat_map(|member| member.roles.iter().map(word));
+    let roles = member.into_iter().flat_map(|member| member.roles.iter().map(role_name));
     roles.collect::<Vec<_>>().join(", ")
 }
 
-fn raft(backup: &Backup, id: u64) -> &'static str {
+fn raft_role(backup: &Backup, id: u64) -> &'static str {
     let header = &backup.header;
     match (header.voters.contains(&id), header.learners.contains(&id)) {
         (true, _) => "voter",
@@ -26,7 +26,6 @@ fn raft(backup: &Backup, id: u64) -> &'static str {
     }
 }
 
-/// One screen.
 pub(crate) fn table(name: &str, backup: &Backup) -> String {
     let Backup { header, state } = backup;
     let document = state.document();
@@ -48,8 +47,8 @@ pub(crate) fn table(name: &str, backup: &Backup) -> String {
             [
                 member.name.clone(),
                 member.id.0.to_string(),
-                roles(backup, index),
-                raft(backup, member.id.0).to_owned(),
+                member_roles(backup, index),
+                raft_role(backup, member.id.0).to_owned(),
                 member.grpc.to_string(),
             ]
         })
@@ -68,11 +67,10 @@ pub(crate) fn table(name: &str, backup: &Backup) -> String {
         document.vips.len(),
         document.pools.len(),
         document.services.len(),
-        columns(headings, &rows, ""),
+        format_columns(headings, &rows, ""),
     )
 }
 
-/// The summary of a snapshot.
 #[derive(Debug, Serialize)]
 pub(crate) struct Json<'a> {
     file: &'a str,
@@ -89,7 +87,6 @@ pub(crate) struct Json<'a> {
     nodes: Vec<NodeJson<'a>>,
 }
 
-/// A member in a snapshot.
 #[derive(Debug, Serialize)]
 pub(crate) struct NodeJson<'a> {
     name: &'a str,
@@ -104,8 +101,8 @@ pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
     let nodes = state.members().enumerate().map(|(index, member)| NodeJson {
         name: &member.name,
         id: member.id.0,
-        roles: roles(backup, index),
-        raft: raft(backup, member.id.0),
+        roles: member_roles(backup, index),
+        raft: raft_role(backup, member.id.0),
         address: member.grpc.to_string(),
     });
     Json {

@@ -1,4 +1,4 @@
-//! One screen of what the fleet is and does.
+//! Output of `lvsctl status`.
 
 use lvsmesh_proto::v1::{
     DrainStatus, NodeStatus, OverrideStatus, PoolStatus, RealServerStatus, ServiceStatus,
@@ -7,28 +7,28 @@ use lvsmesh_proto::v1::{
 
 use super::Align::{Left, Right};
 use super::service_health::Verdict;
-use super::vip_holder::{self, pending};
-use super::{columns, dash, node, pending_change, routed_vips, service_health, time};
+use super::vip_holder::{self, format_pending_failback};
+use super::{format_columns, node, or_dash, pending_change, routed_vips, service_health, time};
 
-/// The whole screen. `wide`: also what is as it usually is, and who has drained what.
+/// Renders the status. `wide` adds the drains, and details that are normally omitted.
 pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
     let blocks = [
-        head(status),
-        status.trial.as_ref().map(pending_change::line).unwrap_or_default(),
-        vips(&status.vips, wide),
+        fleet_header(status),
+        status.trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default(),
+        vip_table(&status.vips, wide),
         routed_vips::table(status.vips.iter()),
-        services(&status.services, &status.vips, wide),
-        pools(&status.pools, wide),
-        if wide { drains(&status.drains) } else { String::new() },
-        overrides(&status.overrides),
+        service_table(&status.services, &status.vips, wide),
+        pool_table(&status.pools, wide),
+        if wide { drain_table(&status.drains) } else { String::new() },
+        override_table(&status.overrides),
         node::table(&status.nodes, wide),
-        warnings(status),
+        warning_list(status),
     ];
     let blocks: Vec<String> = blocks.into_iter().filter(|block| !block.is_empty()).collect();
     blocks.join("\n")
 }
 
-fn head(status: &StatusResponse) -> String {
+fn fleet_header(status: &StatusResponse) -> String {
     let leader = match (status.quorum, status.leader.as_str()) {
         (true, "") => "none".to_owned(),
         (true, leader) => leader.to_owned(),
@@ -37,13 +37,13 @@ fn head(status: &StatusResponse) -> String {
     };
     format!(
         "fleet     {}\nleader    {leader}\nrevision  {}\nseen by   {}\n",
-        dash(&status.fleet),
+        or_dash(&status.fleet),
         status.revision,
-        dash(&status.answered_by),
+        or_dash(&status.answered_by),
     )
 }
 
-fn vips(vips: &[VipStatus], wide: bool) -> String {
+fn vip_table(vips: &[VipStatus], wide: bool) -> String {
     let vips: Vec<&VipStatus> = vips.iter().filter(|vip| vip.routed.is_none()).collect();
     if vips.is_empty() {
         return String::new();
@@ -52,9 +52,9 @@ fn vips(vips: &[VipStatus], wide: bool) -> String {
         [
             vip.name.clone(),
             vip.addresses.join(", "),
-            vip_holder::holder(vip),
+            vip_holder::format_holder(vip),
             vip.epoch.to_string(),
-            vip_holder::lease(vip),
+            vip_holder::format_lease(vip),
         ]
     };
     let headings =
@@ -65,28 +65,28 @@ fn vips(vips: &[VipStatus], wide: bool) -> String {
             let promise =
                 if vip.promise_ms == 0 { "-".into() } else { format!("{} ms", vip.promise_ms) };
             let gate = if vip.gated { "in use" } else { "-" }.to_owned();
-            [name, addresses, holder, epoch, lease, promise, gate, dash(&vip.also_on.join(", "))]
+            [name, addresses, holder, epoch, lease, promise, gate, or_dash(&vip.also_on.join(", "))]
         });
         let [name, addresses, holder, epoch, lease] = headings;
         let more = [("PROMISE", Right), ("GATE", Left), ("ALSO ON", Left)];
         let [promise, gate, also_on] = more;
         let headings = [name, addresses, holder, epoch, lease, promise, gate, also_on];
-        columns(headings, &rows.collect::<Vec<_>>(), "")
+        format_columns(headings, &rows.collect::<Vec<_>>(), "")
     } else {
-        columns(headings, &vips.iter().map(row).collect::<Vec<_>>(), "")
+        format_columns(headings, &vips.iter().map(row).collect::<Vec<_>>(), "")
     };
     // All groups move together.
-    if let Some(waiting) = vips.iter().find_map(|vip| vip.failback.as_ref()) {
-        text += &format!("  {}\n", pending(waiting));
+    if let Some(failback) = vips.iter().find_map(|vip| vip.failback.as_ref()) {
+        text += &format!("  {}\n", format_pending_failback(failback));
     }
     text
 }
 
-fn services(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> String {
+fn service_table(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> String {
     if services.is_empty() {
         return String::new();
     }
-    // A service and its real servers share columns, so that one look down the screen finds what is out.
+    // A service and its real servers share columns, so that failures are easy to scan for.
     let mut rows: Vec<[String; 4]> = Vec::new();
     for service in services {
         let ServiceStatus { name, listens, scheduler, ready, total, real_servers, sorry, .. } =
@@ -95,33 +95,34 @@ fn services(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> Strin
             format!("{name}  {}", listens.join(", ")),
             format!("{ready}/{total} ready"),
             scheduler.clone(),
-            Verdict::of(service, vips).to_string(),
+            Verdict::for_service(service, vips).to_string(),
         ]);
-        rows.extend(real_servers.iter().map(real_server));
-        rows.extend(sorry.iter().flat_map(|sorry| sorry_pool(sorry, wide)));
+        rows.extend(real_servers.iter().map(real_server_row));
+        rows.extend(sorry.iter().flat_map(|sorry| sorry_pool_rows(sorry, wide)));
     }
     let headings = [("SERVICE", Left), ("", Left), ("", Left), ("", Left)];
-    columns(headings, &rows, "")
+    format_columns(headings, &rows, "")
 }
 
-/// A line for the pool, and one for each real server; unless `wide`, only for those of which there is more to say than that they stand by.
-fn sorry_pool(sorry: &SorryStatus, wide: bool) -> Vec<[String; 4]> {
+/// Returns the rows of a sorry pool and its real servers. Real servers on standby are listed only if `wide`.
+fn sorry_pool_rows(sorry: &SorryStatus, wide: bool) -> Vec<[String; 4]> {
     let SorryStatus { pool, reason, real_servers } = sorry;
-    let stands_by = |it: &&RealServerStatus| !it.serving && it.reason.is_empty();
-    let fit = real_servers.iter().filter(|it| it.weight > 0 && (it.serving || stands_by(it)));
+    let is_standby = |it: &&RealServerStatus| !it.serving && it.reason.is_empty();
+    let available =
+        real_servers.iter().filter(|it| it.weight > 0 && (it.serving || is_standby(it)));
     let state = if reason.is_empty() { "standby" } else { "serves" };
-    let count = format!("{}/{} ready", fit.count(), real_servers.len());
+    let count = format!("{}/{} ready", available.count(), real_servers.len());
     let mut rows = vec![[format!("  sorry pool {pool}"), count, String::new(), state.to_owned()]];
-    let told = real_servers.iter().filter(|it| wide || !stands_by(it));
-    rows.extend(told.map(|it| {
-        let [address, weight, node, state] = real_server(it);
-        let state = if stands_by(&it) { "standby".to_owned() } else { state };
+    let listed = real_servers.iter().filter(|it| wide || !is_standby(it));
+    rows.extend(listed.map(|it| {
+        let [address, weight, node, state] = real_server_row(it);
+        let state = if is_standby(&it) { "standby".to_owned() } else { state };
         [address, weight, node, state]
     }));
     rows
 }
 
-fn real_server(real_server: &RealServerStatus) -> [String; 4] {
+fn real_server_row(real_server: &RealServerStatus) -> [String; 4] {
     let RealServerStatus { address, weight, serving, node, reason, .. } = real_server;
     let unmanaged = node.is_empty();
     let node = if unmanaged { "unmanaged" } else { node };
@@ -137,8 +138,8 @@ fn real_server(real_server: &RealServerStatus) -> [String; 4] {
     [format!("  {address}"), format!("weight {weight}"), node.to_owned(), state]
 }
 
-/// Unless `wide`, only pools that are found: of the others there is little to say.
-fn pools(pools: &[PoolStatus], wide: bool) -> String {
+/// Renders the pools that use service discovery, or all pools if `wide`.
+fn pool_table(pools: &[PoolStatus], wide: bool) -> String {
     let rows: Vec<[String; 5]> = pools
         .iter()
         .filter(|pool| wide || !pool.state.is_empty())
@@ -147,7 +148,7 @@ fn pools(pools: &[PoolStatus], wide: bool) -> String {
                 pool.name.clone(),
                 pool.source.clone(),
                 pool.real_servers.to_string(),
-                dash(&pool.state),
+                or_dash(&pool.state),
                 pool.reason.clone(),
             ]
         })
@@ -157,15 +158,15 @@ fn pools(pools: &[PoolStatus], wide: bool) -> String {
     }
     let headings =
         [("POOL", Left), ("SOURCE", Left), ("REAL SERVERS", Right), ("STATE", Left), ("", Left)];
-    columns(headings, &rows, "")
+    format_columns(headings, &rows, "")
 }
 
-fn drains(drains: &[DrainStatus]) -> String {
+fn drain_table(drains: &[DrainStatus]) -> String {
     let row = |it: &DrainStatus| {
-        let of = if it.service.is_empty() { "all" } else { &it.service }.to_owned();
+        let services = if it.service.is_empty() { "all" } else { &it.service }.to_owned();
         let until = if it.for_reboot { "the machine is up again" } else { "undrained" }.to_owned();
         let (since, message) = (time(it.unix_ms), it.message.replace('\n', " "));
-        [it.what.clone(), of, it.author.clone(), since, until, message]
+        [it.what.clone(), services, it.author.clone(), since, until, message]
     };
     let rows: Vec<[String; 6]> = drains.iter().map(row).collect();
     if rows.is_empty() {
@@ -179,10 +180,10 @@ fn drains(drains: &[DrainStatus]) -> String {
         ("UNTIL", Left),
         ("", Left),
     ];
-    columns(headings, &rows, "")
+    format_columns(headings, &rows, "")
 }
 
-fn overrides(overrides: &[OverrideStatus]) -> String {
+fn override_table(overrides: &[OverrideStatus]) -> String {
     let row = |it: &OverrideStatus| {
         let end = if it.end_unix_ms == 0 { "cleared".to_owned() } else { time(it.end_unix_ms) };
         [it.what.clone(), it.verdict.clone(), it.author.clone(), end, it.message.replace('\n', " ")]
@@ -193,78 +194,81 @@ fn overrides(overrides: &[OverrideStatus]) -> String {
     }
     let headings =
         [("OVERRIDE", Left), ("SET TO", Left), ("BY", Left), ("UNTIL", Left), ("", Left)];
-    columns(headings, &rows, "")
+    format_columns(headings, &rows, "")
 }
 
-fn warnings(status: &StatusResponse) -> String {
-    // That a director cannot hold VIPs says why, and the node says the same of itself.
-    let repeats = |line: &String| {
-        let Some((node, what)) = line.split_once(": ") else { return false };
-        let named = status.nodes.iter().any(|other| other.name == node);
+fn warning_list(status: &StatusResponse) -> String {
+    // Drop a node's own warning if a fleet warning, such as "cannot hold VIPs", already includes it.
+    let is_duplicate = |line: &String| {
+        let Some((node, message)) = line.split_once(": ") else { return false };
+        let is_node = status.nodes.iter().any(|other| other.name == node);
         let other =
-            |other: &&String| *other != line && other.contains(node) && other.contains(what);
-        named && status.warnings.iter().any(|told| other(&told))
+            |other: &&String| *other != line && other.contains(node) && other.contains(message);
+        is_node && status.warnings.iter().any(|is_reported| other(&is_reported))
     };
     let mut lines: Vec<String> =
-        status.warnings.iter().filter(|line| !repeats(line)).cloned().collect();
-    // What the agent has put into words is not said again in others.
-    let told = |who: &str, what: &str| {
-        status.warnings.iter().any(|line| line.contains(who) && line.contains(what))
+        status.warnings.iter().filter(|line| !is_duplicate(line)).cloned().collect();
+    // Do not repeat in other words what the agent's warnings already cover.
+    let is_reported = |subject: &str, message: &str| {
+        status.warnings.iter().any(|line| line.contains(subject) && line.contains(message))
     };
     for vip in status.vips.iter().filter(|vip| !vip.also_on.is_empty()) {
-        if !told(&vip.name, "also on") {
+        if !is_reported(&vip.name, "also on") {
             lines.push(format!("vip {}: also on {}", vip.name, vip.also_on.join(", ")));
         }
     }
     for node in &status.nodes {
-        let of_node = of_node(node, |what| told(&node.name, what));
-        lines.extend(of_node.into_iter().map(|line| format!("{}: {line}", node.name)));
+        let node_lines = node_warnings(node, |message| is_reported(&node.name, message));
+        lines.extend(node_lines.into_iter().map(|line| format!("{}: {line}", node.name)));
     }
-    // The same may come from the node and, through the leader, from the fleet.
+    // The same warning may arrive from the node and from the leader.
     let mut text = String::new();
     for (index, line) in lines.iter().enumerate() {
         if !lines[..index].contains(line) {
-            text += &format!("  {}\n", super::one_line(line));
+            text += &format!("  {}\n", super::escape_to_one_line(line));
         }
     }
     if text.is_empty() { text } else { format!("WARNINGS\n{text}") }
 }
 
-fn of_node(node: &NodeStatus, told: impl Fn(&str) -> bool) -> Vec<String> {
-    let mut lines: Vec<String> = node.warnings.iter().filter(|line| !told(line)).cloned().collect();
+fn node_warnings(node: &NodeStatus, is_reported: impl Fn(&str) -> bool) -> Vec<String> {
+    let mut lines: Vec<String> =
+        node.warnings.iter().filter(|line| !is_reported(line)).cloned().collect();
     let foreign: Vec<&str> =
-        node.foreign.iter().map(String::as_str).filter(|key| !told(key)).collect();
+        node.foreign.iter().map(String::as_str).filter(|key| !is_reported(key)).collect();
     if !foreign.is_empty() {
         lines.push(format!("unmanaged IPVS services: {}", foreign.join(", ")));
     }
     match node.drift_repaired {
         0 => {}
-        _ if told(&node.last_drift) => {}
+        _ if is_reported(&node.last_drift) => {}
         1 => lines.push(format!("drift repaired once, {}", node.last_drift)),
         times => lines.push(format!("drift repaired {times} times, last: {}", node.last_drift)),
     }
     lines
 }
 
-/// What serves less than it should, or survives less, one line each: a monitor may take it for an alarm. Empty: nothing.
+/// Returns one line for each loss of capacity or redundancy, which monitoring may treat as an alarm.
 ///
-/// A warning is more than this may say, and no alarm: a repaired drift, services of others.
-pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
+/// Warnings such as repaired drift or unmanaged services are not included.
+pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
     let mut lines = Vec::new();
     for vip in &status.vips {
         let name = &vip.name;
         if vip.routed.is_some() {
-            lines.extend(routed_vips::degraded(vip));
+            lines.extend(routed_vips::degraded_reasons(vip));
         } else if vip.holder.is_empty() {
-            lines.push(routed_vips::dark(vip));
+            lines.push(routed_vips::unserved_message(vip));
         } else if vip.silent {
-            let why = if vip.unclaimed_reason.is_empty() {
+            let detail = if vip.unclaimed_reason.is_empty() {
                 ""
             } else {
                 &format!(": {}", vip.unclaimed_reason)
             };
-            lines
-                .push(format!("VIP group {name} is held but not announced by {}{why}", vip.holder));
+            lines.push(format!(
+                "VIP group {name} is held but not announced by {}{detail}",
+                vip.holder
+            ));
         } else if let Some(reason) = vip.reasons.first().filter(|_| vip.verdict == "down") {
             lines.push(format!("VIP group {name} is down: {}", reason.message));
         } else if vip.disconnected {
@@ -278,10 +282,10 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
             lines.push(format!("VIP group {name} is also on {}", vip.also_on.join(", ")));
         }
     }
-    // Without a holder the line above says it for all.
-    let held = status.vips.iter().any(|vip| !vip.holder.is_empty());
-    for service in status.services.iter().filter(|_| held) {
-        let verdict = Verdict::of(service, &status.vips);
+    // Without a holder, the VIP group's line already covers all services.
+    let any_held = status.vips.iter().any(|vip| !vip.holder.is_empty());
+    for service in status.services.iter().filter(|_| any_held) {
+        let verdict = Verdict::for_service(service, &status.vips);
         lines.extend(verdict.is_alarm().then(|| format!("service {} is {verdict}", service.name)));
     }
     for node in status.nodes.iter().filter(|node| !node.reachable) {
@@ -293,11 +297,11 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
     lines
 }
 
-/// The status with the fields that older agents do not send.
+/// Returns the status with the fields that older agents omit filled in.
 pub(crate) fn json(status: &StatusResponse) -> StatusResponse {
     let mut json = status.clone();
     for service in &mut json.services {
-        service.verdict = Verdict::of(service, &status.vips).level.name().to_owned();
+        service.verdict = Verdict::for_service(service, &status.vips).level.name().to_owned();
         let sorry = service.sorry.iter_mut().flat_map(|sorry| &mut sorry.real_servers);
         for real_server in service.real_servers.iter_mut().chain(sorry) {
             real_server.intended = Some(service_health::is_intended(real_server));

@@ -1,11 +1,10 @@
-//! Tokens.
+//! Output of `lvsctl token`.
 
 use lvsmesh_proto::v1::{CreateTokenResponse, Token};
 
 use super::Align::{Left, Right};
-use super::{columns, dash, time};
+use super::{format_columns, or_dash, time};
 
-/// One line a token.
 pub(crate) fn table(tokens: &[Token]) -> String {
     let rows: Vec<[String; 7]> = tokens
         .iter()
@@ -15,8 +14,8 @@ pub(crate) fn table(tokens: &[Token]) -> String {
                 token.roles.join(", "),
                 token.uses.to_string(),
                 time(token.end_unix_ms),
-                dash(&token.names),
-                dash(&token.from),
+                or_dash(&token.names),
+                or_dash(&token.from),
                 token.author.clone(),
             ]
         })
@@ -30,16 +29,16 @@ pub(crate) fn table(tokens: &[Token]) -> String {
         ("FROM", Left),
         ("CREATED BY", Left),
     ];
-    columns(headings, &rows, "")
+    format_columns(headings, &rows, "")
 }
 
-/// What a new machine has to run. A port is named if it is another than the usual one.
-pub(crate) fn command(answer: &CreateTokenResponse) -> String {
-    let address = match answer.address.strip_suffix(":7400") {
+/// Returns the command that a new machine runs to join. The default port is omitted.
+pub(crate) fn join_command(response: &CreateTokenResponse) -> String {
+    let address = match response.address.strip_suffix(":7400") {
         Some(address) => address.trim_matches(['[', ']']),
-        None => &answer.address,
+        None => &response.address,
     };
-    format!("lvs-agent join {address} --token {}\n", answer.text)
+    format!("lvs-agent join {address} --token {}\n", response.text)
 }
 
 #[cfg(test)]
@@ -47,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_says_what_it_is_good_for() {
+    fn token_table_and_join_command_are_rendered() {
         let token = Token {
             id: "aqcd2mzw".into(),
             roles: vec!["director".into(), "realserver".into()],
@@ -61,18 +60,21 @@ mod tests {
         TOKEN     ROLES                 USES  EXPIRES               NAMES  FROM  CREATED BY
         aqcd2mzw  director, realserver     3  2025-12-31T23:59:59Z  lvs-*  -     local/lvs-1
         ");
-        for (address, shown) in [
+        for (address, expected) in [
             ("192.0.2.1:7400", "192.0.2.1"),
             ("192.0.2.1:7500", "192.0.2.1:7500"),
             ("[2001:db8::1]:7400", "2001:db8::1"),
             ("[2001:db8::1]:7500", "[2001:db8::1]:7500"),
         ] {
-            let answer = CreateTokenResponse {
+            let response = CreateTokenResponse {
                 token: Some(token.clone()),
                 text: "lvsmesh-a-b-c".into(),
                 address: address.into(),
             };
-            assert_eq!(command(&answer), format!("lvs-agent join {shown} --token lvsmesh-a-b-c\n"));
+            assert_eq!(
+                join_command(&response),
+                format!("lvs-agent join {expected} --token lvsmesh-a-b-c\n")
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the fleet carries: a screen that changes, or a page.
+//! Output of `lvsctl top`: an interactive screen, or a plain report.
 
 mod graph;
 mod rows;
@@ -13,190 +13,214 @@ use super::{status, time};
 use lvsmesh_proto::json::Timed;
 use rows::{Column, Row};
 
-/// So many figures are remembered for the graph; no terminal is wider.
-const REMEMBERED: usize = 500;
-/// So much of what is wrong is shown; `lvsctl status` has all.
-const CONCERNS: usize = 5;
+/// Number of samples kept for the graph, which is more than a terminal is wide.
+const MAX_SAMPLES: usize = 500;
+/// Maximum number of problems on the screen. `lvsctl status` lists all of them.
+const MAX_CONCERNS: usize = 5;
 
-/// What somebody looks at, and what they have seen so far.
+/// State of the interactive screen: display settings and sample history.
 #[derive(Debug, Default)]
 pub(crate) struct View {
-    seen: Option<Box<WatchTrafficResponse>>,
-    /// No agent answers.
-    silent: bool,
-    sort: Column,
-    reverse: bool,
-    /// Real servers of all services in one list.
-    list: bool,
-    first: usize,
-    /// When, and how many new connections a second there were.
+    latest: Option<Box<WatchTrafficResponse>>,
+    is_disconnected: bool,
+    sort_column: Column,
+    is_reversed: bool,
+    /// Whether to show the real servers of all services in one list instead of a tree.
+    is_list_mode: bool,
+    scroll_offset: usize,
+    /// Samples of `(Unix time in ms, new connections per second)`, oldest first.
     rates: VecDeque<(u64, u64)>,
-    /// Times at which the VIPs moved, and to whom.
-    moves: Vec<Event>,
+    /// Events in which the VIPs moved or were lost.
+    failovers: Vec<Event>,
 }
 
 impl View {
-    /// Takes new figures, or takes note that there are none.
-    pub(crate) fn see(&mut self, seen: Option<Box<WatchTrafficResponse>>) {
-        self.silent = seen.is_none();
-        let Some(seen) = seen else { return };
-        if self.rates.len() == REMEMBERED {
+    /// Adds a sample. `None` marks the view as disconnected.
+    pub(crate) fn update(&mut self, sample: Option<Box<WatchTrafficResponse>>) {
+        self.is_disconnected = sample.is_none();
+        let Some(sample) = sample else { return };
+        if self.rates.len() == MAX_SAMPLES {
             self.rates.pop_front();
         }
-        self.rates.push_back((seen.unix_ms, total(&seen).connections_per_second));
-        let moves = seen.events.iter().filter(|event| event.kind.starts_with("vips-"));
-        for event in moves {
-            // Another agent begins with events that are known.
-            if self.moves.last().is_none_or(|last| last.number < event.number) {
-                self.moves.push(event.clone());
+        self.rates
+            .push_back((sample.unix_ms, total_connection_rate(&sample).connections_per_second));
+        let failovers = sample.events.iter().filter(|event| event.kind.starts_with("vips-"));
+        for event in failovers {
+            // After a reconnect, the new agent repeats earlier events.
+            if self.failovers.last().is_none_or(|last| last.number < event.number) {
+                self.failovers.push(event.clone());
             }
         }
-        let old = self.moves.len().saturating_sub(REMEMBERED);
-        drop(self.moves.drain(..old));
-        self.seen = Some(seen);
+        let excess = self.failovers.len().saturating_sub(MAX_SAMPLES);
+        drop(self.failovers.drain(..excess));
+        self.latest = Some(sample);
     }
 
-    pub(crate) fn sort(&mut self, by: isize) {
-        self.sort = self.sort.beside(by);
+    pub(crate) fn shift_sort_column(&mut self, offset: isize) {
+        self.sort_column = self.sort_column.shifted(offset);
     }
 
-    pub(crate) fn reverse(&mut self) {
-        self.reverse = !self.reverse;
+    pub(crate) fn toggle_reverse(&mut self) {
+        self.is_reversed = !self.is_reversed;
     }
 
-    pub(crate) fn list(&mut self) {
-        (self.list, self.first) = (!self.list, 0);
+    pub(crate) fn toggle_list_mode(&mut self) {
+        (self.is_list_mode, self.scroll_offset) = (!self.is_list_mode, 0);
     }
 
-    pub(crate) fn scroll(&mut self, by: isize) {
-        self.first = self.first.saturating_add_signed(by);
+    pub(crate) fn scroll(&mut self, offset: isize) {
+        self.scroll_offset = self.scroll_offset.saturating_add_signed(offset);
     }
 
-    /// Lines that fit into a terminal of that size.
-    pub(crate) fn screen(&mut self, width: usize, height: usize, colours: bool) -> Vec<String> {
-        let paint = |line: &Line| line.painted(width, colours);
-        let Some(seen) = &self.seen else {
-            return vec![cut("connecting to the fleet", width)];
+    /// Renders the lines of one frame for a terminal of the given size.
+    pub(crate) fn render_frame(
+        &mut self,
+        width: usize,
+        height: usize,
+        colours: bool,
+    ) -> Vec<String> {
+        let paint = |line: &StyledLine| line.render(width, colours);
+        let Some(sample) = &self.latest else {
+            return vec![sanitize_and_truncate("connecting to the fleet", width)];
         };
-        let mut lines = head(seen, CONCERNS);
-        if self.silent {
-            lines.insert(0, Line::bad("no agent is reachable; showing the last data".to_owned()));
+        let mut lines = header_lines(sample, MAX_CONCERNS);
+        if self.is_disconnected {
+            lines.insert(
+                0,
+                StyledLine::error("no agent is reachable; showing the last data".to_owned()),
+            );
         }
         lines.extend(
-            self.moves
-                .last()
-                .map(|event| Line::plain(format!("▲ {}  {}", time(event.unix_ms), event.text))),
+            self.failovers.last().map(|event| {
+                StyledLine::plain(format!("▲ {}  {}", time(event.unix_ms), event.text))
+            }),
         );
-        lines.extend(graph::lines(&self.rates, &self.moves, width).into_iter().map(Line::plain));
-        lines.push(Line::plain(String::new()));
-        let keys = "q quit   < > sort by   R reverse   t list or tree   ↑ ↓ scroll";
-        let room = height.saturating_sub(lines.len() + 2);
-        let rows = match self.list {
-            true => rows::list(seen, self.sort, self.reverse),
-            false => rows::tree(seen, self.sort, self.reverse, Some(room)),
+        lines.extend(
+            graph::render_graph(&self.rates, &self.failovers, width)
+                .into_iter()
+                .map(StyledLine::plain),
+        );
+        lines.push(StyledLine::plain(String::new()));
+        let key_help = "q quit   < > sort by   R reverse   t list or tree   ↑ ↓ scroll";
+        let max_rows = height.saturating_sub(lines.len() + 2);
+        let rows = match self.is_list_mode {
+            true => rows::list_rows(sample, self.sort_column, self.is_reversed),
+            false => rows::tree_rows(sample, self.sort_column, self.is_reversed, Some(max_rows)),
         };
-        self.first = self.first.min(rows.len().saturating_sub(room));
-        lines.push(Line::head(rows::heading(&rows, Some(self.sort))));
-        let shown = rows.iter().skip(self.first).take(room);
-        lines.extend(shown.map(|row| Line::row(row, &rows)));
+        self.scroll_offset = self.scroll_offset.min(rows.len().saturating_sub(max_rows));
+        lines.push(StyledLine::heading(rows::heading_line(&rows, Some(self.sort_column))));
+        let visible = rows.iter().skip(self.scroll_offset).take(max_rows);
+        lines.extend(visible.map(|row| StyledLine::for_row(row, &rows)));
         let mut text: Vec<String> = lines.iter().map(paint).collect();
         text.truncate(height.saturating_sub(1));
         text.resize(height.saturating_sub(1), String::new());
-        text.push(paint(&Line::soft(keys.to_owned())));
+        text.push(paint(&StyledLine::dimmed(key_help.to_owned())));
         text
     }
 }
 
-/// All of it, for a pipe or a file.
-pub(crate) fn page(seen: &WatchTrafficResponse) -> String {
-    let rows = rows::tree(seen, Column::default(), false, None);
-    let mut lines = head(seen, usize::MAX);
-    lines.push(Line::plain(String::new()));
-    lines.push(Line::head(rows::heading(&rows, None)));
-    lines.extend(rows.iter().map(|row| Line::row(row, &rows)));
-    lines.iter().map(|line| format!("{}\n", cut(&line.text, usize::MAX).trim_end())).collect()
+/// Renders a complete sample as plain text, for a pipe or a file.
+pub(crate) fn plain_report(sample: &WatchTrafficResponse) -> String {
+    let rows = rows::tree_rows(sample, Column::default(), false, None);
+    let mut lines = header_lines(sample, usize::MAX);
+    lines.push(StyledLine::plain(String::new()));
+    lines.push(StyledLine::heading(rows::heading_line(&rows, None)));
+    lines.extend(rows.iter().map(|row| StyledLine::for_row(row, &rows)));
+    lines
+        .iter()
+        .map(|line| format!("{}\n", sanitize_and_truncate(&line.text, usize::MAX).trim_end()))
+        .collect()
 }
 
-/// Whether it serves, and what is wrong.
-fn head(seen: &WatchTrafficResponse, most: usize) -> Vec<Line> {
-    let status = seen.status.clone().unwrap_or_default();
-    let of = |weight: &str| status.concerns.iter().filter(|it| it.weight == weight).count();
-    let (outages, troubles) = (of("outage"), of("trouble"));
-    let serves = match outages {
+/// Returns the summary line, and up to `max_concerns` problems.
+fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<StyledLine> {
+    let status = sample.status.clone().unwrap_or_default();
+    let count_concerns =
+        |weight: &str| status.concerns.iter().filter(|it| it.weight == weight).count();
+    let (outages, troubles) = (count_concerns("outage"), count_concerns("trouble"));
+    let state = match outages {
         0 if status.vips.is_empty() && status.services.is_empty() => "no services yet",
         0 => "serving",
         _ => "NOT ALL SERVICES ARE UP",
     };
-    let to_do = match outages + troubles {
+    let warning_count = match outages + troubles {
         0 => "nothing to do".to_owned(),
         1 => "1 warning".to_owned(),
         count => format!("{count} warnings"),
     };
-    let said = format!(
-        "{}: {serves}, {to_do}   (seen by {} at {})",
+    let summary = format!(
+        "{}: {state}, {warning_count}   (seen by {} at {})",
         status.fleet,
         status.answered_by,
-        time(seen.unix_ms)
+        time(sample.unix_ms)
     );
-    let mut lines = vec![if outages == 0 { Line::plain(said) } else { Line::bad(said) }];
-    let wrong = status.concerns.iter().filter(|it| it.weight != "note");
-    for concern in wrong.take(most) {
+    let mut lines =
+        vec![if outages == 0 { StyledLine::plain(summary) } else { StyledLine::error(summary) }];
+    let problems = status.concerns.iter().filter(|it| it.weight != "note");
+    for concern in problems.take(max_concerns) {
         let sign = if concern.weight == "outage" { "✕" } else { "!" };
         let text = format!("{sign} {}  `{}`", concern.what, concern.command);
-        lines.push(if concern.weight == "outage" { Line::bad(text) } else { Line::odd(text) });
+        lines.push(if concern.weight == "outage" {
+            StyledLine::error(text)
+        } else {
+            StyledLine::warning(text)
+        });
     }
-    if outages + troubles > most {
-        lines.push(Line::odd(format!("  and {} more: `lvsctl status`", outages + troubles - most)));
+    if outages + troubles > max_concerns {
+        lines.push(StyledLine::warning(format!(
+            "  and {} more: `lvsctl status`",
+            outages + troubles - max_concerns
+        )));
     }
     lines
 }
 
-fn total(seen: &WatchTrafficResponse) -> Traffic {
+fn total_connection_rate(sample: &WatchTrafficResponse) -> Traffic {
     let mut sum = Traffic::default();
-    for traffic in seen.services.iter().filter_map(|service| service.traffic.as_ref()) {
+    for traffic in sample.services.iter().filter_map(|service| service.traffic.as_ref()) {
         sum.connections_per_second += traffic.connections_per_second;
     }
     sum
 }
 
-/// A line, and how it looks.
-struct Line {
+/// A line of text with its ANSI SGR colour parameters.
+struct StyledLine {
     text: String,
     colour: &'static str,
 }
 
-impl Line {
+impl StyledLine {
     fn plain(text: String) -> Self {
         Self { text, colour: "" }
     }
 
-    fn head(text: String) -> Self {
+    fn heading(text: String) -> Self {
         Self { text, colour: "7" }
     }
 
-    fn soft(text: String) -> Self {
+    fn dimmed(text: String) -> Self {
         Self { text, colour: "2" }
     }
 
-    fn odd(text: String) -> Self {
+    fn warning(text: String) -> Self {
         Self { text, colour: "33" }
     }
 
-    fn bad(text: String) -> Self {
+    fn error(text: String) -> Self {
         Self { text, colour: "31;1" }
     }
 
-    fn row(row: &Row, all: &[Row]) -> Self {
-        let text = row.line(all);
+    fn for_row(row: &Row, rows: &[Row]) -> Self {
+        let text = row.format_line(rows);
         match row.rank {
-            0 => Self::bad(text),
-            1 => Self::odd(text),
+            0 => Self::error(text),
+            1 => Self::warning(text),
             _ => Self::plain(text),
         }
     }
 
-    fn painted(&self, width: usize, colours: bool) -> String {
-        let text = cut(&self.text, width);
+    fn render(&self, width: usize, colours: bool) -> String {
+        let text = sanitize_and_truncate(&self.text, width);
         match self.colour {
             "" => text,
             _ if !colours => text,
@@ -205,12 +229,12 @@ impl Line {
     }
 }
 
-/// No longer than the terminal is wide, and without what a terminal would obey.
-fn cut(text: &str, width: usize) -> String {
+/// Truncates `text` to `width` characters, and replaces control characters with spaces.
+fn sanitize_and_truncate(text: &str, width: usize) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(width).collect()
 }
 
-/// One sample.
+/// JSON and YAML output of one sample.
 #[derive(Debug, Serialize)]
 pub(crate) struct Json<'a> {
     unix_ms: u64,
@@ -220,13 +244,13 @@ pub(crate) struct Json<'a> {
     events: Vec<Timed<Event>>,
 }
 
-pub(crate) fn json(seen: &WatchTrafficResponse) -> Json<'_> {
+pub(crate) fn json(sample: &WatchTrafficResponse) -> Json<'_> {
     Json {
-        unix_ms: seen.unix_ms,
-        status: seen.status.as_ref().map(status::json),
-        services: &seen.services,
-        directors: &seen.directors,
-        events: seen.events.iter().map(Event::timed).collect(),
+        unix_ms: sample.unix_ms,
+        status: sample.status.as_ref().map(status::json),
+        services: &sample.services,
+        directors: &sample.directors,
+        events: sample.events.iter().map(Event::timed).collect(),
     }
 }
 

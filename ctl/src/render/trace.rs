@@ -1,11 +1,11 @@
-//! How a change came about.
+//! Output of `lvsctl trace`: the timeline of a change.
 
 use lvsmesh_proto::v1::{TraceResponse, TraceStep, TracedNode};
 
 use super::Align::{Left, Right};
-use super::{columns, time};
+use super::{format_columns, time};
 
-/// One line a step, below the one that caused it; then what is to be known of the nodes.
+/// Renders one row per step, indented below its parent, then notes on missing nodes and clock offsets.
 pub(crate) fn table(trace: &TraceResponse) -> String {
     let TraceResponse { revision, trace_id, begun_unix_us, steps, nodes } = trace;
     let mut text =
@@ -14,39 +14,50 @@ pub(crate) fn table(trace: &TraceResponse) -> String {
         .iter()
         .map(|step| {
             let indent = "  ".repeat(usize::try_from(step.depth).unwrap_or(0));
-            [ms(step.begun_us), ms(step.took_us), step.node.clone(), indent + &said(step)]
+            [
+                format_ms(step.begun_us),
+                format_ms(step.took_us),
+                step.node.clone(),
+                indent + &describe_step(step),
+            ]
         })
         .collect();
-    text +=
-        &columns([("AT MS", Right), ("TOOK MS", Right), ("NODE", Left), ("WHAT", Left)], &rows, "");
-    let remarks: String = nodes.iter().filter_map(remark).collect();
-    if !remarks.is_empty() {
-        text += &format!("\n{remarks}");
+    text += &format_columns(
+        [("AT MS", Right), ("TOOK MS", Right), ("NODE", Left), ("WHAT", Left)],
+        &rows,
+        "",
+    );
+    let notes: String = nodes.iter().filter_map(node_note).collect();
+    if !notes.is_empty() {
+        text += &format!("\n{notes}");
     }
     text
 }
 
-fn said(step: &TraceStep) -> String {
-    let TraceStep { name, what, error, .. } = step;
-    let what = if what.is_empty() { name.clone() } else { format!("{name}: {what}") };
-    if error.is_empty() { what } else { format!("{what}; failed: {error}") }
+fn describe_step(step: &TraceStep) -> String {
+    let TraceStep { name, what: description, error, .. } = step;
+    let description =
+        if description.is_empty() { name.clone() } else { format!("{name}: {description}") };
+    if error.is_empty() { description } else { format!("{description}; failed: {error}") }
 }
 
-fn remark(node: &TracedNode) -> Option<String> {
+fn node_note(node: &TracedNode) -> Option<String> {
     let TracedNode { node, fault, clock_ahead_us, clock_error_us } = node;
     if !fault.is_empty() {
         return Some(format!("{node} is missing: {fault}\n"));
     }
     let difference = clock_ahead_us.unsigned_abs();
-    let way = if *clock_ahead_us > 0 { "ahead" } else { "behind" };
+    let direction = if *clock_ahead_us > 0 { "ahead" } else { "behind" };
     (difference > *clock_error_us).then(|| {
-        let (by, error) = (ms(difference), ms(*clock_error_us));
-        format!("{node}'s clock is {by} ms {way} (± {error} ms); its times are adjusted\n")
+        let (offset, error) = (format_ms(difference), format_ms(*clock_error_us));
+        format!(
+            "{node}'s clock is {offset} ms {direction} (± {error} ms); its times are adjusted\n"
+        )
     })
 }
 
-/// Microseconds as `12.3`.
-fn ms(us: u64) -> String {
+/// Formats microseconds as milliseconds with one decimal, such as `12.3`.
+fn format_ms(us: u64) -> String {
     let tenths = us.saturating_add(50) / 100;
     format!("{}.{}", tenths / 10, tenths % 10)
 }
@@ -56,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_step_stands_below_its_cause_and_missing_nodes_are_named() {
+    fn trace_indents_child_steps_and_lists_missing_nodes() {
         let step = |depth, node: &str, name: &str, what: &str, begun_us, took_us| TraceStep {
             depth,
             node: node.into(),
@@ -66,9 +77,9 @@ mod tests {
             begun_us,
             took_us,
         };
-        let mut refused =
+        let mut failed =
             step(3, "lvs-2", "kernel.perform", "add service tcp 192.0.2.1:80", 9040, 80);
-        refused.error = "no such scheduler".into();
+        failed.error = "no such scheduler".into();
         let node = |name: &str, fault: &str, clock_ahead_us, clock_error_us| TracedNode {
             node: name.into(),
             fault: fault.into(),
@@ -83,7 +94,7 @@ mod tests {
                 step(0, "lvs-1", "api.apply", "", 0, 14_200),
                 step(1, "lvs-1", "raft.propose", "", 300, 12_949),
                 step(2, "lvs-2", "raft.apply", "entry 9 of term 2", 8100, 30),
-                refused,
+                failed,
             ],
             nodes: vec![
                 node("lvs-1", "", 0, 0),

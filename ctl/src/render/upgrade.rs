@@ -1,10 +1,10 @@
-//! How far an upgrade is.
+//! Output of `lvsctl upgrade status`.
 
 use lvsmesh_proto::v1::{GetUpgradeResponse, NodeVersion};
 use serde::Serialize;
 
 use super::Align::{Left, Right};
-use super::columns;
+use super::format_columns;
 
 pub(crate) fn table(status: &GetUpgradeResponse) -> String {
     let GetUpgradeResponse { cluster_version, latest, nodes, pending } = status;
@@ -20,7 +20,7 @@ pub(crate) fn table(status: &GetUpgradeResponse) -> String {
     };
     let headings =
         [("NODE", Left), ("VERSION", Left), ("COMMIT", Left), ("LEVEL", Right), ("STATE", Left)];
-    let rows = columns(headings, &nodes.iter().map(row).collect::<Vec<_>>(), "");
+    let rows = format_columns(headings, &nodes.iter().map(row).collect::<Vec<_>>(), "");
     if cluster_version >= latest {
         return format!("cluster version {cluster_version}, finalized\n\n{rows}");
     }
@@ -28,7 +28,7 @@ pub(crate) fn table(status: &GetUpgradeResponse) -> String {
         [] => String::new(),
         lines => format!("available after finalizing to {latest}:\n  {}\n\n", lines.join("\n  ")),
     };
-    let next = match blockers(status).as_slice() {
+    let next = match blocking_nodes(status).as_slice() {
         [] => "run `lvsctl upgrade finalize`; nodes cannot be downgraded afterwards".to_owned(),
         nodes => {
             format!("upgrade or start {}, then run `lvsctl upgrade finalize`", nodes.join(", "))
@@ -41,12 +41,11 @@ pub(crate) fn table(status: &GetUpgradeResponse) -> String {
 }
 
 /// Names of the nodes that keep the upgrade from being finalized.
-fn blockers(status: &GetUpgradeResponse) -> Vec<String> {
-    let behind = status.nodes.iter().filter(|node| node.level < status.latest);
-    behind.filter(|_| status.cluster_version < status.latest).map(|it| it.name.clone()).collect()
+fn blocking_nodes(status: &GetUpgradeResponse) -> Vec<String> {
+    let outdated = status.nodes.iter().filter(|node| node.level < status.latest);
+    outdated.filter(|_| status.cluster_version < status.latest).map(|it| it.name.clone()).collect()
 }
 
-/// The progress of an upgrade.
 #[derive(Debug, Serialize)]
 pub(crate) struct Json<'a> {
     #[serde(flatten)]
@@ -59,7 +58,7 @@ pub(crate) fn json(status: &GetUpgradeResponse) -> Json<'_> {
     Json {
         status,
         finalized: status.cluster_version >= status.latest,
-        blocked_by: blockers(status),
+        blocked_by: blocking_nodes(status),
     }
 }
 
@@ -68,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_half_upgraded_fleet_says_what_to_do_next() {
+    fn partial_upgrade_status_shows_next_step() {
         let node = |name: &str, version: &str, commit: &str, level, error: &str| NodeVersion {
             name: name.into(),
             version: version.into(),

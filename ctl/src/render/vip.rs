@@ -1,4 +1,4 @@
-//! Who answers for each VIP group, and what is promised about the others.
+//! Output of `lvsctl vip status`: each VIP group's holder and its split brain protection.
 
 mod fencing;
 
@@ -7,51 +7,54 @@ use lvsmesh_proto::v1::{StatusResponse, VipStatus};
 use serde::Serialize;
 
 use super::Align::{Left, Right};
-use super::vip_holder::{holder, lease};
-use super::{columns, dash, routed_vips};
-use fencing::{failback, fences, overlap, replaced, resolved, without_quorum};
+use super::vip_holder::{format_holder, format_lease};
+use super::{format_columns, or_dash, routed_vips};
+use fencing::{
+    describe_failback, describe_failover_time, describe_fences, describe_no_quorum,
+    describe_split_brain, resolve_policy,
+};
 
-/// A group as the document has it, and as the fleet says it is.
+/// A VIP group's desired configuration and observed status.
 pub(crate) type Group<'a> = (&'a Vip, &'a VipStatus);
 
-/// The groups of the document that the status knows, all of them or the named one.
-pub(crate) fn groups<'a>(
+/// Pairs the document's VIP groups with their status: all groups, or only `name`. Skips groups without a status.
+pub(crate) fn select_groups<'a>(
     document: &'a Document,
     status: &'a StatusResponse,
     name: Option<&str>,
 ) -> Vec<Group<'a>> {
     let wanted = document.vips.iter().filter(|vip| name.is_none_or(|name| vip.name == name));
-    let seen = |vip: &'a Vip| status.vips.iter().find(|seen| seen.name == vip.name);
-    wanted.filter_map(|vip| Some((vip, seen(vip)?))).collect()
+    let find_status =
+        |vip: &'a Vip| status.vips.iter().find(|find_status| find_status.name == vip.name);
+    wanted.filter_map(|vip| Some((vip, find_status(vip)?))).collect()
 }
 
-fn answers(attach: Attach) -> &'static str {
+fn arp_responder(attach: Attach) -> &'static str {
     match attach {
         Attach::Responder => "agent",
         Attach::Address | Attach::Routed => "kernel",
     }
 }
 
-/// For people.
 pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Group<'_>]) -> String {
     if groups.is_empty() {
         return "the document has no VIP group\n".to_owned();
     }
-    let routed = routed_vips::table(groups.iter().map(|(_, seen)| *seen));
+    let routed = routed_vips::table(groups.iter().map(|(_, observed)| *observed));
     let groups: Vec<&Group<'_>> = groups.iter().filter(|(vip, _)| !vip.is_routed()).collect();
     if groups.is_empty() {
         return routed;
     }
     let rows: Vec<[String; 6]> = groups
         .iter()
-        .map(|(vip, seen)| {
+        .map(|(vip, observed)| {
             [
                 vip.name.clone(),
-                holder(seen),
-                seen.epoch.to_string(),
-                lease(seen),
-                answers(vip.attach).to_owned(),
-                dash(&seen.also_on.join(", ")),
+                format_holder(observed),
+                observed.epoch.to_string(),
+                format_lease(observed),
+                arp_responder(vip.attach).to_owned(),
+                or_dash(&observed.also_on.join(", ")),
             ]
         })
         .collect();
@@ -63,25 +66,26 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
         ("ANSWERS", Left),
         ("ALSO ON", Left),
     ];
-    let mut text = columns(headings, &rows, "");
-    let (resolved, _) = resolved(document.fleet.no_quorum, status);
-    for (vip, seen) in groups {
-        let two = overlap(vip.attach, seen.gated, resolved);
-        let fences = fences(vip.attach, seen);
+    let mut text = format_columns(headings, &rows, "");
+    let (resolved, _) = resolve_policy(document.fleet.no_quorum, status);
+    for (vip, observed) in groups {
+        let split_brain = describe_split_brain(vip.attach, observed.gated, resolved);
+        let fences = describe_fences(vip.attach, observed);
         let fences: Vec<&str> = fences.iter().map(String::as_str).collect();
         text += &format!("\n{} (attach: {})\n", vip.name, vip.attach.name());
-        let policy = without_quorum(document.fleet.no_quorum, status);
+        let policy = describe_no_quorum(document.fleet.no_quorum, status);
         let policy: Vec<&str> = policy.iter().map(String::as_str).collect();
-        let back = [failback(document.fleet.failback, seen.failback.as_ref())];
-        let back = back.each_ref().map(String::as_str);
-        let replaced = replaced(seen);
-        let replaced: Vec<&str> = replaced.iter().map(String::as_str).collect();
+        let failback_lines =
+            [describe_failback(document.fleet.failback, observed.failback.as_ref())];
+        let failback_lines = failback_lines.each_ref().map(String::as_str);
+        let failover_lines = describe_failover_time(observed);
+        let failover_lines: Vec<&str> = failover_lines.iter().map(String::as_str).collect();
         let blocks: [(&str, &[&str]); 5] = [
-            ("failover", &replaced),
+            ("failover", &failover_lines),
             ("fencing", &fences),
-            ("split brain", &two),
+            ("split brain", &split_brain),
             ("no quorum", &policy),
-            ("failback", &back),
+            ("failback", &failback_lines),
         ];
         for (heading, lines) in blocks {
             for (index, line) in lines.iter().enumerate() {
@@ -93,7 +97,6 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
     if routed.is_empty() { text } else { format!("{text}\n{routed}") }
 }
 
-/// All VIP groups.
 #[derive(Debug, Serialize)]
 pub(crate) struct Json<'a> {
     vips: Vec<GroupJson<'a>>,
@@ -117,16 +120,17 @@ pub(crate) fn json<'a>(
     groups: &[Group<'a>],
 ) -> Json<'a> {
     let policy = document.fleet.no_quorum;
-    let group = |(vip, seen): &Group<'a>| GroupJson {
-        status: seen,
+    let group = |(vip, observed): &Group<'a>| GroupJson {
+        status: observed,
         attach: vip.attach.name(),
-        fences: fences(vip.attach, seen),
-        overlap: overlap(vip.attach, seen.gated, resolved(policy, status).0).to_vec(),
+        fences: describe_fences(vip.attach, observed),
+        overlap: describe_split_brain(vip.attach, observed.gated, resolve_policy(policy, status).0)
+            .to_vec(),
         no_quorum: policy.name(),
         without_quorum: if vip.is_routed() {
             vec!["all directors announce the route with a lower preference (spare) and keep forwarding".to_owned()]
         } else {
-            without_quorum(policy, status)
+            describe_no_quorum(policy, status)
         },
     };
     Json { vips: groups.iter().map(group).collect() }

@@ -1,35 +1,35 @@
-//! Who holds a VIP group, by what right, and when the group moves: the words that `status` and `vip status` share.
+//! Formats a VIP group's holder, lease and pending failback, for `status` and `vip status`.
 
 use lvsmesh_proto::v1::{FailbackStatus, VipStatus};
 
-/// Whether there is no holder without a lease; an agent that knows of none says nothing.
-pub(super) fn is_leased(seen: &VipStatus) -> bool {
-    matches!(seen.authority.as_str(), "" | "lease")
+/// Returns `false` only if the group is held without a lease. An empty `authority` counts as leased.
+pub(super) fn is_leased(vip: &VipStatus) -> bool {
+    matches!(vip.authority.as_str(), "" | "lease")
 }
 
-/// How long the lease still runs, or what the group is held by without one.
-pub(super) fn lease(seen: &VipStatus) -> String {
-    if seen.holder.is_empty() {
+/// Formats the remaining lease time, or the fallback mode under which the group is held without a lease.
+pub(super) fn format_lease(vip: &VipStatus) -> String {
+    if vip.holder.is_empty() {
         "-".to_owned()
-    } else if is_leased(seen) {
-        format!("{} ms", seen.lease_remaining_ms)
+    } else if is_leased(vip) {
+        format!("{} ms", vip.lease_remaining_ms)
     } else {
-        seen.authority.clone()
+        vip.authority.clone()
     }
 }
 
-/// Who holds, and whether it is silent.
-pub(super) fn holder(seen: &VipStatus) -> String {
-    match (seen.holder.as_str(), seen.silent) {
+/// Formats the holder's name, with a note if it is not announcing the VIP.
+pub(super) fn format_holder(vip: &VipStatus) -> String {
+    match (vip.holder.as_str(), vip.silent) {
         ("", _) => "none".to_owned(),
         (holder, false) => holder.to_owned(),
         (holder, true) => format!("{holder} (not announcing)"),
     }
 }
 
-/// `failback to lvs-1 in 42 s`.
-pub(super) fn pending(waiting: &FailbackStatus) -> String {
-    let FailbackStatus { to, waits_for, remaining_ms, reason } = waiting;
+/// Formats a pending failback, such as `failback to lvs-1 in 42 s`.
+pub(super) fn format_pending_failback(failback: &FailbackStatus) -> String {
+    let FailbackStatus { to, waits_for, remaining_ms, reason } = failback;
     let seconds = remaining_ms.div_ceil(1000);
     match waits_for.as_str() {
         "time" => format!("failback to {to} in {seconds} s"),
@@ -42,7 +42,7 @@ pub(super) fn pending(waiting: &FailbackStatus) -> String {
             "failback to {to} is suspended after a manual failover, until the VIPs move or {to} restarts (`lvsctl failover --to {to}` moves them back)"
         ),
         "move" => format!("failback to {to} now"),
-        // A newer agent's.
+        // A condition that only a newer agent defines.
         other => format!("failback to {to}: {other} {reason}"),
     }
 }

@@ -1,4 +1,4 @@
-//! An agent that says what a test wants, and remembers what it was asked.
+//! A mock agent with canned responses that records the requests it receives.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -14,82 +14,83 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::released;
 
-/// What the agent does with a call.
+/// How the mock agent responds.
 #[derive(Clone, Debug, Default)]
-pub(super) enum Mood {
-    /// Answers.
+pub(super) enum Behaviour {
     #[default]
-    Well,
-    /// Answers, and leaves nothing empty.
-    Full,
-    /// Answers, and knows no majority.
-    Alone,
-    /// Answers, and cannot reach one of the others.
-    Lame,
-    /// Refuses.
-    Refuses(Box<Status>),
-    /// Never answers.
+    Healthy,
+    /// Responds with every list and optional field populated.
+    AllFields,
+    NoQuorum,
+    /// Reports `rs-1` as unreachable.
+    NodeUnreachable,
+    /// Fails calls with this status.
+    Fails(Box<Status>),
     Hangs,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Agent {
-    pub(super) mood: Mood,
-    pub(super) seen: Arc<Mutex<Seen>>,
+pub(super) struct MockAgent {
+    pub(super) behaviour: Behaviour,
+    pub(super) recorded: Arc<Mutex<Recorded>>,
 }
 
-/// What was asked.
+/// The requests that the mock agent has received.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
-    pub(super) calls: u32,
+pub(super) struct Recorded {
+    pub(super) call_count: u32,
     pub(super) traceparent: Option<String>,
-    pub(super) applied: Option<v1::ApplyRequest>,
-    /// 0: it was not on trial.
+    pub(super) last_apply: Option<v1::ApplyRequest>,
+    /// Confirmation window of the last apply, or 0 if it needed no confirmation.
     pub(super) confirm_within_ms: u64,
     pub(super) zeroed: Vec<Option<v1::IpvsService>>,
 }
 
-impl Agent {
-    const fn is_full(&self) -> bool {
-        matches!(self.mood, Mood::Full)
+impl MockAgent {
+    const fn populates_all_fields(&self) -> bool {
+        matches!(self.behaviour, Behaviour::AllFields)
     }
 
-    /// One item if nothing is to be empty.
-    fn some<T: Default>(&self) -> Vec<T> {
-        self.is_full().then(T::default).into_iter().collect()
+    /// Returns one default item for `Behaviour::AllFields`, and otherwise an empty list.
+    fn placeholder_list<T: Default>(&self) -> Vec<T> {
+        self.populates_all_fields().then(T::default).into_iter().collect()
     }
 
-    fn note(&self, applied: Option<v1::ApplyRequest>, confirm_within_ms: u64) {
-        let mut seen = self.seen.lock().unwrap();
-        (seen.applied, seen.confirm_within_ms) = (applied, confirm_within_ms);
+    fn record_apply(&self, applied: Option<v1::ApplyRequest>, confirm_within_ms: u64) {
+        let mut recorded = self.recorded.lock().unwrap();
+        (recorded.last_apply, recorded.confirm_within_ms) = (applied, confirm_within_ms);
     }
 
-    async fn take<Q, A>(&self, request: Request<Q>, answer: A) -> Result<Response<A>, Status> {
+    async fn respond<Q, A>(&self, request: Request<Q>, response: A) -> Result<Response<A>, Status> {
         {
-            let mut seen = self.seen.lock().unwrap();
-            seen.calls += 1;
+            let mut recorded = self.recorded.lock().unwrap();
+            recorded.call_count += 1;
             let header = request.metadata().get("traceparent");
-            seen.traceparent = header.map(|value| value.to_str().unwrap().to_owned());
+            recorded.traceparent = header.map(|value| value.to_str().unwrap().to_owned());
         }
-        match &self.mood {
-            Mood::Well | Mood::Full | Mood::Alone | Mood::Lame => Ok(Response::new(answer)),
-            Mood::Refuses(status) => Err(Status::clone(status)),
-            Mood::Hangs => std::future::pending().await,
+        match &self.behaviour {
+            Behaviour::Healthy
+            | Behaviour::AllFields
+            | Behaviour::NoQuorum
+            | Behaviour::NodeUnreachable => Ok(Response::new(response)),
+            Behaviour::Fails(status) => Err(Status::clone(status)),
+            Behaviour::Hangs => std::future::pending().await,
         }
     }
 }
 
 #[tonic::async_trait]
-impl Control for Agent {
+impl Control for MockAgent {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<StatusResponse, Status>> + Send>>;
 
     async fn apply(
         &self,
         request: Request<v1::ApplyRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
-        self.note(Some(request.get_ref().clone()), 0);
+        self.record_apply(Some(request.get_ref().clone()), 0);
         let changes = vec!["services/web: added".to_owned()];
-        self.take(request, v1::ApplyResponse { revision: 4, changes, ..Default::default() }).await
+        self.respond(request, v1::ApplyResponse { revision: 4, changes, ..Default::default() })
+            .await
     }
 
     async fn apply_on_trial(
@@ -98,13 +99,13 @@ impl Control for Agent {
     ) -> Result<Response<v1::ApplyOnTrialResponse>, Status> {
         let v1::ApplyOnTrialRequest { change, confirm_within_ms: left_ms } =
             request.get_ref().clone();
-        self.note(change, left_ms);
+        self.record_apply(change, left_ms);
         let change = Some(v1::ApplyResponse { revision: 4, ..Default::default() });
         let trial = Some(v1::Trial { revision: 4, back_to: 3, left_ms, ..Default::default() });
-        self.take(request, v1::ApplyOnTrialResponse { change, trial }).await
+        self.respond(request, v1::ApplyOnTrialResponse { change, trial }).await
     }
 
-    /// One of the nodes is old.
+    /// `rs-2` is too old to compute a plan.
     async fn plan(
         &self,
         request: Request<v1::PlanRequest>,
@@ -119,30 +120,33 @@ impl Control for Agent {
         };
         let changes = vec!["services/web: added".to_owned()];
         let nodes = vec![busy, old];
-        self.take(request, v1::PlanResponse { revision: 4, changes, nodes, ..Default::default() })
-            .await
+        self.respond(
+            request,
+            v1::PlanResponse { revision: 4, changes, nodes, ..Default::default() },
+        )
+        .await
     }
 
     async fn confirm(
         &self,
         request: Request<v1::ConfirmRequest>,
     ) -> Result<Response<v1::ConfirmResponse>, Status> {
-        self.take(request, v1::ConfirmResponse { revision: 4 }).await
+        self.respond(request, v1::ConfirmResponse { revision: 4 }).await
     }
 
     async fn get(
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        // What was applied last, whatever revision is asked for.
-        let applied = self.seen.lock().unwrap().applied.clone();
-        let answer = applied.map(|applied| v1::GetResponse {
+        // Return the last applied document for any revision.
+        let applied = self.recorded.lock().unwrap().last_apply.clone();
+        let response = applied.map(|applied| v1::GetResponse {
             revision: 4,
             document: applied.document,
             stale: false,
             standing: vec![],
         });
-        self.take(request, answer.unwrap_or_default()).await
+        self.respond(request, response.unwrap_or_default()).await
     }
 
     type WatchTrafficStream =
@@ -152,58 +156,68 @@ impl Control for Agent {
         &self,
         request: Request<v1::WatchTrafficRequest>,
     ) -> Result<Response<Self::WatchTrafficStream>, Status> {
-        let figures = |unix_ms| {
+        let sample = |unix_ms| {
             let status = StatusResponse { fleet: "blue".into(), ..Default::default() };
             Ok(v1::WatchTrafficResponse { unix_ms, status: Some(status), ..Default::default() })
         };
         let stream: Self::WatchTrafficStream =
-            Box::pin(tokio_stream::iter([1000, 3000, 5000].map(figures)));
-        self.take(request, stream).await
+            Box::pin(tokio_stream::iter([1000, 3000, 5000].map(sample)));
+        self.respond(request, stream).await
     }
 
     async fn status(
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
-        if self.is_full() {
-            return self.take(request, released::status()).await;
+        if self.populates_all_fields() {
+            return self.respond(request, released::populated_status()).await;
         }
-        let quorum = !matches!(self.mood, Mood::Alone);
+        let quorum = !matches!(self.behaviour, Behaviour::NoQuorum);
         let node = |(name, role): (&str, &str)| v1::NodeStatus {
             name: name.into(),
             roles: vec![role.into()],
-            reachable: match self.mood {
-                Mood::Alone => name == "lvs-1",
-                Mood::Lame => name != "rs-1",
-                Mood::Well | Mood::Full | Mood::Refuses(_) | Mood::Hangs => true,
+            reachable: match self.behaviour {
+                Behaviour::NoQuorum => name == "lvs-1",
+                Behaviour::NodeUnreachable => name != "rs-1",
+                Behaviour::Healthy
+                | Behaviour::AllFields
+                | Behaviour::Fails(_)
+                | Behaviour::Hangs => true,
             },
             ..Default::default()
         };
         let nodes = [("lvs-2", "director"), ("rs-1", "realserver"), ("lvs-1", "director")];
-        let answer = StatusResponse {
+        let response = StatusResponse {
             fleet: "blue".into(),
             quorum,
             revision: 4,
             nodes: nodes.into_iter().map(node).collect(),
             ..Default::default()
         };
-        self.take(request, answer).await
+        self.respond(request, response).await
     }
 
     async fn history(
         &self,
         request: Request<v1::HistoryRequest>,
     ) -> Result<Response<v1::HistoryResponse>, Status> {
-        let answer =
-            v1::HistoryResponse { revisions: self.some(), acts: self.some(), stale: false };
-        self.take(request, answer).await
+        let response = v1::HistoryResponse {
+            revisions: self.placeholder_list(),
+            acts: self.placeholder_list(),
+            stale: false,
+        };
+        self.respond(request, response).await
     }
 
     async fn list_events(
         &self,
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
-        self.take(request, v1::ListEventsResponse { events: self.some(), stale: false }).await
+        self.respond(
+            request,
+            v1::ListEventsResponse { events: self.placeholder_list(), stale: false },
+        )
+        .await
     }
 
     type SyncPoolStream = Pin<Box<dyn Stream<Item = Result<v1::SyncPoolResponse, Status>> + Send>>;
@@ -213,7 +227,7 @@ impl Control for Agent {
         request: Request<Streaming<v1::SyncPoolRequest>>,
     ) -> Result<Response<Self::SyncPoolStream>, Status> {
         let stream: Self::SyncPoolStream = Box::pin(tokio_stream::empty());
-        self.take(request, stream).await
+        self.respond(request, stream).await
     }
 
     type WatchEventsStream =
@@ -224,7 +238,7 @@ impl Control for Agent {
         request: Request<v1::WatchEventsRequest>,
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
         let stream: Self::WatchEventsStream = Box::pin(tokio_stream::empty());
-        self.take(request, stream).await
+        self.respond(request, stream).await
     }
 
     async fn watch(
@@ -232,13 +246,13 @@ impl Control for Agent {
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let status = |revision| Ok(StatusResponse { quorum: true, revision, ..Default::default() });
-        // The first agent stops after two of them, the next one after one more.
-        let statuses = match self.seen.lock().unwrap().calls {
+        // The first stream ends after two statuses. Later streams send one more and then fail.
+        let statuses = match self.recorded.lock().unwrap().call_count {
             0 => vec![status(1), status(2)],
             _ => vec![status(3), Err(Status::permission_denied("withdrawn"))],
         };
         let stream: Self::WatchStream = Box::pin(tokio_stream::iter(statuses));
-        self.take(request, stream).await
+        self.respond(request, stream).await
     }
 
     async fn failover(
@@ -246,7 +260,7 @@ impl Control for Agent {
         request: Request<v1::FailoverRequest>,
     ) -> Result<Response<v1::FailoverResponse>, Status> {
         let to = request.get_ref().to.clone();
-        self.take(
+        self.respond(
             request,
             v1::FailoverResponse { from: "lvs-1".into(), to, epoch: 5, only_leadership: false },
         )
@@ -258,17 +272,20 @@ impl Control for Agent {
         request: Request<v1::SetOverrideRequest>,
     ) -> Result<Response<v1::SetOverrideResponse>, Status> {
         let real_servers = vec!["192.168.3.3:80".to_owned()];
-        let answer =
+        let response =
             v1::SetOverrideResponse { real_servers, end_unix_ms: 7_200_000, warnings: vec![] };
-        self.take(request, answer).await
+        self.respond(request, response).await
     }
 
     async fn probe_service(
         &self,
         request: Request<v1::ProbeServiceRequest>,
     ) -> Result<Response<v1::ProbeServiceResponse>, Status> {
-        self.take(request, v1::ProbeServiceResponse { paths: self.some(), errors: Vec::new() })
-            .await
+        self.respond(
+            request,
+            v1::ProbeServiceResponse { paths: self.placeholder_list(), errors: Vec::new() },
+        )
+        .await
     }
 
     async fn explain(
@@ -276,9 +293,9 @@ impl Control for Agent {
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
         let service = request.get_ref().service.clone();
-        self.take(
+        self.respond(
             request,
-            v1::ExplainResponse { service, pools: self.some(), ..Default::default() },
+            v1::ExplainResponse { service, pools: self.placeholder_list(), ..Default::default() },
         )
         .await
     }
@@ -287,7 +304,11 @@ impl Control for Agent {
         &self,
         request: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
-        self.take(request, v1::TraceResponse { steps: self.some(), ..Default::default() }).await
+        self.respond(
+            request,
+            v1::TraceResponse { steps: self.placeholder_list(), ..Default::default() },
+        )
+        .await
     }
 
     async fn drain(
@@ -295,15 +316,15 @@ impl Control for Agent {
         request: Request<v1::DrainRequest>,
     ) -> Result<Response<v1::DrainResponse>, Status> {
         let real_servers = vec!["192.168.3.3:80".to_owned()];
-        self.take(request, v1::DrainResponse { real_servers, ..Default::default() }).await
+        self.respond(request, v1::DrainResponse { real_servers, ..Default::default() }).await
     }
 
     async fn drain_director(
         &self,
         request: Request<v1::DrainDirectorRequest>,
     ) -> Result<Response<v1::DrainDirectorResponse>, Status> {
-        if self.is_full() {
-            return self.take(request, v1::DrainDirectorResponse::default()).await;
+        if self.populates_all_fields() {
+            return self.respond(request, v1::DrainDirectorResponse::default()).await;
         }
         Err(Status::unimplemented(""))
     }
@@ -312,7 +333,7 @@ impl Control for Agent {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        self.take(
+        self.respond(
             request,
             v1::RemoveNodeResponse {
                 id: 3,
@@ -328,11 +349,11 @@ impl Control for Agent {
         &self,
         request: Request<v1::ListIpvsRequest>,
     ) -> Result<Response<v1::ListIpvsResponse>, Status> {
-        let answer = match self.is_full() {
-            true => released::table(&request.get_ref().node),
+        let response = match self.populates_all_fields() {
+            true => released::populated_ipvs_table(&request.get_ref().node),
             false => v1::ListIpvsResponse::default(),
         };
-        self.take(request, answer).await
+        self.respond(request, response).await
     }
 
     type ListIpvsConnectionsStream =
@@ -360,8 +381,8 @@ impl Control for Agent {
             connections: vec![connection(port)],
         };
         let pieces = tokio_stream::iter([Ok(piece(1)), Ok(piece(2))]);
-        let answer: Self::ListIpvsConnectionsStream = Box::pin(pieces);
-        self.take(request, answer).await
+        let stream: Self::ListIpvsConnectionsStream = Box::pin(pieces);
+        self.respond(request, stream).await
     }
 
     async fn get_ipvs_config(
@@ -370,20 +391,20 @@ impl Control for Agent {
     ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
         let node = request.get_ref().node.clone();
         let timeouts = Some(v1::IpvsConnectionTimeouts { tcp: 900, tcp_fin: 120, udp: 300 });
-        let daemons = vec![v1::IpvsDaemon::default(); usize::from(self.is_full())];
-        self.take(request, v1::GetIpvsConfigResponse { node, timeouts, daemons }).await
+        let daemons = vec![v1::IpvsDaemon::default(); usize::from(self.populates_all_fields())];
+        self.respond(request, v1::GetIpvsConfigResponse { node, timeouts, daemons }).await
     }
 
     async fn examine(
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
-        // An older one among them.
+        // `lvs-2` is too old to implement this RPC.
         if request.get_ref().node == "lvs-2" {
             return Err(Status::unimplemented("unknown gRPC method /lvsmesh.v1.Control/Examine"));
         }
         let node = request.get_ref().node.clone();
-        self.take(request, v1::ExamineResponse { node, findings: self.some() }).await
+        self.respond(request, v1::ExamineResponse { node, findings: self.placeholder_list() }).await
     }
 
     async fn describe(
@@ -391,27 +412,27 @@ impl Control for Agent {
         request: Request<v1::DescribeRequest>,
     ) -> Result<Response<v1::DescribeResponse>, Status> {
         let node = request.get_ref().node.clone();
-        self.take(request, v1::DescribeResponse { node, ..Default::default() }).await
+        self.respond(request, v1::DescribeResponse { node, ..Default::default() }).await
     }
 
     async fn zero_ipvs(
         &self,
         request: Request<v1::ZeroIpvsRequest>,
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
-        let asked = request.get_ref().clone();
-        self.seen.lock().unwrap().zeroed.push(asked.service);
-        self.take(request, v1::ZeroIpvsResponse { node: asked.node }).await
+        let message = request.get_ref().clone();
+        self.recorded.lock().unwrap().zeroed.push(message.service);
+        self.respond(request, v1::ZeroIpvsResponse { node: message.node }).await
     }
 
     async fn restore_ipvs(
         &self,
         request: Request<v1::RestoreIpvsRequest>,
     ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
-        let asked = request.get_ref();
-        let answer = v1::RestoreIpvsResponse {
-            node: asked.node.clone(),
-            operations: asked.services.iter().map(|s| format!("add {}", s.address)).collect(),
-            kept: if asked.node == "full" {
+        let message = request.get_ref();
+        let response = v1::RestoreIpvsResponse {
+            node: message.node.clone(),
+            operations: message.services.iter().map(|s| format!("add {}", s.address)).collect(),
+            kept: if message.node == "full" {
                 vec!["tcp 192.0.2.1:80: stands".into()]
             } else {
                 vec![]
@@ -419,13 +440,13 @@ impl Control for Agent {
             failed: vec![],
             standing: 0,
         };
-        self.take(request, answer).await
+        self.respond(request, response).await
     }
 
     type SaveSnapshotStream =
         Pin<Box<dyn Stream<Item = Result<v1::SaveSnapshotResponse, Status>> + Send>>;
 
-    /// A state without a document, or with `stale` only the first half of its file.
+    /// Streams a snapshot without a document. With `stale`, streams only the first half of the file.
     async fn save_snapshot(
         &self,
         request: Request<v1::SaveSnapshotRequest>,
@@ -443,7 +464,7 @@ impl Control for Agent {
         let pieces = file.chunks(7).map(<[u8]>::to_vec).collect::<Vec<_>>();
         let pieces = pieces.into_iter().map(|piece| Ok(v1::SaveSnapshotResponse { piece }));
         let stream: Self::SaveSnapshotStream = Box::pin(tokio_stream::iter(pieces));
-        self.take(request, stream).await
+        self.respond(request, stream).await
     }
 
     async fn create_token(
@@ -462,36 +483,39 @@ impl Control for Agent {
             from,
             author,
         };
-        let answer = v1::CreateTokenResponse {
+        let response = v1::CreateTokenResponse {
             token: Some(token),
             text: "lvsmesh-aqcd2mzw-x-y".into(),
             address: "192.0.2.1:7400".into(),
         };
-        self.take(request, answer).await
+        self.respond(request, response).await
     }
 
     async fn list_tokens(
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensResponse>, Status> {
-        self.take(request, v1::ListTokensResponse { tokens: self.some(), ..Default::default() })
-            .await
+        self.respond(
+            request,
+            v1::ListTokensResponse { tokens: self.placeholder_list(), ..Default::default() },
+        )
+        .await
     }
 
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
-        self.take(request, v1::RevokeTokenResponse {}).await
+        self.respond(request, v1::RevokeTokenResponse {}).await
     }
 
     async fn list_certificates(
         &self,
         request: Request<v1::ListCertificatesRequest>,
     ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
-        self.take(
+        self.respond(
             request,
-            v1::ListCertificatesResponse { nodes: self.some(), ..Default::default() },
+            v1::ListCertificatesResponse { nodes: self.placeholder_list(), ..Default::default() },
         )
         .await
     }
@@ -500,7 +524,7 @@ impl Control for Agent {
         &self,
         request: Request<v1::RotateAuthorityRequest>,
     ) -> Result<Response<v1::RotateAuthorityResponse>, Status> {
-        self.take(request, v1::RotateAuthorityResponse::default()).await
+        self.respond(request, v1::RotateAuthorityResponse::default()).await
     }
 
     async fn who_am_i(
@@ -513,7 +537,7 @@ impl Control for Agent {
             allowed,
             only: String::new(),
         };
-        let answer = v1::WhoAmIResponse {
+        let response = v1::WhoAmIResponse {
             name: "operator/ada".into(),
             role: "operator".into(),
             permissions: vec![
@@ -522,30 +546,30 @@ impl Control for Agent {
             ],
             ..Default::default()
         };
-        self.take(request, answer).await
+        self.respond(request, response).await
     }
 
     async fn open_page(
         &self,
         request: Request<v1::OpenPageRequest>,
     ) -> Result<Response<v1::OpenPageResponse>, Status> {
-        self.take(request, v1::OpenPageResponse::default()).await
+        self.respond(request, v1::OpenPageResponse::default()).await
     }
 
     async fn create_operator(
         &self,
         request: Request<v1::CreateOperatorRequest>,
     ) -> Result<Response<v1::CreateOperatorResponse>, Status> {
-        self.take(request, v1::CreateOperatorResponse::default()).await
+        self.respond(request, v1::CreateOperatorResponse::default()).await
     }
 
     async fn list_operators(
         &self,
         request: Request<v1::ListOperatorsRequest>,
     ) -> Result<Response<v1::ListOperatorsResponse>, Status> {
-        self.take(
+        self.respond(
             request,
-            v1::ListOperatorsResponse { operators: self.some(), ..Default::default() },
+            v1::ListOperatorsResponse { operators: self.placeholder_list(), ..Default::default() },
         )
         .await
     }
@@ -554,30 +578,33 @@ impl Control for Agent {
         &self,
         request: Request<v1::RevokeOperatorRequest>,
     ) -> Result<Response<v1::RevokeOperatorResponse>, Status> {
-        self.take(request, v1::RevokeOperatorResponse::default()).await
+        self.respond(request, v1::RevokeOperatorResponse::default()).await
     }
 
     async fn version(
         &self,
         request: Request<v1::VersionRequest>,
     ) -> Result<Response<v1::VersionResponse>, Status> {
-        let answer = v1::VersionResponse {
+        let response = v1::VersionResponse {
             version: "9.9.9".into(),
             node: "lvs-1".into(),
             fleet: "blue".into(),
             remembers_requests: true,
             ..Default::default()
         };
-        self.take(request, answer).await
+        self.respond(request, response).await
     }
 
     async fn get_upgrade(
         &self,
         request: Request<v1::GetUpgradeRequest>,
     ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
-        if self.is_full() {
+        if self.populates_all_fields() {
             return self
-                .take(request, v1::GetUpgradeResponse { nodes: self.some(), ..Default::default() })
+                .respond(
+                    request,
+                    v1::GetUpgradeResponse { nodes: self.placeholder_list(), ..Default::default() },
+                )
                 .await;
         }
         Err(Status::unimplemented("it has feature level 3"))
@@ -587,8 +614,8 @@ impl Control for Agent {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        if self.is_full() {
-            return self.take(request, v1::RemoveNodeResponse::default()).await;
+        if self.populates_all_fields() {
+            return self.respond(request, v1::RemoveNodeResponse::default()).await;
         }
         Err(Status::unimplemented("it has feature level 3"))
     }
@@ -597,15 +624,15 @@ impl Control for Agent {
         &self,
         request: Request<v1::FinalizeUpgradeRequest>,
     ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-        if self.is_full() {
-            return self.take(request, v1::FinalizeUpgradeResponse::default()).await;
+        if self.populates_all_fields() {
+            return self.respond(request, v1::FinalizeUpgradeResponse::default()).await;
         }
         Err(Status::unimplemented("it has feature level 3"))
     }
 }
 
-/// Starts an agent on a free port of the loopback; it ends with the test's runtime.
-pub(super) async fn serve(agent: Agent, tls: Option<ServerTlsConfig>) -> SocketAddr {
+/// Serves `agent` on a free loopback port until the test's runtime ends.
+pub(super) async fn serve(agent: MockAgent, tls: Option<ServerTlsConfig>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let mut server = Server::builder();
@@ -619,14 +646,14 @@ pub(super) async fn serve(agent: Agent, tls: Option<ServerTlsConfig>) -> SocketA
     address
 }
 
-pub(super) async fn start(mood: Mood) -> (String, Arc<Mutex<Seen>>) {
-    let agent = Agent { mood, ..Agent::default() };
-    let seen = Arc::clone(&agent.seen);
-    (serve(agent, None).await.to_string(), seen)
+pub(super) async fn start_agent(behaviour: Behaviour) -> (String, Arc<Mutex<Recorded>>) {
+    let agent = MockAgent { behaviour, ..MockAgent::default() };
+    let recorded = Arc::clone(&agent.recorded);
+    (serve(agent, None).await.to_string(), recorded)
 }
 
-/// An address at which nothing listens.
-pub(super) async fn nobody() -> String {
+/// Returns a loopback address on which nothing listens.
+pub(super) async fn unused_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().to_string()
 }

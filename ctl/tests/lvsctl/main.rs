@@ -1,4 +1,4 @@
-//! The program itself against an agent that says what the test wants.
+//! Tests of the `lvsctl` binary against a mock agent.
 
 #![expect(clippy::unwrap_used, reason = "a test program")]
 
@@ -19,30 +19,30 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Certificate, Identity, ServerTlsConfig};
 use tonic::{Code, Status};
 
-use agent::{Agent, Mood, nobody, serve, start};
+use agent::{Behaviour, MockAgent, serve, start_agent, unused_address};
 
-struct Run {
+struct RunOutput {
     code: i32,
-    out: String,
-    err: String,
+    stdout: String,
+    stderr: String,
 }
 
-fn lvsctl(arguments: &[&str]) -> Command {
+fn lvsctl_command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lvsctl"));
     command.args(arguments).env_clear().stdin(Stdio::null());
     command
 }
 
-async fn run(arguments: &[&str]) -> Run {
-    finish(lvsctl(arguments)).await
+async fn run_lvsctl(arguments: &[&str]) -> RunOutput {
+    run_command(lvsctl_command(arguments)).await
 }
 
-async fn finish(mut command: Command) -> Run {
+async fn run_command(mut command: Command) -> RunOutput {
     let output = command.output().await.unwrap();
-    Run {
+    RunOutput {
         code: output.status.code().unwrap(),
-        out: String::from_utf8(output.stdout).unwrap(),
-        err: String::from_utf8(output.stderr).unwrap(),
+        stdout: String::from_utf8(output.stdout).unwrap(),
+        stderr: String::from_utf8(output.stderr).unwrap(),
     }
 }
 
@@ -56,470 +56,550 @@ services:
 - {name: web, vip: web, port: 80, protocol: tcp, pool: web}
 ";
 
-fn file(text: &str) -> (tempfile::TempDir, String) {
+fn write_temp_file(text: &str) -> (tempfile::TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("lvs.yaml");
     std::fs::write(&path, text).unwrap();
     (directory, path.to_str().unwrap().to_owned())
 }
 
-fn refusal(code: Code, message: &str, trailer: (&'static str, Vec<u8>)) -> Mood {
+fn failing_with(code: Code, message: &str, trailer: (&'static str, Vec<u8>)) -> Behaviour {
     let mut metadata = MetadataMap::new();
     if trailer.0.ends_with("-bin") {
         metadata.insert_bin(trailer.0, MetadataValue::from_bytes(&trailer.1));
     } else {
         metadata.insert(trailer.0, MetadataValue::try_from(trailer.1).unwrap());
     }
-    Mood::Refuses(Box::new(Status::with_metadata(code, message, metadata)))
+    Behaviour::Fails(Box::new(Status::with_metadata(code, message, metadata)))
 }
 
-fn no_quorum() -> Mood {
-    refusal(Code::Unavailable, "no leader was found", ("lvsmesh-reason", b"no-quorum".to_vec()))
+fn failing_with_no_quorum() -> Behaviour {
+    failing_with(
+        Code::Unavailable,
+        "no leader was found",
+        ("lvsmesh-reason", b"no-quorum".to_vec()),
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn apply_sends_the_document_and_says_what_changed() {
-    let (agent, seen) = start(Mood::Well).await;
-    let (_directory, path) = file(DOCUMENT);
+async fn apply_sends_document_and_prints_changes() {
+    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
+    let (_directory, path) = write_temp_file(DOCUMENT);
     let connection = ["--insecure", "--endpoint", &agent];
-    let applied =
-        run(&[&connection[..], &["apply", "-f", &path, "-m", "first", "--expected-revision", "3"]]
-            .concat())
-        .await;
+    let applied = run_lvsctl(
+        &[&connection[..], &["apply", "-f", &path, "-m", "first", "--expected-revision", "3"]]
+            .concat(),
+    )
+    .await;
     assert_eq!(
-        (applied.code, applied.out.as_str()),
+        (applied.code, applied.stdout.as_str()),
         (0, "revision 4: 1 change\n  services/web: added\n"),
         "{}",
-        applied.err
+        applied.stderr
     );
-    let asked = seen.lock().unwrap().applied.take().unwrap();
-    assert_eq!(asked.expected_revision, Some(3));
-    assert_eq!((asked.message.as_str(), asked.dry_run), ("first", false));
-    assert_eq!(asked.document.unwrap().services[0].name, "web");
-    assert!(asked.unverified_author.contains('@'), "{}", asked.unverified_author);
+    let request = recorded.lock().unwrap().last_apply.take().unwrap();
+    assert_eq!(request.expected_revision, Some(3));
+    assert_eq!((request.message.as_str(), request.dry_run), ("first", false));
+    assert_eq!(request.document.unwrap().services[0].name, "web");
+    assert!(request.unverified_author.contains('@'), "{}", request.unverified_author);
 
     let pending =
-        run(&[&connection[..], &["apply", "-f", &path, "--dry-run", "-o", "json"]].concat()).await;
-    assert_eq!(pending.code, 3, "{}", pending.err);
-    let answer: serde_json::Value = serde_json::from_str(&pending.out).unwrap();
-    assert_eq!(answer["dry_run"], true);
-    assert!(seen.lock().unwrap().applied.take().unwrap().dry_run);
+        run_lvsctl(&[&connection[..], &["apply", "-f", &path, "--dry-run", "-o", "json"]].concat())
+            .await;
+    assert_eq!(pending.code, 3, "{}", pending.stderr);
+    let json: serde_json::Value = serde_json::from_str(&pending.stdout).unwrap();
+    assert_eq!(json["dry_run"], true);
+    assert!(recorded.lock().unwrap().last_apply.take().unwrap().dry_run);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_document_is_refused_without_asking_anybody() {
-    let (agent, seen) = start(Mood::Well).await;
-    let (_directory, path) = file(&DOCUMENT.replace("protocol: tcp", "protocol: tcpp"));
-    let refused = run(&["--insecure", "--endpoint", &agent, "apply", "-f", &path]).await;
-    assert_eq!((refused.code, refused.out.as_str()), (1, ""));
-    assert!(refused.err.contains("services[0].protocol: "), "{}", refused.err);
-    assert_eq!(seen.lock().unwrap().calls, 0);
+async fn invalid_document_is_rejected_without_calling_agent() {
+    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
+    let (_directory, path) = write_temp_file(&DOCUMENT.replace("protocol: tcp", "protocol: tcpp"));
+    let refused = run_lvsctl(&["--insecure", "--endpoint", &agent, "apply", "-f", &path]).await;
+    assert_eq!((refused.code, refused.stdout.as_str()), (1, ""));
+    assert!(refused.stderr.contains("services[0].protocol: "), "{}", refused.stderr);
+    assert_eq!(recorded.lock().unwrap().call_count, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_conflict_exits_with_5_and_says_who_changed_what() {
+async fn conflict_exits_with_5_and_lists_newer_revisions() {
     let revision = v1::Revision {
         revision: 4,
         author: "operator/ann".into(),
         changes: vec!["services/web: scheduler wlc -> rr".into()],
         ..v1::Revision::default()
     };
-    let since =
+    let newer =
         v1::HistoryResponse { revisions: vec![revision], ..Default::default() }.encode_to_vec();
-    let (agent, seen) =
-        start(refusal(Code::Aborted, "at revision 4, not 3", ("lvsmesh-conflict-bin", since)))
-            .await;
-    let (other, others) = start(Mood::Well).await;
-    let (_directory, path) = file(DOCUMENT);
-    let run =
-        run(&["--insecure", "--endpoint", &agent, "--endpoint", &other, "apply", "-f", &path])
-            .await;
-    assert_eq!(run.code, 5);
-    assert!(run.err.contains("operator/ann") && run.err.contains("wlc -> rr"), "{}", run.err);
-    assert_eq!((seen.lock().unwrap().calls, others.lock().unwrap().calls), (1, 0), "no is no");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_the_status_is_shown_and_the_exit_code_is_6() {
-    let (agent, _) = start(Mood::Alone).await;
-    let run = run(&["--insecure", "--endpoint", &agent, "status"]).await;
-    assert_eq!(run.code, 6);
-    assert!(run.out.contains("no quorum") && run.out.contains("fleet     blue"), "{}", run.out);
-    assert!(run.err.starts_with("error: no quorum"), "{}", run.err);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_document_is_changed_in_an_editor_by_one_weight_and_back() {
-    let (agent, seen) = start(Mood::Well).await;
-    let connection = ["--insecure", "--endpoint", &agent];
-    let (_directory, path) = file(DOCUMENT);
-    let applied = || seen.lock().unwrap().applied.clone().unwrap();
-    assert_eq!(run(&[&connection[..], &["apply", "-f", &path]].concat()).await.code, 0);
-
-    let edit = async |editor: &str| {
-        let mut command = lvsctl(&[&connection[..], &["edit"]].concat());
-        command.env("EDITOR", editor);
-        finish(command).await
-    };
-    let same = edit("true").await;
-    assert_eq!((same.code, same.out.contains("no edits")), (0, true), "{}", same.err);
-    assert_eq!(applied().expected_revision, None, "nothing was sent");
-    let edited = edit("sed -i s/192.168.3.100/192.168.3.200/").await;
-    assert_eq!(edited.code, 0, "{}", edited.err);
-    let now = applied();
-    assert_eq!(now.document.unwrap().vips[0].addresses, ["192.168.3.200"]);
-    assert_eq!(now.expected_revision, Some(4), "somebody else's change is not undone");
-    let broken = edit("sed -i s/scheduler:/schedluer:/").await;
-    assert_eq!(broken.code, 1);
-    assert!(broken.err.contains("did you mean \"scheduler\""), "{}", broken.err);
-    let (_, kept) = broken.err.split_once("your edits are saved in ").unwrap();
-    let kept = kept.lines().next().unwrap().trim();
-    assert!(std::fs::read_to_string(kept).unwrap().contains("schedluer"));
-    std::fs::remove_file(kept).unwrap();
-
-    let set = ["realserver", "set", "192.168.3.3", "--weight", "0"];
-    let drained = run(&[&connection[..], &set].concat()).await;
-    assert_eq!(drained.code, 0, "{}", drained.err);
-    let now = applied();
-    assert_eq!(now.message, "weight of 192.168.3.3 to 0");
-
-    let diff = async |more: &[&str]| run(&[&connection[..], &["diff"], more].concat()).await;
-    assert_eq!(diff(&["3", "4"]).await.code, 0);
-    let differs = diff(&["-f", &path]).await;
-    assert_eq!(differs.code, 3, "{}", differs.err);
-    assert!(differs.out.contains("192.168.3.200"), "{}", differs.out);
-
-    let back = run(&[&connection[..], &["rollback", "2"]].concat()).await;
-    assert_eq!(
-        (back.code, applied().message),
-        (0, "rollback to revision 2".to_owned()),
+    let (agent, recorded) = start_agent(failing_with(
+        Code::Aborted,
+        "at revision 4, not 3",
+        ("lvsmesh-conflict-bin", newer),
+    ))
+    .await;
+    let (other, other_recorded) = start_agent(Behaviour::Healthy).await;
+    let (_directory, path) = write_temp_file(DOCUMENT);
+    let output = run_lvsctl(&[
+        "--insecure",
+        "--endpoint",
+        &agent,
+        "--endpoint",
+        &other,
+        "apply",
+        "-f",
+        &path,
+    ])
+    .await;
+    assert_eq!(output.code, 5);
+    assert!(
+        output.stderr.contains("operator/ann") && output.stderr.contains("wlc -> rr"),
         "{}",
-        back.err
+        output.stderr
+    );
+    assert_eq!(
+        (recorded.lock().unwrap().call_count, other_recorded.lock().unwrap().call_count),
+        (1, 0),
+        "no is no"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_degraded_fleet_is_shown_and_the_exit_code_is_3() {
-    let (agent, _) = start(Mood::Lame).await;
-    let run = run(&["--insecure", "--endpoint", &agent, "status"]).await;
-    assert_eq!(run.code, 3, "{}", run.err);
-    assert!(run.out.contains("fleet     blue"), "{}", run.out);
-    assert_eq!(run.err, "degraded: node rs-1 is unreachable\n");
+async fn status_without_quorum_is_printed_and_exits_with_6() {
+    let (agent, _) = start_agent(Behaviour::NoQuorum).await;
+    let output = run_lvsctl(&["--insecure", "--endpoint", &agent, "status"]).await;
+    assert_eq!(output.code, 6);
+    assert!(
+        output.stdout.contains("no quorum") && output.stdout.contains("fleet     blue"),
+        "{}",
+        output.stdout
+    );
+    assert!(output.stderr.starts_with("error: no quorum"), "{}", output.stderr);
 }
 
-/// The agent's `lvs-2` does not know the question, and its `rs-1` does not answer.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_node_and_a_silent_one_are_lines_of_the_doctors_and_no_failure() {
-    let (agent, _) = start(Mood::Lame).await;
-    let ask = async |more: &[&str]| {
-        run(&[&["--insecure", "--endpoint", &agent, "doctor"], more].concat()).await
+async fn edit_realserver_set_diff_and_rollback_use_current_document() {
+    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
+    let connection = ["--insecure", "--endpoint", &agent];
+    let (_directory, path) = write_temp_file(DOCUMENT);
+    let applied = || recorded.lock().unwrap().last_apply.clone().unwrap();
+    assert_eq!(run_lvsctl(&[&connection[..], &["apply", "-f", &path]].concat()).await.code, 0);
+
+    let edit = async |editor: &str| {
+        let mut command = lvsctl_command(&[&connection[..], &["edit"]].concat());
+        command.env("EDITOR", editor);
+        run_command(command).await
     };
-    let all = ask(&["--all"]).await;
-    assert_eq!((all.code, all.err.as_str()), (3, ""));
-    let lines: Vec<&str> = all.out.lines().collect();
-    let [silent, old, count] = lines.as_slice() else { panic!("{}", all.out) };
-    assert!(silent.starts_with("fault: rs-1: its agent is unreachable"), "{silent}");
-    assert!(old.starts_with("warning: lvs-2: its version"), "{old}");
+    let unedited = edit("true").await;
+    assert_eq!(
+        (unedited.code, unedited.stdout.contains("no edits")),
+        (0, true),
+        "{}",
+        unedited.stderr
+    );
+    assert_eq!(applied().expected_revision, None, "nothing was sent");
+    let edited = edit("sed -i s/192.168.3.100/192.168.3.200/").await;
+    assert_eq!(edited.code, 0, "{}", edited.stderr);
+    let request = applied();
+    assert_eq!(request.document.unwrap().vips[0].addresses, ["192.168.3.200"]);
+    assert_eq!(request.expected_revision, Some(4), "somebody else's change is not undone");
+    let broken = edit("sed -i s/scheduler:/schedluer:/").await;
+    assert_eq!(broken.code, 1);
+    assert!(broken.stderr.contains("did you mean \"scheduler\""), "{}", broken.stderr);
+    let (_, saved_path) = broken.stderr.split_once("your edits are saved in ").unwrap();
+    let saved_path = saved_path.lines().next().unwrap().trim();
+    assert!(std::fs::read_to_string(saved_path).unwrap().contains("schedluer"));
+    std::fs::remove_file(saved_path).unwrap();
+
+    let set = ["realserver", "set", "192.168.3.3", "--weight", "0"];
+    let drained = run_lvsctl(&[&connection[..], &set].concat()).await;
+    assert_eq!(drained.code, 0, "{}", drained.stderr);
+    let request = applied();
+    assert_eq!(request.message, "weight of 192.168.3.3 to 0");
+
+    let diff = async |more: &[&str]| run_lvsctl(&[&connection[..], &["diff"], more].concat()).await;
+    assert_eq!(diff(&["3", "4"]).await.code, 0);
+    let differs = diff(&["-f", &path]).await;
+    assert_eq!(differs.code, 3, "{}", differs.stderr);
+    assert!(differs.stdout.contains("192.168.3.200"), "{}", differs.stdout);
+
+    let rolled_back = run_lvsctl(&[&connection[..], &["rollback", "2"]].concat()).await;
+    assert_eq!(
+        (rolled_back.code, applied().message),
+        (0, "rollback to revision 2".to_owned()),
+        "{}",
+        rolled_back.stderr
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn degraded_status_is_printed_and_exits_with_3() {
+    let (agent, _) = start_agent(Behaviour::NodeUnreachable).await;
+    let output = run_lvsctl(&["--insecure", "--endpoint", &agent, "status"]).await;
+    assert_eq!(output.code, 3, "{}", output.stderr);
+    assert!(output.stdout.contains("fleet     blue"), "{}", output.stdout);
+    assert_eq!(output.stderr, "degraded: node rs-1 is unreachable\n");
+}
+
+/// In the mock fleet, `lvs-2` does not implement `Examine`, and `rs-1` is unreachable.
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_outdated_and_unreachable_nodes_as_findings() {
+    let (agent, _) = start_agent(Behaviour::NodeUnreachable).await;
+    let doctor = async |more: &[&str]| {
+        run_lvsctl(&[&["--insecure", "--endpoint", &agent, "doctor"], more].concat()).await
+    };
+    let all = doctor(&["--all"]).await;
+    assert_eq!((all.code, all.stderr.as_str()), (3, ""));
+    let lines: Vec<&str> = all.stdout.lines().collect();
+    let [unreachable, outdated, count] = lines.as_slice() else { panic!("{}", all.stdout) };
+    assert!(unreachable.starts_with("fault: rs-1: its agent is unreachable"), "{unreachable}");
+    assert!(outdated.starts_with("warning: lvs-2: its version"), "{outdated}");
     assert_eq!(*count, "3 nodes: 1 fault, 1 warning");
-    let well = ask(&["lvs-1"]).await;
-    assert_eq!((well.code, well.out.as_str()), (0, "lvs-1: healthy\n"));
-    assert_eq!(ask(&["lvs-9"]).await.code, 4);
-    assert_eq!(ask(&["lvs-1", "--all"]).await.code, 2);
+    let healthy = doctor(&["lvs-1"]).await;
+    assert_eq!((healthy.code, healthy.stdout.as_str()), (0, "lvs-1: healthy\n"));
+    assert_eq!(doctor(&["lvs-9"]).await.code, 4);
+    assert_eq!(doctor(&["lvs-1", "--all"]).await.code, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_that_may_have_been_made_is_not_made_again() {
+async fn unconfirmed_change_is_not_retried_on_another_agent() {
     let unconfirmed = ("lvsmesh-reason", b"unconfirmed".to_vec());
-    let (cut_off, seen) = start(refusal(Code::Unavailable, "not confirmed", unconfirmed)).await;
-    let (well, others) = start(Mood::Well).await;
-    let (_directory, path) = file(DOCUMENT);
-    let endpoints = ["--insecure", "--endpoint", &cut_off, "--endpoint", &well];
-    let run = run(&[&endpoints[..], &["apply", "-f", &path]].concat()).await;
-    assert_eq!(run.code, 6, "{}", run.err);
-    assert!(run.err.contains("not confirmed"), "{}", run.err);
-    assert_eq!((seen.lock().unwrap().calls, others.lock().unwrap().calls), (1, 0));
+    let (partitioned, recorded) =
+        start_agent(failing_with(Code::Unavailable, "not confirmed", unconfirmed)).await;
+    let (healthy, other_recorded) = start_agent(Behaviour::Healthy).await;
+    let (_directory, path) = write_temp_file(DOCUMENT);
+    let endpoints = ["--insecure", "--endpoint", &partitioned, "--endpoint", &healthy];
+    let output = run_lvsctl(&[&endpoints[..], &["apply", "-f", &path]].concat()).await;
+    assert_eq!(output.code, 6, "{}", output.stderr);
+    assert!(output.stderr.contains("not confirmed"), "{}", output.stderr);
+    assert_eq!(
+        (recorded.lock().unwrap().call_count, other_recorded.lock().unwrap().call_count),
+        (1, 0)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn agents_are_tried_in_turn() {
-    let (well, seen) = start(Mood::Well).await;
-    let (alone, _) = start(no_quorum()).await;
-    let endpoints = format!("{},{alone},{well}", nobody().await);
-    let mut command = lvsctl(&["--insecure", "failover", "--to", "lvs-2"]);
+async fn endpoints_are_tried_in_order() {
+    let (healthy, recorded) = start_agent(Behaviour::Healthy).await;
+    let (without_quorum, _) = start_agent(failing_with_no_quorum()).await;
+    let endpoints = format!("{},{without_quorum},{healthy}", unused_address().await);
+    let mut command = lvsctl_command(&["--insecure", "failover", "--to", "lvs-2"]);
     command.env("LVSCTL_ENDPOINTS", &endpoints);
-    let moved = finish(command).await;
-    assert_eq!(moved.out, "the VIPs moved from `lvs-1` to `lvs-2` (epoch 5)\n", "{}", moved.err);
-    assert_eq!((moved.code, seen.lock().unwrap().calls), (0, 1));
+    let moved = run_command(command).await;
+    assert_eq!(
+        moved.stdout, "the VIPs moved from `lvs-1` to `lvs-2` (epoch 5)\n",
+        "{}",
+        moved.stderr
+    );
+    assert_eq!((moved.code, recorded.lock().unwrap().call_count), (0, 1));
 
-    let nowhere =
-        run(&["--insecure", "--endpoint", &nobody().await, "--endpoint", &alone, "failover"]).await;
-    assert_eq!(nowhere.code, 6, "{}", nowhere.err);
+    let all_failing = run_lvsctl(&[
+        "--insecure",
+        "--endpoint",
+        &unused_address().await,
+        "--endpoint",
+        &without_quorum,
+        "failover",
+    ])
+    .await;
+    assert_eq!(all_failing.code, 6, "{}", all_failing.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_is_down_or_silent_is_told_apart() {
-    let down = run(&["--insecure", "--endpoint", &nobody().await, "status"]).await;
+async fn refused_connection_exits_with_1_and_timeout_with_8() {
+    let down = run_lvsctl(&["--insecure", "--endpoint", &unused_address().await, "status"]).await;
     assert_eq!(down.code, 1);
-    assert!(down.err.contains("cannot reach an agent: 127.0.0.1:"), "{}", down.err);
-    assert!(down.err.contains("onnection refused"), "{}", down.err);
+    assert!(down.stderr.contains("cannot reach an agent: 127.0.0.1:"), "{}", down.stderr);
+    assert!(down.stderr.contains("onnection refused"), "{}", down.stderr);
 
-    let (silent, _) = start(Mood::Hangs).await;
-    let late = run(&["--insecure", "--endpoint", &silent, "--timeout", "200ms", "history"]).await;
-    assert_eq!(late.code, 8, "{}", late.err);
+    let (hanging, _) = start_agent(Behaviour::Hangs).await;
+    let timed_out =
+        run_lvsctl(&["--insecure", "--endpoint", &hanging, "--timeout", "200ms", "history"]).await;
+    assert_eq!(timed_out.code, 8, "{}", timed_out.stderr);
     let directory = tempfile::tempdir().unwrap();
     let name = directory.path().join("fleet.snapshot").display().to_string();
-    let connection = ["--insecure", "--endpoint", &silent, "--timeout", "200ms"];
-    let late = run(&[&connection[..], &["snapshot", "save", &name]].concat()).await;
-    assert_eq!(late.code, 8, "{}", late.err);
+    let connection = ["--insecure", "--endpoint", &hanging, "--timeout", "200ms"];
+    let timed_out = run_lvsctl(&[&connection[..], &["snapshot", "save", &name]].concat()).await;
+    assert_eq!(timed_out.code, 8, "{}", timed_out.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_not_removed_unasked() {
-    let (agent, seen) = start(Mood::Well).await;
+async fn node_remove_requires_yes_without_terminal() {
+    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let remove = async |more: &[&str]| {
-        run(&[&["--insecure", "--endpoint", &agent, "node", "remove"], more].concat()).await
+        run_lvsctl(&[&["--insecure", "--endpoint", &agent, "node", "remove"], more].concat()).await
     };
     let refused = remove(&["rs-1"]).await;
-    assert_eq!(refused.code, 2, "{}", refused.err);
+    assert_eq!(refused.code, 2, "{}", refused.stderr);
     let unknown = remove(&["web-1"]).await;
-    assert_eq!(unknown.code, 4, "{}", unknown.err);
-    assert!(unknown.err.contains("node `web-1` not found"), "{}", unknown.err);
-    let before = seen.lock().unwrap().calls;
+    assert_eq!(unknown.code, 4, "{}", unknown.stderr);
+    assert!(unknown.stderr.contains("node `web-1` not found"), "{}", unknown.stderr);
+    let before = recorded.lock().unwrap().call_count;
     let removed = remove(&["rs-1", "--yes"]).await;
-    assert_eq!((removed.code, seen.lock().unwrap().calls - before), (0, 1), "{}", removed.err);
+    assert_eq!(
+        (removed.code, recorded.lock().unwrap().call_count - before),
+        (0, 1),
+        "{}",
+        removed.stderr
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_printed_as_the_command_that_uses_it() {
-    let (agent, _) = start(Mood::Well).await;
+async fn token_create_prints_join_command() {
+    let (agent, _) = start_agent(Behaviour::Healthy).await;
     let create = async |more: &[&str]| {
-        run(&[&["--insecure", "--endpoint", &agent, "token", "create"], more].concat()).await
+        run_lvsctl(&[&["--insecure", "--endpoint", &agent, "token", "create"], more].concat()).await
     };
-    let made = create(&[]).await;
-    assert_eq!(made.out, "lvs-agent join 192.0.2.1 --token lvsmesh-aqcd2mzw-x-y\n", "{}", made.err);
-    let words = ["--roles", "director,realserver", "--uses", "3", "--for", "2s", "-o", "yaml"];
-    let made = create(&words).await;
+    let created = create(&[]).await;
+    assert_eq!(
+        created.stdout, "lvs-agent join 192.0.2.1 --token lvsmesh-aqcd2mzw-x-y\n",
+        "{}",
+        created.stderr
+    );
+    let arguments = ["--roles", "director,realserver", "--uses", "3", "--for", "2s", "-o", "yaml"];
+    let created = create(&arguments).await;
     for line in ["uses: 3", "end_unix_ms: 2000", "names: \"\"", "- director", "- realserver"] {
-        assert!(made.out.lines().any(|found| found.trim() == line), "no {line}:\n{}", made.out);
+        assert!(
+            created.stdout.lines().any(|found| found.trim() == line),
+            "no {line}:\n{}",
+            created.stdout
+        );
     }
     assert_eq!(create(&["--for", "soon"]).await.code, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_prints_every_status_that_comes_and_outlives_its_agent() {
-    let (agent, _) = start(Mood::Well).await;
-    let run = run(&["--insecure", "--endpoint", &agent, "status", "--watch"]).await;
-    assert_eq!(run.code, 9, "{}", run.err);
+async fn status_watch_prints_each_update_and_reconnects() {
+    let (agent, _) = start_agent(Behaviour::Healthy).await;
+    let output = run_lvsctl(&["--insecure", "--endpoint", &agent, "status", "--watch"]).await;
+    assert_eq!(output.code, 9, "{}", output.stderr);
     let revisions: Vec<&str> =
-        run.out.lines().filter(|line| line.starts_with("revision")).collect();
+        output.stdout.lines().filter(|line| line.starts_with("revision")).collect();
     assert_eq!(revisions, ["revision  1", "revision  2", "revision  3"]);
     assert!(
-        run.err.contains("the agent has stopped") && run.err.contains("withdrawn"),
+        output.stderr.contains("the agent has stopped") && output.stderr.contains("withdrawn"),
         "{}",
-        run.err
+        output.stderr
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn top_prints_as_often_as_asked_and_outlives_its_agent() {
-    let (agent, _) = start(Mood::Well).await;
+async fn top_prints_n_samples_and_reconnects() {
+    let (agent, _) = start_agent(Behaviour::Healthy).await;
     let connection = ["--insecure", "--endpoint", &agent, "top"];
-    let once = run(&[&connection[..], &["--once"]].concat()).await;
-    assert_eq!(once.code, 0, "{}", once.err);
-    assert!(once.out.starts_with("blue: no services yet, nothing to do"), "{}", once.out);
+    let once = run_lvsctl(&[&connection[..], &["--once"]].concat()).await;
+    assert_eq!(once.code, 0, "{}", once.stderr);
+    assert!(once.stdout.starts_with("blue: no services yet, nothing to do"), "{}", once.stdout);
 
-    // The agent hangs up after three.
-    let four = run(&[&connection[..], &["-n", "4", "-o", "json"]].concat()).await;
-    assert_eq!(four.code, 0, "{}", four.err);
-    let times = four.out.lines().map(|line| {
+    // The agent ends the stream after three samples.
+    let four = run_lvsctl(&[&connection[..], &["-n", "4", "-o", "json"]].concat()).await;
+    assert_eq!(four.code, 0, "{}", four.stderr);
+    let times = four.stdout.lines().map(|line| {
         let value: serde_json::Value = serde_json::from_str(line).unwrap();
         value["unix_ms"].as_u64().unwrap()
     });
     assert_eq!(times.collect::<Vec<_>>(), [1000, 3000, 5000, 1000]);
 
-    let nobody = nobody().await;
-    let silent = run(&["--insecure", "--endpoint", &nobody, "top", "--once"]).await;
-    assert_eq!(silent.code, 1, "{}", silent.err);
+    let dead_endpoint = unused_address().await;
+    let unreachable =
+        run_lvsctl(&["--insecure", "--endpoint", &dead_endpoint, "top", "--once"]).await;
+    assert_eq!(unreachable.code, 1, "{}", unreachable.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trace_is_carried_on() {
-    let (agent, seen) = start(Mood::Well).await;
+async fn traceparent_is_propagated_to_agent() {
+    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
-    let mut command = lvsctl(&["--insecure", "--endpoint", &agent, "version"]);
+    let mut command = lvsctl_command(&["--insecure", "--endpoint", &agent, "version"]);
     command.env("TRACEPARENT", format!("00-{trace}-00f067aa0ba902b7-01"));
-    assert_eq!(finish(command).await.code, 0);
-    let carried = seen.lock().unwrap().traceparent.take().unwrap();
-    assert!(carried.starts_with(&format!("00-{trace}-")), "{carried}");
-    assert!(!carried.contains("00f067aa0ba902b7"), "its own span comes in between: {carried}");
+    assert_eq!(run_command(command).await.code, 0);
+    let propagated = recorded.lock().unwrap().traceparent.take().unwrap();
+    assert!(propagated.starts_with(&format!("00-{trace}-")), "{propagated}");
+    assert!(
+        !propagated.contains("00f067aa0ba902b7"),
+        "its own span comes in between: {propagated}"
+    );
 
-    assert_eq!(run(&["--insecure", "--endpoint", &agent, "version"]).await.code, 0);
-    assert_eq!(seen.lock().unwrap().traceparent, None, "nobody asked for a trace");
+    assert_eq!(run_lvsctl(&["--insecure", "--endpoint", &agent, "version"]).await.code, 0);
+    assert_eq!(recorded.lock().unwrap().traceparent, None, "nobody asked for a trace");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_come_in_pieces_and_all_means_every_director() {
-    let (agent, seen) = start(Mood::Well).await;
+async fn ipvs_conns_joins_chunks_and_all_queries_every_director() {
+    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let connection = ["--insecure", "--endpoint", &agent];
-    let ask = async |more: &[&str]| run(&[&connection[..], more].concat()).await;
+    let lvsctl = async |more: &[&str]| run_lvsctl(&[&connection[..], more].concat()).await;
 
-    let conns = ask(&["ipvs", "conns", "--node", "lvs-1"]).await;
+    let conns = lvsctl(&["ipvs", "conns", "--node", "lvs-1"]).await;
     let expected = "\
 IPVS connection entries
 pro expire state       source             virtual            destination
 TCP 14:59  ESTABLISHED 192.0.2.9:1        192.0.2.1:80       192.0.2.3:80
 TCP 14:59  ESTABLISHED 192.0.2.9:2        192.0.2.1:80       192.0.2.3:80
 ";
-    assert_eq!((conns.code, conns.out.as_str()), (0, expected), "{}", conns.err);
+    assert_eq!((conns.code, conns.stdout.as_str()), (0, expected), "{}", conns.stderr);
 
-    let timeouts = ask(&["ipvs", "timeouts"]).await;
-    assert_eq!(timeouts.out, "Timeout (tcp tcpfin udp): 900 120 300\n");
-    let timeouts = ask(&["ipvs", "timeouts", "--all"]).await;
+    let timeouts = lvsctl(&["ipvs", "timeouts"]).await;
+    assert_eq!(timeouts.stdout, "Timeout (tcp tcpfin udp): 900 120 300\n");
+    let timeouts = lvsctl(&["ipvs", "timeouts", "--all"]).await;
     assert_eq!(
-        timeouts.out,
+        timeouts.stdout,
         "lvs-1: Timeout (tcp tcpfin udp): 900 120 300\nlvs-2: Timeout (tcp tcpfin udp): 900 120 300\n"
     );
-    let json = ask(&["ipvs", "stats", "--all", "-o", "json"]).await;
-    let answer: serde_json::Value = serde_json::from_str(&json.out).unwrap();
-    assert_eq!(answer["nodes"].as_array().map(Vec::len), Some(2), "{answer}");
-    assert!(answer["merged"]["services"].is_array(), "{answer}");
+    let json = lvsctl(&["ipvs", "stats", "--all", "-o", "json"]).await;
+    let parsed: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
+    assert_eq!(parsed["nodes"].as_array().map(Vec::len), Some(2), "{parsed}");
+    assert!(parsed["merged"]["services"].is_array(), "{parsed}");
 
-    let zeroed = ask(&["ipvs", "zero", "--all", "-f", "7"]).await;
+    let zeroed = lvsctl(&["ipvs", "zero", "--all", "-f", "7"]).await;
     assert_eq!(
-        zeroed.out,
+        zeroed.stdout,
         "zeroed the counters of node `lvs-1`\nzeroed the counters of node `lvs-2`\n"
     );
-    let all = ask(&["ipvs", "zero", "--node", "lvs-1"]).await;
-    assert_eq!(all.code, 0, "{}", all.err);
+    let all = lvsctl(&["ipvs", "zero", "--node", "lvs-1"]).await;
+    assert_eq!(all.code, 0, "{}", all.stderr);
     let mark = v1::IpvsService { mark: 7, ..Default::default() };
-    assert_eq!(seen.lock().unwrap().zeroed, [Some(mark.clone()), Some(mark), None]);
-    for wrong in [["-t", "www:80"], ["-f", "0"]] {
-        let refused = ask(&[&["ipvs", "zero"], &wrong[..]].concat()).await;
-        assert_eq!(refused.code, 2, "{}", refused.err);
+    assert_eq!(recorded.lock().unwrap().zeroed, [Some(mark.clone()), Some(mark), None]);
+    for invalid in [["-t", "www:80"], ["-f", "0"]] {
+        let refused = lvsctl(&[&["ipvs", "zero"], &invalid[..]].concat()).await;
+        assert_eq!(refused.code, 2, "{}", refused.stderr);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_saved_table_is_restored_and_what_was_kept_is_told() {
-    let (agent, seen) = start(Mood::Well).await;
+async fn ipvs_restore_adds_entries_and_reports_conflicting_ones() {
+    let (agent, recorded) = start_agent(Behaviour::Healthy).await;
     let connection = ["--insecure", "--endpoint", &agent, "ipvs", "restore", "-f"];
-    let (_directory, path) = file("-A -t 192.0.2.1:80 -s rr\n");
-    let restore = async |more: &[&str]| run(&[&connection[..], &[&path], more].concat()).await;
+    let (_directory, path) = write_temp_file("-A -t 192.0.2.1:80 -s rr\n");
+    let restore =
+        async |more: &[&str]| run_lvsctl(&[&connection[..], &[&path], more].concat()).await;
 
     let restored = restore(&["--node", "lvs-1"]).await;
     assert_eq!(
-        (restored.code, restored.out.as_str()),
+        (restored.code, restored.stdout.as_str()),
         (0, "add 192.0.2.1\nnode `lvs-1`: 1 added, 0 already present\n"),
         "{}",
-        restored.err
+        restored.stderr
     );
-    let shown = restore(&["--node", "lvs-1", "--dry-run"]).await;
-    assert_eq!((shown.code, shown.out.starts_with("would add 192.0.2.1\n")), (3, true));
+    let dry_run = restore(&["--node", "lvs-1", "--dry-run"]).await;
+    assert_eq!((dry_run.code, dry_run.stdout.starts_with("would add 192.0.2.1\n")), (3, true));
     let kept = restore(&["--node", "full"]).await;
     assert_eq!(kept.code, 1);
-    assert!(kept.err.contains("tcp 192.0.2.1:80: stands"), "{}", kept.err);
+    assert!(kept.stderr.contains("tcp 192.0.2.1:80: stands"), "{}", kept.stderr);
 
-    let calls = seen.lock().unwrap().calls;
-    let (_directory, path) = file("-A -t 192.0.2.1:80\n-a -t 192.0.2.2:80 -r 192.0.2.3\n-C\n");
-    let faulty = run(&[&connection[..], &[&path, "--node", "lvs-1"]].concat()).await;
+    let calls = recorded.lock().unwrap().call_count;
+    let (_directory, path) =
+        write_temp_file("-A -t 192.0.2.1:80\n-a -t 192.0.2.2:80 -r 192.0.2.3\n-C\n");
+    let faulty = run_lvsctl(&[&connection[..], &[&path, "--node", "lvs-1"]].concat()).await;
     assert_eq!(faulty.code, 1);
     for fault in ["line 2: its service has not been added", "line 3: only -A and -a"] {
-        assert!(faulty.err.contains(fault), "{}", faulty.err);
+        assert!(faulty.stderr.contains(fault), "{}", faulty.stderr);
     }
-    assert_eq!(seen.lock().unwrap().calls, calls, "nobody was asked");
+    assert_eq!(recorded.lock().unwrap().call_count, calls, "nobody was asked");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_has_its_name_only_once_it_is_whole() {
-    let (endpoint, _) = start(Mood::Well).await;
+async fn snapshot_file_is_written_only_if_complete() {
+    let (endpoint, _) = start_agent(Behaviour::Healthy).await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.snapshot");
     let name = file.to_str().unwrap();
     let save = ["--endpoint", &endpoint, "--insecure", "snapshot", "save", name, "--stale"];
-    let cut = run(&save).await;
-    assert_eq!(cut.code, 1, "{}", cut.err);
-    assert!(cut.err.contains("the snapshot from the agent: it is "), "{}", cut.err);
+    let truncated = run_lvsctl(&save).await;
+    assert_eq!(truncated.code, 1, "{}", truncated.stderr);
+    assert!(
+        truncated.stderr.contains("the snapshot from the agent: it is "),
+        "{}",
+        truncated.stderr
+    );
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "half a file is none");
 
-    let saved = run(&["--endpoint", &endpoint, "--insecure", "snapshot", "save", name]).await;
-    assert_eq!((saved.code, saved.err.as_str()), (0, ""), "{}", saved.out);
-    // No agent is asked from here on.
-    let shown = run(&["snapshot", "inspect", name, "-o", "json"]).await;
-    assert_eq!(shown.code, 0, "{}", shown.err);
-    assert!(shown.out.contains("\"taken_by\": \"lvs-1\""), "{}", shown.out);
-    let nothing = run(&["--endpoint", &endpoint, "--insecure", "snapshot", "restore", name]).await;
-    assert_eq!(nothing.code, 1, "{}", nothing.out);
-    assert!(nothing.err.contains("contains no document"), "{}", nothing.err);
+    let saved =
+        run_lvsctl(&["--endpoint", &endpoint, "--insecure", "snapshot", "save", name]).await;
+    assert_eq!((saved.code, saved.stderr.as_str()), (0, ""), "{}", saved.stdout);
+    // `inspect` needs no agent.
+    let inspected = run_lvsctl(&["snapshot", "inspect", name, "-o", "json"]).await;
+    assert_eq!(inspected.code, 0, "{}", inspected.stderr);
+    assert!(inspected.stdout.contains("\"taken_by\": \"lvs-1\""), "{}", inspected.stdout);
+    let restored =
+        run_lvsctl(&["--endpoint", &endpoint, "--insecure", "snapshot", "restore", name]).await;
+    assert_eq!(restored.code, 1, "{}", restored.stdout);
+    assert!(restored.stderr.contains("contains no document"), "{}", restored.stderr);
     std::fs::write(&file, "fleet: {name: blue}").unwrap();
     for command in ["inspect", "restore"] {
-        let foreign = run(&["snapshot", command, name]).await;
-        assert_eq!(foreign.code, 1, "{}", foreign.out);
-        assert!(foreign.err.contains("not an lvsmesh snapshot"), "{}", foreign.err);
+        let foreign = run_lvsctl(&["snapshot", command, name]).await;
+        assert_eq!(foreign.code, 1, "{}", foreign.stdout);
+        assert!(foreign.stderr.contains("not an lvsmesh snapshot"), "{}", foreign.stderr);
     }
-    let (endpoint, _) = start(no_quorum()).await;
-    let refused = run(&["--endpoint", &endpoint, "--insecure", "snapshot", "save", name]).await;
-    assert_eq!(refused.code, 6, "{}", refused.err);
+    let (endpoint, _) = start_agent(failing_with_no_quorum()).await;
+    let refused =
+        run_lvsctl(&["--endpoint", &endpoint, "--insecure", "snapshot", "save", name]).await;
+    assert_eq!(refused.code, 6, "{}", refused.stderr);
 }
 
 #[tokio::test]
-async fn other_programs_files_are_read_without_asking_anybody() {
+async fn import_and_export_of_files_work_without_agent() {
     let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 7\n virtual_ipaddress {\n  192.0.2.1\n }\n frob\n}\n";
-    let (directory, path) = file(text);
+    let (directory, path) = write_temp_file(text);
     let report = directory.path().join("report.json");
     let report = report.to_str().unwrap();
 
-    let read = run(&["import", "keepalived", "--fleet", "blue", &path]).await;
-    assert_eq!(read.code, 0, "{}", read.err);
-    assert!(read.out.contains("- \"192.0.2.1\""), "{}", read.out);
-    assert!(read.err.contains("lvs.yaml:7  unknown"), "{}", read.err);
-    let strict = run(&["import", "keepalived", "--strict", "--report", report, &path]).await;
-    assert_eq!((strict.code, strict.err.as_str()), (3, ""));
+    let imported = run_lvsctl(&["import", "keepalived", "--fleet", "blue", &path]).await;
+    assert_eq!(imported.code, 0, "{}", imported.stderr);
+    assert!(imported.stdout.contains("- \"192.0.2.1\""), "{}", imported.stdout);
+    assert!(imported.stderr.contains("lvs.yaml:7  unknown"), "{}", imported.stderr);
+    let strict = run_lvsctl(&["import", "keepalived", "--strict", "--report", report, &path]).await;
+    assert_eq!((strict.code, strict.stderr.as_str()), (3, ""));
     assert!(std::fs::read_to_string(report).unwrap().contains(r#""fate": "unknown""#));
 
-    let document = write(directory.path(), "document.yaml", &read.out);
+    let document = write_file(directory.path(), "document.yaml", &imported.stdout);
     let document = document.to_str().unwrap();
-    let back = run(&["export", "keepalived", "--file", document]).await;
-    assert_eq!(back.code, 0, "{}", back.err);
-    assert!(back.out.contains("virtual_router_id 7"), "{}", back.out);
+    let exported = run_lvsctl(&["export", "keepalived", "--file", document]).await;
+    assert_eq!(exported.code, 0, "{}", exported.stderr);
+    assert!(exported.stdout.contains("virtual_router_id 7"), "{}", exported.stdout);
 
-    // Nothing that could be applied by mistake.
+    // An empty import prints no document that could be applied by mistake.
     let servers = "virtual_server 192.0.2.9 80 {\n real_server 192.0.2.3 80 {\n }\n}\n";
-    let servers = write(directory.path(), "servers.conf", servers);
+    let servers = write_file(directory.path(), "servers.conf", servers);
     let servers = servers.to_str().unwrap();
-    let empty = run(&["import", "keepalived", servers]).await;
-    assert_eq!((empty.code, empty.out.as_str()), (1, ""), "{}", empty.err);
+    let empty = run_lvsctl(&["import", "keepalived", servers]).await;
+    assert_eq!((empty.code, empty.stdout.as_str()), (1, ""), "{}", empty.stderr);
     assert!(
-        empty.err.contains("error: the input contains nothing that can be imported"),
+        empty.stderr.contains("error: the input contains nothing that can be imported"),
         "{}",
-        empty.err
+        empty.stderr
     );
 
-    for (wrong, code) in [
+    for (arguments, code) in [
         (&["import", "keepalived", "/nowhere/k.conf"][..], 1),
         (&["import", "keepalived"], 2),
         (&["import", "keepalived", "--node", "LVS 1=k.conf"], 2),
         (&["import", "keepalived", "--fleet", "B L", &path], 2),
         (&["import", "ipvsadm", &path], 2),
     ] {
-        let refused = run(wrong).await;
-        assert_eq!((refused.code, refused.out.as_str()), (code, ""), "{wrong:?}: {}", refused.err);
+        let refused = run_lvsctl(arguments).await;
+        assert_eq!(
+            (refused.code, refused.stdout.as_str()),
+            (code, ""),
+            "{arguments:?}: {}",
+            refused.stderr
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_live_table_is_imported_through_its_agent() {
-    let (agent, _) = start(Mood::Well).await;
-    let asked = ["--insecure", "--endpoint", &agent, "import", "kernel", "--node", "lvs-1"];
-    let read = run(&[&asked[..], &["--vip-interface", "eth0"]].concat()).await;
-    // The table is empty, and an empty document is none.
-    assert_eq!((read.code, read.out.as_str()), (1, ""), "{}", read.err);
-    assert!(read.err.contains("the input is empty"), "{}", read.err);
+async fn import_kernel_fetches_table_and_rejects_empty_one() {
+    let (agent, _) = start_agent(Behaviour::Healthy).await;
+    let arguments = ["--insecure", "--endpoint", &agent, "import", "kernel", "--node", "lvs-1"];
+    let imported = run_lvsctl(&[&arguments[..], &["--vip-interface", "eth0"]].concat()).await;
+    assert_eq!((imported.code, imported.stdout.as_str()), (1, ""), "{}", imported.stderr);
+    assert!(imported.stderr.contains("the input is empty"), "{}", imported.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_leaves_early_is_no_failure() {
-    let (agent, _) = start(Mood::Well).await;
-    let mut command = lvsctl(&["--insecure", "--endpoint", &agent, "status"]);
+async fn closed_stdout_is_not_an_error() {
+    let (agent, _) = start_agent(Behaviour::Healthy).await;
+    let mut command = lvsctl_command(&["--insecure", "--endpoint", &agent, "status"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());
     let output = child.wait_with_output().await.unwrap();
@@ -528,20 +608,20 @@ async fn a_reader_that_leaves_early_is_no_failure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_usage_exits_with_2_and_help_with_0() {
-    assert_eq!(run(&["aply"]).await.code, 2);
-    assert_eq!(run(&["--insecure", "--endpoint", "ftp://x", "status"]).await.code, 2);
-    let missing = run(&["status"]).await;
+    assert_eq!(run_lvsctl(&["aply"]).await.code, 2);
+    assert_eq!(run_lvsctl(&["--insecure", "--endpoint", "ftp://x", "status"]).await.code, 2);
+    let missing = run_lvsctl(&["status"]).await;
     assert_eq!(missing.code, 2);
-    assert!(missing.err.contains("--ca, --cert, --key missing"), "{}", missing.err);
-    let help = run(&["--help"]).await;
-    assert_eq!((help.code, help.err.as_str()), (0, ""));
-    assert!(help.out.contains("Exit codes"), "{}", help.out);
+    assert!(missing.stderr.contains("--ca, --cert, --key missing"), "{}", missing.stderr);
+    let help = run_lvsctl(&["--help"]).await;
+    assert_eq!((help.code, help.stderr.as_str()), (0, ""));
+    assert!(help.stdout.contains("Exit codes"), "{}", help.stdout);
 }
 
-/// A certificate authority and what it signs.
-struct Authority(Issuer<'static, KeyPair>, String);
+/// A test CA: its issuer and its certificate as PEM.
+struct TestCa(Issuer<'static, KeyPair>, String);
 
-impl Authority {
+impl TestCa {
     fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -550,65 +630,74 @@ impl Authority {
         Self(Issuer::new(params, key), pem)
     }
 
-    /// A certificate for that DNS name, and its key.
-    fn sign(&self, name: &str) -> (String, String) {
+    /// Issues a certificate for `name`. Returns the certificate and its key as PEM.
+    fn issue(&self, name: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         (params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem())
     }
 }
 
-fn write(directory: &Path, name: &str, text: &str) -> PathBuf {
+fn write_file(directory: &Path, name: &str, text: &str) -> PathBuf {
     let path = directory.join(name);
     std::fs::write(&path, text).unwrap();
     path
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_checked_on_both_sides() {
-    let (ours, foreign) = (Authority::new(), Authority::new());
-    let (cert, key) = ours.sign("lvsmesh");
+async fn mutual_tls_rejects_foreign_client_and_foreign_server() {
+    let (fleet_ca, foreign_ca) = (TestCa::new(), TestCa::new());
+    let (cert, key) = fleet_ca.issue("lvsmesh");
     let tls = ServerTlsConfig::new()
         .identity(Identity::from_pem(cert, key))
-        .client_ca_root(Certificate::from_pem(&ours.1))
+        .client_ca_root(Certificate::from_pem(&fleet_ca.1))
         .timeout(Duration::from_secs(5));
-    let agent = serve(Agent::default(), Some(tls)).await.to_string();
+    let agent = serve(MockAgent::default(), Some(tls)).await.to_string();
 
     let directory = tempfile::tempdir().unwrap();
-    let ask = async |ca: &Authority, signer: &Authority| {
-        let (cert, key) = signer.sign("ann");
+    let run_version = async |ca: &TestCa, signer: &TestCa| {
+        let (cert, key) = signer.issue("ann");
         let files = [("ca", &ca.1), ("cert", &cert), ("key", &key)]
-            .map(|(name, text)| write(directory.path(), name, text).display().to_string());
+            .map(|(name, text)| write_file(directory.path(), name, text).display().to_string());
         let [ca, cert, key] = &files;
-        run(&["--endpoint", &agent, "--ca", ca, "--cert", cert, "--key", key, "version"]).await
+        run_lvsctl(&["--endpoint", &agent, "--ca", ca, "--cert", cert, "--key", key, "version"])
+            .await
     };
 
-    let known = ask(&ours, &ours).await;
-    assert_eq!(known.code, 0, "{}", known.err);
-    assert!(known.out.contains("node lvs-1 of fleet blue"), "{}", known.out);
-    // Whether the program's first words or the agent's refusal come first is a race; what it makes of either is the same.
+    let trusted = run_version(&fleet_ca, &fleet_ca).await;
+    assert_eq!(trusted.code, 0, "{}", trusted.stderr);
+    assert!(trusted.stdout.contains("node lvs-1 of fleet blue"), "{}", trusted.stdout);
+    // The client's first write races with the agent's alert. Repeat to check that both orders give the same error.
     for _ in 0..5 {
-        let stranger = ask(&ours, &foreign).await;
-        assert_eq!(stranger.code, 9, "{}", stranger.err);
-        assert!(stranger.err.contains("received fatal alert"), "{}", stranger.err);
+        let foreign_client = run_version(&fleet_ca, &foreign_ca).await;
+        assert_eq!(foreign_client.code, 9, "{}", foreign_client.stderr);
+        assert!(
+            foreign_client.stderr.contains("received fatal alert"),
+            "{}",
+            foreign_client.stderr
+        );
     }
-    let impostor = ask(&foreign, &ours).await;
-    assert_eq!(impostor.code, 9, "{}", impostor.err);
-    let bare = run(&["--endpoint", &agent, "--insecure", "version"]).await;
-    assert_eq!(bare.code, 9, "{}", bare.err);
-    assert!(bare.err.contains("this agent requires a client certificate"), "{}", bare.err);
+    let foreign_server = run_version(&foreign_ca, &fleet_ca).await;
+    assert_eq!(foreign_server.code, 9, "{}", foreign_server.stderr);
+    let plaintext = run_lvsctl(&["--endpoint", &agent, "--insecure", "version"]).await;
+    assert_eq!(plaintext.code, 9, "{}", plaintext.stderr);
+    assert!(
+        plaintext.stderr.contains("this agent requires a client certificate"),
+        "{}",
+        plaintext.stderr
+    );
 }
 
-/// `https://` in the environment, and an authority that the system trusts.
+/// The OTLP endpoint is an `https://` URL, and `SSL_CERT_FILE` makes the system trust its CA.
 #[tokio::test(flavor = "multi_thread")]
-async fn spans_go_to_a_receiver_with_a_certificate() {
+async fn spans_are_exported_to_tls_collector() {
     use std::io::Read as _;
 
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-    let authority = Authority::new();
-    let (cert, key) = authority.sign("127.0.0.1");
+    let ca = TestCa::new();
+    let (cert, key) = ca.issue("127.0.0.1");
     let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -622,7 +711,7 @@ async fn spans_go_to_a_receiver_with_a_certificate() {
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("https://{}", listener.local_addr().unwrap());
-    let heard = tokio::task::spawn_blocking(move || {
+    let collector = tokio::task::spawn_blocking(move || {
         let (mut stream, _) = listener.accept().unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         let mut tls = rustls::ServerConnection::new(tls.into()).unwrap();
@@ -631,12 +720,12 @@ async fn spans_go_to_a_receiver_with_a_certificate() {
     });
 
     let directory = tempfile::tempdir().unwrap();
-    let (agent, _) = start(Mood::Well).await;
-    let mut command = lvsctl(&["--endpoint", &agent, "--insecure", "version"]);
+    let (agent, _) = start_agent(Behaviour::Healthy).await;
+    let mut command = lvsctl_command(&["--endpoint", &agent, "--insecure", "version"]);
     command
         .env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)
-        .env("SSL_CERT_FILE", write(directory.path(), "authorities.pem", &authority.1));
-    let asked = finish(command).await;
-    assert_eq!(asked.code, 0, "{}", asked.err);
-    assert_eq!(&heard.await.unwrap().expect("it trusts the receiver"), b"PRI * HTTP/2.0");
+        .env("SSL_CERT_FILE", write_file(directory.path(), "authorities.pem", &ca.1));
+    let output = run_command(command).await;
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    assert_eq!(&collector.await.unwrap().expect("it trusts the receiver"), b"PRI * HTTP/2.0");
 }

@@ -1,4 +1,4 @@
-//! What was written against the released `lvsctl` goes on working: its commands, options and JSON.
+//! Checks that the commands, options and JSON fields of the released `lvsctl` still work.
 //!
 //! With `LVSMESH_RECORD=1`, each JSON command in `tests/upgrade/commands` gains the fields that
 //! `target/previous/lvsctl` prints and that are not yet recorded for that command.
@@ -8,11 +8,11 @@ use std::path::Path;
 use lvsmesh_proto::v1;
 use serde_json::Value;
 
-use crate::agent::{Mood, start};
-use crate::{DOCUMENT, finish, run};
+use crate::agent::{Behaviour, start_agent};
+use crate::{DOCUMENT, run_command, run_lvsctl};
 
-/// A status in which nothing is empty.
-pub(crate) fn status() -> v1::StatusResponse {
+/// Returns a status with its nested messages and lists populated.
+pub(crate) fn populated_status() -> v1::StatusResponse {
     let route = v1::DirectorRoute { sessions: vec![Default::default()], ..Default::default() };
     let vip = v1::VipStatus {
         routed: Some(v1::RoutedStatus { directors: vec![route], ..Default::default() }),
@@ -46,8 +46,8 @@ pub(crate) fn status() -> v1::StatusResponse {
     }
 }
 
-/// A table with one of everything.
-pub(crate) fn table(node: &str) -> v1::ListIpvsResponse {
+/// Returns an IPVS table with one service and one real server.
+pub(crate) fn populated_ipvs_table(node: &str) -> v1::ListIpvsResponse {
     let statistics = Some(v1::IpvsStatistics::default());
     let destination = v1::IpvsDestination {
         address: "192.0.2.3".into(),
@@ -67,24 +67,26 @@ pub(crate) fn table(node: &str) -> v1::ListIpvsResponse {
     v1::ListIpvsResponse { node: node.into(), services: vec![service], ..Default::default() }
 }
 
-/// Whether the value has what `vips[].name` names; of a list, its first item.
-fn has(value: &Value, path: &str) -> bool {
+/// Whether `value` has a field at `path`, such as `vips[].name`. `[]` selects a list's first item.
+fn has_path(value: &Value, path: &str) -> bool {
     let (step, rest) = path.split_once('.').unwrap_or((path, ""));
-    let (name, listed) = step.strip_suffix("[]").map_or((step, false), |name| (name, true));
+    let (name, is_list) = step.strip_suffix("[]").map_or((step, false), |name| (name, true));
     let found = if name.is_empty() { Some(value) } else { value.get(name) };
-    let found = if listed { found.and_then(|list| list.get(0)) } else { found };
-    found.is_some_and(|found| rest.is_empty() || has(found, rest))
+    let found = if is_list { found.and_then(|list| list.get(0)) } else { found };
+    found.is_some_and(|found| rest.is_empty() || has_path(found, rest))
 }
 
-/// Every path that [`has`] finds in the value.
-fn paths(value: &Value, at: &str) -> Vec<String> {
+/// Returns the paths of all fields in `value`, in the syntax of [`has_path`].
+fn field_paths(value: &Value, prefix: &str) -> Vec<String> {
     match value {
         Value::Object(map) if !map.is_empty() => {
-            let dot = if at.is_empty() { "" } else { "." };
-            map.iter().flat_map(|(key, value)| paths(value, &format!("{at}{dot}{key}"))).collect()
+            let dot = if prefix.is_empty() { "" } else { "." };
+            map.iter()
+                .flat_map(|(key, value)| field_paths(value, &format!("{prefix}{dot}{key}")))
+                .collect()
         }
         Value::Array(list) if list.first().is_some_and(Value::is_object) => {
-            paths(&list[0], &format!("{at}[]"))
+            field_paths(&list[0], &format!("{prefix}[]"))
         }
         Value::Null
         | Value::Bool(_)
@@ -92,20 +94,20 @@ fn paths(value: &Value, at: &str) -> Vec<String> {
         | Value::String(_)
         | Value::Array(_)
         | Value::Object(_) => {
-            vec![at.to_owned()]
+            vec![prefix.to_owned()]
         }
     }
 }
 
-/// Adds below a line of the list the fields that the previous release prints for these arguments.
-async fn record(list: &Path, line: &str, arguments: &[&str]) {
+/// Runs the previous release with `arguments`, and adds its unrecorded JSON fields below `line` in the file `list`.
+async fn record_new_fields(list: &Path, line: &str, arguments: &[&str]) {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous/lvsctl");
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env_clear();
-    let Ok(json) = serde_json::from_str(&finish(command).await.out) else { return };
+    let Ok(json) = serde_json::from_str(&run_command(command).await.stdout) else { return };
     let text = std::fs::read_to_string(list).unwrap();
     let command = |line: &str| line.split(" -").next().map(str::to_owned);
-    let (mut new, mut same_command) = (paths(&json, ""), false);
+    let (mut new, mut same_command) = (field_paths(&json, ""), false);
     for recorded in text.lines() {
         if !recorded.starts_with(' ') {
             same_command = command(recorded) == command(line);
@@ -113,14 +115,14 @@ async fn record(list: &Path, line: &str, arguments: &[&str]) {
             new.retain(|path| recorded.split(' ').all(|known| known != path));
         }
     }
-    let fields: String = new.chunks(3).map(|some| format!("  {}\n", some.join(" "))).collect();
+    let fields: String = new.chunks(3).map(|chunk| format!("  {}\n", chunk.join(" "))).collect();
     let line = format!("\n{line}\n");
     std::fs::write(list, text.replacen(&line, &format!("{line}{fields}"), 1)).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_released_command_is_taken_and_its_json_has_what_it_had() {
-    let (agent, _) = start(Mood::Full).await;
+async fn released_commands_are_accepted_and_keep_their_json_fields() {
+    let (agent, _) = start_agent(Behaviour::AllFields).await;
     let directory = tempfile::tempdir().unwrap();
     let files = [
         ("DOCUMENT", DOCUMENT),
@@ -132,50 +134,53 @@ async fn every_released_command_is_taken_and_its_json_has_what_it_had() {
         ("REPORT", ""),
         ("SNAPSHOT", ""),
     ];
-    let place = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
+    let path_of = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     for (name, text) in files {
-        std::fs::write(place(name), text).unwrap();
+        std::fs::write(path_of(name), text).unwrap();
     }
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/upgrade/commands");
     let list = std::fs::read_to_string(&file).unwrap();
     let mut lines =
         list.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).peekable();
-    let (mut commands, mut fields, mut wrong) = (0, 0, Vec::new());
+    let (mut commands, mut fields, mut problems) = (0, 0, Vec::new());
     while let Some(line) = lines.next() {
         if let Some(line) = line.strip_prefix("? ") {
             commands += 1;
             let arguments = ["lvsctl"].into_iter().chain(line.split(' '));
             let parsed = lvsmesh_ctl::usage().try_get_matches_from(arguments);
-            wrong.extend(parsed.err().map(|error| format!("{line}\n{error}")));
+            problems.extend(parsed.err().map(|error| format!("{line}\n{error}")));
             continue;
         }
         let listed = line;
         let files = files.iter().filter(|(name, _)| line.contains(name));
-        let line = files.fold(line.to_owned(), |line, (name, _)| line.replace(name, &place(name)));
+        let line =
+            files.fold(line.to_owned(), |line, (name, _)| line.replace(name, &path_of(name)));
         let connection = ["--insecure", "--endpoint", &agent, "--timeout", "5s"];
         let arguments: Vec<&str> = connection.into_iter().chain(line.split(' ')).collect();
         if line.ends_with(" json") && std::env::var_os("LVSMESH_RECORD").is_some() {
-            record(&file, listed, &arguments).await;
+            record_new_fields(&file, listed, &arguments).await;
         }
-        let told = run(&arguments).await;
+        let output = run_lvsctl(&arguments).await;
         commands += 1;
-        if told.code == 2 {
-            wrong.push(format!("{line}\n{}", told.err));
+        if output.code == 2 {
+            problems.push(format!("{line}\n{}", output.stderr));
         }
         let mut json = None;
         while let Some(expected) = lines.next_if(|line| line.starts_with(' ')) {
             let json = json.get_or_insert_with(|| {
-                serde_json::from_str::<Value>(&told.out)
-                    .unwrap_or_else(|error| panic!("{line}: {error}\n{}{}", told.out, told.err))
+                serde_json::from_str::<Value>(&output.stdout).unwrap_or_else(|error| {
+                    panic!("{line}: {error}\n{}{}", output.stdout, output.stderr)
+                })
             });
             let expected: Vec<&str> = expected.split_whitespace().collect();
             fields += expected.len();
-            let missing: Vec<&str> = expected.into_iter().filter(|path| !has(json, path)).collect();
+            let missing: Vec<&str> =
+                expected.into_iter().filter(|path| !has_path(json, path)).collect();
             if !missing.is_empty() {
-                wrong.push(format!("{line}: the JSON has no {}", missing.join(", ")));
+                problems.push(format!("{line}: the JSON has no {}", missing.join(", ")));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
     assert!(commands > 150 && fields > 300, "the list is not whole: {commands}, {fields}");
 }

@@ -1,24 +1,24 @@
-//! Which calls each command makes.
+//! The RPCs that each command makes, for `lvsctl auth can-i`.
 
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1::Permission;
 
-use crate::render::auth::Answer;
+use crate::render::auth::CommandAccess;
 
-/// A command of `lvsctl`.
+/// An `lvsctl` command and the RPCs that it needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Verb {
-    /// Its words.
+    /// Full command name, such as `node remove`.
     pub(super) name: &'static str,
-    /// The calls of the service `Control` that it cannot do without; none, if it asks no agent.
-    pub(super) calls: &'static [&'static str],
+    /// Required RPCs of the `Control` service. Empty for offline commands.
+    pub(super) rpcs: &'static [&'static str],
 }
 
-const fn verb(name: &'static str, calls: &'static [&'static str]) -> Verb {
-    Verb { name, calls }
+const fn verb(name: &'static str, rpcs: &'static [&'static str]) -> Verb {
+    Verb { name, rpcs }
 }
 
-/// Every command.
+/// All `lvsctl` commands.
 #[rustfmt::skip]
 pub(super) const VERBS: &[Verb] = &[
     verb("lint",               &[]),
@@ -101,30 +101,31 @@ pub(super) const VERBS: &[Verb] = &[
 ];
 
 impl Verb {
-    /// The command of these words.
-    pub(super) fn called(words: &str) -> Option<&'static Self> {
-        let words = words.strip_prefix("lvsctl ").unwrap_or(words);
-        VERBS.iter().find(|verb| verb.name == words)
+    /// Looks up a command by name, with or without the `lvsctl ` prefix.
+    pub(super) fn find_by_name(name: &str) -> Option<&'static Self> {
+        let name = name.strip_prefix("lvsctl ").unwrap_or(name);
+        VERBS.iter().find(|verb| verb.name == name)
     }
 
-    /// Whether somebody with these permissions may run it. A call that the agent does not know is not allowed.
-    pub(super) fn answer(&self, permissions: &[Permission]) -> Answer {
-        let mut answer = Answer {
+    /// Checks whether `permissions` allow this command. An RPC that the agent does not list is denied.
+    pub(super) fn check_access(&self, permissions: &[Permission]) -> CommandAccess {
+        let mut access = CommandAccess {
             verb: self.name,
             needs: OperatorRole::Viewer,
             allowed: true,
             only: String::new(),
         };
-        for call in self.calls {
+        for call in self.rpcs {
             let permission = permissions.iter().find(|permission| permission.call == *call);
-            let needs = permission.and_then(|permission| OperatorRole::named(&permission.role));
-            answer.needs = answer.needs.max(needs.unwrap_or(OperatorRole::Admin));
-            answer.allowed &= permission.is_some_and(|permission| permission.allowed);
+            let required_role =
+                permission.and_then(|permission| OperatorRole::named(&permission.role));
+            access.needs = access.needs.max(required_role.unwrap_or(OperatorRole::Admin));
+            access.allowed &= permission.is_some_and(|permission| permission.allowed);
             if let Some(permission) = permission.filter(|permission| !permission.only.is_empty()) {
-                answer.only.clone_from(&permission.only);
+                access.only.clone_from(&permission.only);
             }
         }
-        answer
+        access
     }
 }
 
@@ -137,26 +138,26 @@ mod tests {
     use super::*;
     use crate::args::Args;
 
-    fn leaves(command: &clap::Command, words: &str, found: &mut BTreeSet<String>) {
-        for one in command.get_subcommands() {
-            let name = format!("{words} {}", one.get_name());
-            match one.has_subcommands() {
-                true => leaves(one, &name, found),
-                false => _ = found.insert(name.trim().to_owned()),
+    fn collect_leaf_commands(command: &clap::Command, prefix: &str, names: &mut BTreeSet<String>) {
+        for subcommand in command.get_subcommands() {
+            let name = format!("{prefix} {}", subcommand.get_name());
+            match subcommand.has_subcommands() {
+                true => collect_leaf_commands(subcommand, &name, names),
+                false => _ = names.insert(name.trim().to_owned()),
             }
         }
     }
 
     #[test]
-    fn every_command_says_which_calls_it_makes() {
+    fn every_command_is_listed_with_its_rpcs() {
         let mut commands = BTreeSet::new();
-        leaves(&Args::command(), "", &mut commands);
+        collect_leaf_commands(&Args::command(), "", &mut commands);
         let listed: BTreeSet<String> = VERBS.iter().map(|verb| verb.name.to_owned()).collect();
         assert_eq!(commands, listed);
     }
 
     #[test]
-    fn a_command_needs_what_each_of_its_calls_needs() {
+    fn command_requires_permission_for_all_its_rpcs() {
         let permission = |call: &str, role: &str, allowed, only: &str| Permission {
             call: call.into(),
             role: role.into(),
@@ -168,15 +169,15 @@ mod tests {
             permission("Apply", "editor", false, ""),
             permission("Drain", "operator", true, "rs-1"),
         ];
-        let words = |verb: &str| {
-            let answer = Verb::called(verb).unwrap().answer(&permissions);
-            format!("{} {}", answer.needs, answer.word())
+        let describe_access = |verb: &str| {
+            let access = Verb::find_by_name(verb).unwrap().check_access(&permissions);
+            format!("{} {}", access.needs, access.summary())
         };
-        assert_eq!(words("get"), "viewer yes");
-        assert_eq!(words("lvsctl edit"), "editor no");
-        assert_eq!(words("drain"), "operator yes, only for rs-1");
-        assert_eq!(words("import ipvsadm"), "viewer yes");
-        assert_eq!(words("node remove"), "admin no", "the agent does not know it");
-        assert!(Verb::called("dance").is_none());
+        assert_eq!(describe_access("get"), "viewer yes");
+        assert_eq!(describe_access("lvsctl edit"), "editor no");
+        assert_eq!(describe_access("drain"), "operator yes, only for rs-1");
+        assert_eq!(describe_access("import ipvsadm"), "viewer yes");
+        assert_eq!(describe_access("node remove"), "admin no", "the agent does not know it");
+        assert!(Verb::find_by_name("dance").is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! The login that whoever rotates the CA gets from the new one.
+//! Renews the login of the operator who rotates the CA, with a certificate from the new CA.
 
 use std::path::PathBuf;
 
@@ -7,65 +7,65 @@ use rcgen::{CertificateParams, KeyPair};
 
 use crate::client::Client;
 use crate::command::context;
-use crate::config::file::File;
+use crate::config::file::ConfigFile;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::tell;
+use crate::output::print_stderr;
 use crate::private_file::write_private;
 use crate::render::time;
 use crate::tls::{Certificates, Pem};
 
-/// A key that never leaves this machine, and the request for its certificate.
+/// A private key that never leaves this machine, and its certificate signing request.
 pub(super) struct Renewal {
     key: KeyPair,
-    pub(super) request: Vec<u8>,
+    pub(super) csr: Vec<u8>,
 }
 
 impl Renewal {
     pub(super) fn new() -> Result<Self, Failure> {
-        let failed = |error: rcgen::Error| {
+        let key_error = |error: rcgen::Error| {
             Failure::new(Exit::Failed, format!("cannot generate a key: {error}"))
         };
-        let key = KeyPair::generate().map_err(failed)?;
-        let request = CertificateParams::default().serialize_request(&key).map_err(failed)?;
-        Ok(Self { key, request: request.der().to_vec() })
+        let key = KeyPair::generate().map_err(key_error)?;
+        let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
+        Ok(Self { key, csr: request.der().to_vec() })
     }
 
-    /// Stores the login: in the context that was used, or else in a new file. Returns a client with it.
-    pub(super) fn keep(
+    /// Saves the new login in the context in use, or else in a new file. Returns a client that uses the new login.
+    pub(super) fn save_login(
         self,
-        answer: v1::CreateOperatorResponse,
+        response: v1::CreateOperatorResponse,
         options: &Options,
-        old: Client,
+        old_client: Client,
     ) -> Result<Client, Failure> {
-        let operator = answer.operator.unwrap_or_default();
+        let operator = response.operator.unwrap_or_default();
         let [ca, cert, key] =
-            [answer.authority, answer.certificate, self.key.serialize_pem()].map(Pem::Text);
-        let client = old.with_certificates(Certificates::read(&ca, &cert, &key)?);
-        let mut login = File {
-            endpoints: answer.endpoints,
+            [response.authority, response.certificate, self.key.serialize_pem()].map(Pem::Text);
+        let client = old_client.with_certificates(Certificates::read(&ca, &cert, &key)?);
+        let mut login = ConfigFile {
+            endpoints: response.endpoints,
             ca: Some(ca),
             cert: Some(cert),
             key: Some(key),
             insecure: false,
-            fleet: answer.fleet,
+            fleet: response.fleet,
             operator: operator.name.clone(),
             role: operator.role,
-            until: time(operator.end_unix_ms),
+            expires_at: time(operator.end_unix_ms),
         };
-        if let Some((name, before)) =
-            options.login().filter(|(_, before)| before.operator == operator.name)
+        if let Some((name, old_login)) =
+            options.active_login().filter(|(_, old_login)| old_login.operator == operator.name)
         {
-            login.endpoints = before.endpoints;
-            context::own()?.keep(&name, &login)?;
-            tell(&format!("context {name} has a new certificate for {}", operator.name));
+            login.endpoints = old_login.endpoints;
+            context::user_contexts()?.save(&name, &login)?;
+            print_stderr(&format!("context {name} has a new certificate for {}", operator.name));
         } else {
             let file = PathBuf::from(format!("{}-{}.login", operator.name, operator.id));
-            write_private(&file, login.text().as_bytes()).map_err(|error| {
+            write_private(&file, login.to_yaml().as_bytes()).map_err(|error| {
                 Failure::new(Exit::Failed, format!("the rotation has started, but your new login cannot be written to {}: {error}", file.display()))
                     .hint("create another with `lvsctl operator create`, as root on a director")
             })?;
-            tell(&format!(
+            print_stderr(&format!(
                 "your certificate will stop working when the old CA is retired; switch to the new certificate with `lvsctl login {}`",
                 file.display()
             ));

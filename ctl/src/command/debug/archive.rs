@@ -1,4 +1,4 @@
-//! Texts become one `.tar.gz`, of bounded size.
+//! Packs text files into a `.tar.gz` of bounded size.
 
 use std::io;
 
@@ -6,55 +6,58 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use tar::{Builder, Header};
 
-/// Bytes of one text.
-const LONGEST: usize = 8 << 20;
+/// Maximum size of one file in bytes.
+const MAX_FILE_LEN: usize = 8 << 20;
 
-/// Bytes of all of them, before they are compressed.
-const MOST: usize = 64 << 20;
+/// Maximum total size in bytes, before compression.
+const MAX_TOTAL_LEN: usize = 64 << 20;
 
-/// A text in a bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Part {
-    /// `nodes/lvs-1/log.txt`.
+pub(super) struct BundleFile {
+    /// Path within the bundle, such as `nodes/lvs-1/log.txt`.
     pub(super) name: String,
     pub(super) text: String,
 }
 
-impl Part {
+impl BundleFile {
     pub(super) fn new(name: impl Into<String>, text: impl Into<String>) -> Self {
         Self { name: name.into(), text: text.into() }
     }
 }
 
-/// Cuts what is too long, and leaves out what there is no room for: the names of those are the answer.
-pub(super) fn fit(parts: &mut Vec<Part>) -> Vec<String> {
-    let (mut room, mut without) = (MOST, Vec::new());
-    for part in parts.iter_mut() {
-        if part.text.len() > LONGEST {
-            part.text.truncate(part.text.floor_char_boundary(LONGEST));
-            part.text += "\n… truncated\n";
+/// Truncates oversized files and drops files that exceed the total limit. Returns the names of the dropped files.
+pub(super) fn enforce_size_limits(files: &mut Vec<BundleFile>) -> Vec<String> {
+    let (mut remaining, mut omitted) = (MAX_TOTAL_LEN, Vec::new());
+    for file in files.iter_mut() {
+        if file.text.len() > MAX_FILE_LEN {
+            file.text.truncate(file.text.floor_char_boundary(MAX_FILE_LEN));
+            file.text += "\n… truncated\n";
         }
     }
-    parts.retain(|part| {
-        let fits = part.text.len() <= room;
+    files.retain(|file| {
+        let fits = file.text.len() <= remaining;
         if fits {
-            room -= part.text.len();
+            remaining -= file.text.len();
         } else {
-            without.push(part.name.clone());
+            omitted.push(file.name.clone());
         }
         fits
     });
-    without
+    omitted
 }
 
-/// The file, with everything in one folder.
-pub(super) fn pack(folder: &str, parts: &[Part], unix_s: u64) -> io::Result<Vec<u8>> {
+/// Returns a `.tar.gz` archive with all files under `folder`.
+pub(super) fn pack_tar_gz(
+    folder: &str,
+    files: &[BundleFile],
+    mtime_unix_s: u64,
+) -> io::Result<Vec<u8>> {
     let mut archive = Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
-    for Part { name, text } in parts {
+    for BundleFile { name, text } in files {
         let mut header = Header::new_gnu();
         header.set_size(text.len() as u64);
         header.set_mode(0o600);
-        header.set_mtime(unix_s);
+        header.set_mtime(mtime_unix_s);
         archive.append_data(&mut header, format!("{folder}/{name}"), text.as_bytes())?;
     }
     archive.into_inner()?.finish()
@@ -67,33 +70,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_too_long_is_cut_and_what_is_too_much_left_out() {
-        let mut parts: Vec<Part> =
-            (0..9).map(|number| Part::new(format!("{number}"), "ä".repeat(LONGEST))).collect();
-        parts.push(Part::new("last", "short"));
-        let without = fit(&mut parts);
-        assert_eq!(without, ["7", "8"], "each is a little longer than an eighth");
-        assert!(parts.iter().map(|part| part.text.len()).sum::<usize>() <= MOST);
-        assert!(parts[0].text.ends_with("truncated\n"));
-        assert_eq!(parts.last().unwrap().name, "last");
+    fn long_files_are_truncated_and_excess_files_omitted() {
+        let mut files: Vec<BundleFile> = (0..9)
+            .map(|number| BundleFile::new(format!("{number}"), "ä".repeat(MAX_FILE_LEN)))
+            .collect();
+        files.push(BundleFile::new("last", "short"));
+        let omitted = enforce_size_limits(&mut files);
+        assert_eq!(omitted, ["7", "8"], "each is a little longer than an eighth");
+        assert!(files.iter().map(|part| part.text.len()).sum::<usize>() <= MAX_TOTAL_LEN);
+        assert!(files[0].text.ends_with("truncated\n"));
+        assert_eq!(files.last().unwrap().name, "last");
     }
 
     #[test]
-    fn a_bundle_is_a_folder_that_tar_reads() {
-        let long = format!("nodes/{}/log.txt", "n".repeat(120));
-        let parts = [Part::new("a.txt", "one\n"), Part::new(long.clone(), "two\n")];
-        let packed = pack("bundle", &parts, 1).unwrap();
+    fn bundle_is_a_readable_tar_with_one_directory() {
+        let long_name = format!("nodes/{}/log.txt", "n".repeat(120));
+        let files =
+            [BundleFile::new("a.txt", "one\n"), BundleFile::new(long_name.clone(), "two\n")];
+        let packed = pack_tar_gz("bundle", &files, 1).unwrap();
         let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(packed.as_slice()));
-        let mut read = Vec::new();
+        let mut entries = Vec::new();
         for entry in archive.entries().unwrap() {
             let mut entry = entry.unwrap();
             assert_eq!(entry.header().mode().unwrap(), 0o600);
             let mut text = String::new();
             entry.read_to_string(&mut text).unwrap();
-            read.push((entry.path().unwrap().display().to_string(), text));
+            entries.push((entry.path().unwrap().display().to_string(), text));
         }
-        let expected = [("a.txt", "one\n"), (&long, "two\n")]
+        let expected = [("a.txt", "one\n"), (&long_name, "two\n")]
             .map(|(name, text)| (format!("bundle/{name}"), text.to_owned()));
-        assert_eq!(read, expected);
+        assert_eq!(entries, expected);
     }
 }

@@ -9,13 +9,13 @@ use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::archive::{Part, fit, pack};
-use super::collect::{self, Findings};
-use super::redact_text::{LEFT_OUT, Secrets};
-use crate::client::{Client, Repeat};
+use super::archive::{BundleFile, enforce_size_limits, pack_tar_gz};
+use super::collect::{self, Collected};
+use super::redact_text::{REDACTION_NOTICE, Secrets};
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, json, present, yaml};
+use crate::output::{Outcome, format_output, to_json, to_yaml};
 use crate::private_file::write_private;
 use crate::render::{self, time};
 
@@ -35,74 +35,74 @@ pub(crate) struct Bundle {
 }
 
 impl Bundle {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let moment = time(u64::try_from(now.as_millis()).unwrap_or_default());
+        let timestamp = time(u64::try_from(now.as_millis()).unwrap_or_default());
         let client = options.client()?;
-        let (fleet, parts, silent) = gathered(&client, &moment).await?;
-        let folder = format!("lvsmesh-{fleet}-{}", moment.replace([':', '-'], ""));
+        let (fleet, files, missing) = collect_bundle(&client, &timestamp).await?;
+        let folder = format!("lvsmesh-{fleet}-{}", timestamp.replace([':', '-'], ""));
         let file = self.file.unwrap_or_else(|| format!("{folder}.tar.gz").into());
-        let shown = file.display().to_string();
-        let packed = pack(&folder, &parts, now.as_secs());
+        let display_path = file.display().to_string();
+        let packed = pack_tar_gz(&folder, &files, now.as_secs());
         let written = packed.and_then(|bytes| write_private(&file, &bytes).map(|()| bytes.len()));
         let bytes = written.map_err(|error| {
-            Failure::new(Exit::Failed, format!("cannot write {shown}: {error}"))
+            Failure::new(Exit::Failed, format!("cannot write {display_path}: {error}"))
         })?;
-        let json = Json { file: &shown, bytes, silent: &silent };
-        let text = present(options.format(), &json, || {
+        let json = Json { file: &display_path, bytes, silent: &missing };
+        let text = format_output(options.format(), &json, || {
             format!(
-                "wrote {shown} ({} KiB); MANIFEST.txt in it lists what was omitted\n",
+                "wrote {display_path} ({} KiB); MANIFEST.txt in it lists what was omitted\n",
                 bytes.div_ceil(1024)
             )
         })?;
-        let complaint = silent.iter().map(|line| format!("missing: {line}\n")).collect();
-        Ok(Done { complaint, ..Done::printed(text) })
+        let stderr = missing.iter().map(|line| format!("missing: {line}\n")).collect();
+        Ok(Outcome { stderr, ..Outcome::success(text) })
     }
 }
 
-/// The fleet's name, the texts without secrets, and who was silent.
-async fn gathered(
+/// Collects and redacts the bundle. Returns the fleet name, the files, and the items that could not be collected.
+async fn collect_bundle(
     client: &Client,
-    moment: &str,
-) -> Result<(String, Vec<Part>, Vec<String>), Failure> {
+    timestamp: &str,
+) -> Result<(String, Vec<BundleFile>, Vec<String>), Failure> {
     let mut status = client
-        .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+        .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await?;
-    super::redact_fields::status(&mut status);
-    let mut found = Findings::default();
-    found.parts.push(Part::new("status.txt", render::status::table(&status, true)));
-    found.parts.push(Part::new("status.json", json(&render::status::json(&status))?));
-    let desired = collect::desired(client, &mut found).await;
+    super::redact_fields::redact_status(&mut status);
+    let mut collected = Collected::default();
+    collected.files.push(BundleFile::new("status.txt", render::status::table(&status, true)));
+    collected.files.push(BundleFile::new("status.json", to_json(&render::status::json(&status))?));
+    let desired = collect::document_and_history(client, &mut collected).await;
     let revision = desired.as_ref().map_or(0, |desired| desired.revision);
     let document = desired.and_then(|desired| Document::try_from(desired.document?).ok());
     let mut document = document.as_ref().map_or(Value::Null, document::encode);
-    let secrets = Secrets::take(&mut document);
-    let text = format!("# revision {revision}\n{}", yaml(&Tree(&document))?);
-    found.parts.push(Part::new("document.yaml", text));
-    collect::fleet(client, &mut found).await;
-    collect::nodes(client, &status, &mut found).await;
+    let secrets = Secrets::extract(&mut document);
+    let text = format!("# revision {revision}\n{}", to_yaml(&Tree(&document))?);
+    collected.files.push(BundleFile::new("document.yaml", text));
+    collect::fleet_diagnostics(client, &mut collected).await;
+    collect::node_diagnostics(client, &status, &mut collected).await;
 
-    let Findings { mut parts, silent } = found;
-    let silent: Vec<String> = silent.iter().map(|line| secrets.out_of(line)).collect();
-    for part in &mut parts {
-        part.text = secrets.out_of(&part.text);
+    let Collected { mut files, missing } = collected;
+    let missing: Vec<String> = missing.iter().map(|line| secrets.redact(line)).collect();
+    for file in &mut files {
+        file.text = secrets.redact(&file.text);
     }
-    let without = fit(&mut parts);
-    let manifest = manifest(&status, moment, &parts, &silent, &without);
-    parts.insert(0, Part::new("MANIFEST.txt", manifest));
-    Ok((status.fleet, parts, silent))
+    let omitted = enforce_size_limits(&mut files);
+    let manifest = render_manifest(&status, timestamp, &files, &missing, &omitted);
+    files.insert(0, BundleFile::new("MANIFEST.txt", manifest));
+    Ok((status.fleet, files, missing))
 }
 
-fn manifest(
+fn render_manifest(
     status: &v1::StatusResponse,
-    moment: &str,
-    parts: &[Part],
-    silent: &[String],
-    without: &[String],
+    timestamp: &str,
+    parts: &[BundleFile],
+    missing: &[String],
+    omitted: &[String],
 ) -> String {
-    let list = |heading: &str, lines: &[String]| match lines {
+    let render_section = |heading: &str, lines: &[String]| match lines {
         [] => String::new(),
         lines => {
             let lines: String = lines.iter().map(|line| format!("  {line}\n")).collect();
@@ -112,17 +112,16 @@ fn manifest(
     let files = parts.iter().map(|part| format!("{:>9}  {}", part.text.len(), part.name));
     let files: Vec<String> = files.collect();
     format!(
-        "fleet {} at {moment}, as seen by {}; lvsctl {}\n{}{}{}\nRedacted everywhere:\n{LEFT_OUT}\n",
+        "fleet {} at {timestamp}, as seen by {}; lvsctl {}\n{}{}{}\nRedacted everywhere:\n{REDACTION_NOTICE}\n",
         status.fleet,
         status.answered_by,
         env!("CARGO_PKG_VERSION"),
-        list("Bytes and files", &files),
-        list("Unreachable", silent),
-        list("Omitted to limit the size of the bundle", without),
+        render_section("Bytes and files", &files),
+        render_section("Unreachable", missing),
+        render_section("Omitted to limit the size of the bundle", omitted),
     )
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     file: &'a str,

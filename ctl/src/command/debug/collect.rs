@@ -1,129 +1,151 @@
-//! Asks the fleet for everything that tells of a fault.
+//! Collects diagnostic data from the fleet for the support bundle.
 
 use futures_util::StreamExt as _;
 use lvsmesh_proto::v1;
 use tokio_stream::iter;
 
-use super::super::doctor::examined;
-use super::archive::Part;
+use super::super::doctor::diagnose_node;
+use super::archive::BundleFile;
 use super::redact_fields;
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::error::Failure;
 use crate::render;
-use crate::render::colour::Paint;
+use crate::render::colour::Painter;
 use lvsmesh_interop::ipvsadm::listing::View;
 
-/// Nodes that are asked at the same time.
-const AT_ONCE: usize = 8;
+/// Maximum number of nodes queried concurrently.
+const MAX_CONCURRENT_NODES: usize = 8;
 
-/// What was found, and who was silent.
+/// The files collected so far, and the items that could not be collected.
 #[derive(Debug, Default)]
-pub(super) struct Findings {
-    pub(super) parts: Vec<Part>,
-    /// `log of rs-1: its version does not know the question`.
-    pub(super) silent: Vec<String>,
+pub(super) struct Collected {
+    pub(super) files: Vec<BundleFile>,
+    /// One line for each item that could not be collected, in the form `ITEM: CAUSE`.
+    pub(super) missing: Vec<String>,
 }
 
-impl Findings {
-    /// Takes what was answered, or notes why nothing was.
-    fn take<A>(&mut self, what: &str, answer: Result<A, Failure>) -> Option<A> {
-        answer.map_err(|failure| self.silent.push(format!("{what}: {}", failure.message))).ok()
+impl Collected {
+    /// Returns the response, or records the error in `missing`.
+    fn ok_or_record<A>(&mut self, item: &str, result: Result<A, Failure>) -> Option<A> {
+        result.map_err(|failure| self.missing.push(format!("{item}: {}", failure.message))).ok()
     }
 
-    fn add(&mut self, name: impl Into<String>, text: impl Into<String>) {
-        self.parts.push(Part::new(name, text));
+    fn add_file(&mut self, name: impl Into<String>, text: impl Into<String>) {
+        self.files.push(BundleFile::new(name, text));
     }
 }
 
-/// The revision in force, and the history.
-pub(super) async fn desired(client: &Client, found: &mut Findings) -> Option<v1::GetResponse> {
+/// Adds the revision history to `collected`, and returns the current revision.
+pub(super) async fn document_and_history(
+    client: &Client,
+    collected: &mut Collected,
+) -> Option<v1::GetResponse> {
     let get =
-        client.call(Repeat::Freely, v1::GetRequest { revision: 0 }, async |control, request| {
+        client.call(Retry::Idempotent, v1::GetRequest { revision: 0 }, async |control, request| {
             control.get(request).await
         });
-    let get = found.take("the document", get.await);
-    let history =
-        client.call(Repeat::Freely, v1::HistoryRequest { limit: 0 }, async |control, request| {
-            control.history(request).await
-        });
-    let mut history = found.take("the history", history.await).unwrap_or_default();
-    redact_fields::history(&mut history);
-    found.add("history.txt", render::history::table(&history.revisions, &history.acts, 0));
+    let get = collected.ok_or_record("the document", get.await);
+    let history = client.call(
+        Retry::Idempotent,
+        v1::HistoryRequest { limit: 0 },
+        async |control, request| control.history(request).await,
+    );
+    let mut history = collected.ok_or_record("the history", history.await).unwrap_or_default();
+    redact_fields::redact_history(&mut history);
+    collected.add_file("history.txt", render::history::table(&history.revisions, &history.acts, 0));
     get
 }
 
-/// What the fleet as a whole says.
-pub(super) async fn fleet(client: &Client, found: &mut Findings) {
+/// Collects the events, certificates and pending kernel changes.
+pub(super) async fn fleet_diagnostics(client: &Client, collected: &mut Collected) {
     let events = client.call(
-        Repeat::Freely,
+        Retry::Idempotent,
         v1::ListEventsRequest { limit: 0 },
         async |control, request| control.list_events(request).await,
     );
-    if let Some(mut answer) = found.take("the events", events.await) {
-        answer.events.iter_mut().for_each(redact_fields::event);
-        found.add("events.txt", render::events::table(&answer.events, true));
+    if let Some(mut response) = collected.ok_or_record("the events", events.await) {
+        response.events.iter_mut().for_each(redact_fields::redact_event);
+        collected.add_file("events.txt", render::events::table(&response.events, true));
     }
     let certificates =
-        client.call(Repeat::Freely, v1::ListCertificatesRequest {}, async |control, request| {
+        client.call(Retry::Idempotent, v1::ListCertificatesRequest {}, async |control, request| {
             control.list_certificates(request).await
         });
-    if let Some(answer) = found.take("the certificates", certificates.await) {
-        found.add("certificates.txt", render::certificates::page(&answer));
+    if let Some(response) = collected.ok_or_record("the certificates", certificates.await) {
+        collected.add_file("certificates.txt", render::certificates::status_report(&response));
     }
-    let plan = client.call(Repeat::Freely, v1::PlanRequest::default(), async |control, request| {
-        control.plan(request).await
-    });
-    if let Some(answer) = found.take("pending kernel changes", plan.await) {
-        let idle = format!("in sync with revision {}", answer.revision);
-        found.add("kernels.txt", render::plan::operations(&answer.nodes, &idle, Paint(false)));
+    let plan =
+        client.call(Retry::Idempotent, v1::PlanRequest::default(), async |control, request| {
+            control.plan(request).await
+        });
+    if let Some(response) = collected.ok_or_record("pending kernel changes", plan.await) {
+        let in_sync_text = format!("in sync with revision {}", response.revision);
+        collected.add_file(
+            "kernels.txt",
+            render::plan::node_operations(&response.nodes, &in_sync_text, Painter(false)),
+        );
     }
 }
 
-/// What each node says.
-pub(super) async fn nodes(client: &Client, status: &v1::StatusResponse, found: &mut Findings) {
+/// Collects the diagnostics of every node.
+pub(super) async fn node_diagnostics(
+    client: &Client,
+    status: &v1::StatusResponse,
+    collected: &mut Collected,
+) {
     let mut nodes: Vec<&v1::NodeStatus> = status.nodes.iter().collect();
-    // Directors first: what there is no room for is of the others.
+    // Directors come first, so that the size limit drops other nodes' files.
     let is_director = |node: &v1::NodeStatus| node.roles.iter().any(|role| role == "director");
     nodes.sort_by_key(|node| (!is_director(node), node.name.clone()));
-    let asked = iter(nodes).map(|node| one(client, node, is_director(node), &status.answered_by));
-    let mut answers = asked.buffered(AT_ONCE);
-    while let Some(Findings { parts, silent }) = answers.next().await {
-        found.parts.extend(parts);
-        found.silent.extend(silent);
+    let requests =
+        iter(nodes).map(|node| collect_node(client, node, is_director(node), &status.answered_by));
+    let mut responses = requests.buffered(MAX_CONCURRENT_NODES);
+    while let Some(Collected { files, missing }) = responses.next().await {
+        collected.files.extend(files);
+        collected.missing.extend(missing);
     }
 }
 
-async fn one(client: &Client, node: &v1::NodeStatus, director: bool, asked: &str) -> Findings {
-    let mut found = Findings::default();
+async fn collect_node(
+    client: &Client,
+    node: &v1::NodeStatus,
+    is_director: bool,
+    via_node: &str,
+) -> Collected {
+    let mut collected = Collected::default();
     let name = &node.name;
     let folder = format!("nodes/{name}");
-    let doctor = examined(client, node, asked).await;
-    found.add(format!("{folder}/doctor.txt"), render::doctor::table(&[doctor]));
+    let doctor = diagnose_node(client, node, via_node).await;
+    collected.add_file(format!("{folder}/doctor.txt"), render::doctor::table(&[doctor]));
     if !node.reachable {
-        found.silent.push(format!("{name}: its agent is unreachable from {asked}"));
-        return found;
+        collected.missing.push(format!("{name}: its agent is unreachable from {via_node}"));
+        return collected;
     }
     let request = v1::DescribeRequest { node: name.clone() };
     let described = client
-        .call(Repeat::Freely, request, async |control, request| control.describe(request).await);
-    if let Some(answer) = found.take(&format!("log and metrics of {name}"), described.await) {
-        let running = answer.running_ms / 1000;
-        let about = format!("lvs-agent {}, running for {running} s\n", answer.version);
-        found.add(format!("{folder}/agent.txt"), about);
-        found.add(format!("{folder}/log.txt"), answer.log);
-        found.add(format!("{folder}/metrics.txt"), answer.metrics);
+        .call(Retry::Idempotent, request, async |control, request| control.describe(request).await);
+    if let Some(response) =
+        collected.ok_or_record(&format!("log and metrics of {name}"), described.await)
+    {
+        let uptime_s = response.running_ms / 1000;
+        let about = format!("lvs-agent {}, running for {uptime_s} s\n", response.version);
+        collected.add_file(format!("{folder}/agent.txt"), about);
+        collected.add_file(format!("{folder}/log.txt"), response.log);
+        collected.add_file(format!("{folder}/metrics.txt"), response.metrics);
     }
-    if director {
+    if is_director {
         let request = v1::ListIpvsRequest { node: name.clone() };
-        let table = client.call(Repeat::Freely, request, async |control, request| {
+        let table = client.call(Retry::Idempotent, request, async |control, request| {
             control.list_ipvs(request).await
         });
-        if let Some(answer) = found.take(&format!("the IPVS table of {name}"), table.await) {
-            found.add(
+        if let Some(response) =
+            collected.ok_or_record(&format!("the IPVS table of {name}"), table.await)
+        {
+            collected.add_file(
                 format!("{folder}/ipvs.txt"),
-                lvsmesh_interop::ipvsadm::listing::listing(&answer, View::Wide),
+                lvsmesh_interop::ipvsadm::listing::listing(&response, View::Wide),
             );
         }
     }
-    found
+    collected
 }

@@ -1,25 +1,24 @@
-//! What must not leave the fleet: it is found in the document and in what people wrote, and taken out of every text.
+//! Finds the secrets in the document, and redacts them and common secret patterns from any text.
 
 use std::collections::BTreeSet;
 
 use lvsmesh_core::document::Value;
 use regex_lite::Regex;
 
-/// Stands in the place of a secret.
-pub(super) const GONE: &str = "***";
+pub(super) const REDACTED: &str = "***";
 
-/// Whatever is shorter tells nothing, and would take words out of every line.
-const SHORTEST: usize = 4;
+/// Shorter secrets are not searched for, because they reveal little and would match ordinary words.
+const MIN_SECRET_LEN: usize = 4;
 
-/// What is told of it, for whoever attaches the bundle somewhere.
-pub(super) const LEFT_OUT: &str = "\
+/// Description of the redacted data, for the bundle's manifest.
+pub(super) const REDACTION_NOTICE: &str = "\
 VRRP passwords, values of headers, payloads and expected replies of health checks, names and addresses
 of mail accounts, URL paths and queries, join tokens, keys, values after `token=`,
 `password=` and the like, and the messages given for changes, drains and overrides.
 No files were collected: not agent.toml, not keys, and not files that the document refers to.";
 
-/// Keys of the document that may have a secret, below the key that their object stands at; beside each `user`.
-const HIDDEN: &[(&str, &str)] = &[
+/// Document keys that may hold a secret, as `(parent key, key)`. Every `user` key is secret too.
+const SECRET_KEYS: &[(&str, &str)] = &[
     ("auth", "pass"),
     ("headers", "value"),
     ("check", "payload"),
@@ -30,81 +29,83 @@ const HIDDEN: &[(&str, &str)] = &[
     ("mail", "from"),
 ];
 
-fn is_hidden(at: &str, key: &str) -> bool {
-    key == "user" || HIDDEN.contains(&(at, key))
+fn is_secret_key(parent_key: &str, key: &str) -> bool {
+    key == "user" || SECRET_KEYS.contains(&(parent_key, key))
 }
 
-/// Keys that have a URL, or what stands behind its host; beside each `url`.
-const URLS: &[(&str, &str)] = &[("check", "path"), ("etcd", "endpoints")];
+/// Document keys that hold a URL or a URL path, as `(parent key, key)`, in addition to every `url` key.
+const URL_KEYS: &[(&str, &str)] = &[("check", "path"), ("etcd", "endpoints")];
 
-fn has_url(at: &str, key: &str) -> bool {
-    key == "url" || URLS.contains(&(at, key))
+fn is_url_key(parent_key: &str, key: &str) -> bool {
+    key == "url" || URL_KEYS.contains(&(parent_key, key))
 }
 
-/// What is known to be secret, and how secrets look that nobody knows.
+/// Redacts the secrets found in the document, and text that matches common secret patterns.
 #[derive(Debug)]
 pub(super) struct Secrets {
-    /// The longest first: one may be part of another.
+    /// Sorted longest first, because one secret may contain another.
     known: Vec<String>,
-    forms: Vec<(Regex, &'static str)>,
+    patterns: Vec<(Regex, &'static str)>,
 }
 
 impl Secrets {
-    /// Takes the secrets out of the document. What people wrote is known by the rest.
-    pub(super) fn take(document: &mut Value) -> Self {
+    /// Redacts the secrets in `document`, and remembers them for `redact`.
+    pub(super) fn extract(document: &mut Value) -> Self {
         let mut known = BTreeSet::new();
-        hide(document, "", &mut known);
-        known.retain(|text| text.len() >= SHORTEST);
-        // As other programs' messages quote it.
+        redact_tree(document, "", &mut known);
+        known.retain(|text| text.len() >= MIN_SECRET_LEN);
+        // Also match the escaped form that appears in other programs' messages.
         let quoted = known.iter().map(|text| format!("{text:?}"));
         let quoted: Vec<String> = quoted.map(|text| text[1..text.len() - 1].to_owned()).collect();
         known.extend(quoted);
         let mut known: Vec<String> = known.into_iter().collect();
         known.sort_by_key(|text| std::cmp::Reverse(text.len()));
-        Self { known, forms: forms() }
+        Self { known, patterns: secret_patterns() }
     }
 
-    /// The text without them.
-    pub(super) fn out_of(&self, text: &str) -> String {
+    /// Returns `text` with all secrets redacted.
+    pub(super) fn redact(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for secret in self.known.iter().filter(|secret| !secret.is_empty()) {
-            text = without(&text, secret);
+            text = redact_word(&text, secret);
         }
-        for (form, instead) in &self.forms {
-            text = form.replace_all(&text, *instead).into_owned();
+        for (pattern, replacement) in &self.patterns {
+            text = pattern.replace_all(&text, *replacement).into_owned();
         }
         text
     }
 }
 
-fn hide(value: &mut Value, at: &str, known: &mut BTreeSet<String>) {
+fn redact_tree(value: &mut Value, parent_key: &str, known: &mut BTreeSet<String>) {
     match value {
         Value::Map(entries) => {
             for (key, value) in entries {
-                if is_hidden(at, key) {
-                    take(value, known);
-                } else if has_url(at, key) {
-                    cut(value, known);
+                if is_secret_key(parent_key, key) {
+                    redact_value(value, known);
+                } else if is_url_key(parent_key, key) {
+                    redact_url(value, known);
                 } else {
-                    hide(value, key, known);
+                    redact_tree(value, key, known);
                 }
             }
         }
-        Value::List(values) => values.iter_mut().for_each(|value| hide(value, at, known)),
+        Value::List(values) => {
+            values.iter_mut().for_each(|value| redact_tree(value, parent_key, known))
+        }
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Float(_) | Value::Text(_) => {}
     }
 }
 
-fn take(value: &mut Value, known: &mut BTreeSet<String>) {
+fn redact_value(value: &mut Value, known: &mut BTreeSet<String>) {
     match value {
-        Value::Text(text) => _ = known.insert(std::mem::replace(text, GONE.to_owned())),
-        Value::List(values) => values.iter_mut().for_each(|value| take(value, known)),
+        Value::Text(text) => _ = known.insert(std::mem::replace(text, REDACTED.to_owned())),
+        Value::List(values) => values.iter_mut().for_each(|value| redact_value(value, known)),
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Float(_) | Value::Map(_) => {}
     }
 }
 
-/// Keeps scheme and host of a URL, or a path without its query.
-fn cut(value: &mut Value, known: &mut BTreeSet<String>) {
+/// Reduces a URL to its scheme and host, or a path to the part before its query.
+fn redact_url(value: &mut Value, known: &mut BTreeSet<String>) {
     match value {
         Value::Text(text) => {
             let (scheme, rest) = match text.split_once("://") {
@@ -112,45 +113,45 @@ fn cut(value: &mut Value, known: &mut BTreeSet<String>) {
                 None => (String::new(), text.as_str()),
             };
             let path = rest.find(if scheme.is_empty() { '?' } else { '/' });
-            let (host, behind) = rest.split_at(path.unwrap_or(rest.len()));
+            let (host, tail) = rest.split_at(path.unwrap_or(rest.len()));
             let (user, host) = host.rsplit_once('@').unwrap_or(("", host));
-            let told = if behind.len() > 1 { GONE } else { "" };
-            let shown = format!("{scheme}{host}{told}");
-            known.extend([user, behind].map(ToOwned::to_owned));
-            *text = shown;
+            let marker = if tail.len() > 1 { REDACTED } else { "" };
+            let redacted = format!("{scheme}{host}{marker}");
+            known.extend([user, tail].map(ToOwned::to_owned));
+            *text = redacted;
         }
-        Value::List(values) => values.iter_mut().for_each(|value| cut(value, known)),
+        Value::List(values) => values.iter_mut().for_each(|value| redact_url(value, known)),
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Float(_) | Value::Map(_) => {}
     }
 }
 
-/// Whole words alone: `1111` is no part of port 11112.
-fn without(text: &str, secret: &str) -> String {
+/// Redacts whole-word occurrences of `secret`. For example, `1111` does not match in port 11112.
+fn redact_word(text: &str, secret: &str) -> String {
     let is_word = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
-    let begins = is_word(secret.chars().next());
-    let ends = is_word(secret.chars().next_back());
-    let (mut left, mut rest) = (String::with_capacity(text.len()), text);
-    while let Some(at) = rest.find(secret) {
-        let (before, found) = rest.split_at(at);
+    let starts_with_word = is_word(secret.chars().next());
+    let ends_with_word = is_word(secret.chars().next_back());
+    let (mut output, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some(index) = rest.find(secret) {
+        let (before, found) = rest.split_at(index);
         let after = &found[secret.len()..];
-        left += before;
-        let inside = (begins && is_word(left.chars().next_back()))
-            || (ends && is_word(after.chars().next()));
-        if inside {
-            // On behind its first character: it may begin again within itself.
+        output += before;
+        let is_inside_word = (starts_with_word && is_word(output.chars().next_back()))
+            || (ends_with_word && is_word(after.chars().next()));
+        if is_inside_word {
+            // Advance by one character only, because matches may overlap.
             let next = found.chars().next().map_or(0, char::len_utf8);
-            left += &found[..next];
+            output += &found[..next];
             rest = &found[next..];
         } else {
-            left += GONE;
+            output += REDACTED;
             rest = after;
         }
     }
-    left + rest
+    output + rest
 }
 
-/// How secrets look, and what is left of them.
-fn forms() -> Vec<(Regex, &'static str)> {
+/// Returns regular expressions for common secret formats, each with its replacement.
+fn secret_patterns() -> Vec<(Regex, &'static str)> {
     [
         (
             r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*PRIVATE KEY-----|$)",
@@ -166,7 +167,7 @@ fn forms() -> Vec<(Regex, &'static str)> {
         (r"(?i)\b(bearer|basic) +[a-z0-9+/._~=-]{6,}", "$1 ***"),
     ]
     .into_iter()
-    .filter_map(|(form, instead)| Some((Regex::new(form).ok()?, instead)))
+    .filter_map(|(pattern, replacement)| Some((Regex::new(pattern).ok()?, replacement)))
     .collect()
 }
 
@@ -177,19 +178,19 @@ mod tests {
 
     use super::*;
 
-    fn tree(text: &str) -> Value {
+    fn parse_yaml(text: &str) -> Value {
         text::yaml(&Text::decode(text.into()).unwrap()).unwrap()
     }
 
     #[test]
-    fn every_form_can_be_used() {
-        assert_eq!(forms().len(), 6);
+    fn all_secret_patterns_compile() {
+        assert_eq!(secret_patterns().len(), 6);
     }
 
     #[test]
-    fn each_key_of_the_document_is_known_to_have_secrets_or_none() {
-        /// Keys with text that tells nothing to strangers. A new key needs a line here or above, and thought.
-        const SHOWN: &str = "
+    fn every_document_key_is_classified_as_secret_or_public() {
+        /// Keys that hold no secrets. Review each new key, and add it here or to `SECRET_KEYS` or `URL_KEYS`.
+        const PUBLIC_KEYS: &str = "
             RealServer: address port weight upper_threshold lower_threshold forwarding tunnel
             DnsSource: name record port weight servers interval
             ConsulSource: service datacenter tags token_file verify ca_file cert_file key_file
@@ -225,7 +226,7 @@ mod tests {
             Document: fleet vips pools services
             Service: name vip addresses port protocol fwmark ports scheduler flags one_packet forwarding tunnel gateway persistence persistence_netmask persistence_prefix persistence_engine pool probe passive_check
         ";
-        let places = [
+        let parent_keys = [
             ("Auth", "auth"),
             ("Header", "headers"),
             ("Check", "check"),
@@ -233,18 +234,18 @@ mod tests {
             ("EtcdSource", "etcd"),
         ];
         for object in objects() {
-            let line = SHOWN
+            let line = PUBLIC_KEYS
                 .lines()
                 .map(str::trim)
                 .find_map(|line| line.split_once(':').filter(|(name, _)| *name == object.name));
-            let shown: Vec<&str> =
+            let public_keys: Vec<&str> =
                 line.map(|(_, keys)| keys.split(' ').collect()).unwrap_or_default();
-            let place = places.iter().find(|(name, _)| *name == object.name);
-            let place = place.map_or("", |(_, at)| *at);
+            let parent_key = parent_keys.iter().find(|(name, _)| *name == object.name);
+            let parent_key = parent_key.map_or("", |(_, at)| *at);
             for key in object.names() {
-                let hidden = is_hidden(place, key) || has_url(place, key);
+                let is_redacted = is_secret_key(parent_key, key) || is_url_key(parent_key, key);
                 assert!(
-                    hidden != shown.contains(&key),
+                    is_redacted != public_keys.contains(&key),
                     "{}.{key}: may it have a secret?",
                     object.name
                 );
@@ -253,14 +254,14 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_found_wherever_they_were_written() {
-        let mut document = tree(
+    fn secrets_are_redacted_from_document_and_free_text() {
+        let mut document = parse_yaml(
             "vips: [{name: web, vrrp: {auth: {pass: '1111'}}}]\n\
              pools:\n\
              - {name: web, check: {kind: http, path: '/up?key=abcd', headers: [{name: X-Key, value: h3ader}]}}\n\
              - {name: mail, discovery: {http: {url: 'https://ann:pa55@example.org:8443/list?t=0ken'}}}\n",
         );
-        let secrets = Secrets::take(&mut document);
+        let secrets = Secrets::extract(&mut document);
         let written = format!("{document:?}");
         for secret in ["1111", "abcd", "h3ader", "ann", "pa55", "0ken"] {
             assert!(!written.contains(secret), "{secret}: {written}");
@@ -279,7 +280,7 @@ mod tests {
             ("node lvs-1 of lvsmesh is well",                "node lvs-1 of lvsmesh is well"),
         ];
         for (text, expected) in cases {
-            assert_eq!(secrets.out_of(text), expected);
+            assert_eq!(secrets.redact(text), expected);
         }
     }
 }

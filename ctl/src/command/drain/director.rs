@@ -7,54 +7,55 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use crate::client::{Client, Repeat};
-use crate::command::submit_revision::author;
+use crate::client::{Client, Retry};
+use crate::command::submit_revision::local_author;
 use crate::error::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, present, tell};
+use crate::output::{Outcome, format_output, print_stderr};
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     director: &'a str,
     vips: &'a [String],
 }
 
-/// `wait`: how long to wait for its packets to cease.
+/// Drains a director. With `wait_timeout`, also waits up to that long until the director receives no packets.
 pub(super) async fn drain(
     options: &Options,
     name: String,
     message: String,
-    wait: Option<Duration>,
-) -> Result<Done, Failure> {
+    wait_timeout: Option<Duration>,
+) -> Result<Outcome, Failure> {
     let client = options.client()?;
-    let v1::DrainDirectorResponse { vips, warnings } = ask(&client, &name, message, false).await?;
-    if let Some(deadline) = wait {
-        settle(&client, &name, &vips, deadline)
+    let v1::DrainDirectorResponse { vips, warnings } =
+        call_drain_director(&client, &name, message, false).await?;
+    if let Some(timeout) = wait_timeout {
+        wait_until_idle(&client, &name, &vips, timeout)
             .await
             .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
     }
-    let text = present(options.format(), &Json { director: &name, vips: &vips }, || {
-        let verb = if wait.is_some() { "gets no more packets for" } else { "is being drained of" };
+    let text = format_output(options.format(), &Json { director: &name, vips: &vips }, || {
+        let verb =
+            if wait_timeout.is_some() { "gets no more packets for" } else { "is being drained of" };
         format!(
             "{name} {verb} VIP group {}; undo with `lvsctl undrain --director {name}`\n",
             vips.join(", ")
         )
     })?;
-    Ok(Done::printed(text).with_warnings(&warnings))
+    Ok(Outcome::success(text).with_warnings(&warnings))
 }
 
-pub(super) async fn undrain(options: &Options, name: String) -> Result<Done, Failure> {
-    let vips = ask(&options.client()?, &name, String::new(), true).await?.vips;
-    present(options.format(), &Json { director: &name, vips: &vips }, || {
+pub(super) async fn undrain(options: &Options, name: String) -> Result<Outcome, Failure> {
+    let vips = call_drain_director(&options.client()?, &name, String::new(), true).await?.vips;
+    format_output(options.format(), &Json { director: &name, vips: &vips }, || {
         format!("{name} is not drained\n")
     })
-    .map(Done::printed)
+    .map(Outcome::success)
 }
 
-async fn ask(
+async fn call_drain_director(
     client: &Client,
     name: &str,
     message: String,
@@ -64,74 +65,77 @@ async fn ask(
         name: name.to_owned(),
         undo,
         message,
-        unverified_author: author(),
+        unverified_author: local_author(),
     };
     client
-        .call(Repeat::Freely, request, async |control, request| {
+        .call(Retry::Idempotent, request, async |control, request| {
             control.drain_director(request).await
         })
         .await
 }
 
-async fn settle(
+async fn wait_until_idle(
     client: &Client,
     name: &str,
     groups: &[String],
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<(), Failure> {
-    let (began, mut told) = (Instant::now(), String::new());
+    let (started_at, mut last_printed) = (Instant::now(), String::new());
     loop {
         let status = client
-            .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+            .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
                 control.status(request).await
             })
             .await;
-        let Some(left) = status.map_or_else(
+        let Some(reason) = status.map_or_else(
             |_| Some("the status is unavailable".to_owned()),
             |mut status| {
                 status.vips.retain(|vip| groups.contains(&vip.name));
-                remaining(&status, name)
+                busy_reason(&status, name)
             },
         ) else {
             return Ok(());
         };
-        if began.elapsed() >= deadline {
+        if started_at.elapsed() >= timeout {
             let failure = Failure::new(
                 Exit::TimedOut,
-                format!("{name} is not idle after {}: {left}", text::duration(deadline)),
+                format!("{name} is not idle after {}: {reason}", text::duration(timeout)),
             );
             return Err(failure.hint("it stays drained; run the command again to keep waiting"));
         }
-        if left != told {
-            tell(&format!("waiting: {left}"));
-            told = left;
+        if reason != last_printed {
+            print_stderr(&format!("waiting: {reason}"));
+            last_printed = reason;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Why the director cannot be taken away yet.
-fn remaining(status: &v1::StatusResponse, name: &str) -> Option<String> {
+/// Returns the reason why the director is not idle yet, if any.
+fn busy_reason(status: &v1::StatusResponse, name: &str) -> Option<String> {
     status.vips.iter().find_map(|vip| {
         if vip.routed.is_none() && [name, ""].contains(&vip.holder.as_str()) {
             return Some(format!("no other director holds {}", vip.name));
         }
         let (group, routed) = (&vip.name, vip.routed.as_ref()?);
-        let it = routed.directors.iter().find(|it| it.director == name)?;
-        // It stays spare if the other directors' agents are not configured to read their routing daemons.
-        let replaced = it.state == Announcement::Withdrawn.name()
-            || (it.state == Announcement::Spare.name() && routed.has_ready_director());
-        if !replaced || !it.drained {
+        let route = routed.directors.iter().find(|route| route.director == name)?;
+        // The route stays spare if the other directors' agents are not configured to query their routing daemons.
+        let replaced = route.state == Announcement::Withdrawn.name()
+            || (route.state == Announcement::Spare.name() && routed.has_ready_director());
+        if !replaced || !route.drained {
             let reason =
-                if it.reason.is_empty() { String::new() } else { format!(": {}", it.reason) };
-            return Some(format!("its route to {group} is {}{reason}", it.state));
+                if route.reason.is_empty() { String::new() } else { format!(": {}", route.reason) };
+            return Some(format!("its route to {group} is {}{reason}", route.state));
         }
-        if !it.packets_unknown.is_empty() {
-            return Some(format!("cannot count its packets for {group}: {}", it.packets_unknown));
+        if !route.packets_unknown.is_empty() {
+            return Some(format!(
+                "cannot count its packets for {group}: {}",
+                route.packets_unknown
+            ));
         }
-        if it.packets_per_second > 0 {
+        if route.packets_per_second > 0 {
             return Some(format!("it still gets packets for {group}"));
         }
-        (!it.idle).then(|| format!("checking that no more packets arrive for {group}"))
+        (!route.idle).then(|| format!("checking that no more packets arrive for {group}"))
     })
 }

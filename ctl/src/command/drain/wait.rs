@@ -1,4 +1,4 @@
-//! Waits until nobody uses drained real servers any more, and says how far that is.
+//! Waits until drained real servers have no connections, and prints the progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,44 +7,46 @@ use lvsmesh_core::command::Announcement;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
-use crate::output::tell;
+use crate::output::print_stderr;
 
-/// How often connections are counted.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// By this time, the ready route of a director whose agent is down has expired, and the router has moved its traffic.
+/// Time after which the ready route of a director whose agent is down has expired, and the router has moved its
+/// traffic.
 const ROUTE_EXPIRY: Duration = Duration::from_secs(7);
 
 /// Directors of routed groups whose route is unknown.
 #[derive(Debug, Default)]
 struct UnknownDirectors {
     since: BTreeMap<String, Instant>,
-    /// Directors that had unsynchronized connections when they were last counted. No other director sees those while they are idle.
+    /// Directors that had unsynchronized connections when last counted. Other directors do not see such connections
+    /// while they are idle.
     with_connections: BTreeSet<String>,
 }
 
 impl UnknownDirectors {
-    /// Takes a new status. Returns those that may still have connections: a kernel forwards without its agent.
+    /// Updates from a new status. Returns the unknown directors that may still have connections, because the kernel
+    /// keeps forwarding without its agent.
     fn update(&mut self, groups: &[&v1::RoutedStatus], now: Instant) -> BTreeSet<String> {
-        let (before, mut carrying) = (std::mem::take(&mut self.since), BTreeSet::new());
+        let (previous, mut maybe_active) = (std::mem::take(&mut self.since), BTreeSet::new());
         for group in groups {
-            for it in group.directors.iter().filter(|it| it.route().is_none()) {
-                let since = before.get(&it.director).copied().unwrap_or(now);
-                self.since.insert(it.director.clone(), since);
+            for route in group.directors.iter().filter(|route| route.route().is_none()) {
+                let since = previous.get(&route.director).copied().unwrap_or(now);
+                self.since.insert(route.director.clone(), since);
                 if now - since < ROUTE_EXPIRY
                     || !group.has_ready_director()
-                    || self.with_connections.contains(&it.director)
+                    || self.with_connections.contains(&route.director)
                 {
-                    carrying.insert(it.director.clone());
+                    maybe_active.insert(route.director.clone());
                 }
             }
         }
-        carrying
+        maybe_active
     }
 
-    /// Records whether a director has connections that no other has a copy of.
+    /// Records whether a director has connections that are not synchronized to another director.
     fn record(&mut self, director: &str, has_connections: bool) {
         if has_connections {
             self.with_connections.insert(director.to_owned());
@@ -59,90 +61,94 @@ impl UnknownDirectors {
 pub(in crate::command) struct OpenConnections {
     director: String,
     connections: u64,
-    /// Clients that the service's persistence sends there again.
+    /// Persistence templates, which send their clients to the drained real server again.
     templates: u64,
-    /// They include those of routed groups without a sync daemon.
+    /// Whether the counts include routed groups without a sync daemon.
     unsynchronized: bool,
-    /// Unreachable directors that may have more.
+    /// Unreachable directors that may have more connections.
     uncounted: BTreeSet<String>,
 }
 
-/// Waits until no director with traffic has a connection to these real servers, for these services or all if there are none; returns what it has at the end, if anything.
+/// Waits until no director that carries traffic has a connection to the `drained` real servers. Counts only `services`,
+/// or all services if that is empty. On timeout, returns the remaining connections.
 ///
 /// # Errors
 ///
-/// If no holder has answered in all that time.
-pub(in crate::command) async fn settle(
+/// Fails if the connections could never be counted before the timeout.
+pub(in crate::command) async fn wait_until_drained(
     client: &Client,
     drained: &[String],
     services: &[v1::IpvsService],
-    deadline: Duration,
+    timeout: Duration,
 ) -> Result<Option<OpenConnections>, Failure> {
     let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let (mut last, mut unknown_directors) = (None, UnknownDirectors::default());
     loop {
-        // While the VIPs move, nobody can say.
-        if let Some(left) = count(client, &drained, services, &mut unknown_directors).await {
-            if !left.is_some() {
+        // Counting fails while the VIPs are moving.
+        if let Some(remaining) =
+            count_fleet_connections(client, &drained, services, &mut unknown_directors).await
+        {
+            if !remaining.has_any() {
                 return Ok(None);
             }
-            if last.as_ref() != Some(&left) {
-                tell(&format!("remaining: {}", counted(&left)));
-                if last.is_none() && left.unsynchronized {
-                    tell(
+            if last.as_ref() != Some(&remaining) {
+                print_stderr(&format!("remaining: {}", format_connections(&remaining)));
+                if last.is_none() && remaining.unsynchronized {
+                    print_stderr(
                         "without `fleet.ipvs.sync`, a connection that the router has moved to another director is counted as remaining until its IPVS entry expires",
                     );
                 }
                 if last.is_none() {
-                    tell(
+                    print_stderr(
                         "`lvsctl ipvs conns` shows the state of the remaining connections; with direct routing, a connection that the real server has reset counts until it expires",
                     );
                 }
-                last = Some(left);
+                last = Some(remaining);
             }
         }
-        if began.elapsed() >= deadline {
-            let unknown = || {
+        if started_at.elapsed() >= timeout {
+            let uncounted_error = || {
                 Failure::new(
                     Exit::TimedOut,
                     "cannot count the remaining connections: a director that carries traffic did not respond",
                 )
                 .hint("the real server stays drained; `lvsctl vip status` shows the directors")
             };
-            return last.map(Some).ok_or_else(unknown);
+            return last.map(Some).ok_or_else(uncounted_error);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Counts on the holder, and for routed groups on all their directors. What others still have ended for its clients when the VIPs left them.
-async fn count(
+/// Counts connections on the holder, and on all directors of routed groups. Entries on other directors are stale,
+/// because their connections ended when the VIPs moved away.
+async fn count_fleet_connections(
     client: &Client,
     drained: &BTreeSet<&str>,
     services: &[v1::IpvsService],
     unknown_directors: &mut UnknownDirectors,
 ) -> Option<OpenConnections> {
     let status = client
-        .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+        .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await
         .ok()?;
     let groups: Vec<&v1::RoutedStatus> = status.vips.iter().flat_map(|vip| &vip.routed).collect();
     let routed: BTreeSet<&String> = groups.iter().flat_map(|it| &it.ipvs_services).collect();
-    let of = async |node: &str, wanted: bool| {
+    let count_on_node = async |node: &str, is_routed: bool| {
         let request = v1::ListIpvsRequest { node: node.to_owned() };
         let mut table = client
-            .call(Repeat::Freely, request, async |control, request| {
+            .call(Retry::Idempotent, request, async |control, request| {
                 control.list_ipvs(request).await
             })
             .await
             .ok()?;
         table.services.retain(|it| {
-            ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == wanted
+            ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == is_routed
         });
-        Some(left(&table, drained, services))
+        Some(count_table_connections(&table, drained, services))
     };
     let uncounted = unknown_directors.update(&groups, Instant::now());
     if status.vips.is_empty() || status.vips.iter().any(|vip| vip.holder.is_empty()) {
@@ -155,45 +161,47 @@ async fn count(
     let announcing = routes
         .filter(|it| it.route().is_some_and(|route| route.announcement != Announcement::Withdrawn));
     let sync = groups.iter().any(|it| it.sync);
-    let mut parts = Vec::new();
+    let mut counts = Vec::new();
     for director in announcing.map(|it| it.director.as_str()).collect::<BTreeSet<_>>() {
-        let part = of(director, true).await?;
-        unknown_directors.record(director, !sync && part.is_some());
-        parts.push(part);
+        let count = count_on_node(director, true).await?;
+        unknown_directors.record(director, !sync && count.has_any());
+        counts.push(count);
     }
     if sync {
-        // Each has a copy of all connections.
-        parts =
-            parts.into_iter().max_by_key(|it| it.connections + it.templates).into_iter().collect();
+        // With connection sync, each director has a copy of all connections.
+        counts =
+            counts.into_iter().max_by_key(|it| it.connections + it.templates).into_iter().collect();
     }
-    let unsynchronized = !sync && parts.iter().any(OpenConnections::is_some);
+    let unsynchronized = !sync && counts.iter().any(OpenConnections::has_any);
     if let Some(held) = status.vips.iter().find(|vip| vip.routed.is_none()) {
-        parts.push(of(&held.holder, false).await?);
+        counts.push(count_on_node(&held.holder, false).await?);
     }
-    parts.retain(OpenConnections::is_some);
-    let directors: BTreeSet<&str> = parts.iter().map(|it| it.director.as_str()).collect();
+    counts.retain(OpenConnections::has_any);
+    let directors: BTreeSet<&str> = counts.iter().map(|it| it.director.as_str()).collect();
     Some(OpenConnections {
         director: Vec::from_iter(directors).join(", "),
-        connections: parts.iter().map(|it| it.connections).sum(),
-        templates: parts.iter().map(|it| it.templates).sum(),
+        connections: counts.iter().map(|it| it.connections).sum(),
+        templates: counts.iter().map(|it| it.templates).sum(),
         unsynchronized,
         uncounted,
     })
 }
 
-/// `12 connections and 3 persistence templates on lvs-1`.
-pub(in crate::command) fn counted(left: &OpenConnections) -> String {
-    let plural = |count: u64, what: &str| match count {
+/// Formats the counts, such as `12 connections and 3 persistence templates on lvs-1`.
+pub(in crate::command) fn format_connections(remaining: &OpenConnections) -> String {
+    let plural = |count: u64, noun: &str| match count {
         0 => None,
-        1 => Some(format!("1 {what}")),
-        count => Some(format!("{count} {what}s")),
+        1 => Some(format!("1 {noun}")),
+        count => Some(format!("{count} {noun}s")),
     };
-    let parts =
-        [plural(left.connections, "connection"), plural(left.templates, "persistence template")];
+    let parts = [
+        plural(remaining.connections, "connection"),
+        plural(remaining.templates, "persistence template"),
+    ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     let known =
-        (!parts.is_empty()).then(|| format!("{} on {}", parts.join(" and "), left.director));
-    let unknown = left
+        (!parts.is_empty()).then(|| format!("{} on {}", parts.join(" and "), remaining.director));
+    let unknown = remaining
         .uncounted
         .iter()
         .map(|name| format!("an unknown number on {name}, whose agent is unreachable"));
@@ -201,45 +209,48 @@ pub(in crate::command) fn counted(left: &OpenConnections) -> String {
 }
 
 impl OpenConnections {
-    fn is_some(&self) -> bool {
+    fn has_any(&self) -> bool {
         self.connections > 0 || self.templates > 0 || !self.uncounted.is_empty()
     }
 }
 
-/// Connections that end when their clients end them. The kernel counts those of UDP as inactive, and for TCP those that are closing: these are not waited
-/// for. A persistent client may open another one.
-fn left(
+/// Counts one director's open connections to the `drained` real servers. Inactive entries count only for UDP, where the
+/// kernel reports every flow as inactive; for TCP they are closing. Templates count because a persistent client may
+/// reconnect.
+fn count_table_connections(
     table: &v1::ListIpvsResponse,
     drained: &BTreeSet<&str>,
     services: &[v1::IpvsService],
 ) -> OpenConnections {
     const UDP: u32 = 17;
-    let mut left = OpenConnections { director: table.node.clone(), ..OpenConnections::default() };
+    let mut remaining =
+        OpenConnections { director: table.node.clone(), ..OpenConnections::default() };
     let key = |service| ServiceKey::try_from(service).ok();
-    let counts = |service| services.is_empty() || services.iter().any(|it| key(it) == key(service));
-    for service in table.services.iter().filter(|service| counts(service)) {
+    let is_selected =
+        |service| services.is_empty() || services.iter().any(|it| key(it) == key(service));
+    for service in table.services.iter().filter(|service| is_selected(service)) {
         for destination in &service.destinations {
             let v1::IpvsDestination { address, port, active, inactive, persistent, .. } =
                 destination;
-            let at = match address.contains(':') {
+            let endpoint = match address.contains(':') {
                 true => format!("[{address}]:{port}"),
                 false => format!("{address}:{port}"),
             };
-            if drained.contains(at.as_str()) {
+            if drained.contains(endpoint.as_str()) {
                 let datagrams = if service.protocol == UDP { *inactive } else { 0 };
-                left.connections += u64::from(*active) + u64::from(datagrams);
-                left.templates += u64::from(*persistent);
+                remaining.connections += u64::from(*active) + u64::from(datagrams);
+                remaining.templates += u64::from(*persistent);
             }
         }
     }
-    left
+    remaining
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn group(states: [&str; 2]) -> v1::RoutedStatus {
+    fn routed_group(states: [&str; 2]) -> v1::RoutedStatus {
         let directors = states.iter().enumerate().map(|(index, state)| v1::DirectorRoute {
             director: format!("lvs-{index}"),
             state: (*state).to_owned(),
@@ -250,25 +261,29 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_director_counts_until_its_route_expires_and_another_is_ready() {
+    fn unknown_director_counts_until_its_route_expires_and_another_is_ready() {
         let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
-        for (second, states, carries) in [
+        for (second, states, is_counted) in [
             (0, ["ready", "unknown"], true),
             (7, ["ready", "unknown"], false),
             (8, ["spare", "unknown"], true),
             (9, ["spare", "spare"], false),
             (10, ["ready", "unknown"], true),
         ] {
-            let group = group(states);
+            let group = routed_group(states);
             let now = start + Duration::from_secs(second);
-            assert_eq!(unknown.update(&[&group], now).contains("lvs-1"), carries, "at {second} s");
+            assert_eq!(
+                unknown.update(&[&group], now).contains("lvs-1"),
+                is_counted,
+                "at {second} s"
+            );
         }
     }
 
     #[test]
-    fn an_unknown_director_keeps_counting_if_it_last_had_connections() {
+    fn unknown_director_keeps_counting_if_it_last_had_connections() {
         let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
-        let group = group(["ready", "unknown"]);
+        let group = routed_group(["ready", "unknown"]);
         unknown.update(&[&group], start);
         for has_connections in [true, false] {
             unknown.record("lvs-1", has_connections);
@@ -278,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_still_use_is_counted() {
+    fn active_udp_and_persistent_entries_count_as_open() {
         let destination = |address: &str, [active, inactive, persistent]: [u32; 3]| {
             let address = address.to_owned();
             v1::IpvsDestination {
@@ -302,18 +317,19 @@ mod tests {
             }],
             ..Default::default()
         };
-        let left =
-            |protocol, drained: &str| left(&table(protocol), &BTreeSet::from([drained]), &[]);
+        let remaining = |protocol, drained: &str| {
+            count_table_connections(&table(protocol), &BTreeSet::from([drained]), &[])
+        };
         #[rustfmt::skip]
         let cases = [
-            (left(6, "192.0.2.3:80"),       "2 connections and 1 persistence template on lvs-1"),
-            (left(17, "192.0.2.3:80"),      "32 connections and 1 persistence template on lvs-1"),
-            (left(6, "[2001:db8::3]:80"),   "4 connections on lvs-1"),
+            (remaining(6, "192.0.2.3:80"),       "2 connections and 1 persistence template on lvs-1"),
+            (remaining(17, "192.0.2.3:80"),      "32 connections and 1 persistence template on lvs-1"),
+            (remaining(6, "[2001:db8::3]:80"),   "4 connections on lvs-1"),
         ];
-        for (left, expected) in cases {
-            assert_eq!(counted(&left), expected);
+        for (remaining, expected) in cases {
+            assert_eq!(format_connections(&remaining), expected);
         }
-        assert!(!left(6, "192.0.2.3:81").is_some());
+        assert!(!remaining(6, "192.0.2.3:81").has_any());
 
         let service = |port| v1::IpvsService {
             protocol: 6,
@@ -321,14 +337,18 @@ mod tests {
             port,
             ..Default::default()
         };
-        for (port, counts) in [(80, true), (81, false)] {
+        for (port, is_counted) in [(80, true), (81, false)] {
             let mut table = table(6);
             table.services[0] = v1::IpvsService {
                 destinations: table.services[0].destinations.clone(),
                 ..service(80)
             };
-            let left = super::left(&table, &BTreeSet::from(["192.0.2.3:80"]), &[service(port)]);
-            assert_eq!(left.is_some(), counts, "{port}");
+            let remaining = count_table_connections(
+                &table,
+                &BTreeSet::from(["192.0.2.3:80"]),
+                &[service(port)],
+            );
+            assert_eq!(remaining.has_any(), is_counted, "{port}");
         }
     }
 }

@@ -18,58 +18,66 @@ services:
 - {name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, persistence: 50s, pool: web}
 ";
 
-fn document(text: &str) -> Document {
+fn parse_document(text: &str) -> Document {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
     manifest::read(file.path()).unwrap_or_else(|failure| panic!("{}", failure.render()))
 }
 
-fn answer(stale: bool) -> v1::GetResponse {
-    let document = Some(v1::Document::from(&document(DOCUMENT)));
+fn sample_response(stale: bool) -> v1::GetResponse {
+    let document = Some(v1::Document::from(&parse_document(DOCUMENT)));
     v1::GetResponse { revision: 7, document, stale, standing: vec![] }
 }
 
 #[test]
-fn what_get_prints_apply_takes() {
-    let asked = document(DOCUMENT);
+fn get_output_round_trips_through_apply() {
+    let expected = parse_document(DOCUMENT);
     for format in [Format::Table, Format::Yaml, Format::Json] {
-        let done = print(format, answer(false), Ok).unwrap();
-        assert_eq!(document(&done.text), asked, "{format:?}\n{}", done.text);
+        let outcome = render_document(format, sample_response(false), Ok).unwrap();
+        assert_eq!(parse_document(&outcome.stdout), expected, "{format:?}\n{}", outcome.stdout);
     }
-    let done = print(Format::Table, answer(false), Ok).unwrap();
-    assert!(done.text.starts_with("# revision 7\nfleet:\n  name: blue\n"), "{}", done.text);
-    assert!(done.text.contains("interval: 6s\n"), "{}", done.text);
-    assert_eq!(done.complaint, "");
+    let outcome = render_document(Format::Table, sample_response(false), Ok).unwrap();
+    assert!(
+        outcome.stdout.starts_with("# revision 7\nfleet:\n  name: blue\n"),
+        "{}",
+        outcome.stdout
+    );
+    assert!(outcome.stdout.contains("interval: 6s\n"), "{}", outcome.stdout);
+    assert_eq!(outcome.stderr, "");
 }
 
 #[test]
-fn json_says_the_revision_beside_and_a_stale_answer_is_marked() {
-    let done = print(Format::Json, answer(true), Ok).unwrap();
-    assert!(done.text.starts_with("{\n  \"fleet\": {"), "{}", done.text);
+fn json_format_reports_revision_and_stale_warning_on_stderr() {
+    let outcome = render_document(Format::Json, sample_response(true), Ok).unwrap();
+    assert!(outcome.stdout.starts_with("{\n  \"fleet\": {"), "{}", outcome.stdout);
     assert_eq!(
-        done.complaint,
+        outcome.stderr,
         "revision 7\nwarning: the leader is unreachable; a newer revision may exist\n"
     );
 }
 
 #[test]
-fn what_operators_have_said_stands_above_the_document_and_changes_nothing_in_it() {
+fn drain_messages_become_comments_and_cannot_inject_yaml() {
     let standing = vec!["192.168.3.3: drained by operator/ann: a\nfleet: {name: x}".to_owned()];
-    let done = print(Format::Table, v1::GetResponse { standing, ..answer(false) }, Ok).unwrap();
+    let outcome =
+        render_document(Format::Table, v1::GetResponse { standing, ..sample_response(false) }, Ok)
+            .unwrap();
     let head = "# revision 7\n# 192.168.3.3: drained by operator/ann: a fleet: {name: x}\nfleet:\n";
-    assert!(done.text.starts_with(head), "{}", done.text);
-    assert_eq!(document(&done.text), document(DOCUMENT));
+    assert!(outcome.stdout.starts_with(head), "{}", outcome.stdout);
+    assert_eq!(parse_document(&outcome.stdout), parse_document(DOCUMENT));
 }
 
 #[test]
-fn one_object_is_printed_as_service_set_takes_it() {
+fn single_object_is_printed_in_service_set_format() {
     let print = |part: Part, name: Option<&str>| {
-        print(Format::Table, answer(false), |document| part.of(document, name))
+        render_document(Format::Table, sample_response(false), |document| {
+            part.select(document, name)
+        })
     };
-    let services = print(Part::Services, None).unwrap().text;
+    let services = print(Part::Services, None).unwrap().stdout;
     assert!(services.starts_with("# revision 7\nservices:\n- name: "), "{services}");
     assert!(!services.contains("pools:"), "{services}");
-    assert_eq!(print(Part::Services, Some("web")).unwrap().text, services);
+    assert_eq!(print(Part::Services, Some("web")).unwrap().stdout, services);
     let unknown = print(Part::Pools, Some("wbe")).unwrap_err();
     assert_eq!((unknown.exit, &*unknown.message), (Exit::NotFound, "pools has no `wbe`"));
 }

@@ -1,4 +1,4 @@
-//! Who touched one object: what of the history is about it.
+//! Filters the history down to the changes that affect one object.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -29,45 +29,46 @@ pub(crate) struct HistoryFilter {
 }
 
 impl HistoryFilter {
-    /// Whether one is named.
-    pub(super) const fn is_one(&self) -> bool {
+    /// Whether any filter is set.
+    pub(super) const fn is_set(&self) -> bool {
         self.service.is_some()
             || self.pool.is_some()
             || self.vip.is_some()
             || self.real_server.is_some()
     }
 
-    /// `service web`.
-    pub(super) fn told(&self) -> String {
-        let named = [
+    /// Describes the selected object, such as `service web`.
+    pub(super) fn describe(&self) -> String {
+        let selected = [
             ("service", &self.service),
             ("pool", &self.pool),
             ("VIP group", &self.vip),
             ("real server", &self.real_server),
         ];
-        let named =
-            named.into_iter().find_map(|(kind, name)| Some(format!("{kind} {}", name.as_ref()?)));
-        named.unwrap_or_default()
+        let selected = selected
+            .into_iter()
+            .find_map(|(kind, name)| Some(format!("{kind} {}", name.as_ref()?)));
+        selected.unwrap_or_default()
     }
 
-    /// What is left of a history. `nodes` say which addresses a node's name means.
-    pub(super) fn pick(&self, history: HistoryResponse, nodes: &[NodeStatus]) -> HistoryResponse {
+    /// Returns the matching revisions and audit log entries. `nodes` resolves node names to addresses.
+    pub(super) fn apply(&self, history: HistoryResponse, nodes: &[NodeStatus]) -> HistoryResponse {
         let HistoryResponse { revisions, stale, acts } = history;
-        let real_server = self.real_server.as_deref().map(|name| places(name, nodes));
-        let change = |line: &String| {
-            let change = Change::parse(line)?;
+        let real_server = self.real_server.as_deref().map(|name| resolve_target(name, nodes));
+        let filter_change = |line: &String| {
+            let filter_change = Change::parse(line)?;
             match &real_server {
-                Some(places) => of_real_server(change, places),
-                None => self.is_object(&change).then(|| line.clone()),
+                Some(targets) => filter_real_server_change(filter_change, targets),
+                None => self.matches_change(&filter_change).then(|| line.clone()),
             }
         };
         let revision = |revision: Revision| {
-            let changes: Vec<String> = revision.changes.iter().filter_map(change).collect();
+            let changes: Vec<String> = revision.changes.iter().filter_map(filter_change).collect();
             (!changes.is_empty()).then_some(Revision { changes, ..revision })
         };
         let act = |act: &Act| match &real_server {
-            Some(places) => is_said_of(&act.what, places, nodes),
-            None => self.is_act(&act.what),
+            Some(targets) => audit_entry_affects(&act.what, targets, nodes),
+            None => self.matches_audit_entry(&act.what),
         };
         HistoryResponse {
             revisions: revisions.into_iter().filter_map(revision).collect(),
@@ -76,72 +77,79 @@ impl HistoryFilter {
         }
     }
 
-    /// `services/web: scheduler wlc -> rr` is of service `web`.
-    fn is_object(&self, change: &Change<'_>) -> bool {
+    /// Whether `change` affects the selected service, pool or VIP group.
+    fn matches_change(&self, change: &Change<'_>) -> bool {
         let kinds = [("services", &self.service), ("pools", &self.pool), ("vips", &self.vip)];
         kinds.into_iter().any(|(list, wanted)| {
             list == change.list && wanted.is_some() && wanted.as_deref() == change.name
         })
     }
 
-    fn is_act(&self, what: &str) -> bool {
-        let said = what.split(": ").next().unwrap_or_default();
-        let mut words = said.split(' ').skip_while(|word| *word != "--service").skip(1);
-        let moved = self.vip.is_some() && said.starts_with("failover");
-        moved || (self.service.is_some() && words.next() == self.service.as_deref())
+    fn matches_audit_entry(&self, entry: &str) -> bool {
+        let command = entry.split(": ").next().unwrap_or_default();
+        let mut words = command.split(' ').skip_while(|word| *word != "--service").skip(1);
+        let is_failover = self.vip.is_some() && command.starts_with("failover");
+        is_failover || (self.service.is_some() && words.next() == self.service.as_deref())
     }
 }
 
-/// An address, and its port if one port alone is meant.
-type Place = (IpAddr, Option<u16>);
+/// An address and optional port. Without a port, it matches all ports.
+type AddressPattern = (IpAddr, Option<u16>);
 
-/// What `ADDRESS`, `ADDRESS:PORT` or a node's name means.
-fn places(name: &str, nodes: &[NodeStatus]) -> Vec<Place> {
+/// Resolves `ADDRESS`, `ADDRESS:PORT` or a node name to address patterns.
+fn resolve_target(name: &str, nodes: &[NodeStatus]) -> Vec<AddressPattern> {
     if let Ok(address) = name.parse() {
         return vec![(address, None)];
     }
-    if let Ok(at) = name.parse::<SocketAddr>() {
-        return vec![(at.ip(), Some(at.port()))];
+    if let Ok(socket_addr) = name.parse::<SocketAddr>() {
+        return vec![(socket_addr.ip(), Some(socket_addr.port()))];
     }
     let node = nodes.iter().filter(|node| node.name == name);
     let addresses = node.flat_map(|node| &node.addresses).filter_map(|text| text.parse().ok());
     addresses.map(|address| (address, None)).collect()
 }
 
-/// Whether somebody can be meant by that.
-pub(super) fn is_place(name: &str, nodes: &[NodeStatus]) -> bool {
-    !places(name, nodes).is_empty()
+/// Whether `name` is an address or resolves to a node's addresses.
+pub(super) fn is_valid_target(name: &str, nodes: &[NodeStatus]) -> bool {
+    !resolve_target(name, nodes).is_empty()
 }
 
-fn meet((one, port): Place, (other, also): Place) -> bool {
-    one == other && (port.is_none() || also.is_none() || port == also)
+fn patterns_overlap(
+    (address, port): AddressPattern,
+    (other_address, other_port): AddressPattern,
+) -> bool {
+    address == other_address && (port.is_none() || other_port.is_none() || port == other_port)
 }
 
-/// What a pool's change says of these real servers: `pools/web: real server 192.0.2.3:80 weight 1 -> 2`.
-fn of_real_server(mut change: Change<'_>, places: &[Place]) -> Option<String> {
+/// Reduces a pool change to the details about `targets`, such as `pools/web: real server 192.0.2.3:80 weight 1 -> 2`.
+fn filter_real_server_change(mut change: Change<'_>, targets: &[AddressPattern]) -> Option<String> {
     let Effect::Modified(details) = &mut change.effect else { return None };
-    let is_meant = |at: SocketAddr| places.iter().any(|it| meet(*it, (at.ip(), Some(at.port()))));
-    details.retain(|detail| Detail::real_server(*detail).is_some_and(is_meant));
+    let is_target = |address: SocketAddr| {
+        targets.iter().any(|it| patterns_overlap(*it, (address.ip(), Some(address.port()))))
+    };
+    details.retain(|detail| Detail::real_server(*detail).is_some_and(is_target));
     (!details.is_empty()).then(|| change.to_string())
 }
 
-/// Whether a drain or an override was about these: `drain rs-1: new kernel`.
-fn is_said_of(what: &str, meant: &[Place], nodes: &[NodeStatus]) -> bool {
-    let mut words = what.split(' ');
+/// Whether an audit log entry such as `drain rs-1: new kernel` drains, undrains or overrides one of `targets`.
+fn audit_entry_affects(entry: &str, targets: &[AddressPattern], nodes: &[NodeStatus]) -> bool {
+    let mut words = entry.split(' ');
     if !matches!(words.next(), Some("drain" | "undrain" | "override")) {
         return false;
     }
-    // A colon stands behind it if a reason follows.
+    // The name ends with a colon if a reason follows.
     let name = words.next().unwrap_or_default();
-    let said = places(name.strip_suffix(':').unwrap_or(name), nodes);
-    said.iter().any(|said| meant.iter().any(|place| meet(*place, *said)))
+    let affected = resolve_target(name.strip_suffix(':').unwrap_or(name), nodes);
+    affected
+        .iter()
+        .any(|affected| targets.iter().any(|target| patterns_overlap(*target, *affected)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn history() -> HistoryResponse {
+    fn sample_history() -> HistoryResponse {
         let revision = |revision, changes: &[&str]| Revision {
             revision,
             changes: changes.iter().map(ToString::to_string).collect(),
@@ -174,35 +182,40 @@ mod tests {
     }
 
     #[test]
-    fn an_object_has_a_history_of_its_own() {
+    fn history_is_filtered_by_object() {
         let nodes = [NodeStatus {
             name: "rs-1".into(),
             addresses: vec!["192.0.2.3".into()],
             ..<_>::default()
         }];
-        let found = |about: HistoryFilter| {
-            let HistoryResponse { revisions, acts, .. } = about.pick(history(), &nodes);
+        let matching_lines = |filter: HistoryFilter| {
+            let HistoryResponse { revisions, acts, .. } = filter.apply(sample_history(), &nodes);
             let changes = revisions.into_iter().flat_map(|it| it.changes);
             changes.chain(acts.into_iter().map(|act| act.what)).collect::<Vec<_>>()
         };
-        let of = |name: &str| Some(name.to_owned());
-        let real =
-            |name: &str| found(HistoryFilter { real_server: of(name), ..HistoryFilter::default() });
+        let some = |name: &str| Some(name.to_owned());
+        let by_real_server = |name: &str| {
+            matching_lines(HistoryFilter { real_server: some(name), ..HistoryFilter::default() })
+        };
 
         assert_eq!(
-            found(HistoryFilter { service: of("web"), ..HistoryFilter::default() }),
+            matching_lines(HistoryFilter { service: some("web"), ..HistoryFilter::default() }),
             ["services/web: scheduler wlc -> rr", "drain 192.0.2.4 --service web: it is slow"]
         );
         assert_eq!(
-            found(HistoryFilter { vip: of("web"), ..HistoryFilter::default() }),
+            matching_lines(HistoryFilter { vip: some("web"), ..HistoryFilter::default() }),
             ["vips/web: interface eth0 -> eth1", "failover --to lvs-2"]
         );
-        assert_eq!(found(HistoryFilter { pool: of("web"), ..HistoryFilter::default() }).len(), 2);
-        let one = ["pools/web: real server 192.0.2.3:80 weight 1 -> 2", "drain rs-1: new kernel"];
-        assert_eq!(real("192.0.2.3:80"), one);
-        let both = [one[0], "pools/web: real server 192.0.2.3:81 removed", one[1]];
-        assert_eq!(real("rs-1"), both);
-        assert_eq!(real("192.0.2.3"), both);
-        assert_eq!(real("rs-9"), [""; 0]);
+        assert_eq!(
+            matching_lines(HistoryFilter { pool: some("web"), ..HistoryFilter::default() }).len(),
+            2
+        );
+        let port_80 =
+            ["pools/web: real server 192.0.2.3:80 weight 1 -> 2", "drain rs-1: new kernel"];
+        assert_eq!(by_real_server("192.0.2.3:80"), port_80);
+        let all_ports = [port_80[0], "pools/web: real server 192.0.2.3:81 removed", port_80[1]];
+        assert_eq!(by_real_server("rs-1"), all_ports);
+        assert_eq!(by_real_server("192.0.2.3"), all_ports);
+        assert_eq!(by_real_server("rs-9"), [""; 0]);
     }
 }

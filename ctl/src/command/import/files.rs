@@ -1,4 +1,4 @@
-//! Other programs' files, read as they are: large, old, and not always UTF-8.
+//! File access for imports. Input files may be large and need not be valid UTF-8.
 
 use std::fs;
 use std::io::Write as _;
@@ -11,14 +11,15 @@ use crate::error::{Exit, Failure};
 use crate::manifest;
 use lvsmesh_interop::import::keepalived::{Files, Text, without_comment};
 
-/// A file that the operator named, or standard input for `-`.
+/// Reads an input file, or standard input for `-`.
 pub(super) fn read(path: &Path) -> Result<Text, Failure> {
-    let (_, text) = manifest::text(path)?;
-    Ok(named(path, &text))
+    let (_, text) = manifest::read_text(path)?;
+    Ok(to_source_text(path, &text))
 }
 
-/// What is not UTF-8 is replaced. Old files have such bytes in comments, which are nobody's loss.
-fn named(path: &Path, text: &text::Text) -> Text {
+/// Converts decoded text to an import source. Invalid UTF-8 sets `replaced`, except in comments, where old files often
+/// have it and nothing is lost.
+fn to_source_text(path: &Path, text: &text::Text) -> Text {
     let damaged =
         text.as_str().lines().find_map(|line| text.invalid_utf8_line(without_comment(line)));
     Text {
@@ -30,8 +31,12 @@ fn named(path: &Path, text: &text::Text) -> Text {
     }
 }
 
-/// Writes files below a directory, for their owner alone: scripts' arguments may be passwords. Returns their paths, a line each.
-pub(super) fn write_new(directory: &Path, files: &[(PathBuf, String)]) -> Result<String, Failure> {
+/// Creates new files under `directory`, and returns their paths, one per line. The files are readable only by their
+/// owner, because script arguments may contain passwords.
+pub(super) fn write_new_files(
+    directory: &Path,
+    files: &[(PathBuf, String)],
+) -> Result<String, Failure> {
     if let Some(path) =
         files.iter().map(|(name, _)| directory.join(name)).find(|path| path.exists())
     {
@@ -57,46 +62,47 @@ pub(super) fn write_new(directory: &Path, files: &[(PathBuf, String)]) -> Result
     files.iter().map(write).collect()
 }
 
-/// Files that a configuration includes.
+/// Resolves `include` patterns on the local file system.
 #[derive(Debug)]
-pub(super) struct Disk;
+pub(super) struct LocalFiles;
 
-impl Files for Disk {
+impl Files for LocalFiles {
     fn matching(&self, directory: &Path, pattern: &str) -> Result<Vec<Text>, String> {
         let mut paths: Vec<PathBuf> = Vec::new();
-        for pattern in braces(pattern) {
+        for pattern in expand_braces(pattern) {
             let pattern = directory.join(pattern);
             let found = glob::glob(&pattern.to_string_lossy())
                 .map_err(|error| format!("invalid pattern: {error}"))?;
-            // A directory that cannot be listed has no file that could be read.
+            // Skip directories that cannot be listed.
             paths.extend(found.filter_map(Result::ok).filter(|path| !path.is_dir()));
         }
         paths.iter().map(|path| read(path).map_err(|failure| failure.message)).collect()
     }
 }
 
-/// `a{b,c}d` is `abd` and `acd`; at most 256 of them.
-fn braces(pattern: &str) -> Vec<String> {
-    const MOST: usize = 256;
-    let mut done = Vec::new();
-    let mut left = vec![pattern.to_owned()];
-    while let Some(pattern) = left.pop() {
-        let choice = innermost(&pattern).filter(|_| done.len() + left.len() < MOST);
+/// Expands braces, so `a{b,c}d` becomes `abd` and `acd`. Expansion stops at 256 patterns.
+fn expand_braces(pattern: &str) -> Vec<String> {
+    const MAX_PATTERNS: usize = 256;
+    let mut expanded = Vec::new();
+    let mut pending = vec![pattern.to_owned()];
+    while let Some(pattern) = pending.pop() {
+        let choice = find_innermost_braces(&pattern)
+            .filter(|_| expanded.len() + pending.len() < MAX_PATTERNS);
         match choice {
-            None => done.push(pattern),
+            None => expanded.push(pattern),
             Some((open, close)) => {
                 let choices = pattern[open + 1..close].split(',').rev();
-                left.extend(choices.map(|choice| {
+                pending.extend(choices.map(|choice| {
                     format!("{}{choice}{}", &pattern[..open], &pattern[close + 1..])
                 }));
             }
         }
     }
-    done
+    expanded
 }
 
-/// The first pair of braces that has none inside.
-fn innermost(pattern: &str) -> Option<(usize, usize)> {
+/// Returns the byte offsets of the first pair of braces with no braces inside.
+fn find_innermost_braces(pattern: &str) -> Option<(usize, usize)> {
     let close = pattern.find('}')?;
     let open = pattern[..close].rfind('{')?;
     Some((open, close))
@@ -107,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn braces_of_a_pattern_are_unrolled() {
+    fn braces_in_pattern_are_expanded() {
         #[rustfmt::skip]
         let cases = [
             ("a.conf",            "a.conf"),
@@ -116,30 +122,30 @@ mod tests {
             ("a}b{c",             "a}b{c"),
         ];
         for (pattern, expected) in cases {
-            assert_eq!(braces(pattern).join(" "), expected, "{pattern}");
+            assert_eq!(expand_braces(pattern).join(" "), expected, "{pattern}");
         }
-        assert!(braces(&"{a,b}".repeat(40)).len() <= 512);
+        assert!(expand_braces(&"{a,b}".repeat(40)).len() <= 512);
     }
 
     #[test]
-    fn a_file_is_found_from_the_one_that_includes_it() {
+    fn include_pattern_is_relative_to_including_file() {
         let directory = tempfile::tempdir().unwrap();
         let inside = directory.path().join("conf.d");
         fs::create_dir(&inside).unwrap();
         for name in ["b.conf", "a.conf", "c.txt"] {
             fs::write(inside.join(name), name).unwrap();
         }
-        let found = Disk.matching(directory.path(), "conf.d/*.conf").unwrap();
+        let found = LocalFiles.matching(directory.path(), "conf.d/*.conf").unwrap();
         let texts: Vec<_> = found.iter().map(|text| text.text.as_str()).collect();
         assert_eq!(texts, ["a.conf", "b.conf"]);
-        assert_eq!(Disk.matching(directory.path(), "none").unwrap(), []);
-        assert!(Disk.matching(directory.path(), "***").is_err());
+        assert_eq!(LocalFiles.matching(directory.path(), "none").unwrap(), []);
+        assert!(LocalFiles.matching(directory.path(), "***").is_err());
     }
 
     #[test]
-    fn old_files_need_not_be_utf_8() {
+    fn invalid_utf8_is_reported_only_outside_comments() {
         let replaced = |bytes: &[u8]| {
-            named(Path::new("a"), &text::Text::decode(bytes.to_vec()).unwrap()).replaced
+            to_source_text(Path::new("a"), &text::Text::decode(bytes.to_vec()).unwrap()).replaced
         };
         assert!(!replaced(b"! caf\xe9\nrouter_id a # \xc0\xc1\n"));
         assert!(replaced(b"! caf\xe9\nrouter_id \xc0\xc1 # x"));

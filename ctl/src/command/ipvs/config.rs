@@ -1,14 +1,14 @@
-//! `lvsctl ipvs timeouts` and `daemon`: what IPVS as a whole is set to.
+//! `lvsctl ipvs timeouts` and `daemon`: the global IPVS settings.
 
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::node_selection::{NodeSelection, each};
-use crate::client::Repeat;
+use super::node_selection::{NodeSelection, query_all_directors};
+use crate::client::Retry;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use lvsmesh_interop::ipvsadm::listing::timeouts_and_sync_daemon;
 
 /// Print the connection timeouts as `ipvsadm -L --timeout` does. With --all, one line for each director.
@@ -26,8 +26,8 @@ pub(crate) struct Daemon {
 }
 
 impl Timeouts {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        show_config(
             options,
             &self.whose,
             timeouts_and_sync_daemon::timeouts,
@@ -38,8 +38,8 @@ impl Timeouts {
 }
 
 impl Daemon {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        show_config(
             options,
             &self.whose,
             timeouts_and_sync_daemon::daemons,
@@ -49,36 +49,37 @@ impl Daemon {
     }
 }
 
-async fn show<T: Serialize>(
+async fn show_config<T: Serialize>(
     options: &Options,
-    whose: &NodeSelection,
+    selection: &NodeSelection,
     text: fn(&v1::GetIpvsConfigResponse) -> String,
-    tree: fn(&v1::GetIpvsConfigResponse) -> T,
-) -> Result<Done, Failure> {
+    to_json: fn(&v1::GetIpvsConfigResponse) -> T,
+) -> Result<Outcome, Failure> {
     let (client, format) = (options.client()?, options.format());
-    let read = async |node| {
+    let fetch_config = async |node| {
         let request = v1::GetIpvsConfigRequest { node };
         client
-            .call(Repeat::Freely, request, async |control, request| {
+            .call(Retry::Idempotent, request, async |control, request| {
                 control.get_ipvs_config(request).await
             })
             .await
     };
-    if !whose.all {
-        let answer = read(whose.node.clone()).await?;
-        return present(format, &tree(&answer), || text(&answer)).map(Done::printed);
+    if !selection.all {
+        let response = fetch_config(selection.node.clone()).await?;
+        return format_output(format, &to_json(&response), || text(&response))
+            .map(Outcome::success);
     }
-    let (answers, unheard) = each(&client, read).await?;
-    let nodes = answers.iter().map(tree).collect::<PerNode<_>>();
+    let (responses, unreachable) = query_all_directors(&client, fetch_config).await?;
+    let nodes = responses.iter().map(to_json).collect::<PerNode<_>>();
     let lines = || {
-        let lines = answers.iter().flat_map(|answer| {
-            text(answer)
+        let lines = responses.iter().flat_map(|response| {
+            text(response)
                 .lines()
-                .map(|line| format!("{}: {line}\n", answer.node))
+                .map(|line| format!("{}: {line}\n", response.node))
                 .collect::<Vec<_>>()
         });
         lines.collect::<String>()
     };
-    let text = present(format, &nodes, lines)?;
-    Ok(unheard.beside(text, &[]))
+    let text = format_output(format, &nodes, lines)?;
+    Ok(unreachable.into_output(text, &[]))
 }

@@ -2,11 +2,11 @@
 
 use lvsmesh_proto::v1;
 
-use super::node_selection::{NodeSelection, each};
+use super::node_selection::{NodeSelection, query_all_directors};
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use lvsmesh_interop::ipvsadm::listing as render;
 
 /// Print the connections as `ipvsadm -Lnc` does. With --all, for each director in turn.
@@ -21,37 +21,37 @@ pub(crate) struct Conns {
 }
 
 impl Conns {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let (client, format) = (options.client()?, options.format());
-        let read = async |node| {
+        let fetch_connections = async |node| {
             let request = v1::ListIpvsConnectionsRequest { node };
-            let mut pieces = client
-                .stream(request, async |control, request| {
+            let mut stream = client
+                .open_stream(request, async |control, request| {
                     control.list_ipvs_connections(request).await
                 })
                 .await?;
-            let mut whole = v1::ListIpvsConnectionsResponse::default();
-            while let Some(piece) = client.next(&mut pieces).await? {
-                whole.node = piece.node;
-                whole.connections.extend(piece.connections);
+            let mut combined = v1::ListIpvsConnectionsResponse::default();
+            while let Some(chunk) = client.next_message(&mut stream).await? {
+                combined.node = chunk.node;
+                combined.connections.extend(chunk.connections);
             }
-            Ok::<_, Failure>(whole)
+            Ok::<_, Failure>(combined)
         };
         if !self.whose.all {
-            let answer = read(self.whose.node.clone()).await?;
-            return present(format, &answer, || {
-                render::connections(&answer.connections, self.persistent_conn)
+            let response = fetch_connections(self.whose.node.clone()).await?;
+            return format_output(format, &response, || {
+                render::connections(&response.connections, self.persistent_conn)
             })
-            .map(Done::printed);
+            .map(Outcome::success);
         }
-        let (answers, unheard) = each(&client, read).await?;
-        let nodes = PerNode::from_iter(&answers);
-        let text = present(format, &nodes, || {
+        let (responses, unreachable) = query_all_directors(&client, fetch_connections).await?;
+        let nodes = PerNode::from_iter(&responses);
+        let text = format_output(format, &nodes, || {
             render::connections(
-                answers.iter().flat_map(|answer| &answer.connections),
+                responses.iter().flat_map(|response| &response.connections),
                 self.persistent_conn,
             )
         })?;
-        Ok(unheard.beside(text, &[]))
+        Ok(unreachable.into_output(text, &[]))
     }
 }

@@ -1,24 +1,24 @@
-//! `lvsctl ipvs list`, `stats` and `rate`: one table, of one node or of all directors, with other columns.
+//! `lvsctl ipvs list`, `stats` and `rate`: views of one node's IPVS table, or of all directors' tables merged.
 
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::merge_director_tables::merge;
-use super::node_selection::{NodeSelection, each};
-use crate::client::{Client, Repeat};
+use super::merge_director_tables::merge_tables;
+use super::node_selection::{NodeSelection, query_all_directors};
+use crate::client::{Client, Retry};
 use crate::error::Failure;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use lvsmesh_interop::ipvsadm::listing::{self as render, View};
 
-const MERGED: &str = "\
+const MERGE_HELP: &str = "\
 With --all, the tables of all directors are merged. Each service and real server is listed once, with \
 the settings of the first director by name (differences are reported on stderr) and the sum of all \
 connections, counters and rates. JSON and YAML output also has each director's own table in `nodes`.";
 
 /// Print the IPVS table as `ipvsadm -Ln` does.
 #[derive(Debug, clap::Args)]
-#[command(after_help = MERGED)]
+#[command(after_help = MERGE_HELP)]
 pub(crate) struct List {
     #[command(flatten)]
     whose: NodeSelection,
@@ -45,7 +45,7 @@ pub(crate) struct Columns {
 
 /// Print the counters as `ipvsadm -Ln --stats` does.
 #[derive(Debug, clap::Args)]
-#[command(after_help = MERGED)]
+#[command(after_help = MERGE_HELP)]
 pub(crate) struct Stats {
     #[command(flatten)]
     whose: NodeSelection,
@@ -57,7 +57,7 @@ pub(crate) struct Stats {
 
 /// Print the rates as `ipvsadm -Ln --rate` does.
 #[derive(Debug, clap::Args)]
-#[command(after_help = MERGED)]
+#[command(after_help = MERGE_HELP)]
 pub(crate) struct Rate {
     #[command(flatten)]
     whose: NodeSelection,
@@ -68,7 +68,7 @@ pub(crate) struct Rate {
 }
 
 impl List {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let view = match self.columns {
             Columns { thresholds: true, .. } => View::Thresholds,
             Columns { persistent_conn: true, .. } => View::PersistentConnections,
@@ -77,48 +77,57 @@ impl List {
                 if options.format().is_wide() { View::Wide } else { View::Table }
             }
         };
-        show(options, &self.whose, view).await
+        show_table(options, &self.whose, view).await
     }
 }
 
 impl Stats {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(options, &self.whose, View::Statistics { exact: self.exact }).await
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        show_table(options, &self.whose, View::Statistics { exact: self.exact }).await
     }
 }
 
 impl Rate {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(options, &self.whose, View::Rates { exact: self.exact }).await
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        show_table(options, &self.whose, View::Rates { exact: self.exact }).await
     }
 }
 
-async fn show(options: &Options, whose: &NodeSelection, view: View) -> Result<Done, Failure> {
+async fn show_table(
+    options: &Options,
+    selection: &NodeSelection,
+    view: View,
+) -> Result<Outcome, Failure> {
     let (client, format) = (options.client()?, options.format());
-    if !whose.all {
-        let answer = table(&client, whose.node.clone()).await?;
-        return present(format, &render::in_order(&answer), || render::listing(&answer, view))
-            .map(Done::printed);
+    if !selection.all {
+        let response = fetch_table(&client, selection.node.clone()).await?;
+        return format_output(format, &render::in_order(&response), || {
+            render::listing(&response, view)
+        })
+        .map(Outcome::success);
     }
-    let (tables, unheard) = each(&client, async |node| table(&client, node).await).await?;
-    let (merged, differences) = merge(&tables);
+    let (tables, unreachable) =
+        query_all_directors(&client, async |node| fetch_table(&client, node).await).await?;
+    let (merged, differences) = merge_tables(&tables);
     let json = Json {
         merged: render::in_order(&merged),
         nodes: tables.iter().map(render::in_order).collect(),
     };
-    let text = present(format, &json, || render::listing(&merged, view))?;
-    Ok(unheard.beside(text, &differences))
+    let text = format_output(format, &json, || render::listing(&merged, view))?;
+    Ok(unreachable.into_output(text, &differences))
 }
 
-/// A node's table; the holder's if `node` is empty.
-pub(super) async fn table(client: &Client, node: String) -> Result<v1::ListIpvsResponse, Failure> {
+/// Fetches the IPVS table of `node`, or of the holder if `node` is empty.
+pub(super) async fn fetch_table(
+    client: &Client,
+    node: String,
+) -> Result<v1::ListIpvsResponse, Failure> {
     let request = v1::ListIpvsRequest { node };
     client
-        .call(Repeat::Freely, request, async |control, request| control.list_ipvs(request).await)
+        .call(Retry::Idempotent, request, async |control, request| control.list_ipvs(request).await)
         .await
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json {
     merged: v1::ListIpvsResponse,

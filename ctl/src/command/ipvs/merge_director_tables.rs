@@ -1,16 +1,16 @@
-//! One table out of several directors'.
+//! Merges the IPVS tables of several directors.
 //!
-//! A service or real server that any director has is in it once. Settings are those of the first director that has it; where another has
-//! others, that is told. Counters, rates and connections are added up: a connection is at one director (where they synchronise connections,
-//! the copies are inactive at the others, and their counters do not move).
+//! Each service and real server appears once, with the settings of the first director that has it. Differing settings
+//! are reported. Counters, rates and connections are summed, because a connection is active on only one director. With
+//! connection sync, the copies on other directors are inactive and their counters do not change.
 
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, IpvsStatistics, ListIpvsResponse};
 
-/// The merged table, and the differences between its parts, one line each.
-pub(super) fn merge(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Vec<String>) {
+/// Returns the merged table, and one line for each difference between the directors.
+pub(super) fn merge_tables(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Vec<String>) {
     let (mut merged, mut differences) = (ListIpvsResponse::default(), Vec::new());
-    // Who has given each service its settings.
-    let mut first: Vec<&str> = Vec::new();
+    // For each merged service, the node that its settings came from.
+    let mut source_nodes: Vec<&str> = Vec::new();
     for table in tables {
         if merged.version.is_empty() {
             merged.version.clone_from(&table.version);
@@ -20,16 +20,16 @@ pub(super) fn merge(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Vec<Strin
         merged.connection_table_size =
             merged.connection_table_size.saturating_add(table.connection_table_size);
         for service in &table.services {
-            let known =
-                merged.services.iter().position(|other| identity(other) == identity(service));
-            match known {
+            let existing =
+                merged.services.iter().position(|other| service_key(other) == service_key(service));
+            match existing {
                 None => {
                     merged.services.push(service.clone());
-                    first.push(&table.node);
+                    source_nodes.push(&table.node);
                 }
-                Some(place) => {
-                    let nodes = (first[place], table.node.as_str());
-                    add_service(&mut merged.services[place], service, nodes, &mut differences);
+                Some(index) => {
+                    let nodes = (source_nodes[index], table.node.as_str());
+                    merge_service(&mut merged.services[index], service, nodes, &mut differences);
                 }
             }
         }
@@ -37,34 +37,34 @@ pub(super) fn merge(tables: &[ListIpvsResponse]) -> (ListIpvsResponse, Vec<Strin
     (merged, differences)
 }
 
-fn identity(service: &IpvsService) -> (u32, &str, u32, u32, bool) {
+fn service_key(service: &IpvsService) -> (u32, &str, u32, u32, bool) {
     (service.protocol, &service.address, service.port, service.mark, service.ipv6)
 }
 
-/// As an operator names it: `tcp 192.0.2.1:80`.
-fn name(service: &IpvsService) -> String {
+/// Formats a service for messages, such as `tcp 192.0.2.1:80`.
+fn format_service(service: &IpvsService) -> String {
     let protocol = match service.protocol {
         17 => "udp",
         132 => "sctp",
         _ => "tcp",
     };
     match service.mark {
-        0 => format!("{protocol} {}", at(&service.address, service.port)),
+        0 => format!("{protocol} {}", format_endpoint(&service.address, service.port)),
         mark => format!("fwmark {mark}{}", if service.ipv6 { " ipv6" } else { "" }),
     }
 }
 
-fn at(address: &str, port: u32) -> String {
+fn format_endpoint(address: &str, port: u32) -> String {
     if address.contains(':') { format!("[{address}]:{port}") } else { format!("{address}:{port}") }
 }
 
-fn add_service(
+fn merge_service(
     sum: &mut IpvsService,
     service: &IpvsService,
     nodes: (&str, &str),
     differences: &mut Vec<String>,
 ) {
-    let name = name(service);
+    let name = format_service(service);
     let settings = |service: &IpvsService| {
         let IpvsService { scheduler, flags, timeout, netmask, engine, .. } = service.clone();
         (scheduler, flags, timeout, netmask, engine)
@@ -73,33 +73,33 @@ fn add_service(
         differences.push(format!("{name} has different settings on {} and {}", nodes.1, nodes.0));
     }
     sum.owned |= service.owned;
-    add(&mut sum.statistics, service.statistics.as_ref());
+    add_statistics(&mut sum.statistics, service.statistics.as_ref());
     for destination in &service.destinations {
-        let known = sum
+        let existing = sum
             .destinations
             .iter_mut()
             .find(|other| (&other.address, other.port) == (&destination.address, destination.port));
-        let Some(known) = known else {
+        let Some(existing) = existing else {
             sum.destinations.push(destination.clone());
             continue;
         };
-        if settings_of(known) != settings_of(destination) {
-            let real = at(&destination.address, destination.port);
+        if without_counters(existing) != without_counters(destination) {
+            let endpoint = format_endpoint(&destination.address, destination.port);
             differences.push(format!(
-                "{real} of {name} has different settings on {} and {}",
+                "{endpoint} of {name} has different settings on {} and {}",
                 nodes.1, nodes.0
             ));
         }
-        known.active = known.active.saturating_add(destination.active);
-        known.inactive = known.inactive.saturating_add(destination.inactive);
-        known.persistent = known.persistent.saturating_add(destination.persistent);
-        known.connections = known.connections.saturating_add(destination.connections);
-        add(&mut known.statistics, destination.statistics.as_ref());
+        existing.active = existing.active.saturating_add(destination.active);
+        existing.inactive = existing.inactive.saturating_add(destination.inactive);
+        existing.persistent = existing.persistent.saturating_add(destination.persistent);
+        existing.connections = existing.connections.saturating_add(destination.connections);
+        add_statistics(&mut existing.statistics, destination.statistics.as_ref());
     }
 }
 
-/// What is set, not counted.
-fn settings_of(destination: &IpvsDestination) -> IpvsDestination {
+/// Returns a copy of `destination` with its counters cleared, for comparing settings.
+fn without_counters(destination: &IpvsDestination) -> IpvsDestination {
     IpvsDestination {
         active: 0,
         inactive: 0,
@@ -110,22 +110,22 @@ fn settings_of(destination: &IpvsDestination) -> IpvsDestination {
     }
 }
 
-fn add(sum: &mut Option<IpvsStatistics>, more: Option<&IpvsStatistics>) {
-    let Some(more) = more else { return };
+fn add_statistics(sum: &mut Option<IpvsStatistics>, addend: Option<&IpvsStatistics>) {
+    let Some(addend) = addend else { return };
     let sum = sum.get_or_insert_default();
-    for (sum, more) in [
-        (&mut sum.connections, more.connections),
-        (&mut sum.packets_in, more.packets_in),
-        (&mut sum.packets_out, more.packets_out),
-        (&mut sum.bytes_in, more.bytes_in),
-        (&mut sum.bytes_out, more.bytes_out),
-        (&mut sum.connections_per_second, more.connections_per_second),
-        (&mut sum.packets_in_per_second, more.packets_in_per_second),
-        (&mut sum.packets_out_per_second, more.packets_out_per_second),
-        (&mut sum.bytes_in_per_second, more.bytes_in_per_second),
-        (&mut sum.bytes_out_per_second, more.bytes_out_per_second),
+    for (sum, addend) in [
+        (&mut sum.connections, addend.connections),
+        (&mut sum.packets_in, addend.packets_in),
+        (&mut sum.packets_out, addend.packets_out),
+        (&mut sum.bytes_in, addend.bytes_in),
+        (&mut sum.bytes_out, addend.bytes_out),
+        (&mut sum.connections_per_second, addend.connections_per_second),
+        (&mut sum.packets_in_per_second, addend.packets_in_per_second),
+        (&mut sum.packets_out_per_second, addend.packets_out_per_second),
+        (&mut sum.bytes_in_per_second, addend.bytes_in_per_second),
+        (&mut sum.bytes_out_per_second, addend.bytes_out_per_second),
     ] {
-        *sum = sum.saturating_add(more);
+        *sum = sum.saturating_add(addend);
     }
 }
 
@@ -133,7 +133,7 @@ fn add(sum: &mut Option<IpvsStatistics>, more: Option<&IpvsStatistics>) {
 mod tests {
     use super::*;
 
-    fn counted(number: u64) -> Option<IpvsStatistics> {
+    fn sample_statistics(number: u64) -> Option<IpvsStatistics> {
         Some(IpvsStatistics {
             connections: number,
             packets_in: number * 10,
@@ -150,19 +150,23 @@ mod tests {
             weight,
             active: u32::try_from(number).unwrap_or_default(),
             connections: number,
-            statistics: counted(number),
+            statistics: sample_statistics(number),
             ..IpvsDestination::default()
         }
     }
 
-    fn table(node: &str, scheduler: &str, destinations: Vec<IpvsDestination>) -> ListIpvsResponse {
+    fn sample_table(
+        node: &str,
+        scheduler: &str,
+        destinations: Vec<IpvsDestination>,
+    ) -> ListIpvsResponse {
         let service = IpvsService {
             protocol: 6,
             address: "192.0.2.1".into(),
             port: 80,
             scheduler: scheduler.into(),
             destinations,
-            statistics: counted(1),
+            statistics: sample_statistics(1),
             ..IpvsService::default()
         };
         ListIpvsResponse {
@@ -174,13 +178,16 @@ mod tests {
     }
 
     #[test]
-    fn what_any_director_has_is_listed_once_and_counters_add_up() {
-        let a = table("a", "rr", vec![destination("192.0.2.3", 1, 5)]);
-        let mut b =
-            table("b", "rr", vec![destination("192.0.2.4", 1, 7), destination("192.0.2.3", 1, 6)]);
+    fn merge_lists_each_entry_once_and_sums_counters() {
+        let a = sample_table("a", "rr", vec![destination("192.0.2.3", 1, 5)]);
+        let mut b = sample_table(
+            "b",
+            "rr",
+            vec![destination("192.0.2.4", 1, 7), destination("192.0.2.3", 1, 6)],
+        );
         b.services[0].owned = true;
         b.services.push(IpvsService { mark: 7, scheduler: "rr".into(), ..IpvsService::default() });
-        let (merged, differences) = merge(&[a, b]);
+        let (merged, differences) = merge_tables(&[a, b]);
 
         assert_eq!(differences, Vec::<String>::new());
         assert_eq!((merged.version.as_str(), merged.connection_table_size), ("1.2.1", 8192));
@@ -199,11 +206,11 @@ mod tests {
     }
 
     #[test]
-    fn differences_between_directors_are_told() {
-        let a = table("a", "rr", vec![destination("192.0.2.3", 1, 5)]);
-        let mut b = table("b", "wlc", vec![destination("192.0.2.3", 0, 6)]);
+    fn differences_between_directors_are_reported() {
+        let a = sample_table("a", "rr", vec![destination("192.0.2.3", 1, 5)]);
+        let mut b = sample_table("b", "wlc", vec![destination("192.0.2.3", 0, 6)]);
         b.version = "1.2.2".into();
-        let (merged, differences) = merge(&[a, b]);
+        let (merged, differences) = merge_tables(&[a, b]);
         assert_eq!(merged.services[0].scheduler, "rr");
         assert_eq!(
             differences,

@@ -1,11 +1,11 @@
-//! Whose IPVS: one node's, or that of all directors, asked one after another.
+//! The `--node` and `--all` options of `lvsctl ipvs`, and querying all directors in turn.
 
 use lvsmesh_proto::v1;
 
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
-use crate::output::Done;
+use crate::output::Outcome;
 
 /// Whose IPVS.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -25,40 +25,41 @@ pub(crate) struct NodeSelection {
     pub(super) all: bool,
 }
 
-/// Directors that did not answer, each with the reason.
+/// Directors that did not respond, as `NAME: REASON` lines.
 #[derive(Debug, Default)]
 pub(super) struct UnreachableDirectors(Vec<String>);
 
 impl UnreachableDirectors {
-    /// What was heard, as the command's end; what was not, and other `remarks`, as its complaint.
-    pub(super) fn beside(self, text: String, remarks: &[String]) -> Done {
-        let done = Done::printed(text);
+    /// Builds the command's output: `text` for standard output, and the unreachable directors and `notes` for standard
+    /// error. The exit code is a failure if any director was unreachable.
+    pub(super) fn into_output(self, text: String, notes: &[String]) -> Outcome {
+        let outcome = Outcome::success(text);
         if !self.0.is_empty() {
             let failure = Failure {
-                details: [&self.0[..], remarks].concat(),
+                details: [&self.0[..], notes].concat(),
                 ..Failure::new(
                     Exit::Failed,
                     "some directors are unreachable; the output is incomplete",
                 )
             };
-            return Done { complaint: failure.render(), exit: failure.exit, ..done };
+            return Outcome { stderr: failure.render(), exit: failure.exit, ..outcome };
         }
-        let complaint = remarks.iter().map(|remark| format!("note: {remark}\n")).collect();
-        Done { complaint, ..done }
+        let stderr = notes.iter().map(|note| format!("note: {note}\n")).collect();
+        Outcome { stderr, ..outcome }
     }
 }
 
-/// Asks every director of the fleet, in the order of their names.
+/// Runs `query` for each director, in name order.
 ///
 /// # Errors
 ///
-/// If the fleet is not known, has no director, or none of them answers.
-pub(super) async fn each<A>(
+/// Fails if the status is unavailable, the fleet has no director, or no director responds.
+pub(super) async fn query_all_directors<A>(
     client: &Client,
-    ask: impl AsyncFn(String) -> Result<A, Failure>,
+    query: impl AsyncFn(String) -> Result<A, Failure>,
 ) -> Result<(Vec<A>, UnreachableDirectors), Failure> {
     let status = client
-        .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+        .call(Retry::Idempotent, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await?;
@@ -69,18 +70,18 @@ pub(super) async fn each<A>(
         .map(|node| node.name);
     let mut names: Vec<String> = directors.collect();
     names.sort_unstable();
-    let (mut answers, mut unheard) = (Vec::new(), Vec::new());
+    let (mut responses, mut unreachable) = (Vec::new(), Vec::new());
     for name in names {
-        match ask(name.clone()).await {
-            Ok(answer) => answers.push(answer),
-            Err(failure) => unheard.push(format!("{name}: {}", failure.message)),
+        match query(name.clone()).await {
+            Ok(response) => responses.push(response),
+            Err(failure) => unreachable.push(format!("{name}: {}", failure.message)),
         }
     }
-    if answers.is_empty() {
+    if responses.is_empty() {
         return Err(Failure {
-            details: unheard,
+            details: unreachable,
             ..Failure::new(Exit::Failed, "no director is reachable")
         });
     }
-    Ok((answers, UnreachableDirectors(unheard)))
+    Ok((responses, UnreachableDirectors(unreachable)))
 }

@@ -1,21 +1,21 @@
-//! `lvsctl ipvs save` and `restore`: a table as lines of `ipvsadm -S`.
+//! `lvsctl ipvs save` and `restore`: IPVS tables in the format of `ipvsadm -S`.
 
 use std::path::{Path, PathBuf};
 
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::list::table;
-use crate::client::Repeat;
+use super::list::fetch_table;
+use crate::client::Retry;
 use crate::completion_argument_kinds::Names;
 use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use lvsmesh_interop::ipvsadm;
 use lvsmesh_interop::ipvsadm::listing as render;
 
-const RESTORED: &str = "\
+const RESTORE_HELP: &str = "\
 FILE has the format of `lvsctl ipvs save` or `ipvsadm -Sn`: one service (-A) or real server (-a) per \
 line, optionally prefixed with `ipvsadm`. Blank lines and comments are ignored.
 
@@ -45,7 +45,7 @@ pub(crate) struct Save {
 
 /// Add the missing entries of a saved table to a node's kernel.
 #[derive(Debug, clap::Args)]
-#[command(after_help = RESTORED)]
+#[command(after_help = RESTORE_HELP)]
 pub(crate) struct Restore {
     /// The node whose kernel is changed.
     #[arg(long, value_name = "NAME", add = Names::Nodes)]
@@ -61,87 +61,91 @@ pub(crate) struct Restore {
 }
 
 impl Save {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let answer = table(&options.client()?, self.node).await?;
-        let render::Saved { text: lines, unsaid, refused } = render::save(&answer, self.foreign);
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let response = fetch_table(&options.client()?, self.node).await?;
+        let render::Saved { text: lines, unsaid: unsaved, refused } =
+            render::save(&response, self.foreign);
         let json = Json {
-            node: &answer.node,
+            node: &response.node,
             lines: lines.lines().collect(),
-            unsaid: &unsaid,
+            unsaid: &unsaved,
             refused_by_ipvsadm: &refused,
         };
-        let remark = |why: &String| {
-            format!("note: `ipvsadm -R` would fail at {why}; `lvsctl ipvs restore` accepts it\n")
+        let format_note = |reason: &String| {
+            format!("note: `ipvsadm -R` would fail at {reason}; `lvsctl ipvs restore` accepts it\n")
         };
-        let done = Done {
-            complaint: refused.iter().map(remark).collect(),
-            ..Done::printed(present(options.format(), &json, || lines.clone())?)
+        let outcome = Outcome {
+            stderr: refused.iter().map(format_note).collect(),
+            ..Outcome::success(format_output(options.format(), &json, || lines.clone())?)
         };
-        if unsaid.is_empty() {
-            return Ok(done);
+        if unsaved.is_empty() {
+            return Ok(outcome);
         }
         let failure = Failure {
-            details: unsaid,
+            details: unsaved,
             ..Failure::new(
                 Exit::Failed,
                 "these real servers cannot be expressed as ipvsadm options, and were not saved",
             )
         };
-        Ok(Done {
-            complaint: done.complaint.clone() + &failure.render(),
+        Ok(Outcome {
+            stderr: outcome.stderr.clone() + &failure.render(),
             exit: failure.exit,
-            ..done
+            ..outcome
         })
     }
 }
 
 impl Restore {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let services = read(&self.file)?;
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let services = read_saved_table(&self.file)?;
         let dry_run = self.dry_run;
         let request = v1::RestoreIpvsRequest { node: self.node, services, dry_run };
-        let answer = options
+        let response = options
             .client()?
-            .call(Repeat::IfUndone, request, async |control, request| {
+            .call(Retry::IfNotExecuted, request, async |control, request| {
                 control.restore_ipvs(request).await
             })
             .await?;
-        let text = present(options.format(), &answer, || {
-            let lead = if dry_run { "would " } else { "" };
-            let lines: String =
-                answer.operations.iter().map(|operation| format!("{lead}{operation}\n")).collect();
-            let count = answer.operations.len();
-            let done = if dry_run { "would be added" } else { "added" };
+        let text = format_output(options.format(), &response, || {
+            let prefix = if dry_run { "would " } else { "" };
+            let lines: String = response
+                .operations
+                .iter()
+                .map(|operation| format!("{prefix}{operation}\n"))
+                .collect();
+            let count = response.operations.len();
+            let outcome = if dry_run { "would be added" } else { "added" };
             lines
                 + &format!(
-                    "node `{}`: {count} {done}, {} already present\n",
-                    answer.node, answer.standing
+                    "node `{}`: {count} {outcome}, {} already present\n",
+                    response.node, response.standing
                 )
         })?;
-        let pending = dry_run && !answer.operations.is_empty();
-        let done = Done::printed(text).with_exit(if pending { Exit::Pending } else { Exit::Done });
-        let details: Vec<String> = [answer.failed, answer.kept].concat();
+        let pending = dry_run && !response.operations.is_empty();
+        let outcome =
+            Outcome::success(text).with_exit(if pending { Exit::Pending } else { Exit::Success });
+        let details: Vec<String> = [response.failed, response.kept].concat();
         if details.is_empty() {
-            return Ok(done);
+            return Ok(outcome);
         }
         let failure = Failure {
             details,
             ..Failure::new(Exit::Failed, "the kernel still differs from the file")
         };
-        Ok(Done { complaint: failure.render(), exit: failure.exit, ..done })
+        Ok(Outcome { stderr: failure.render(), exit: failure.exit, ..outcome })
     }
 }
 
-/// Reads a saved table: everything that can be found wrong without asking anybody.
-fn read(file: &Path) -> Result<Vec<v1::IpvsService>, Failure> {
-    let (name, text) = manifest::text(file)?;
+/// Reads and validates a saved table without contacting an agent.
+fn read_saved_table(file: &Path) -> Result<Vec<v1::IpvsService>, Failure> {
+    let (name, text) = manifest::read_text(file)?;
     ipvsadm::read(text.as_str()).map_err(|faults| Failure {
         details: faults,
         ..Failure::new(Exit::Failed, format!("{name} cannot be restored; nothing was changed"))
     })
 }
 
-/// The result, for `-o json` and `-o yaml`.
 #[derive(Debug, Serialize)]
 struct Json<'a> {
     node: &'a str,

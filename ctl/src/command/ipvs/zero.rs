@@ -2,12 +2,12 @@
 
 use lvsmesh_proto::v1;
 
-use super::node_selection::{NodeSelection, UnreachableDirectors, each};
-use crate::client::Repeat;
+use super::node_selection::{NodeSelection, UnreachableDirectors, query_all_directors};
+use crate::client::Retry;
 use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
-use crate::output::{Done, present};
+use crate::output::{Outcome, format_output};
 use lvsmesh_interop::ipvsadm;
 
 /// Zero the counters of one service, or of all.
@@ -17,13 +17,13 @@ pub(crate) struct Zero {
     whose: NodeSelection,
 
     #[command(flatten)]
-    service: Named,
+    service: ServiceSelector,
 }
 
 /// A service, named as ipvsadm names it; none means all.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[group(multiple = false)]
-pub(crate) struct Named {
+pub(crate) struct ServiceSelector {
     /// A TCP service.
     #[arg(short, long, value_name = "ADDRESS:PORT")]
     tcp_service: Option<String>,
@@ -46,41 +46,50 @@ pub(crate) struct Named {
 }
 
 impl Zero {
-    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        let service = named(&self.service)?;
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let service = parse_selector(&self.service)?;
         let (client, format) = (options.client()?, options.format());
         let zero = async |node| {
             let request = v1::ZeroIpvsRequest { node, service: service.clone() };
-            // Twice is as good as once.
+            // Zeroing is idempotent.
             client
-                .call(Repeat::Freely, request, async |control, request| {
+                .call(Retry::Idempotent, request, async |control, request| {
                     control.zero_ipvs(request).await
                 })
                 .await
         };
-        let (answers, unheard) = match self.whose.all {
-            true => each(&client, zero).await?,
+        let (responses, unreachable) = match self.whose.all {
+            true => query_all_directors(&client, zero).await?,
             false => (vec![zero(self.whose.node.clone()).await?], UnreachableDirectors::default()),
         };
-        let nodes = answers.into_iter().map(|answer| answer.node).collect::<Vec<_>>();
-        let text = present(format, &PerNode::from_iter(&nodes), || {
+        let nodes = responses.into_iter().map(|response| response.node).collect::<Vec<_>>();
+        let text = format_output(format, &PerNode::from_iter(&nodes), || {
             nodes.iter().map(|node| format!("zeroed the counters of node `{node}`\n")).collect()
         })?;
-        Ok(unheard.beside(text, &[]))
+        Ok(unreachable.into_output(text, &[]))
     }
 }
 
-fn named(named: &Named) -> Result<Option<v1::IpvsService>, Failure> {
-    let Named { tcp_service, udp_service, sctp_service, fwmark_service, fwmark_service_6 } = named;
-    let words = [
+fn parse_selector(named: &ServiceSelector) -> Result<Option<v1::IpvsService>, Failure> {
+    let ServiceSelector {
+        tcp_service,
+        udp_service,
+        sctp_service,
+        fwmark_service,
+        fwmark_service_6,
+    } = named;
+    let candidates = [
         ("-t", tcp_service, ""),
         ("-u", udp_service, ""),
         ("--sctp-service", sctp_service, ""),
         ("-f", fwmark_service, ""),
         ("-f", fwmark_service_6, " -6"),
     ];
-    let given = words
+    let arguments = candidates
         .iter()
-        .find_map(|(option, value, more)| Some(format!("{option} {}{more}", value.as_ref()?)));
-    given.map(|given| ipvsadm::parse_service_selector(&given)).transpose().map_err(Failure::usage)
+        .find_map(|(option, value, suffix)| Some(format!("{option} {}{suffix}", value.as_ref()?)));
+    arguments
+        .map(|arguments| ipvsadm::parse_service_selector(&arguments))
+        .transpose()
+        .map_err(Failure::usage)
 }

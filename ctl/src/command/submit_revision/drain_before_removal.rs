@@ -1,7 +1,8 @@
-//! Real servers that a change takes away leave when their connections have ended.
+//! `--drain`: drains real servers before a change removes them.
 //!
-//! First comes a revision in which they are still there with weight 0, then the wait, then the change itself. The first revision is on trial: if the second never
-//! comes, because this program or its link is gone, the fleet takes the first one back, and nothing stays half done.
+//! A first revision keeps the real servers with weight 0. After their connections have ended, a second revision makes
+//! the change itself. The first revision awaits confirmation, so the fleet rolls it back if lvsctl exits or loses its
+//! connection before the second.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,80 +13,88 @@ use lvsmesh_core::model::{Document, PoolSource, RealServer, text, tiers};
 use lvsmesh_proto::v1::IpvsService;
 use tokio::time::sleep;
 
-use super::apply_request::{Change, ChangeOptions};
+use super::apply_request::{ChangeOptions, ChangeRequest};
 use crate::client::Client;
-use crate::command::drain::wait::{counted, settle};
-use crate::command::get::desired;
+use crate::command::drain::wait::{format_connections, wait_until_drained};
+use crate::command::get::fetch_desired;
 use crate::error::Failure;
-use crate::output::tell;
+use crate::output::print_stderr;
 
-/// In this time a weight of 0 reaches every kernel, and the last new connections are counted there.
-const SETTLE: Duration = Duration::from_secs(2);
+/// Time for weight 0 to reach every kernel, and for the last new connections to be counted there.
+const PROPAGATION_DELAY: Duration = Duration::from_secs(2);
 
-/// The fleet waits so much longer for the change itself, which may have to look for a new leader.
-const MARGIN: Duration = Duration::from_secs(60);
+/// Extra time before the first revision is rolled back, because the second may have to wait for a new leader.
+const CONFIRM_MARGIN: Duration = Duration::from_secs(60);
 
-/// The longest that a fleet waits for anything.
-const LONGEST: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum confirmation window that a fleet accepts.
+const MAX_CONFIRM_WITHIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Real servers on their way out.
+/// The real servers to drain, and the intermediate document that drains them.
 #[derive(Debug, PartialEq)]
-struct Departure {
-    /// The new document, in which they still are, with weight 0.
+struct DrainPlan {
+    /// The new document, with the removed real servers kept at weight 0.
     document: Document,
-    groups: Vec<Group>,
+    pools: Vec<PoolDrain>,
 }
 
-/// Those of one pool.
+/// The real servers to drain in one pool.
 #[derive(Debug, PartialEq)]
-struct Group {
+struct PoolDrain {
     pool: String,
     real_servers: Vec<String>,
-    /// Whose connections count.
+    /// The services whose connections are counted.
     services: Vec<IpvsService>,
 }
 
-/// Gives real servers that the change takes out of their pools no new connections, and waits until the open ones have ended, for `patience` at the longest.
-/// Returns the revision that the change is for then; `None` if it takes none away.
-pub(super) async fn see_off(
+/// Drains the real servers that `change` removes, and waits up to `timeout` for their connections to end. Returns the
+/// intermediate revision, on which the change must then be based, or `None` if there is nothing to drain.
+pub(super) async fn drain_removed_real_servers(
     client: &Client,
-    change: &Change,
-    patience: Duration,
+    change: &ChangeRequest,
+    timeout: Duration,
 ) -> Result<Option<u64>, Failure> {
-    let before = desired(client).await?;
-    let expected = change.expected.is_none_or(|expected| expected == before.revision);
-    // A change for another revision is refused as a whole.
-    let Some(Departure { document, groups }) =
-        departure(&before.document, &change.document).filter(|_| expected)
+    let before = fetch_desired(client).await?;
+    let is_current =
+        change.expected_revision.is_none_or(|is_current| is_current == before.revision);
+    // Skip the drain if the change is based on another revision, because the change will be rejected.
+    let Some(DrainPlan { document, pools }) =
+        plan_drain(&before.document, &change.document).filter(|_| is_current)
     else {
         return Ok(None);
     };
-    let count: usize = groups.iter().map(|group| group.real_servers.len()).sum();
+    let count: usize = pools.iter().map(|pool| pool.real_servers.len()).sum();
     let message = match count {
         1 => "draining 1 real server before its removal".to_owned(),
         count => format!("draining {count} real servers before their removal"),
     };
-    // Whoever empties a pool means it, and a fleet takes back at once what leaves a service without real servers.
-    // With --confirm-within both revisions are one trial, and are rolled back together.
-    let on_trial = change.consent.confirm_within.is_some() || serves(&change.document, &groups);
-    let confirm_within = on_trial.then(|| (patience + MARGIN).min(LONGEST));
-    let consent =
+    // Do not require confirmation if a pool is emptied on purpose, because the fleet would roll back at once when a
+    // service has no real servers. With --confirm-within, both revisions await confirmation and are rolled back
+    // together.
+    let needs_confirmation = change.change_options.confirm_within.is_some()
+        || pools_keep_serving(&change.document, &pools);
+    let confirm_within =
+        needs_confirmation.then(|| (timeout + CONFIRM_MARGIN).min(MAX_CONFIRM_WITHIN));
+    let change_options =
         ChangeOptions { message: message.clone(), confirm_within, ..ChangeOptions::default() };
-    let first = Change { document, expected: Some(before.revision), consent };
-    let (answer, _) = first.send(client).await?;
-    tell(&format!(
+    let drain_change =
+        ChangeRequest { document, expected_revision: Some(before.revision), change_options };
+    let (response, _) = drain_change.send(client).await?;
+    print_stderr(&format!(
         "revision {}: {message}, for up to {}",
-        answer.revision,
-        text::duration(patience)
+        response.revision,
+        text::duration(timeout)
     ));
-    let began = Instant::now();
-    sleep(SETTLE.min(patience)).await;
-    for Group { real_servers, services, .. } in groups {
-        let patience = patience.saturating_sub(began.elapsed());
-        match settle(client, &real_servers, &services, patience).await {
+    let started_at = Instant::now();
+    sleep(PROPAGATION_DELAY.min(timeout)).await;
+    for PoolDrain { real_servers, services, .. } in pools {
+        let timeout = timeout.saturating_sub(started_at.elapsed());
+        match wait_until_drained(client, &real_servers, &services, timeout).await {
             Ok(None) => {}
-            Ok(Some(left)) => {
-                tell(&format!("drain timeout reached; remaining: {}", counted(&left)));
+            Ok(Some(remaining)) => {
+                print_stderr(&format!(
+                    "drain timeout reached; remaining: {}",
+                    format_connections(&remaining)
+                ));
             }
             Err(failure) => {
                 let hint = match confirm_within {
@@ -98,11 +107,11 @@ pub(super) async fn see_off(
             }
         }
     }
-    Ok(Some(answer.revision))
+    Ok(Some(response.revision))
 }
 
-/// `None` if no pool that stays loses a real server.
-fn departure(before: &Document, after: &Document) -> Option<Departure> {
+/// Plans the drain. Returns `None` if no pool that remains in use loses a real server.
+fn plan_drain(before: &Document, after: &Document) -> Option<DrainPlan> {
     let old: BTreeMap<&str, &[RealServer]> = before
         .pools
         .iter()
@@ -111,43 +120,43 @@ fn departure(before: &Document, after: &Document) -> Option<Departure> {
             PoolSource::Discovery(_) => None,
         })
         .collect();
-    let (mut document, mut groups) = (after.clone(), Vec::new());
+    let (mut document, mut pools) = (after.clone(), Vec::new());
     for pool in &mut document.pools {
         let PoolSource::Listed(listed) = &mut pool.source else { continue };
-        let stay: Vec<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
+        let kept: Vec<SocketAddr> = listed.iter().map(RealServer::socket_addr).collect();
         let old = old.get(pool.name.as_str()).copied().unwrap_or_default();
-        let leave: Vec<RealServer> = old
+        let removed: Vec<RealServer> = old
             .iter()
-            .filter(|server| !stay.contains(&server.socket_addr()))
+            .filter(|server| !kept.contains(&server.socket_addr()))
             .map(|server| RealServer { weight: 0, ..*server })
             .collect();
-        let services = services(after, &pool.name);
-        if !leave.is_empty() && !services.is_empty() {
-            let real_servers = leave.iter().map(|server| server.socket_addr().to_string());
+        let services = ipvs_services_of_pool(after, &pool.name);
+        if !removed.is_empty() && !services.is_empty() {
+            let real_servers = removed.iter().map(|server| server.socket_addr().to_string());
             let (pool, real_servers) = (pool.name.clone(), real_servers.collect());
-            groups.push(Group { pool, real_servers, services });
-            listed.extend(leave);
+            pools.push(PoolDrain { pool, real_servers, services });
+            listed.extend(removed);
         }
     }
-    (!groups.is_empty()).then_some(Departure { document, groups })
+    (!pools.is_empty()).then_some(DrainPlan { document, pools })
 }
 
-/// Whether each of these pools keeps a real server that gets traffic.
-fn serves(document: &Document, groups: &[Group]) -> bool {
+/// Whether each of `pools` keeps a real server that gets traffic.
+fn pools_keep_serving(document: &Document, pools: &[PoolDrain]) -> bool {
     let gets_traffic = |name: &str| match document.pool(name).map(|pool| &pool.source) {
         Some(PoolSource::Listed(listed)) => listed.iter().any(|server| server.weight > 0),
         Some(PoolSource::Discovery(_)) | None => false,
     };
-    groups.iter().all(|group| gets_traffic(&group.pool))
+    pools.iter().all(|pool_drain| gets_traffic(&pool_drain.pool))
 }
 
-/// What directors' tables have of the services that this pool serves, or stands in for another one.
-fn services(document: &Document, pool: &str) -> Vec<IpvsService> {
-    let uses = |name: &str| {
+/// Returns the IPVS services that use `pool`, directly or as a sorry pool.
+fn ipvs_services_of_pool(document: &Document, pool: &str) -> Vec<IpvsService> {
+    let uses_pool = |name: &str| {
         let first = document.pool(name);
         first.is_some_and(|first| tiers(first, |it| document.pool(it)).any(|it| it.name == pool))
     };
-    let services = document.services.iter().filter(|service| uses(&service.pool));
+    let services = document.services.iter().filter(|service| uses_pool(&service.pool));
     let keys =
         services.filter_map(|service| Some(service_keys(service, document.vip(&service.vip)?)));
     keys.flatten().map(|key| IpvsService::from(&key)).collect()
@@ -160,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_leaves_stays_with_weight_0_until_nobody_of_its_services_is_there() {
+    fn drain_plan_keeps_removed_real_servers_at_weight_0() {
         let real = |last| RealServer::new([192, 0, 2, last].into(), 80, 5);
         let document = |web: &[u8]| Document {
             vips: vec![Vip::new("web", "eth0", 51, vec![[192, 0, 2, 100].into()])],
@@ -172,21 +181,24 @@ mod tests {
             ..Document::default()
         };
         let (before, after) = (document(&[1, 2, 3]), document(&[3, 4]));
-        let departure = departure(&before, &after).unwrap();
-        let [Group { real_servers, services, .. }] = departure.groups.as_slice() else {
-            panic!("{:?}", departure.groups)
+        let plan = plan_drain(&before, &after).unwrap();
+        let [PoolDrain { real_servers, services, .. }] = plan.pools.as_slice() else {
+            panic!("{:?}", plan.pools)
         };
         assert_eq!(real_servers, &["192.0.2.1:80", "192.0.2.2:80"]);
         assert_eq!((services.len(), services[0].port), (1, 80));
-        let PoolSource::Listed(listed) = &departure.document.pools[0].source else { panic!() };
+        let PoolSource::Listed(listed) = &plan.document.pools[0].source else { panic!() };
         let weights: Vec<u32> = listed.iter().map(|server| server.weight).collect();
         assert_eq!(weights, [5, 5, 0, 0]);
-        assert_eq!(departure.document.pools[1], after.pools[1], "no connection goes there");
-        assert!(serves(&after, &departure.groups));
-        assert!(!serves(&document(&[]), &departure.groups), "the pool was emptied on purpose");
+        assert_eq!(plan.document.pools[1], after.pools[1], "no connection goes there");
+        assert!(pools_keep_serving(&after, &plan.pools));
+        assert!(
+            !pools_keep_serving(&document(&[]), &plan.pools),
+            "the pool was emptied on purpose"
+        );
 
-        assert_eq!(super::departure(&after, &after), None);
+        assert_eq!(plan_drain(&after, &after), None);
         let gone = Document { pools: vec![], services: vec![], ..after.clone() };
-        assert_eq!(super::departure(&after, &gone), None, "its services are gone, too");
+        assert_eq!(plan_drain(&after, &gone), None, "its services are gone, too");
     }
 }

@@ -1,18 +1,18 @@
-//! Waits until a new revision has arrived everywhere, and says how far that is.
+//! `--wait`: waits for the rollout of a new revision, and prints the progress.
 
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
 
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Retry};
 use crate::error::{Exit, Failure};
-use crate::output::tell;
+use crate::output::print_stderr;
 use crate::render::service_health;
 
 /// What to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(in crate::command) enum Until {
+pub(in crate::command) enum WaitUntil {
     /// Every node has applied the revision to its kernel.
     Applied,
     /// In addition, every VIP is served, every health check has a result, and every real server that should get
@@ -20,22 +20,26 @@ pub(in crate::command) enum Until {
     Ready,
 }
 
-/// How often the fleet is asked.
-const LOOK: Duration = Duration::from_millis(500);
-/// Whatever takes longer does not come by itself.
-const PATIENCE: Duration = Duration::from_secs(5 * 60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A rollout that takes longer than this is assumed to be stuck.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// A host that answers for a VIP and sends no advert for this long is not a VRRP master.
-const UNCLAIMED: Duration = Duration::from_secs(20);
+/// Maximum wait for an unclaimed VIP. A host that answers for a VIP but sends no advert for this long is not a VRRP
+/// master.
+const UNCLAIMED_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns when that revision has come so far.
-pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result<(), Failure> {
-    let began = Instant::now();
-    let mut told = String::new();
-    let mut unblocked = began;
+/// Waits until `revision` reaches the stage `until`. Fails on timeout, or if a newer revision supersedes it.
+pub(super) async fn wait_for_rollout(
+    client: &Client,
+    revision: u64,
+    until: WaitUntil,
+) -> Result<(), Failure> {
+    let started_at = Instant::now();
+    let mut last_printed = String::new();
+    let mut last_unblocked_at = started_at;
     loop {
         let status = client
-            .call(Repeat::Freely, StatusRequest::default(), async |control, request| {
+            .call(Retry::Idempotent, StatusRequest::default(), async |control, request| {
                 control.status(request).await
             })
             .await?;
@@ -46,61 +50,66 @@ pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result
             );
             return Err(Failure::new(Exit::Conflict, message).hint("see `lvsctl history`"));
         }
-        let progress = Progress::of(&status, revision, until);
+        let progress = Progress::from_status(&status, revision, until);
         if progress.missing.is_empty() {
-            for service in status.services.iter().filter(|_| until == Until::Ready) {
-                let suspicions = service.reasons.iter().filter(|it| it.fix.is_some());
-                suspicions.for_each(|it| {
-                    tell(&format!("warning: service {}: {}", service.name, it.message));
+            for service in status.services.iter().filter(|_| until == WaitUntil::Ready) {
+                let warnings = service.reasons.iter().filter(|it| it.fix.is_some());
+                warnings.for_each(|it| {
+                    print_stderr(&format!("warning: service {}: {}", service.name, it.message));
                 });
             }
             return Ok(());
         }
-        if progress.line != told {
-            tell(&progress.line);
-            told.clone_from(&progress.line);
+        if progress.summary != last_printed {
+            print_stderr(&progress.summary);
+            last_printed.clone_from(&progress.summary);
         }
-        if until == Until::Applied || status.vips.iter().all(|vip| vip.unclaimed_reason.is_empty())
+        if until == WaitUntil::Applied
+            || status.vips.iter().all(|vip| vip.unclaimed_reason.is_empty())
         {
-            unblocked = Instant::now();
+            last_unblocked_at = Instant::now();
         }
-        if began.elapsed() >= PATIENCE || unblocked.elapsed() >= UNCLAIMED {
+        if started_at.elapsed() >= ROLLOUT_TIMEOUT
+            || last_unblocked_at.elapsed() >= UNCLAIMED_TIMEOUT
+        {
             let message =
                 format!("revision {revision} is committed; timed out waiting for the rollout");
             let failure = Failure::new(Exit::TimedOut, message);
             return Err(Failure { details: progress.missing, ..failure }
                 .hint("follow its progress with `lvsctl status`"));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 struct Progress {
-    /// For people.
-    line: String,
-    /// What is awaited, one line each.
+    /// One-line summary for the user.
+    summary: String,
+    /// The unmet conditions, one line each.
     missing: Vec<String>,
 }
 
 impl Progress {
-    fn of(status: &StatusResponse, revision: u64, until: Until) -> Self {
-        let there = |node: &&lvsmesh_proto::v1::NodeStatus| {
+    fn from_status(status: &StatusResponse, revision: u64, until: WaitUntil) -> Self {
+        let has_applied = |node: &&lvsmesh_proto::v1::NodeStatus| {
             node.reachable && node.converged && node.revision >= revision
         };
-        let kernels = status.nodes.iter().filter(there).count();
+        let applied_count = status.nodes.iter().filter(has_applied).count();
         let mut missing: Vec<String> = status
             .nodes
             .iter()
-            .filter(|node| !there(node))
+            .filter(|node| !has_applied(node))
             .map(|node| match (node.reachable, node.warnings.first()) {
                 (false, _) => format!("{} is unreachable", node.name),
                 (true, Some(warning)) => format!("{}: {warning}", node.name),
                 (true, None) => format!("{} has not applied it yet", node.name),
             })
             .collect();
-        let mut line =
-            format!("revision {revision} applied on {kernels} of {} nodes", status.nodes.len());
-        if until == Until::Ready {
+        let mut summary = format!(
+            "revision {revision} applied on {applied_count} of {} nodes",
+            status.nodes.len()
+        );
+        if until == WaitUntil::Ready {
             let wanted = status.services.iter().flat_map(|service| {
                 service.real_servers.iter().map(move |real| (&service.name, real))
             });
@@ -108,7 +117,7 @@ impl Progress {
                 .filter(|(_, real)| gets_traffic(real) || !service_health::is_intended(real))
                 .collect();
             let ready = wanted.iter().filter(|(_, real)| gets_traffic(real)).count();
-            line += &format!(", {ready} of {} real servers get traffic", wanted.len());
+            summary += &format!(", {ready} of {} real servers get traffic", wanted.len());
             missing.extend(wanted.iter().filter(|(_, real)| !gets_traffic(real)).map(
                 |(service, real)| format!("{} of service {service}: {}", real.address, real.reason),
             ));
@@ -121,32 +130,34 @@ impl Progress {
                     ));
                 }
                 // Two states are intended: no real server, and a VIP left to another VRRP router.
-                let verdict = service_health::Verdict::of(service, &status.vips);
+                let verdict = service_health::Verdict::for_service(service, &status.vips);
                 let yields =
                     service.reasons.first().is_some_and(|it| it.kind == Why::Silent.kind());
                 if verdict.is_alarm() && !yields && service.real_servers.iter().any(gets_traffic) {
                     missing.push(format!("service {name} is {verdict}"));
                 }
             }
-            line.extend(status.vips.iter().find_map(unserved).map(|why| format!("; {why}")));
-            missing.extend(status.vips.iter().filter_map(unserved));
+            summary.extend(
+                status.vips.iter().find_map(unserved_reason).map(|reason| format!("; {reason}")),
+            );
+            missing.extend(status.vips.iter().filter_map(unserved_reason));
         }
-        Self { line, missing }
+        Self { summary, missing }
     }
 }
 
-/// Why nobody serves that group. One that is left to another VRRP router is served.
-fn unserved(vip: &VipStatus) -> Option<String> {
+/// Returns the reason why `vip` is not served, if any. A group that yields to another VRRP router counts as served.
+fn unserved_reason(vip: &VipStatus) -> Option<String> {
     if vip.holder.is_empty() {
-        return Some(crate::render::routed_vips::dark(vip));
+        return Some(crate::render::routed_vips::unserved_message(vip));
     }
     let tracked = Why::TrackedItemFails(String::new());
     let failure =
         vip.reasons.first().filter(|it| vip.verdict == "down" || it.kind == tracked.kind());
-    let why = failure
+    let reason = failure
         .filter(|_| !vip.silent || vip.external_priority == 0)
         .map_or(&vip.unclaimed_reason, |it| &it.message);
-    (!why.is_empty()).then(|| format!("VIP group {} is not served: {why}", vip.name))
+    (!reason.is_empty()).then(|| format!("VIP group {} is not served: {reason}", vip.name))
 }
 
 const fn gets_traffic(real: &RealServerStatus) -> bool {
@@ -160,12 +171,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fleet_that_yields_its_vip_is_ready() {
-        let missing = |why: Why| {
+    fn yielded_vip_counts_as_ready() {
+        let missing = |reason: Why| {
             let service = ServiceStatus {
                 name: "web".into(),
-                verdict: why.level().name().into(),
-                reasons: vec![Reason::from(&why)],
+                verdict: reason.level().name().into(),
+                reasons: vec![Reason::from(&reason)],
                 real_servers: vec![RealServerStatus {
                     weight: 1,
                     serving: true,
@@ -174,13 +185,13 @@ mod tests {
                 ..Default::default()
             };
             let status = StatusResponse { services: vec![service], ..Default::default() };
-            Progress::of(&status, 1, Until::Ready).missing.len()
+            Progress::from_status(&status, 1, WaitUntil::Ready).missing.len()
         };
         assert_eq!([missing(Why::Silent), missing(Why::Disconnected)], [0, 1]);
     }
 
     #[test]
-    fn what_is_awaited_is_named() {
+    fn progress_lists_pending_nodes_and_real_servers() {
         let node = |name: &str, revision, converged| NodeStatus {
             name: name.into(),
             reachable: true,
@@ -207,12 +218,12 @@ mod tests {
             services: vec![service],
             ..StatusResponse::default()
         };
-        let applied = Progress::of(&status, 7, Until::Applied);
-        assert_eq!(applied.line, "revision 7 applied on 1 of 3 nodes");
+        let applied = Progress::from_status(&status, 7, WaitUntil::Applied);
+        assert_eq!(applied.summary, "revision 7 applied on 1 of 3 nodes");
         assert_eq!(applied.missing, ["b has not applied it yet", "c has not applied it yet"]);
-        let ready = Progress::of(&status, 7, Until::Ready);
+        let ready = Progress::from_status(&status, 7, WaitUntil::Ready);
         assert_eq!(
-            ready.line,
+            ready.summary,
             "revision 7 applied on 1 of 3 nodes, 1 of 2 real servers get traffic"
         );
         assert_eq!(ready.missing[2..], ["192.0.2.4:80 of service web: refused"]);

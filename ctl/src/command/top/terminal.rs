@@ -1,4 +1,4 @@
-//! A terminal that shows one screen after the other and gives each key at once. It is as before when this is dropped.
+//! Full-screen terminal with unbuffered key input. Dropping it restores the terminal's settings.
 
 use std::io::{IsTerminal as _, Read as _, Write as _};
 
@@ -6,13 +6,13 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwins
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Another screen than the shell's, without a cursor.
-const ENTER: &str = "\x1b[?1049h\x1b[?25l";
-const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
-/// Keys that are not answered yet; whoever types faster waits.
-const KEYS: usize = 16;
+/// Switches to the alternate screen and hides the cursor.
+const ENTER_ALT_SCREEN: &str = "\x1b[?1049h\x1b[?25l";
+const LEAVE_ALT_SCREEN: &str = "\x1b[?25h\x1b[?1049l";
+/// Maximum number of unhandled keys. The reader thread blocks when the queue is full.
+const KEY_QUEUE_LEN: usize = 16;
 
-/// What somebody wants.
+/// An input event: a key binding or a window resize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
     Quit,
@@ -20,7 +20,7 @@ pub(super) enum Key {
     Left,
     Right,
     Reverse,
-    List,
+    ToggleList,
     Up,
     Down,
     PageUp,
@@ -30,34 +30,34 @@ pub(super) enum Key {
 
 #[derive(Debug)]
 pub(super) struct Terminal {
-    /// `NO_COLOR` is not set.
+    /// Whether to use colours, which `NO_COLOR` disables.
     pub(super) colours: bool,
-    before: Termios,
+    original_termios: Termios,
     keys: mpsc::Receiver<Key>,
-    resized: Signal,
-    ended: Signal,
+    sigwinch: Signal,
+    sigterm: Signal,
 }
 
 impl Terminal {
-    /// `None` if input or output is something else, or the terminal does not do what it has to.
+    /// Enters full-screen mode. Returns `None` if standard input or output is not a terminal, or if the setup fails.
     pub(super) fn open() -> Option<Self> {
         let (stdin, stdout) = (std::io::stdin(), std::io::stdout());
         if !stdin.is_terminal() || !stdout.is_terminal() {
             return None;
         }
-        let resized = signal(SignalKind::window_change()).ok()?;
-        let ended = signal(SignalKind::terminate()).ok()?;
-        let before = tcgetattr(&stdin).ok()?;
-        let mut raw = before.clone();
-        // Control-C comes as a key, so that the terminal is put in order first.
+        let sigwinch = signal(SignalKind::window_change()).ok()?;
+        let sigterm = signal(SignalKind::terminate()).ok()?;
+        let original_termios = tcgetattr(&stdin).ok()?;
+        let mut raw = original_termios.clone();
+        // Receive Ctrl-C as a key, so that the terminal is restored before exiting.
         raw.local_modes -= LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG;
         tcsetattr(&stdin, OptionalActions::Now, &raw).ok()?;
-        let (sender, keys) = mpsc::channel(KEYS);
-        // It waits for a key until the process ends.
+        let (sender, keys) = mpsc::channel(KEY_QUEUE_LEN);
+        // The reader thread is detached, because it blocks on standard input until the process exits.
         drop(std::thread::spawn(move || {
             let mut typed = [0; 32];
             while let Ok(length @ 1..) = std::io::stdin().read(&mut typed) {
-                for key in read(&typed[..length]) {
+                for key in decode_keys(&typed[..length]) {
                     if sender.blocking_send(key).is_err() {
                         return;
                     }
@@ -66,12 +66,12 @@ impl Terminal {
             let _ended = sender.blocking_send(Key::Quit);
         }));
         let colours = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let terminal = Self { colours, before, keys, resized, ended };
-        write(ENTER);
+        let terminal = Self { colours, original_termios, keys, sigwinch, sigterm };
+        write_raw(ENTER_ALT_SCREEN);
         Some(terminal)
     }
 
-    /// Columns and lines.
+    /// Returns the size as `(columns, rows)`.
     pub(super) fn size(&self) -> (usize, usize) {
         match tcgetwinsize(std::io::stdout()) {
             Ok(size) if size.ws_col > 0 && size.ws_row > 0 => {
@@ -81,38 +81,38 @@ impl Terminal {
         }
     }
 
-    /// Each line takes the place of the one that stood there, so that nothing flickers.
-    pub(super) fn show(&self, lines: &[String]) {
+    /// Draws `lines` over the previous frame without clearing the screen, to avoid flicker.
+    pub(super) fn draw(&self, lines: &[String]) {
         let text = lines.iter().map(|line| format!("{line}\x1b[K")).collect::<Vec<_>>();
-        write(&format!("\x1b[H{}\x1b[J", text.join("\r\n")));
+        write_raw(&format!("\x1b[H{}\x1b[J", text.join("\r\n")));
     }
 
-    /// The next key, or what is like one.
-    pub(super) async fn next(&mut self) -> Key {
+    /// Waits for the next key, resize or termination signal.
+    pub(super) async fn next_key(&mut self) -> Key {
         tokio::select! {
             key = self.keys.recv() => key.unwrap_or(Key::Quit),
-            _ = self.resized.recv() => Key::Resized,
-            _ = self.ended.recv() => Key::Quit,
+            _ = self.sigwinch.recv() => Key::Resized,
+            _ = self.sigterm.recv() => Key::Quit,
         }
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        write(LEAVE);
-        // If this fails, nobody can be told.
-        let _restored = tcsetattr(std::io::stdin(), OptionalActions::Now, &self.before);
+        write_raw(LEAVE_ALT_SCREEN);
+        // An error cannot be reported here.
+        let _restored = tcsetattr(std::io::stdin(), OptionalActions::Now, &self.original_termios);
     }
 }
 
-fn write(text: &str) {
+fn write_raw(text: &str) {
     let mut out = std::io::stdout().lock();
-    // A terminal that is gone sends no more keys either, which ends the command.
+    // Ignore errors: a closed terminal also closes the input, which ends the command.
     drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }
 
-/// What was typed. A sequence of an arrow comes in one piece.
-fn read(typed: &[u8]) -> Vec<Key> {
+/// Decodes input bytes into keys. Assumes that an escape sequence arrives in one read.
+fn decode_keys(typed: &[u8]) -> Vec<Key> {
     const SEQUENCES: [(&[u8], Key); 11] = [
         (b"\x1b[A", Key::Up),
         (b"\x1b[B", Key::Down),
@@ -127,15 +127,15 @@ fn read(typed: &[u8]) -> Vec<Key> {
         (b"\x1b[H", Key::Home),
     ];
     let mut keys = Vec::new();
-    let mut left = typed;
-    while let Some((first, rest)) = left.split_first() {
-        if let Some((sequence, key)) = SEQUENCES.iter().find(|(it, _)| left.starts_with(it)) {
+    let mut remaining = typed;
+    while let Some((first, rest)) = remaining.split_first() {
+        if let Some((sequence, key)) = SEQUENCES.iter().find(|(it, _)| remaining.starts_with(it)) {
             keys.push(*key);
-            left = &left[sequence.len()..];
+            remaining = &remaining[sequence.len()..];
             continue;
         }
         if *first == 0x1b && !rest.is_empty() {
-            // A key that means nothing here.
+            // Discard the rest of the input after an unknown escape sequence.
             break;
         }
         keys.extend(match first {
@@ -144,14 +144,14 @@ fn read(typed: &[u8]) -> Vec<Key> {
             b'<' | b',' => Some(Key::Left),
             b'>' | b'.' | b's' => Some(Key::Right),
             b'R' | b'r' => Some(Key::Reverse),
-            b't' => Some(Key::List),
+            b't' => Some(Key::ToggleList),
             b'k' => Some(Key::Up),
             b'j' => Some(Key::Down),
             b' ' => Some(Key::PageDown),
             b'g' => Some(Key::Home),
             _ => None,
         });
-        left = rest;
+        remaining = rest;
     }
     keys
 }
@@ -161,21 +161,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_those_of_top_and_htop() {
-        use Key::{Down, List, PageDown, Quit, Reverse, Right, Up};
+    fn key_bindings_match_top_and_htop() {
+        use Key::{Down, PageDown, Quit, Reverse, Right, ToggleList, Up};
         let cases: [(&[u8], &[Key]); 8] = [
             (b"q", &[Quit]),
             (b"\x03", &[Quit]),
             (b"\x1b", &[Quit]),
             (b"\x1b[A\x1b[B", &[Up, Down]),
-            (b"s>Rt ", &[Right, Right, Reverse, List, PageDown]),
-            // F1, and a paste that nobody meant.
+            (b"s>Rt ", &[Right, Right, Reverse, ToggleList, PageDown]),
+            // F1, and an accidental paste.
             (b"\x1bOP", &[]),
             (b"\x1b[200~quit", &[]),
             (b"x", &[]),
         ];
         for (typed, expected) in cases {
-            assert_eq!(read(typed), expected, "{typed:?}");
+            assert_eq!(decode_keys(typed), expected, "{typed:?}");
         }
     }
 }

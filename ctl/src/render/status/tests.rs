@@ -31,7 +31,7 @@ fn real_server(address: &str, weight: u32, node: &str, reason: &str) -> RealServ
     }
 }
 
-fn reference() -> StatusResponse {
+fn healthy_status() -> StatusResponse {
     StatusResponse {
         fleet: "blue".into(),
         leader: "lvs-1".into(),
@@ -91,8 +91,8 @@ fn reference() -> StatusResponse {
 }
 
 #[test]
-fn what_operators_say_is_on_the_screen_until_it_ends() {
-    let said = |what: &str, verdict: &str, end_unix_ms| OverrideStatus {
+fn overrides_are_listed_with_author_and_expiry() {
+    let override_status = |what: &str, verdict: &str, end_unix_ms| OverrideStatus {
         what: what.into(),
         verdict: verdict.into(),
         author: "operator/ann".into(),
@@ -100,8 +100,11 @@ fn what_operators_say_is_on_the_screen_until_it_ends() {
         message: "the check\nis wrong".into(),
         end_unix_ms,
     };
-    let all = [said("192.168.3.3", "up", 7_200_000), said("192.168.3.102:80", "weight 5", 0)];
-    insta::assert_snapshot!(overrides(&all), @r"
+    let all = [
+        override_status("192.168.3.3", "up", 7_200_000),
+        override_status("192.168.3.102:80", "weight 5", 0),
+    ];
+    insta::assert_snapshot!(override_table(&all), @r"
     OVERRIDE          SET TO    BY            UNTIL
     192.168.3.3       up        operator/ann  1970-01-01T02:00:00Z  the check is wrong
     192.168.3.102:80  weight 5  operator/ann  cleared               the check is wrong
@@ -109,8 +112,8 @@ fn what_operators_say_is_on_the_screen_until_it_ends() {
 }
 
 #[test]
-fn a_fleet_that_is_well_fits_a_small_screen() {
-    insta::assert_snapshot!(table(&reference(), false), @r"
+fn healthy_fleet_status_is_compact() {
+    insta::assert_snapshot!(table(&healthy_status(), false), @r"
     fleet     blue
     leader    lvs-1
     revision  7
@@ -132,8 +135,8 @@ fn a_fleet_that_is_well_fits_a_small_screen() {
 }
 
 #[test]
-fn a_wide_status_has_what_the_usual_one_leaves_out() {
-    let mut status = reference();
+fn wide_status_adds_drains_pools_and_extra_columns() {
+    let mut status = healthy_status();
     status.services[0].sorry = vec![SorryStatus {
         pool: "page".into(),
         reason: String::new(),
@@ -152,8 +155,8 @@ fn a_wide_status_has_what_the_usual_one_leaves_out() {
         message: "new\nkernel".into(),
         for_reboot: true,
     }];
-    let usual = table(&status, false);
-    assert!(!usual.contains("DRAINED") && !usual.contains("192.168.3.9:80"), "{usual}");
+    let narrow = table(&status, false);
+    assert!(!narrow.contains("DRAINED") && !narrow.contains("192.168.3.9:80"), "{narrow}");
     insta::assert_snapshot!(table(&status, true), @r"
     fleet     blue
     leader    lvs-1
@@ -187,12 +190,12 @@ fn a_wide_status_has_what_the_usual_one_leaves_out() {
 }
 
 #[test]
-fn a_fleet_that_serves_or_survives_less_than_it_should_is_degraded() {
-    let mut status = reference();
+fn lost_capacity_or_redundancy_is_reported_as_degraded() {
+    let mut status = healthy_status();
     status.warnings = strings(&["drift repaired once"]);
     status.services[0].ready = 1;
     status.nodes[2].converged = false;
-    assert_eq!(degraded(&status), [""; 0], "no alarm");
+    assert_eq!(degraded_reasons(&status), [""; 0], "no alarm");
 
     status.vips[0].also_on = strings(&["lvs-2"]);
     status.vips.push(VipStatus {
@@ -212,7 +215,7 @@ fn a_fleet_that_serves_or_survives_less_than_it_should_is_degraded() {
     status.services[0].ready = 0;
     status.services.push(ServiceStatus { name: "empty".into(), ..ServiceStatus::default() });
     status.nodes[1].reachable = false;
-    insta::assert_snapshot!(degraded(&status).join("\n"), @r"
+    insta::assert_snapshot!(degraded_reasons(&status).join("\n"), @r"
     VIP group web is also on lvs-2
     VIP group mail is held without a lease
     VIP group dns has no holder
@@ -224,8 +227,8 @@ fn a_fleet_that_serves_or_survives_less_than_it_should_is_degraded() {
 }
 
 #[test]
-fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
-    let mut status = reference();
+fn failure_reasons_appear_beside_affected_objects() {
+    let mut status = healthy_status();
     status.vips[0].also_on = strings(&["lvs-2"]);
     status.services.push(ServiceStatus {
         name: "dns".into(),
@@ -311,25 +314,25 @@ fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
 }
 
 #[test]
-fn a_service_says_what_stands_in_for_it_and_why_it_does() {
-    let mut status = reference();
-    let standing_by =
+fn service_shows_its_sorry_pools_and_why_one_serves() {
+    let mut status = healthy_status();
+    let standby =
         |address: &str| RealServerStatus { serving: false, ..real_server(address, 1, "", "") };
     let last = SorryStatus {
         pool: "page".into(),
         reason: String::new(),
         real_servers: vec![
-            standing_by("192.168.3.20:80"),
+            standby("192.168.3.20:80"),
             real_server("192.168.3.21:80", 1, "", "health check failed: refused"),
         ],
     };
     status.services[0].sorry = vec![last.clone()];
-    assert_eq!(degraded(&status), [""; 0], "it only stands by");
-    let services = |status: &StatusResponse| {
-        let text = services(&status.services, &status.vips, false);
+    assert_eq!(degraded_reasons(&status), [""; 0], "it only stands by");
+    let render = |status: &StatusResponse| {
+        let text = service_table(&status.services, &status.vips, false);
         text.lines().skip(1).collect::<Vec<_>>().join("\n")
     };
-    let well = services(&status);
+    let healthy = render(&status);
     let reason = "pool web has an available weight of 3, but its quorum needs 4";
     let service = &mut status.services[0];
     service.ready = 0;
@@ -340,14 +343,17 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
             ..real_server("192.168.3.102:80", 0, "lvs-2", &format!("no new connections: {reason}"))
         },
     ];
-    let serves = SorryStatus {
+    let active = SorryStatus {
         pool: "spare".into(),
         reason: reason.into(),
         real_servers: vec![real_server("192.168.3.9:80", 1, "", "")],
     };
-    service.sorry = vec![serves, last];
-    assert_eq!(degraded(&status), [format!("service web is down: on sorry pool spare: {reason}")]);
-    insta::assert_snapshot!(well + "\n\n" + &services(&status), @r"
+    service.sorry = vec![active, last];
+    assert_eq!(
+        degraded_reasons(&status),
+        [format!("service web is down: on sorry pool spare: {reason}")]
+    );
+    insta::assert_snapshot!(healthy + "\n\n" + &render(&status), @r"
     web  tcp 192.168.3.100:80  2/2 ready  wlc        serving
       192.168.3.3:80           weight 3   web-1      serving
       192.168.3.102:80         weight 3   lvs-2      serving
@@ -365,8 +371,8 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
 }
 
 #[test]
-fn nothing_is_said_twice_and_a_service_that_nobody_answers_for_says_so() {
-    let mut status = reference();
+fn warnings_are_deduplicated_and_service_without_holder_is_down() {
+    let mut status = healthy_status();
     status.vips[0].holder = String::new();
     status.nodes[0].drift_repaired = 2;
     status.nodes[0].last_drift = "add service tcp 192.168.3.100:80 (wlc)".into();
@@ -383,8 +389,8 @@ fn nothing_is_said_twice_and_a_service_that_nobody_answers_for_says_so() {
 }
 
 #[test]
-fn without_a_quorum_the_first_lines_say_so() {
-    let mut status = reference();
+fn header_reports_missing_quorum() {
+    let mut status = healthy_status();
     status.quorum = false;
     status.leader.clear();
     status.vips[0].holder.clear();
@@ -403,13 +409,13 @@ fn without_a_quorum_the_first_lines_say_so() {
 }
 
 #[test]
-fn a_fleet_without_a_document_is_a_short_status() {
+fn status_without_document_omits_vip_and_service_tables() {
     let empty = StatusResponse {
         vips: vec![],
         services: vec![],
         pools: vec![],
         revision: 0,
-        ..reference()
+        ..healthy_status()
     };
     let text = table(&empty, false);
     assert!(
@@ -420,7 +426,7 @@ fn a_fleet_without_a_document_is_a_short_status() {
 
 #[test]
 fn json_has_every_field_of_the_message() {
-    let text = serde_json::to_string(&json(&reference())).unwrap();
+    let text = serde_json::to_string(&json(&healthy_status())).unwrap();
     let value: serde_json::Value = serde_json::from_str(&text).unwrap();
     let keys =
         |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
@@ -475,9 +481,9 @@ fn json_has_every_field_of_the_message() {
 }
 
 #[test]
-fn a_nodes_fault_makes_the_fleet_degraded() {
+fn node_fault_makes_fleet_degraded() {
     let faults = vec!["node lvs-2 has diverged".to_owned()];
     let node = NodeStatus { name: "lvs-1".into(), reachable: true, faults, ..Default::default() };
     let status = StatusResponse { nodes: vec![node], ..Default::default() };
-    assert_eq!(degraded(&status), ["lvs-1: node lvs-2 has diverged"]);
+    assert_eq!(degraded_reasons(&status), ["lvs-1: node lvs-2 has diverged"]);
 }

@@ -15,8 +15,8 @@ fn traffic(connections_per_second: u64) -> Option<Traffic> {
     })
 }
 
-/// `web` has three real servers, of which one is down; `dns` has as many as wanted.
-fn seen(resolvers: usize) -> WatchTrafficResponse {
+/// Builds a sample in which `web` has four real servers, one of them down, and `dns` has `resolvers` real servers.
+fn traffic_sample(resolvers: usize) -> WatchTrafficResponse {
     let real = |address: &str, state: &str| RealServerStatus {
         address: address.into(),
         weight: 3,
@@ -56,9 +56,9 @@ fn seen(resolvers: usize) -> WatchTrafficResponse {
         concerns: vec![concern],
         ..StatusResponse::default()
     };
-    let carried =
+    let server_traffic =
         |address: &str, rate| RealServerTraffic { address: address.into(), traffic: traffic(rate) };
-    let web = vec![carried("192.0.2.11:80", 5), carried("192.0.2.14:80", 70)];
+    let web = vec![server_traffic("192.0.2.11:80", 5), server_traffic("192.0.2.14:80", 70)];
     let services = vec![
         ServiceTraffic { service: "dns".into(), traffic: traffic(8120), real_servers: vec![] },
         ServiceTraffic { service: "web".into(), traffic: traffic(75), real_servers: web },
@@ -78,8 +78,8 @@ fn seen(resolvers: usize) -> WatchTrafficResponse {
 }
 
 #[test]
-fn what_is_wrong_comes_first_and_then_what_carries_most() {
-    insta::assert_snapshot!(page(&seen(2)), @r"
+fn rows_are_sorted_by_severity_then_traffic() {
+    insta::assert_snapshot!(plain_report(&traffic_sample(2)), @r"
     blue: serving, 1 warning   (seen by lvs-2 at 2024-02-29T12:34:56Z)
     ! real server 192.0.2.13:80 gets no traffic: refused [2J  `lvsctl explain web 192.0.2.13:80`
 
@@ -98,55 +98,55 @@ fn what_is_wrong_comes_first_and_then_what_carries_most() {
 }
 
 #[test]
-fn a_thousand_real_servers_leave_room_for_the_other_services() {
+fn large_pool_does_not_hide_other_services() {
     let mut view = View::default();
-    view.see(Some(Box::new(seen(1000))));
-    let screen = view.screen(100, 24, false);
+    view.update(Some(Box::new(traffic_sample(1000))));
+    let screen = view.render_frame(100, 24, false);
     assert_eq!(screen.len(), 24);
     assert!(screen.iter().all(|line| line.chars().count() <= 100), "{screen:#?}");
     let text = screen.join("\n");
     for expected in ["dns  tcp", "web  tcp", "✕ down", "and 99"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
-    // In the list, every one of them can be reached.
-    view.list();
+    // In list mode, scrolling reaches every real server.
+    view.toggle_list_mode();
     view.scroll(isize::MAX);
-    let list = view.screen(100, 24, false).join("\n");
+    let list = view.render_frame(100, 24, false).join("\n");
     assert!(list.contains("dns 10.0.3.249:53") && !list.contains("✕ down"), "{list}");
     view.scroll(isize::MIN);
-    assert!(view.screen(100, 24, false).join("\n").contains("✕ down"));
+    assert!(view.render_frame(100, 24, false).join("\n").contains("✕ down"));
 }
 
 #[test]
-fn what_others_say_cannot_command_the_terminal() {
+fn escape_sequences_from_agent_are_neutralized() {
     let mut view = View::default();
-    view.see(Some(Box::new(seen(1))));
-    let screen = view.screen(200, 30, false).join("");
+    view.update(Some(Box::new(traffic_sample(1))));
+    let screen = view.render_frame(200, 30, false).join("");
     assert!(screen.contains("refused [2J") && !screen.contains('\x1b'), "{screen}");
 }
 
 #[test]
-fn failovers_are_marks_under_the_rates() {
+fn failovers_are_marked_below_the_graph() {
     let mut view = View::default();
     for (second, rate) in [(0, 0), (2, 70), (4, 0), (6, 35), (8, 70)] {
-        let mut figures = seen(1);
-        figures.unix_ms += second * 1000;
-        figures.services.truncate(1);
-        figures.services[0].traffic = traffic(rate);
+        let mut sample = traffic_sample(1);
+        sample.unix_ms += second * 1000;
+        sample.services.truncate(1);
+        sample.services[0].traffic = traffic(rate);
         if second == 4 {
             let moved = Event {
                 number: 7,
-                unix_ms: figures.unix_ms - 500,
+                unix_ms: sample.unix_ms - 500,
                 kind: "vips-moved".into(),
                 node: "b".into(),
                 text: "the VIPs moved from a to b".into(),
                 ..Event::default()
             };
-            figures.events = vec![moved];
+            sample.events = vec![moved];
         }
-        view.see(Some(Box::new(figures)));
+        view.update(Some(Box::new(sample)));
     }
-    let screen = view.screen(100, 30, false);
+    let screen = view.render_frame(100, 30, false);
     let graph = screen.iter().position(|line| line.contains("▁█▁▄█")).expect("there is a graph");
     assert_eq!(screen[graph], "70 conn/s       ▁█▁▄█");
     assert_eq!(screen[graph + 1], "failovers         ▲ b");
@@ -154,19 +154,19 @@ fn failovers_are_marks_under_the_rates() {
 }
 
 #[test]
-fn columns_are_chosen_in_a_circle() {
+fn sort_column_wraps_around() {
     let mut view = View::default();
-    view.see(Some(Box::new(seen(1))));
-    assert!(view.screen(120, 30, false).join("").contains("*CONN/S"));
-    view.sort(-1);
-    assert!(view.screen(120, 30, false).join("").contains("*INACTIVE"));
-    view.sort(1);
-    view.sort(1);
-    assert!(view.screen(120, 30, false).join("").contains("*ACTIVE"));
+    view.update(Some(Box::new(traffic_sample(1))));
+    assert!(view.render_frame(120, 30, false).join("").contains("*CONN/S"));
+    view.shift_sort_column(-1);
+    assert!(view.render_frame(120, 30, false).join("").contains("*INACTIVE"));
+    view.shift_sort_column(1);
+    view.shift_sort_column(1);
+    assert!(view.render_frame(120, 30, false).join("").contains("*ACTIVE"));
 }
 
 #[test]
-fn large_numbers_are_short() {
+fn large_numbers_use_si_suffixes() {
     let cases = [
         (0, "0"),
         (9_999, "9999"),
@@ -177,6 +177,6 @@ fn large_numbers_are_short() {
         (u64::MAX, "18446744T"),
     ];
     for (number, expected) in cases {
-        assert_eq!(rows::short(number), expected);
+        assert_eq!(rows::format_si(number), expected);
     }
 }

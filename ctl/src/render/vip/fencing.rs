@@ -1,21 +1,22 @@
-//! What keeps everybody but the holder silent, and for how long two machines may answer. See `docs/adr/0006-fences.md` for the reasons.
+//! Describes the fences that silence a former holder, and how long two machines may answer for a VIP. See
+//! `docs/adr/0006-fences.md` for the reasons.
 
 use lvsmesh_core::model::{Attach, Failback, NoQuorum, text};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::v1::{FailbackStatus, NodeStatus, StatusResponse, VipStatus};
 
-use crate::render::vip_holder::{is_leased, pending};
+use crate::render::vip_holder::{format_pending_failback, is_leased};
 
-/// What keeps a holder silent whose lease is over, the innermost first.
-pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {
-    let leased = is_leased(seen);
-    let gate = if seen.gated && !leased {
+/// Lists the fences that silence a holder whose lease has expired, innermost first.
+pub(super) fn describe_fences(attach: Attach, observed: &VipStatus) -> Vec<String> {
+    let leased = is_leased(observed);
+    let egress_filter = if observed.gated && !leased {
         Some("the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface two seconds after the agent stops running".to_owned())
-    } else if seen.gated {
+    } else if observed.gated {
         Some("the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface once the lease expires, even without the agent".to_owned())
     } else {
-        (!seen.ungated_reason.is_empty())
-            .then(|| format!("the eBPF egress filter is not active: {}", seen.ungated_reason))
+        (!observed.ungated_reason.is_empty())
+            .then(|| format!("the eBPF egress filter is not active: {}", observed.ungated_reason))
     };
     let first = match (attach, leased) {
         (Attach::Routed, _) => return Vec::new(),
@@ -32,7 +33,7 @@ pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {
             "the holder's agent sends no announcement or advert unless it has checked for other holders in the last 50 ms"
         }
     };
-    let others: &[&str] = match (attach, seen.gated) {
+    let others: &[&str] = match (attach, observed.gated) {
         (Attach::Routed, _) => &[],
         (Attach::Responder, _) => &[
             "only the agent answers ARP and NDP for the VIP, so a dead, stopped or isolated agent stays silent",
@@ -47,11 +48,16 @@ pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {
             "the kernel removes the address after 2 s unless the agent renews it, which it does twice a second",
         ],
     };
-    gate.into_iter().chain([first].iter().chain(others).map(ToString::to_string)).collect()
+    egress_filter.into_iter().chain([first].iter().chain(others).map(ToString::to_string)).collect()
 }
 
-/// For how long two machines may answer, by what happens to the holder. Without a majority that is for the policy to say.
-pub(super) fn overlap(attach: Attach, gated: bool, policy: Policy) -> Vec<&'static str> {
+/// Lists, for each kind of holder failure, how long two machines may answer. Without a quorum, `policy` determines
+/// this.
+pub(super) fn describe_split_brain(
+    attach: Attach,
+    has_egress_filter: bool,
+    policy: Policy,
+) -> Vec<&'static str> {
     let partition = match policy {
         Policy::Strict => "partition, power loss, clock drift up to 2 %: not possible",
         Policy::Sticky | Policy::Vrrp => {
@@ -59,7 +65,7 @@ pub(super) fn overlap(attach: Attach, gated: bool, policy: Policy) -> Vec<&'stat
         }
     };
     let paused = "paused virtual machine: possible for the rest of its lease, or until it detects the new holder";
-    let own: &[&str] = match (attach, gated) {
+    let agent_failures: &[&str] = match (attach, has_egress_filter) {
         (Attach::Routed, _) => return Vec::new(),
         (Attach::Responder | Attach::Address, true) => &[
             "agent crash, even if the guard process also crashes: not possible; agent hang: not possible on the VIP's interface",
@@ -72,27 +78,28 @@ pub(super) fn overlap(attach: Attach, gated: bool, policy: Policy) -> Vec<&'stat
             "crash of both the agent and the guard process: possible until the address expires, at most 3 s",
         ],
     };
-    [&[partition], own, &[paused]].concat()
+    [&[partition], agent_failures, &[paused]].concat()
 }
 
-/// What the policy comes to in this fleet.
-pub(super) fn resolved(policy: NoQuorum, status: &StatusResponse) -> (Policy, usize) {
-    let votes = |node: &&NodeStatus| {
+/// Returns the effective no-quorum policy, and the number of voting directors that determined it.
+pub(super) fn resolve_policy(policy: NoQuorum, status: &StatusResponse) -> (Policy, usize) {
+    let is_voting_director = |node: &&NodeStatus| {
         node.raft == "voter" && node.roles.iter().any(|role| role == "director")
     };
-    let directors = status.nodes.iter().filter(votes).count();
+    let directors = status.nodes.iter().filter(is_voting_director).count();
     (Policy::resolve(policy, directors), directors)
 }
 
-/// How soon a silent holder is replaced. `None`: it holds without a lease, or its agent does not say.
-pub(super) fn replaced(seen: &VipStatus) -> Option<String> {
-    (seen.promise_ms > 0)
-        .then(|| format!("an unresponsive holder is replaced after {} ms", seen.promise_ms))
+/// Describes how soon an unresponsive holder is replaced. Returns `None` if the holder has no lease, or its agent
+/// reports no promise duration.
+pub(super) fn describe_failover_time(observed: &VipStatus) -> Option<String> {
+    (observed.promise_ms > 0)
+        .then(|| format!("an unresponsive holder is replaced after {} ms", observed.promise_ms))
 }
 
-/// What the fleet's policy promises without a quorum.
-pub(super) fn without_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<String> {
-    let (resolved, directors) = resolved(policy, status);
+/// Describes the guarantees of the fleet's `no_quorum` policy.
+pub(super) fn describe_no_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<String> {
+    let (resolved, directors) = resolve_policy(policy, status);
     let first = match (policy, resolved) {
         (NoQuorum::Auto, resolved) => {
             format!("auto: `{}`, because {directors} directors are Raft voters", resolved.name())
@@ -101,7 +108,7 @@ pub(super) fn without_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<S
             format!("{}:", resolved.name())
         }
     };
-    let promises: &[&str] = match resolved {
+    let guarantees: &[&str] = match resolved {
         Policy::Strict => &["the VIPs go down"],
         Policy::Sticky => &[
             "the holder keeps the VIP while a listed arbiter, if any, is reachable and it detects no holder with a \
@@ -116,12 +123,15 @@ pub(super) fn without_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<S
             "if the client network is also partitioned, a director on each side may answer for the VIP until the partition heals",
         ],
     };
-    std::iter::once(first).chain(promises.iter().map(ToString::to_string)).collect()
+    std::iter::once(first).chain(guarantees.iter().map(ToString::to_string)).collect()
 }
 
-/// The policy, and what it waits for.
-pub(super) fn failback(policy: Failback, waiting: Option<&FailbackStatus>) -> String {
-    let promised = match policy {
+/// Describes the failback policy, and any pending failback.
+pub(super) fn describe_failback(
+    policy: Failback,
+    pending_failback: Option<&FailbackStatus>,
+) -> String {
+    let description = match policy {
         Failback::Never => "never: the VIPs stay where they are".to_owned(),
         Failback::Delayed(delay) => format!(
             "delayed: the VIPs move back to a preferred director that has been eligible for {}",
@@ -132,8 +142,10 @@ pub(super) fn failback(policy: Failback, waiting: Option<&FailbackStatus>) -> St
                 .to_owned()
         }
     };
-    match waiting {
-        Some(waiting) => format!("{promised}; {}", pending(waiting)),
-        None => promised,
+    match pending_failback {
+        Some(pending_failback) => {
+            format!("{description}; {}", format_pending_failback(pending_failback))
+        }
+        None => description,
     }
 }

@@ -4,9 +4,9 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::v1::{FailbackStatus, NodeStatus};
 
 use super::*;
-use crate::render::vip_holder::pending;
+use crate::render::vip_holder::format_pending_failback;
 
-fn document(attach: &str) -> Document {
+fn document_with_attach(attach: &str) -> Document {
     let yaml = format!(
         "fleet: {{name: blue}}\nvips: [{{name: web, addresses: [192.0.2.100], interface: eth0, attach: {attach}, vrrp: {{vrid: 51}}}}]"
     );
@@ -17,7 +17,7 @@ fn document(attach: &str) -> Document {
     .unwrap()
 }
 
-fn status(holder: &str) -> StatusResponse {
+fn status_with_holder(holder: &str) -> StatusResponse {
     let vip = VipStatus {
         external_priority: 0,
         unclaimed_reason: String::new(),
@@ -42,9 +42,9 @@ fn status(holder: &str) -> StatusResponse {
 }
 
 #[test]
-fn a_group_is_shown_with_its_fences() {
-    let (document, status) = (document("responder"), status("lvs-1"));
-    insta::assert_snapshot!(table(&document, &status, &groups(&document, &status, None)), @r"
+fn vip_status_lists_fences_of_each_group() {
+    let (document, status) = (document_with_attach("responder"), status_with_holder("lvs-1"));
+    insta::assert_snapshot!(table(&document, &status, &select_groups(&document, &status, None)), @r"
     VIP  HOLDER  EPOCH   LEASE  ANSWERS  ALSO ON
     web  lvs-1       7  143 ms  agent    -
 
@@ -63,10 +63,10 @@ fn a_group_is_shown_with_its_fences() {
 }
 
 #[test]
-fn what_is_promised_without_a_quorum_follows_the_policy_and_the_directors() {
-    let mut status = status("lvs-1");
+fn no_quorum_guarantees_depend_on_policy_and_director_count() {
+    let mut status = status_with_holder("lvs-1");
     status.vips[0].authority = "sticky".into();
-    assert_eq!(lease(&status.vips[0]), "sticky");
+    assert_eq!(format_lease(&status.vips[0]), "sticky");
     let director = NodeStatus {
         raft: "voter".into(),
         roles: vec!["director".into()],
@@ -74,20 +74,20 @@ fn what_is_promised_without_a_quorum_follows_the_policy_and_the_directors() {
     };
     let learner = NodeStatus { raft: "learner".into(), ..director.clone() };
     status.nodes = vec![director.clone(), director.clone(), learner];
-    let auto = without_quorum(NoQuorum::Auto, &status);
+    let auto = describe_no_quorum(NoQuorum::Auto, &status);
     assert_eq!(auto[0], "auto: `vrrp-fallback`, because 2 directors are Raft voters");
-    assert_eq!(auto[1..], without_quorum(NoQuorum::VrrpFallback, &status)[1..]);
+    assert_eq!(auto[1..], describe_no_quorum(NoQuorum::VrrpFallback, &status)[1..]);
     status.nodes.push(director);
-    let auto = without_quorum(NoQuorum::Auto, &status);
+    let auto = describe_no_quorum(NoQuorum::Auto, &status);
     assert_eq!(auto, ["auto: `strict`, because 3 directors are Raft voters", "the VIPs go down"]);
-    assert!(without_quorum(NoQuorum::Sticky, &status)[2].contains("no other director takes"));
-    let partition = |policy| overlap(Attach::Responder, false, policy)[0];
+    assert!(describe_no_quorum(NoQuorum::Sticky, &status)[2].contains("no other director takes"));
+    let partition = |policy| describe_split_brain(Attach::Responder, false, policy)[0];
     assert!(partition(Policy::Strict).starts_with("partition, "));
     assert!(partition(Policy::Vrrp).starts_with("partition that leaves a majority, "));
 }
 
 #[test]
-fn a_move_back_says_what_it_waits_for() {
+fn pending_failback_shows_its_condition() {
     let waiting = |waits_for: &str, remaining_ms, reason: &str| FailbackStatus {
         to: "lvs-1".into(),
         waits_for: waits_for.into(),
@@ -107,7 +107,7 @@ fn a_move_back_says_what_it_waits_for() {
         waiting("move", 0, ""),
     ]
     .iter()
-    .map(pending)
+    .map(format_pending_failback)
     .collect();
     insta::assert_snapshot!(lines.join("\n"), @r"
     failback to lvs-1 in 42 s
@@ -119,18 +119,18 @@ fn a_move_back_says_what_it_waits_for() {
     ");
     let policy = Failback::Delayed(std::time::Duration::from_secs(60));
     assert_eq!(
-        failback(policy, Some(&waiting("time", 41_001, ""))),
+        describe_failback(policy, Some(&waiting("time", 41_001, ""))),
         "delayed: the VIPs move back to a preferred director that has been eligible for 1m; failback to lvs-1 in 42 s"
     );
 }
 
 #[test]
-fn a_gate_promises_the_same_for_both_ways_to_attach() {
-    let mut status = status("lvs-1");
+fn egress_filter_gives_same_guarantees_for_both_attach_modes() {
+    let mut status = status_with_holder("lvs-1");
     status.vips[0].gated = true;
     for attach in ["responder", "address"] {
-        let document = document(attach);
-        let text = table(&document, &status, &groups(&document, &status, None));
+        let document = document_with_attach(attach);
+        let text = table(&document, &status, &select_groups(&document, &status, None));
         for line in [
             "fencing         the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface once the lease expires",
             "agent crash, even if the guard process also crashes: not possible; agent hang: not possible on the VIP's interface\n",
@@ -141,17 +141,17 @@ fn a_gate_promises_the_same_for_both_ways_to_attach() {
     }
     status.vips[0].gated = false;
     status.vips[0].ungated_reason = "`beat.gate` is false".into();
-    let document = document("address");
-    let text = table(&document, &status, &groups(&document, &status, None));
+    let document = document_with_attach("address");
+    let text = table(&document, &status, &select_groups(&document, &status, None));
     let line = "fencing         the eBPF egress filter is not active: `beat.gate` is false";
     assert!(text.contains(line), "{text}");
     assert!(text.contains("kills an agent that hangs for one lease duration\n"), "{text}");
 }
 
 #[test]
-fn an_address_that_its_kernel_answers_for_promises_less() {
-    let (document, status) = (document("address"), status(""));
-    let text = table(&document, &status, &groups(&document, &status, Some("web")));
+fn attach_address_without_egress_filter_has_weaker_guarantees() {
+    let (document, status) = (document_with_attach("address"), status_with_holder(""));
+    let text = table(&document, &status, &select_groups(&document, &status, Some("web")));
     assert!(text.contains("web  none        7      -  kernel"), "{text}");
     assert!(
         text.contains(
@@ -159,5 +159,5 @@ fn an_address_that_its_kernel_answers_for_promises_less() {
         ),
         "{text}"
     );
-    assert!(groups(&document, &status, Some("wbe")).is_empty());
+    assert!(select_groups(&document, &status, Some("wbe")).is_empty());
 }
