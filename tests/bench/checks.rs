@@ -1,4 +1,4 @@
-//! What a TCP check costs: a director's agent and keepalived's checkers take turns with the same real servers.
+//! Compares the CPU cost of a TCP health check in lvsmesh and keepalived, using the same real servers.
 //!
 //! ```text
 //! cargo build --release -p lvsmesh-agent -p lvsmesh-ctl -p lvsmesh-tests --bins --features bench
@@ -6,8 +6,8 @@
 //! target/release/checks --interval 100                         # without IPVS: the agent alone, 10,000 checks a second
 //! ```
 //!
-//! Both run without checks first, and that processor time does not count. A check is a connection that the real servers' machine has taken. Ends with 1 if a check
-//! of the agent's costs more than one of keepalived's.
+//! Each program first runs without checks, and that CPU time is subtracted. Every connection that the real servers'
+//! host accepts counts as one check. Exits with 1 if a check costs more in lvsmesh than in keepalived.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 use std::fmt::Write as _;
@@ -23,13 +23,13 @@ use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::netns::Namespace;
-use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::pki::CertificateAuthority;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, SysconfVar, sysconf};
 
 const FLEET: &str = "checks";
 const DIRECTOR: (&str, Ipv4Addr) = ("lvs-1", Ipv4Addr::new(192, 168, 3, 1));
-/// Has the addresses of all real servers.
+/// The host that owns the addresses of all real servers.
 const SERVERS: (&str, Ipv4Addr) = ("servers", Ipv4Addr::new(192, 168, 3, 2));
 
 #[derive(Parser)]
@@ -47,50 +47,57 @@ struct Options {
     rounds: usize,
 }
 
-/// What one program did in a turn.
+/// Result of one run of one program.
 #[derive(Clone, Copy)]
-struct Turn {
+struct Measurement {
     checks: u64,
-    /// Microseconds of processor time for each.
-    cost: f64,
+    /// CPU time per check, in microseconds.
+    cpu_us_per_check: f64,
 }
 
-struct Site {
+struct Testbed {
     lab: Lab,
-    taken: Arc<AtomicU64>,
-    span: Duration,
+    accepted_connections: Arc<AtomicU64>,
+    duration: Duration,
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let site = Site::new(Duration::from_secs(options.seconds));
-    let beside = Lab::has_ipvs();
+    let testbed = Testbed::new(Duration::from_secs(options.seconds));
+    let has_ipvs = Lab::has_ipvs();
     let (mut keepalived, mut lvsmesh) = (Vec::new(), Vec::new());
     for round in 1..=options.rounds {
-        if beside {
-            keepalived.push(site.keepalived(&options));
+        if has_ipvs {
+            keepalived.push(testbed.benchmark_keepalived(&options));
         }
-        lvsmesh.push(site.lvsmesh(&options));
-        let told = |turns: &[Turn]| {
-            turns.last().map_or("not run".to_owned(), |turn| {
-                let rate = turn.checks as f64 / site.span.as_secs_f64();
-                format!("{:.1} us a check, {rate:.0} checks a second", turn.cost)
+        lvsmesh.push(testbed.benchmark_lvsmesh(&options));
+        let format_last = |runs: &[Measurement]| {
+            runs.last().map_or("not run".to_owned(), |run| {
+                let rate = run.checks as f64 / testbed.duration.as_secs_f64();
+                format!("{:.1} us a check, {rate:.0} checks a second", run.cpu_us_per_check)
             })
         };
-        println!("round {round}: keepalived {}; lvsmesh {}", told(&keepalived), told(&lvsmesh));
+        println!(
+            "round {round}: keepalived {}; lvsmesh {}",
+            format_last(&keepalived),
+            format_last(&lvsmesh)
+        );
     }
-    let ours = median(&lvsmesh);
-    println!("medians: lvsmesh {ours:.1} us of processor time a check");
-    if !beside {
+    let lvsmesh_cost = median_cost(&lvsmesh);
+    println!("medians: lvsmesh {lvsmesh_cost:.1} us of processor time a check");
+    if !has_ipvs {
         return ExitCode::SUCCESS;
     }
-    let theirs = median(&keepalived);
-    println!("         keepalived {theirs:.1} us; ratio {:.2} (at most 1)", ours / theirs);
-    if ours <= theirs { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let keepalived_cost = median_cost(&keepalived);
+    println!(
+        "         keepalived {keepalived_cost:.1} us; ratio {:.2} (at most 1)",
+        lvsmesh_cost / keepalived_cost
+    );
+    if lvsmesh_cost <= keepalived_cost { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn median(turns: &[Turn]) -> f64 {
-    let mut costs: Vec<f64> = turns.iter().map(|turn| turn.cost).collect();
+fn median_cost(runs: &[Measurement]) -> f64 {
+    let mut costs: Vec<f64> = runs.iter().map(|run| run.cpu_us_per_check).collect();
     costs.sort_by(f64::total_cmp);
     costs[costs.len() / 2]
 }
@@ -99,57 +106,66 @@ fn real_server(number: u16) -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(10, 2, 0, 1).to_bits() + u32::from(number))
 }
 
-impl Site {
-    fn new(span: Duration) -> Self {
+impl Testbed {
+    fn new(duration: Duration) -> Self {
         let lab = Lab::new(&[DIRECTOR, SERVERS]);
         let gateway = SERVERS.1.to_string();
-        route(lab.node(DIRECTOR.0), &["add", "10.2.0.0/16", "via", &gateway]);
-        route(lab.node(SERVERS.0), &["add", "local", "10.2.0.0/16", "dev", "lo"]);
+        ip_route(lab.node(DIRECTOR.0), &["add", "10.2.0.0/16", "via", &gateway]);
+        ip_route(lab.node(SERVERS.0), &["add", "local", "10.2.0.0/16", "dev", "lo"]);
         let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80));
-        let listener = lab.node(SERVERS.0).namespace.inside(listen).expect("the port is free");
-        let taken = Arc::new(AtomicU64::new(0));
-        let count = Arc::clone(&taken);
-        // Ends with the program.
+        let listener = lab.node(SERVERS.0).namespace.run_inside(listen).expect("the port is free");
+        let accepted_connections = Arc::new(AtomicU64::new(0));
+        let count = Arc::clone(&accepted_connections);
+        // The thread runs until the program exits.
         std::thread::spawn(move || {
             for connection in listener.incoming() {
                 count.fetch_add(u64::from(connection.is_ok()), Ordering::Relaxed);
             }
         });
-        Self { lab, taken, span }
+        Self { lab, accepted_connections, duration }
     }
 
-    /// Processor time of whatever runs on the director's machine, and checks meanwhile, after a while to settle.
+    /// After a warm-up, measures the CPU time of all processes on the director and the number of checks.
     fn measure(&self) -> (Duration, u64) {
         let director = &self.lab.node(DIRECTOR.0).namespace;
         std::thread::sleep(Duration::from_secs(10));
-        let (spent, taken) = (spent(director), self.taken.load(Ordering::Relaxed));
-        std::thread::sleep(self.span);
-        (self::spent(director) - spent, self.taken.load(Ordering::Relaxed) - taken)
+        let (cpu_time, accepted_before) =
+            (cpu_time(director), self.accepted_connections.load(Ordering::Relaxed));
+        std::thread::sleep(self.duration);
+        (
+            self::cpu_time(director) - cpu_time,
+            self.accepted_connections.load(Ordering::Relaxed) - accepted_before,
+        )
     }
 
-    /// What checks cost beside the rest, which `idle` is.
-    fn turn(&self, (idle, none): (Duration, u64)) -> Turn {
-        assert_eq!(none, 0, "nobody checks yet");
-        let (spent, checks) = self.measure();
+    /// Measures the cost per check. `idle` is the baseline CPU time without checks.
+    fn measure_check_cost(&self, (idle, idle_checks): (Duration, u64)) -> Measurement {
+        assert_eq!(idle_checks, 0, "nobody checks yet");
+        let (busy, checks) = self.measure();
         assert!(checks > 0, "real servers are checked");
-        let cost = spent.saturating_sub(idle).as_secs_f64() * 1e6 / checks as f64;
-        Turn { checks, cost }
+        let cpu_us_per_check = busy.saturating_sub(idle).as_secs_f64() * 1e6 / checks as f64;
+        Measurement { checks, cpu_us_per_check }
     }
 
-    fn keepalived(&self, options: &Options) -> Turn {
-        let idle = self.checkers(options, false, Self::measure);
-        self.checkers(options, true, |site| site.turn(idle))
+    fn benchmark_keepalived(&self, options: &Options) -> Measurement {
+        let idle = self.with_keepalived(options, false, Self::measure);
+        self.with_keepalived(options, true, |testbed| testbed.measure_check_cost(idle))
     }
 
-    /// Runs keepalived's checkers for as long as `work` takes.
-    fn checkers<T>(&self, options: &Options, checks: bool, work: impl FnOnce(&Self) -> T) -> T {
+    /// Runs `work` while keepalived's checker process is running.
+    fn with_keepalived<T>(
+        &self,
+        options: &Options,
+        with_checks: bool,
+        work: impl FnOnce(&Self) -> T,
+    ) -> T {
         let directory = self.lab.directory(DIRECTOR.0);
         let mut text = format!(
             "global_defs {{\n}}\nvirtual_server 192.168.3.100 80 {{\n delay_loop {}\n lb_algo wlc\n lb_kind DR\n protocol TCP\n",
             f64::from(options.interval) / 1000.0
         );
         for number in 0..options.real_servers {
-            let check = if checks { "TCP_CHECK {\n connect_timeout 3\n }" } else { "" };
+            let check = if with_checks { "TCP_CHECK {\n connect_timeout 3\n }" } else { "" };
             let real_server = real_server(number);
             write!(text, " real_server {real_server} 80 {{\n weight 1\n {check}\n }}\n")
                 .expect("a string takes everything");
@@ -161,7 +177,7 @@ impl Site {
         command.args(["-C", "-n", "-f"]).arg(&config);
         command.arg("-p").arg(directory.join("pid")).arg("-c").arg(directory.join("checkers"));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let started = self.lab.node(DIRECTOR.0).namespace.start(&mut command);
+        let started = self.lab.node(DIRECTOR.0).namespace.spawn_process(&mut command);
         let mut child = started.expect("keepalived is installed");
         let result = work(self);
         let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process's number"));
@@ -170,17 +186,17 @@ impl Site {
         result
     }
 
-    fn lvsmesh(&self, options: &Options) -> Turn {
-        let authority = Authority::new(FLEET);
+    fn benchmark_lvsmesh(&self, options: &Options) -> Measurement {
+        let authority = CertificateAuthority::new(FLEET);
         let node = self.lab.node(DIRECTOR.0);
         let directory = self.lab.directory("operator");
         let settings = Settings {
             roles: vec!["director"],
-            tls: Some(authority.node(&self.lab.directory(DIRECTOR.0), DIRECTOR.0)),
+            tls: Some(authority.issue_node(&self.lab.directory(DIRECTOR.0), DIRECTOR.0)),
             profile: "default".to_owned(),
             realtime: false,
-            gate: false,
-            otlp: None,
+            egress_filter: false,
+            otlp_endpoint: None,
         };
         let mut agent = Agent::new(&self.lab, node, &settings);
         agent.init(FLEET);
@@ -188,33 +204,33 @@ impl Site {
         let ctl = Lvsctl {
             namespace: node.namespace.clone(),
             endpoints: vec![format!("{}:7400", node.address)],
-            identity: Some(authority.operator(&directory, "ops")),
+            identity: Some(authority.issue_operator(&directory, "ops")),
             directory,
-            otlp: None,
-            release: None,
+            otlp_endpoint: None,
+            release_directory: None,
         };
-        let apply = |checks| {
-            let began = Instant::now();
-            while ctl.apply(&document(options, checks), &["--yes"]).code != 0 {
-                assert!(began.elapsed() < Duration::from_secs(60), "the document is taken");
+        let apply = |with_checks| {
+            let started_at = Instant::now();
+            while ctl.apply(&document(options, with_checks), &["--yes"]).code != 0 {
+                assert!(started_at.elapsed() < Duration::from_secs(60), "the document is taken");
                 std::thread::sleep(Duration::from_millis(200));
             }
         };
         apply(false);
         let idle = self.measure();
         apply(true);
-        let turn = self.turn(idle);
-        agent.end(Signal::SIGTERM);
-        agent.lose_disk();
-        turn
+        let measurement = self.measure_check_cost(idle);
+        agent.stop_with(Signal::SIGTERM);
+        agent.wipe_disk();
+        measurement
     }
 }
 
-fn document(options: &Options, checks: bool) -> String {
+fn document(options: &Options, with_checks: bool) -> String {
     let real_servers: String = (0..options.real_servers)
         .map(|number| format!("      - {{ address: {}, port: 80 }}\n", real_server(number)))
         .collect();
-    let check = match checks {
+    let check = match with_checks {
         true => format!("    check: {{ kind: tcp, interval: {}ms }}\n", options.interval),
         false => String::new(),
     };
@@ -231,22 +247,22 @@ pools:
     )
 }
 
-fn route(node: &Node, words: &[&str]) {
+fn ip_route(node: &Node, args: &[&str]) {
     let mut command = Command::new("ip");
-    command.arg("route").args(words);
-    let ended = node.namespace.start(&mut command).and_then(|mut child| child.wait());
-    assert!(ended.is_ok_and(|status| status.success()), "ip route {words:?}");
+    command.arg("route").args(args);
+    let exit_status = node.namespace.spawn_process(&mut command).and_then(|mut child| child.wait());
+    assert!(exit_status.is_ok_and(|status| status.success()), "ip route {args:?}");
 }
 
-/// Processor time of all processes of a machine that are there now: utime and stime, the fourteenth and fifteenth field of proc_pid_stat(5).
-fn spent(machine: &Namespace) -> Duration {
+/// Total CPU time of the processes now in the namespace: utime and stime, fields 14 and 15 in proc_pid_stat(5).
+fn cpu_time(machine: &Namespace) -> Duration {
     let ticks = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
     let tick = Duration::from_secs(1) / u32::try_from(ticks).unwrap_or(100);
-    let of = |pid: Pid| -> u32 {
+    let process_ticks = |pid: Pid| -> u32 {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-        let spent = fields.split_whitespace().skip(11).take(2);
-        spent.filter_map(|field| field.parse::<u32>().ok()).sum()
+        let tick_fields = fields.split_whitespace().skip(11).take(2);
+        tick_fields.filter_map(|field| field.parse::<u32>().ok()).sum()
     };
-    tick * machine.processes().into_iter().map(of).sum::<u32>()
+    tick * machine.processes().into_iter().map(process_ticks).sum::<u32>()
 }

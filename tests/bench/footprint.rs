@@ -1,12 +1,12 @@
-//! Memory and idle CPU of lvsmesh beside keepalived, running side by side.
+//! Compares the memory use and idle CPU of lvsmesh and keepalived, running side by side.
 //!
 //! ```text
 //! target/debug/footprint                   # as root: one VIP
 //! tests/vm/boot target/debug/footprint     # with IPVS also 1,000 services with 10,000 real servers
 //! ```
 //!
-//! Figures are sums over all processes of a machine: the agent and its guard, or keepalived and its children. Resident memory counts the program's
-//! pages in each of them; anonymous memory is what cannot be shared or dropped.
+//! Figures are sums over all processes of a machine: the agent and its guard, or keepalived and its children. Resident
+//! memory counts the binary's pages once per process. Anonymous memory cannot be shared or dropped.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
@@ -20,31 +20,31 @@ use lvsmesh_tests::peers::Keepalived;
 use lvsmesh_tests::process::{cpu_time, memory_kib};
 use lvsmesh_tests::{Fleet, Lab, eventually};
 
-const REST: Duration = Duration::from_secs(30);
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
 const RS_2: (&str, Ipv4Addr) = ("rs-2", Ipv4Addr::new(192, 168, 3, 4));
 const KEEPALIVED: (&str, Ipv4Addr) = ("keepalived", Ipv4Addr::new(192, 168, 3, 5));
 
-const INSTANCE: &str = "vrrp_instance web {\n  interface eth0\n  virtual_router_id 52\n  priority 100\n  virtual_ipaddress {\n    192.168.3.99\n  }\n}\n";
-const GROUP: &str = "vips: [{ name: web, addresses: [192.168.3.100], interface: eth0, preference: [lvs-1], vrrp: { vrid: 51 } }]\n";
+const VRRP_INSTANCE: &str = "vrrp_instance web {\n  interface eth0\n  virtual_router_id 52\n  priority 100\n  virtual_ipaddress {\n    192.168.3.99\n  }\n}\n";
+const VIP_GROUP: &str = "vips: [{ name: web, addresses: [192.168.3.100], interface: eth0, preference: [lvs-1], vrrp: { vrid: 51 } }]\n";
 
 fn main() {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, KEEPALIVED, CLIENT]);
     let fleet = Fleet::start_on(
         lab,
-        &Options { pure: true, real_servers: &[RS_2.0], ..Options::default() },
+        &Options { dedicated_directors: true, extra_real_servers: &[RS_2.0], ..Options::default() },
     );
-    let group = format!("fleet: {{ name: {FLEET} }}\n{GROUP}");
+    let group = format!("fleet: {{ name: {FLEET} }}\n{VIP_GROUP}");
     let apply = |document: &str| {
-        let _printed = fleet.ctl.apply(document, &["--yes", "--timeout", "120s"]).succeeded();
-        fleet.converged();
+        let _printed = fleet.ctl.apply(document, &["--yes", "--timeout", "120s"]).expect_success();
+        fleet.wait_until_converged();
     };
     let node = fleet.lab.node(KEEPALIVED.0);
-    let keepalived = Keepalived::with_config(&fleet.lab, node, INSTANCE);
+    let keepalived = Keepalived::start_with_config(&fleet.lab, node, VRRP_INSTANCE);
     apply(&group);
     println!(
         "| machine | resident: largest process | all processes | anonymous | idle CPU |\n|---|---|---|---|---|"
     );
-    measure(
+    print_footprint(
         &fleet,
         &[
             (KEEPALIVED.0, "keepalived, master"),
@@ -56,30 +56,31 @@ fn main() {
     if !Lab::has_ipvs() {
         return;
     }
-    let (mut pools, mut services, mut config) = (String::new(), String::new(), INSTANCE.to_owned());
+    let (mut pools, mut services, mut config) =
+        (String::new(), String::new(), VRRP_INSTANCE.to_owned());
     for port in 1000..2000_u16 {
         let [high, low] = port.to_be_bytes();
         let addresses = || (1..=10).map(move |last| Ipv4Addr::new(10, high, low, last));
-        let listed: Vec<String> =
+        let pool_entries: Vec<String> =
             addresses().map(|it| format!("{{ address: {it}, port: {port} }}")).collect();
-        let real: String = addresses()
+        let real_server_blocks: String = addresses()
             .map(|it| format!("  real_server {it} {port} {{\n    weight 1\n  }}\n"))
             .collect();
-        let _infallible = writeln!(pools, "- {{ name: p{port}, real_servers: [{}] }}", listed.join(", "))
+        let _infallible = writeln!(pools, "- {{ name: p{port}, real_servers: [{}] }}", pool_entries.join(", "))
             .and(writeln!(services, "- {{ name: s{port}, vip: web, port: {port}, pool: p{port} }}"))
-            .and(writeln!(config, "virtual_server 192.168.3.99 {port} {{\n  lvs_sched wlc\n  lvs_method DR\n  protocol TCP\n{real}}}"));
+            .and(writeln!(config, "virtual_server 192.168.3.99 {port} {{\n  lvs_sched wlc\n  lvs_method DR\n  protocol TCP\n{real_server_blocks}}}"));
     }
     keepalived.stop();
-    let _keepalived = Keepalived::with_config(&fleet.lab, node, &config);
+    let _keepalived = Keepalived::start_with_config(&fleet.lab, node, &config);
     eventually("keepalived has its table", Duration::from_secs(60), || {
         let table = node
             .namespace
-            .inside(|| std::fs::read_to_string("/proc/thread-self/net/ip_vs"))
+            .run_inside(|| std::fs::read_to_string("/proc/thread-self/net/ip_vs"))
             .ok()?;
         (table.lines().count() > 11_000).then_some(())
     });
     apply(&format!("{group}pools:\n{pools}services:\n{services}"));
-    measure(
+    print_footprint(
         &fleet,
         &[
             (KEEPALIVED.0, "keepalived, 10,000 real servers"),
@@ -88,27 +89,28 @@ fn main() {
     );
 }
 
-fn measure(fleet: &Fleet, machines: &[(&str, &str)]) {
+fn print_footprint(fleet: &Fleet, machines: &[(&str, &str)]) {
     let processes = |name: &str| fleet.lab.node(name).namespace.processes();
-    let cpu = || {
+    let cpu_times = || {
         machines
             .iter()
             .map(|(name, _)| processes(name).into_iter().map(cpu_time).sum())
             .collect::<Vec<Duration>>()
     };
-    std::thread::sleep(REST);
-    let before = cpu();
-    std::thread::sleep(REST);
-    for ((name, what), (before, after)) in machines.iter().zip(before.into_iter().zip(cpu())) {
-        let mebibytes = |figure| {
-            processes(name).into_iter().map(move |pid| f64::from(memory_kib(pid, figure)) / 1024.0)
+    std::thread::sleep(IDLE_PERIOD);
+    let before = cpu_times();
+    std::thread::sleep(IDLE_PERIOD);
+    for ((name, label), (before, after)) in machines.iter().zip(before.into_iter().zip(cpu_times()))
+    {
+        let mebibytes = |field| {
+            processes(name).into_iter().map(move |pid| f64::from(memory_kib(pid, field)) / 1024.0)
         };
         println!(
-            "| {what} | {:.1} MiB | {:.1} MiB | {:.1} MiB | {:.2} % |",
+            "| {label} | {:.1} MiB | {:.1} MiB | {:.1} MiB | {:.2} % |",
             mebibytes("VmRSS").fold(0.0, f64::max),
             mebibytes("VmRSS").sum::<f64>(),
             mebibytes("RssAnon").sum::<f64>(),
-            after.saturating_sub(before).as_secs_f64() / REST.as_secs_f64() * 100.0
+            after.saturating_sub(before).as_secs_f64() / IDLE_PERIOD.as_secs_f64() * 100.0
         );
     }
 }

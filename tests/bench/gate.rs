@@ -1,13 +1,13 @@
-//! What the eBPF egress filter adds to each forwarded packet.
+//! Measures the time that the eBPF egress filter adds to each forwarded packet.
 //!
 //! ```text
 //! target/debug/gate      # as root
 //! ```
 //!
-//! A datagram crosses veth pairs inside the sender's system call, so the sender's time covers its whole path. Four paths take turns: the middle machine
-//! drops the datagram, or forwards it plainly, through the filter, or through an empty tc hook.
-//! The differences within one round are the costs of forwarding and of the filter.
-//! IPVS adds to the cost of forwarding, and nothing to the filter's.
+//! A datagram crosses veth pairs inside the sender's system call, so the sender's time covers the whole path. Four
+//! paths alternate: the datagram is dropped, or the middle machine forwards it plainly, through the filter, or through
+//! an empty tc hook. The differences within a round are the costs of forwarding and of the filter. IPVS adds to the
+//! cost of forwarding, but not to that of the filter.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
@@ -20,7 +20,7 @@ use lvsmesh_tests::Lab;
 use nix::net::if_::if_nametoindex;
 
 const ROUNDS: usize = 5_001;
-const PACKETS: u32 = 200;
+const PACKETS_PER_ROUND: u32 = 200;
 
 fn main() -> anyhow::Result<()> {
     let lab = Lab::new(&[
@@ -28,52 +28,53 @@ fn main() -> anyhow::Result<()> {
         ("middle", Ipv4Addr::new(192, 168, 3, 2)),
         ("sink", Ipv4Addr::new(192, 168, 3, 3)),
     ]);
-    // Straight links: a switch would count as forwarding.
+    // Use direct links, because the cost of a switch would be counted as forwarding.
     let sink = lab.node("sink").namespace.with_descriptor(|file| {
         format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(file))
     });
     for path in 2..=4 {
-        lab.on("middle", &format!("echo 1 >/proc/sys/net/ipv4/ip_forward; ip link add out{path} up type veth peer name in{path} netns {sink}
+        lab.run_on("middle", &format!("echo 1 >/proc/sys/net/ipv4/ip_forward; ip link add out{path} up type veth peer name in{path} netns {sink}
              ip address add 10.1.{path}.1/24 dev out{path}; ip neighbour add 10.1.{path}.2 lladdr 02:00:00:00:00:02 dev out{path}
              ip route add 10.2.0.{path} via 10.1.{path}.2"));
-        lab.on("sink", &format!("ip link set in{path} up"));
+        lab.run_on("sink", &format!("ip link set in{path} up"));
     }
-    lab.on("middle", "tc qdisc add dev out4 clsact");
-    // The sink drops frames for another MAC address at once, and the middle machine those for the neighbour that does not exist.
+    lab.run_on("middle", "tc qdisc add dev out4 clsact");
+    // The sink immediately drops frames for another MAC address. The middle machine drops the frames for the
+    // nonexistent neighbour.
 
-    lab.on("sender", "ip route add 10.2.0.0/24 via 192.168.3.2; ip neighbour add 192.168.3.9 lladdr 02:00:00:00:00:09 dev eth0; ip route add 10.2.0.1 via 192.168.3.9");
-    lab.at_switch("bridge fdb add 02:00:00:00:00:09 dev port1 master static");
+    lab.run_on("sender", "ip route add 10.2.0.0/24 via 192.168.3.2; ip neighbour add 192.168.3.9 lladdr 02:00:00:00:00:09 dev eth0; ip route add 10.2.0.1 via 192.168.3.9");
+    lab.run_on_switch("bridge fdb add 02:00:00:00:00:09 dev port1 master static");
 
-    let gate = EgressFilter::load()?;
+    let egress_filter = EgressFilter::load()?;
     let (mut routes, index) = lab
         .node("middle")
         .namespace
-        .inside(|| anyhow::Ok((RouteSocket::open()?, if_nametoindex("out3")?)))?;
-    gate.program().attach(&mut routes, index)?;
+        .run_inside(|| anyhow::Ok((RouteSocket::open()?, if_nametoindex("out3")?)))?;
+    egress_filter.program().attach(&mut routes, index)?;
     let socket =
-        lab.node("sender").namespace.inside(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))?;
-    let time = |last: u8| -> std::io::Result<f64> {
-        socket.connect((Ipv4Addr::new(10, 2, 0, last), 9))?;
-        // To warm the caches.
-        (0..PACKETS / 5).try_for_each(|_| socket.send(&[0; 18]).map(drop))?;
-        let began = Instant::now();
-        (0..PACKETS).try_for_each(|_| socket.send(&[0; 18]).map(drop))?;
-        Ok(began.elapsed().as_secs_f64() * 1e9 / f64::from(PACKETS))
+        lab.node("sender").namespace.run_inside(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))?;
+    let ns_per_packet = |path_number: u8| -> std::io::Result<f64> {
+        socket.connect((Ipv4Addr::new(10, 2, 0, path_number), 9))?;
+        // Warm up the caches.
+        (0..PACKETS_PER_ROUND / 5).try_for_each(|_| socket.send(&[0; 18]).map(drop))?;
+        let started_at = Instant::now();
+        (0..PACKETS_PER_ROUND).try_for_each(|_| socket.send(&[0; 18]).map(drop))?;
+        Ok(started_at.elapsed().as_secs_f64() * 1e9 / f64::from(PACKETS_PER_ROUND))
     };
     let (mut forwarding, mut filter, mut hook) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        let (dropped, forwarded) = (time(1)?, time(2)?);
-        filter.push(time(3)? - forwarded);
-        hook.push(time(4)? - forwarded);
+        let (dropped, forwarded) = (ns_per_packet(1)?, ns_per_packet(2)?);
+        filter.push(ns_per_packet(3)? - forwarded);
+        hook.push(ns_per_packet(4)? - forwarded);
         forwarding.push(forwarded - dropped);
     }
     println!("| per packet | median | quartiles |\n|---|---|---|");
-    for (what, mut times) in
+    for (label, mut times) in
         [("forwarding", forwarding), ("the filter", filter), ("an empty `clsact` hook", hook)]
     {
         times.sort_by(f64::total_cmp);
         println!(
-            "| {what} | {:.0} ns | {:.0} to {:.0} ns |",
+            "| {label} | {:.0} ns | {:.0} to {:.0} ns |",
             times[ROUNDS / 2],
             times[ROUNDS / 4],
             times[ROUNDS * 3 / 4]

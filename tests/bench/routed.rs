@@ -1,11 +1,13 @@
-//! Open connections that are lost behind a BGP router, with lvsmesh and with keepalived: three directors with BIRD, `mh`, and the same sysctls.
+//! Compares how many open connections lvsmesh and keepalived lose behind a BGP router. Both use three directors with
+//! BIRD, the `mh` scheduler and the same sysctls.
 //!
 //! ```text
 //! tests/vm/boot --limit 1800 target/debug/routed      # as root; directly on a kernel with IPVS
 //! ```
 //!
-//! 300 connections talk every two seconds while a real server is added, another is drained, a director dies, and it returns with an empty kernel. A
-//! keepalived director announces as soon as its table is there. Each figure counts all connections lost so far.
+//! 300 connections exchange data every two seconds while a real server is added, another is drained, and a director
+//! fails and returns with an empty kernel. A keepalived director announces its route as soon as its IPVS table is
+//! programmed. The figures are cumulative.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
@@ -18,18 +20,18 @@ use lvsmesh_tests::{Lab, eventually};
 
 const CONNECTIONS: usize = 300;
 
-/// Real servers by number, with their weights.
+/// Maps each real server's number to its weight.
 type Pool = BTreeMap<u8, u32>;
 
 trait Directors {
     fn network(&self) -> &Network;
-    /// Gives the running directors this pool.
+    /// Configures this pool on the running directors.
     fn configure(&mut self, pool: &Pool);
-    /// Gives a real server no new connections.
+    /// Stops new connections to a real server.
     fn drain(&mut self, number: u8);
-    /// The third director dies.
+    /// Powers off the third director.
     fn power_off(&mut self);
-    /// It boots.
+    /// Boots the third director again.
     fn power_on(&mut self);
 }
 
@@ -40,28 +42,37 @@ fn main() {
     );
     for sync in [true, false] {
         let network = || Network::start(&[Daemon::Bird; 3], 7);
-        run(
+        run_scenario(
             "keepalived",
             sync,
-            &mut Scripted { running: BTreeMap::new(), pool: Pool::new(), sync, network: network() },
+            &mut KeepalivedDirectors {
+                instances: BTreeMap::new(),
+                pool: Pool::new(),
+                sync,
+                network: network(),
+            },
         );
-        run("lvsmesh", sync, &mut Mesh { fleet: RoutedFleet::start(network(), ""), sync });
+        run_scenario(
+            "lvsmesh",
+            sync,
+            &mut LvsmeshDirectors { fleet: RoutedFleet::start(network(), ""), sync },
+        );
     }
 }
 
-fn run(name: &str, sync: bool, directors: &mut dyn Directors) {
+fn run_scenario(name: &str, sync: bool, directors: &mut dyn Directors) {
     let pool =
         |count: u8| (1..=count).map(|number| (number, 10 + u32::from(number) * 7 % 31)).collect();
     directors.configure(&pool(6));
-    directors.network().routes_to(&[1, 2, 3]);
+    directors.network().wait_for_next_hops(&[1, 2, 3]);
     let mut connections = directors.network().connect(CONNECTIONS);
-    let servers = connections.ask();
-    let mut lost = |network: &Network, hops: usize| {
-        let mut settled = None;
+    let servers = connections.probe_servers();
+    let mut count_lost = |network: &Network, hops: usize| {
+        let mut converged_at = None;
         loop {
-            let survivors = connections.survivors(&servers);
+            let survivors = connections.count_survivors(&servers);
             if network.next_hops(VIP).len() == hops
-                && settled.get_or_insert_with(Instant::now).elapsed() >= Duration::from_secs(4)
+                && converged_at.get_or_insert_with(Instant::now).elapsed() >= Duration::from_secs(4)
             {
                 return CONNECTIONS - survivors;
             }
@@ -69,26 +80,26 @@ fn run(name: &str, sync: bool, directors: &mut dyn Directors) {
         }
     };
     directors.configure(&pool(7));
-    let added = lost(directors.network(), 3);
+    let added = count_lost(directors.network(), 3);
     directors.drain(2);
-    let drained = lost(directors.network(), 3);
+    let drained = count_lost(directors.network(), 3);
     directors.power_off();
-    directors.network().routes_to(&[1, 2]);
-    let dead = lost(directors.network(), 2);
+    directors.network().wait_for_next_hops(&[1, 2]);
+    let dead = count_lost(directors.network(), 2);
     directors.power_on();
-    let back = lost(directors.network(), 3);
+    let back = count_lost(directors.network(), 3);
     println!(
         "| {name} | {} | {added} | {drained} | {dead} | {back} |",
         if sync { "yes" } else { "no" }
     );
 }
 
-struct Mesh {
+struct LvsmeshDirectors {
     fleet: RoutedFleet,
     sync: bool,
 }
 
-impl Directors for Mesh {
+impl Directors for LvsmeshDirectors {
     fn network(&self) -> &Network {
         &self.fleet.network
     }
@@ -96,12 +107,12 @@ impl Directors for Mesh {
     fn configure(&mut self, pool: &Pool) {
         let settings = if self.sync { ", ipvs: { sync: { interface: eth0, id: 7 } }" } else { "" };
         self.fleet.apply(&document(settings, "", "", pool.clone()));
-        self.fleet.all_ready();
+        self.fleet.wait_until_ready();
     }
 
     fn drain(&mut self, number: u8) {
         let _printed =
-            self.fleet.ctl.run(&["drain", &real_server(number).1.to_string()]).succeeded();
+            self.fleet.ctl.run(&["drain", &real_server(number).1.to_string()]).expect_success();
     }
 
     fn power_off(&mut self) {
@@ -113,28 +124,28 @@ impl Directors for Mesh {
     }
 }
 
-/// keepalived, and the script that its users write around it.
-struct Scripted {
-    running: BTreeMap<String, Keepalived>,
+/// keepalived directors, with the setup script that a keepalived user would write.
+struct KeepalivedDirectors {
+    instances: BTreeMap<String, Keepalived>,
     pool: Pool,
     sync: bool,
     network: Network,
 }
 
-impl Scripted {
+impl KeepalivedDirectors {
     fn config(&self) -> String {
-        let real = |(number, weight): (&u8, &u32)| {
+        let real_server_block = |(number, weight): (&u8, &u32)| {
             format!("  real_server {} 80 {{\n    weight {weight}\n  }}\n", real_server(*number).1)
         };
-        let servers: String = self.pool.iter().map(real).collect();
+        let servers: String = self.pool.iter().map(real_server_block).collect();
         format!(
             "virtual_server {VIP} 80 {{\n  lvs_sched mh\n  mh-port\n  mh-fallback\n  lvs_method DR\n  protocol TCP\n{servers}}}\n"
         )
     }
 
-    fn has_table(&self, name: &str) {
+    fn wait_for_table(&self, name: &str) {
         eventually("keepalived has its table", Duration::from_secs(20), || {
-            let table = self.network.output(name, "ipvsadm -Sn");
+            let table = self.network.shell_output(name, "ipvsadm -Sn");
             self.pool
                 .iter()
                 .all(|(number, weight)| {
@@ -146,34 +157,36 @@ impl Scripted {
 
     fn boot(&mut self, name: &str) {
         let lab = &self.network.lab;
-        lab.on(name, "cd /proc/sys/net/ipv4; echo 1 >conf/all/arp_ignore; echo 2 >conf/all/arp_announce; echo 1 >vs/sloppy_tcp; echo 1 >vs/schedule_icmp");
+        lab.run_on(name, "cd /proc/sys/net/ipv4; echo 1 >conf/all/arp_ignore; echo 2 >conf/all/arp_announce; echo 1 >vs/sloppy_tcp; echo 1 >vs/schedule_icmp");
         if self.sync {
-            lab.on(name, "cd /proc/sys/net/ipv4/vs; echo 0 0 >sync_threshold; echo 10 >sync_refresh_period
+            lab.run_on(name, "cd /proc/sys/net/ipv4/vs; echo 0 0 >sync_threshold; echo 10 >sync_refresh_period
                           for role in master backup; do ipvsadm --start-daemon $role --mcast-interface eth0 --syncid 7; done");
         }
-        self.running
-            .insert(name.to_owned(), Keepalived::with_config(lab, lab.node(name), &self.config()));
-        self.has_table(name);
-        lab.on(
+        self.instances.insert(
+            name.to_owned(),
+            Keepalived::start_with_config(lab, lab.node(name), &self.config()),
+        );
+        self.wait_for_table(name);
+        lab.run_on(
             name,
             &format!("ip link add lvs-ready up type dummy; ip address add {VIP} dev lvs-ready"),
         );
     }
 }
 
-impl Directors for Scripted {
+impl Directors for KeepalivedDirectors {
     fn network(&self) -> &Network {
         &self.network
     }
 
     fn configure(&mut self, pool: &Pool) {
         self.pool.clone_from(pool);
-        for name in self.network.directors() {
-            match self.running.get(&name) {
+        for name in self.network.director_names() {
+            match self.instances.get(&name) {
                 Some(keepalived) => keepalived.reload(&self.config()),
                 None => self.boot(&name),
             }
-            self.has_table(&name);
+            self.wait_for_table(&name);
         }
     }
 
@@ -184,8 +197,8 @@ impl Directors for Scripted {
     fn power_off(&mut self) {
         let (name, _) = director(3);
         self.network.power_off(&name);
-        self.network.lab.node(&name).namespace.clear();
-        self.running.remove(&name);
+        self.network.lab.node(&name).namespace.kill_processes();
+        self.instances.remove(&name);
     }
 
     fn power_on(&mut self) {

@@ -1,12 +1,12 @@
-//! What a fleet costs at rest and how fast a change reaches it, by its number of machines: all of them in network namespaces of this one.
+//! Measures a fleet's idle cost and rollout time by number of nodes. All nodes run in network namespaces on this host.
 //!
 //! ```text
 //! cargo build --release --bin lvs-agent --bin lvsctl
 //! TMPDIR=/dev/shm LVSMESH_PROGRAMS=$PWD/target/release target/debug/size 30 100 250      # as root
 //! ```
 //!
-//! Two nodes are directors and one is a witness. Changes are timed from `lvsctl apply` until every real server is ready; the VIP change is the median of
-//! three. Idle figures are measured over 20 s.
+//! Two nodes are directors and one is a witness. Changes are timed from `lvsctl apply` until every real server is
+//! ready; the VIP change is the median of three. Idle figures are measured over 20 s.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
@@ -18,16 +18,14 @@ use clap::Parser;
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::{Lvsctl, Status};
 use lvsmesh_tests::lab::Node;
-use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::process::cpu_time;
 use lvsmesh_tests::{Lab, eventually};
 
 /// After this time, agents have closed the connections that only the change needed.
-const SETTLE: Duration = Duration::from_secs(35);
-/// How long the idle fleet is measured.
-const REST: Duration = Duration::from_secs(20);
-/// Whatever takes longer has failed.
-const LIMIT: Duration = Duration::from_secs(600);
+const SETTLE_TIME: Duration = Duration::from_secs(35);
+const IDLE_MEASUREMENT_TIME: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 const FLEET: &str = "size";
 
 #[derive(Parser)]
@@ -38,15 +36,15 @@ struct Arguments {
     machines: Vec<u8>,
 }
 
-/// What is counted over a time.
+/// Snapshot of the fleet's resource usage.
 #[derive(Clone, Copy, Default)]
-struct Used {
-    processor: Duration,
+struct ResourceUsage {
+    cpu_time: Duration,
     packets: u64,
     /// CPU time of the real servers that do not vote.
-    real_servers: Duration,
-    /// Of the agent that has most.
-    descriptors: usize,
+    real_server_cpu_time: Duration,
+    /// Highest number of open file descriptors in any agent.
+    max_open_fds: usize,
 }
 
 struct Fleet {
@@ -63,162 +61,167 @@ fn main() {
     for machines in Arguments::parse().machines {
         let fleet = Fleet::start(machines);
         fleet.add_empty_service();
-        let founded = fleet.metric("lvsmesh_raft_term");
-        let (first, _) = fleet.change(machines, 1);
-        std::thread::sleep(SETTLE);
+        let initial_term = fleet.metric("lvsmesh_raft_term");
+        let (first_rollout, _) = fleet.measure_rollout(machines, 1);
+        std::thread::sleep(SETTLE_TIME);
         let term = fleet.metric("lvsmesh_raft_term");
-        let (before, began) = (fleet.used(), Instant::now());
-        std::thread::sleep(REST);
-        let (after, seconds) = (fleet.used(), began.elapsed().as_secs_f64());
+        let (before, started_at) = (fleet.resource_usage(), Instant::now());
+        std::thread::sleep(IDLE_MEASUREMENT_TIME);
+        let (after, seconds) = (fleet.resource_usage(), started_at.elapsed().as_secs_f64());
         let percent = |time: Duration| time.as_secs_f64() / seconds * 100.0;
-        let mut changes = [2, 3, 4].map(|vips| fleet.change(machines, vips));
+        let mut changes = [2, 3, 4].map(|vips| fleet.measure_rollout(machines, vips));
         changes.sort();
-        let (took, entries) = changes[1];
-        let last = fleet.agents.last().map_or(0, |agent| agent.process().resident_kib());
+        let (rollout_time, entries) = changes[1];
+        let real_server_rss_kib =
+            fleet.agents.last().map_or(0, |agent| agent.process().resident_kib());
         println!(
             "| {machines} | {:.2} s | {:.2} s | {entries} | {}, {} | {:.1} % | {:.2} % | {} MiB | {:.0} | {} |",
-            first.as_secs_f64(),
-            took.as_secs_f64(),
-            term - founded,
+            first_rollout.as_secs_f64(),
+            rollout_time.as_secs_f64(),
+            term - initial_term,
             fleet.metric("lvsmesh_raft_term") - term,
-            percent(after.processor.saturating_sub(before.processor)),
-            percent(after.real_servers.saturating_sub(before.real_servers))
+            percent(after.cpu_time.saturating_sub(before.cpu_time)),
+            percent(after.real_server_cpu_time.saturating_sub(before.real_server_cpu_time))
                 / f64::from(machines - 3),
-            last / 1024,
+            real_server_rss_kib / 1024,
             (after.packets - before.packets) as f64 / seconds,
-            after.descriptors,
+            after.max_open_fds,
         );
     }
 }
 
-fn address(number: u8) -> Ipv4Addr {
+fn node_address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(192, 168, 3, number)
 }
 
-/// The first two are directors. The last address before 255 is the VIPs'.
-fn name(number: u8) -> String {
+/// Nodes 1 and 2 are directors. The addresses from .254 downwards are VIPs.
+fn node_name(number: u8) -> String {
     format!("m-{number}")
 }
 
 impl Fleet {
     fn start(machines: u8) -> Self {
         let names: Vec<(String, Ipv4Addr)> =
-            (1..=machines).map(|number| (name(number), address(number))).collect();
-        let named: Vec<(&str, Ipv4Addr)> =
+            (1..=machines).map(|number| (node_name(number), node_address(number))).collect();
+        let lab_machines: Vec<(&str, Ipv4Addr)> =
             names.iter().map(|(name, address)| (name.as_str(), *address)).collect();
-        let lab = Lab::new(&named);
-        let authority = Authority::new(FLEET);
-        let first = lab.node(&name(1));
+        let lab = Lab::new(&lab_machines);
+        let authority = CertificateAuthority::new(FLEET);
+        let first = lab.node(&node_name(1));
         let directory = lab.directory("operator");
         let ctl = Lvsctl {
             namespace: first.namespace.clone(),
             endpoints: vec![format!("{}:7400", first.address)],
-            identity: Some(authority.operator(&directory, "ops")),
+            identity: Some(authority.issue_operator(&directory, "ops")),
             directory,
-            otlp: None,
-            release: None,
+            otlp_endpoint: None,
+            release_directory: None,
         };
         let mut agents = Vec::new();
         for (number, (name, _)) in names.iter().enumerate() {
             let settings = Settings {
                 roles: vec![if number < 2 { "director" } else { "realserver" }],
-                tls: Some(authority.node(&lab.directory(name), name)),
+                tls: Some(authority.issue_node(&lab.directory(name), name)),
                 profile: "wan".to_owned(),
                 realtime: false,
-                gate: false,
-                otlp: None,
+                egress_filter: false,
+                otlp_endpoint: None,
             };
             let mut agent = Agent::new(&lab, lab.node(name), &settings);
             if number == 0 {
                 agent.init(FLEET);
             } else {
-                agent.join(&format!("{}:7400", address(1)));
+                agent.join(&format!("{}:7400", node_address(1)));
             }
             agent.start();
             agents.push(agent);
         }
         let fleet = Self { agents, ctl, lab };
-        fleet.until(|status| {
+        fleet.wait_for_status(|status| {
             status.nodes.iter().filter(|node| node.reachable).count() == names.len()
         });
         fleet
     }
 
-    fn until(&self, holds: impl Fn(&Status) -> bool) {
-        eventually("the fleet gets there", LIMIT, || self.ctl.status().filter(&holds).map(drop));
+    fn wait_for_status(&self, predicate: impl Fn(&Status) -> bool) {
+        eventually("the fleet gets there", WAIT_TIMEOUT, || {
+            self.ctl.status().filter(&predicate).map(drop)
+        });
     }
 
-    fn used(&self) -> Used {
-        let mut used = Used::default();
+    fn resource_usage(&self) -> ResourceUsage {
+        let mut usage = ResourceUsage::default();
         for (index, agent) in self.agents.iter().enumerate() {
             let process = format!("/proc/{}", agent.process().pid());
             let time = cpu_time(agent.process().pid());
-            used.processor += time;
-            used.real_servers += if index < 3 { Duration::ZERO } else { time };
-            let open = std::fs::read_dir(format!("{process}/fd")).map_or(0, Iterator::count);
-            used.descriptors = used.descriptors.max(open);
-            used.packets += packets(self.lab.node(&agent.name));
+            usage.cpu_time += time;
+            usage.real_server_cpu_time += if index < 3 { Duration::ZERO } else { time };
+            let open_fds = std::fs::read_dir(format!("{process}/fd")).map_or(0, Iterator::count);
+            usage.max_open_fds = usage.max_open_fds.max(open_fds);
+            usage.packets += packets_sent(self.lab.node(&agent.name));
         }
-        used
+        usage
     }
 
-    /// On a kernel without IPVS, the first service makes the directors ineligible, which causes an election. This keeps that fault out of the
-    /// measurements. The service has no real servers, so none of them has anything to configure yet.
+    /// On a kernel without IPVS, the first service makes the directors ineligible, which causes an election. This keeps
+    /// that fault out of the measurements. The service has no real servers, so none of them has anything to configure
+    /// yet.
     fn add_empty_service(&self) {
-        let _applied = self.ctl.apply(&document(0, 1), &["--yes"]).succeeded();
-        std::thread::sleep(SETTLE);
-        self.until(|status| status.quorum && status.nodes.iter().all(|node| node.revision == 1));
+        let _applied = self.ctl.apply(&document(0, 1), &["--yes"]).expect_success();
+        std::thread::sleep(SETTLE_TIME);
+        self.wait_for_status(|status| {
+            status.quorum && status.nodes.iter().all(|node| node.revision == 1)
+        });
     }
 
-    /// Applies a document with that many VIPs. Returns how long the rollout took, and in how many log entries.
-    fn change(&self, machines: u8, vips: u8) -> (Duration, u64) {
+    /// Applies a document with `vips` VIPs. Returns the rollout's duration and its number of log entries.
+    fn measure_rollout(&self, machines: u8, vips: u8) -> (Duration, u64) {
         let before = self.metric("lvsmesh_raft_commit");
-        let began = Instant::now();
-        let _applied = self.ctl.apply(&document(machines, vips), &["--yes"]).succeeded();
-        self.until(|status| {
-            ready(status, machines)
+        let started_at = Instant::now();
+        let _applied = self.ctl.apply(&document(machines, vips), &["--yes"]).expect_success();
+        self.wait_for_status(|status| {
+            all_real_servers_ready(status, machines)
                 && status.nodes.iter().all(|node| node.revision == u64::from(vips) + 1)
         });
-        (began.elapsed(), self.metric("lvsmesh_raft_commit") - before)
+        (started_at.elapsed(), self.metric("lvsmesh_raft_commit") - before)
     }
 
-    /// A metric of the first node.
+    /// Reads a metric from the first node.
     fn metric(&self, name: &str) -> u64 {
         let read = || -> std::io::Result<String> {
-            let mut page = String::new();
+            let mut response = String::new();
             let mut stream = TcpStream::connect("127.0.0.1:7402")?;
             stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-            stream.read_to_string(&mut page)?;
-            Ok(page)
+            stream.read_to_string(&mut response)?;
+            Ok(response)
         };
-        let page = self.ctl.namespace.inside(read).unwrap_or_default();
-        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        // `17.0`.
+        let response = self.ctl.namespace.run_inside(read).unwrap_or_default();
+        let value = response.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        // Values have a fraction, as in `17.0`.
         value.and_then(|value| value.split('.').next()?.parse().ok()).unwrap_or_default()
     }
 }
 
-/// Every real server gets traffic, as far as the fleet is concerned: whether the kernel can forward does not matter here.
-fn ready(status: &Status, machines: u8) -> bool {
+/// Whether the fleet reports all real servers as ready. The kernel does not have to be able to forward.
+fn all_real_servers_ready(status: &Status, machines: u8) -> bool {
     status.nodes.len() == usize::from(machines)
         && status.services.iter().all(|service| service.ready == u32::from(machines) - 2)
         && !status.services.is_empty()
 }
 
-/// Packets that went out of a machine.
-fn packets(node: &Node) -> u64 {
+fn packets_sent(node: &Node) -> u64 {
     let read = || std::fs::read_to_string("/proc/thread-self/net/dev");
-    let devices = node.namespace.inside(read).unwrap_or_default();
+    let devices = node.namespace.run_inside(read).unwrap_or_default();
     let line = devices.lines().find_map(|line| line.trim_start().strip_prefix("eth0:"));
     line.and_then(|counts| counts.split_whitespace().nth(9)?.parse().ok()).unwrap_or(0)
 }
 
-/// A VIP group with so many addresses, and a service with every real server.
+/// Builds a document with a group of `addresses` VIPs and one service that uses all real servers.
 fn document(machines: u8, addresses: u8) -> String {
     let vips: Vec<String> =
         (0..addresses).map(|number| Ipv4Addr::new(192, 168, 3, 254 - number).to_string()).collect();
     let real_servers: String = (3..=machines)
-        .map(|number| format!("{{ address: {}, port: 80 }}, ", address(number)))
+        .map(|number| format!("{{ address: {}, port: 80 }}, ", node_address(number)))
         .collect();
     format!(
         "fleet: {{ name: {FLEET} }}

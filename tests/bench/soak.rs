@@ -1,11 +1,12 @@
-//! Whether memory and disk level off while real servers flap and the document changes.
+//! Shows whether memory and disk use level off while real servers flap and the document changes.
 //!
 //! ```text
 //! target/debug/soak --minutes 60      # as root
 //! ```
 //!
-//! Ten real servers fail and recover in turn, ten changes a second, and a weight is changed every two seconds. The history of 200 revisions and 1,000
-//! events is full after seven minutes, and the log is compacted every 10,000 entries. The figures are the largest of the three agents, in each interval.
+//! Ten real servers fail and recover in rotation, at ten changes per second, and a weight changes every two seconds.
+//! The history of 200 revisions and 1,000 events is full after seven minutes, and the log is compacted every 10,000
+//! entries. Each figure is the maximum of the three agents in that interval.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1};
-use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::process::memory_kib;
 
 #[derive(Parser)]
@@ -30,54 +31,56 @@ struct Arguments {
 }
 
 const ROWS: u32 = 12;
-const STEP: Duration = Duration::from_millis(100);
+const FLAP_INTERVAL: Duration = Duration::from_millis(100);
 const PORTS: Range<u16> = 8000..8010;
 
 fn main() {
     let interval = Duration::from_secs(60) * Arguments::parse().minutes / ROWS;
     let fleet = Fleet::start_on(
-        machines(),
-        &Options { pure: true, profile: "wan".to_owned(), ..Options::default() },
+        reference_lab(),
+        &Options { dedicated_directors: true, profile: "wan".to_owned(), ..Options::default() },
     );
-    let (began, mut listeners, mut step) = (Instant::now(), BTreeMap::new(), 0);
+    let (started_at, mut listeners, mut step) = (Instant::now(), BTreeMap::new(), 0);
     println!(
         "| minutes | revisions | log entries | anonymous memory | data directory | file descriptors |\n|---|---|---|---|---|---|"
     );
     for row in 1..=ROWS {
-        let mut most = [0; 3];
-        while began.elapsed() < interval * row {
+        let mut peak = [0; 3];
+        while started_at.elapsed() < interval * row {
             step += 1;
             let listen =
                 |port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("the port is free");
             let _outcome = fleet.ctl.apply(&document(step), &["--yes"]);
             for port in PORTS.chain(PORTS) {
                 if listeners.remove(&port).is_none() {
-                    listeners.insert(port, fleet.client().namespace.inside(|| listen(port)));
+                    listeners.insert(port, fleet.client().namespace.run_inside(|| listen(port)));
                 }
-                std::thread::sleep(STEP);
+                std::thread::sleep(FLAP_INTERVAL);
             }
-            for name in fleet.names() {
+            for name in fleet.node_names() {
                 let (agent, pid) = (fleet.agent(&name), fleet.agent(&name).process().pid());
-                let files = std::fs::read_dir(agent.data()).into_iter().flatten().flatten();
+                let files =
+                    std::fs::read_dir(agent.data_directory()).into_iter().flatten().flatten();
                 let disk = files.filter_map(|file| Some(file.metadata().ok()?.blocks() / 2)).sum();
-                let open = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
-                for (most, now) in
-                    most.iter_mut().zip([memory_kib(pid, "RssAnon").into(), disk, open as u64])
+                let open_fds =
+                    std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
+                for (peak, current) in
+                    peak.iter_mut().zip([memory_kib(pid, "RssAnon").into(), disk, open_fds as u64])
                 {
-                    *most = now.max(*most);
+                    *peak = current.max(*peak);
                 }
             }
         }
         let metrics = fleet.metrics(LVS_1.0);
-        let last = metrics
+        let commit_index = metrics
             .lines()
             .find_map(|line| line.strip_prefix("lvsmesh_raft_commit ")?.split('.').next())
             .unwrap_or("0");
-        let ([memory, disk, open], revision) =
-            (most, fleet.ctl.status().unwrap_or_default().revision);
+        let ([memory, disk, open_fds], revision) =
+            (peak, fleet.ctl.status().unwrap_or_default().revision);
         println!(
-            "| {} | {revision} | {last} | {memory} KiB | {disk} KiB | {open} |",
-            began.elapsed().as_secs() / 60
+            "| {} | {revision} | {commit_index} | {memory} KiB | {disk} KiB | {open_fds} |",
+            started_at.elapsed().as_secs() / 60
         );
     }
 }

@@ -1,15 +1,16 @@
-//! How long a large table takes to be programmed, and one weight of it to be changed: keepalived's checker process, `ipvsadm -R`, and lvsmesh's
-//! reconcile loop fed by an applied state, one after another in every round, each in a network namespace of its own.
+//! Measures the time to program a large IPVS table and to change one weight in it. Each round runs keepalived's checker
+//! process, `ipvsadm -R` and lvsmesh's reconcile loop (fed with an applied state), each in its own network namespace.
 //!
 //! ```text
 //! cargo build --release -p lvsmesh-tests --bin table --features bench
-//! tests/vm/boot --limit 1500 target/release/table            # a kernel with IPVS, root, and Debian's keepalived and ipvsadm
+//! tests/vm/boot --limit 1500 target/release/table    # needs IPVS, root, and Debian's keepalived and ipvsadm
 //! ```
 //!
-//! *First*: from the start of the program (for lvsmesh, of the loop) until the kernel has every service and real server. *One weight*: for
-//! keepalived from SIGHUP, its file changed before that, until the kernel shows the weight; for lvsmesh from the applied state with the
-//! weight in it; five times in a round. `ipvsadm` has no reload. Ends with 1 if a ratio is missed: first programming in at most half of keepalived's time, one weight
-//! in at most a hundredth of keepalived's reload and with one operation.
+//! *First* is the time from the start of the program (for lvsmesh, of the loop) until the kernel has every service and
+//! real server. *One weight* is the time until the kernel has the new weight, measured five times per round: from
+//! SIGHUP for keepalived (its file is rewritten beforehand), and from the new applied state for lvsmesh. `ipvsadm` has
+//! no reload. Exits with 1 unless lvsmesh programs the table in at most half of keepalived's time, and changes a weight
+//! with one operation in at most 1 % of keepalived's reload time.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on ends")]
 
@@ -45,19 +46,17 @@ use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks at the kernel.
-const POLL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What the one weight becomes, one after another.
+/// Successive values of the changed weight.
 const WEIGHTS: RangeInclusive<u32> = 2..=6;
 
-/// Between two changes, and this much longer each time: the agent looks at the table by a clock of its own, with which changes must not walk in
-/// step.
-const SETTLE: Duration = Duration::from_secs(2);
-const DRIFT: Duration = Duration::from_millis(230);
+/// Pause between two changes. It grows by `PAUSE_INCREMENT` each time, so that changes do not synchronize with the
+/// agent's periodic table scan.
+const CHANGE_PAUSE: Duration = Duration::from_secs(2);
+const PAUSE_INCREMENT: Duration = Duration::from_millis(230);
 
-/// Whoever takes longer has failed.
-const LIMIT: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Parser)]
 struct Options {
@@ -73,11 +72,11 @@ struct Options {
     no_gate: bool,
 }
 
-/// What was measured of one program.
+/// Measurements for one program.
 #[derive(Default)]
 struct Times {
-    first: Vec<Duration>,
-    weight: Vec<Duration>,
+    initial_load: Vec<Duration>,
+    weight_change: Vec<Duration>,
 }
 
 fn main() -> std::process::ExitCode {
@@ -91,35 +90,39 @@ fn main() -> std::process::ExitCode {
         operations.extend(run_lvsmesh(&options, &mut lvsmesh));
         println!(
             "round {round}: keepalived {:?} {:?}, ipvsadm -R {:?}, lvsmesh {:?} {:?}",
-            last(&keepalived.first),
-            of_round(&keepalived.weight),
-            last(&ipvsadm.first),
-            last(&lvsmesh.first),
-            of_round(&lvsmesh.weight)
+            last(&keepalived.initial_load),
+            last_round(&keepalived.weight_change),
+            last(&ipvsadm.initial_load),
+            last(&lvsmesh.initial_load),
+            last_round(&lvsmesh.weight_change)
         );
     }
-    let first = median(&mut lvsmesh.first) / median(&mut keepalived.first);
-    let weight = median(&mut lvsmesh.weight) / median(&mut keepalived.weight);
+    let initial_load_ratio =
+        median(&mut lvsmesh.initial_load) / median(&mut keepalived.initial_load);
+    let weight_change_ratio =
+        median(&mut lvsmesh.weight_change) / median(&mut keepalived.weight_change);
     println!(
         "medians in s, {} services with {} real servers each",
         options.services, options.real_servers
     );
     println!(
         "  first programming  keepalived {:.3}  ipvsadm -R {:.3}  lvsmesh {:.3}",
-        median(&mut keepalived.first),
-        median(&mut ipvsadm.first),
-        median(&mut lvsmesh.first)
+        median(&mut keepalived.initial_load),
+        median(&mut ipvsadm.initial_load),
+        median(&mut lvsmesh.initial_load)
     );
     println!(
         "  one weight         keepalived {:.4}  lvsmesh {:.4}",
-        median(&mut keepalived.weight),
-        median(&mut lvsmesh.weight)
+        median(&mut keepalived.weight_change),
+        median(&mut lvsmesh.weight_change)
     );
     println!(
-        "  lvsmesh / keepalived: first {first:.3} (at most 0.5), one weight {weight:.4} (at most 0.01), operations {operations:?} (1)"
+        "  lvsmesh / keepalived: first {initial_load_ratio:.3} (at most 0.5), one weight {weight_change_ratio:.4} (at most 0.01), operations {operations:?} (1)"
     );
-    let met = first <= 0.5 && weight <= 0.01 && operations == BTreeSet::from([1]);
-    match met || options.no_gate {
+    let passed = initial_load_ratio <= 0.5
+        && weight_change_ratio <= 0.01
+        && operations == BTreeSet::from([1]);
+    match passed || options.no_gate {
         true => std::process::ExitCode::SUCCESS,
         false => std::process::ExitCode::FAILURE,
     }
@@ -129,7 +132,7 @@ fn last(times: &[Duration]) -> Duration {
     times.last().copied().unwrap_or_default()
 }
 
-fn of_round(times: &[Duration]) -> &[Duration] {
+fn last_round(times: &[Duration]) -> &[Duration] {
     &times[times.len() - WEIGHTS.count()..]
 }
 
@@ -141,13 +144,14 @@ fn median(times: &mut [Duration]) -> f64 {
 fn real_servers(options: &Options, service: u16) -> impl Iterator<Item = IpAddr> {
     let base =
         Ipv4Addr::new(10, 0, 0, 1).to_bits() + u32::from(service) * u32::from(options.real_servers);
-    (0..u32::from(options.real_servers)).map(move |at| Ipv4Addr::from_bits(base + at).into())
+    (0..u32::from(options.real_servers))
+        .map(move |offset| Ipv4Addr::from_bits(base + offset).into())
 }
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
 
-/// The service of which a weight is changed: in the middle, so that neither end of a table is favoured.
-fn changed(options: &Options) -> u16 {
+/// Index of the service whose weight changes. It is in the middle, so that neither end of the table is favoured.
+fn changed_service_index(options: &Options) -> u16 {
     options.services / 2
 }
 
@@ -184,21 +188,22 @@ fn document(options: &Options, weight: u32) -> Document {
         vips: vec![vip],
         ..Document::default()
     };
-    for at in 0..options.services {
-        let name = format!("s{at}");
-        let port = 1000 + at;
-        let mut listed: Vec<_> =
-            real_servers(options, at).map(|real| RealServer::new(real, port, 1)).collect();
-        if at == changed(options) {
-            listed[0].weight = weight;
+    for service_index in 0..options.services {
+        let name = format!("s{service_index}");
+        let port = 1000 + service_index;
+        let mut servers: Vec<_> = real_servers(options, service_index)
+            .map(|real| RealServer::new(real, port, 1))
+            .collect();
+        if service_index == changed_service_index(options) {
+            servers[0].weight = weight;
         }
-        document.pools.push(Pool::new(&name, listed));
+        document.pools.push(Pool::new(&name, servers));
         document.services.push(Service::new(&name, "web", port, &name));
     }
     document
 }
 
-fn applied(state: &mut State, document: Document) -> Applied {
+fn apply_document(state: &mut State, document: Document) -> Applied {
     let apply = Apply {
         document,
         expected_revision: None,
@@ -210,129 +215,140 @@ fn applied(state: &mut State, document: Document) -> Applied {
     Applied { state: Arc::new(state.clone()), ..Applied::default() }
 }
 
-fn fleet() -> State {
-    let at = |port| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port);
+fn single_director_state() -> State {
+    let localhost = |port| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port);
     State::init(
         "bench",
         Candidate {
             name: "lvs-1".into(),
             roles: [Role::Director].into(),
-            addresses: vec![at(0).ip()],
-            grpc: at(7400),
-            lease: at(7401),
+            addresses: vec![localhost(0).ip()],
+            grpc: localhost(7400),
+            lease: localhost(7401),
         },
     )
 }
 
-fn wanted(options: &Options, weight: u32) -> Table {
-    let mut state = fleet();
-    applied(&mut state, document(options, weight));
+fn desired_table(options: &Options, weight: u32) -> Table {
+    let mut state = single_director_state();
+    apply_document(&mut state, document(options, weight));
     plan_node(&state, NodeId(1), false).table
 }
 
-/// Looks at the kernel until it has the table, cheaply: the last service first, then the number of services, then everything once. Returns the
-/// moment before the look that found it.
-fn until_programmed(namespace: &Namespace, wanted: &Table) -> Instant {
-    let wanted = wanted.clone();
-    namespace.inside(move || {
+/// Polls until the kernel has the desired table, and returns the time just before the successful poll. To keep polling
+/// cheap, it checks the last service first, then the number of services, and only then the whole table.
+fn wait_until_programmed(namespace: &Namespace, desired: &Table) -> Instant {
+    let desired = desired.clone();
+    namespace.run_inside(move || {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let mut linux = Linux::open().unwrap();
             let ipvs = linux.ipvs().await.unwrap();
             let last: BTreeSet<ServiceKey> =
-                wanted.keys().next_back().copied().into_iter().collect();
-            let began = Instant::now();
+                desired.keys().next_back().copied().into_iter().collect();
+            let started_at = Instant::now();
             loop {
                 let now = Instant::now();
                 let found = ipvs.read(&last).await.unwrap();
-                let complete = found.iter().all(|(key, service)| wanted.get(key) == Some(service))
+                let complete = found.iter().all(|(key, service)| desired.get(key) == Some(service))
                     && !found.is_empty();
                 if complete
-                    && ipvs.services().await.unwrap().len() == wanted.len()
-                    && ipvs.list().await.unwrap().table == wanted
+                    && ipvs.services().await.unwrap().len() == desired.len()
+                    && ipvs.list().await.unwrap().table == desired
                 {
                     return now;
                 }
-                assert!(began.elapsed() < LIMIT, "the table is not there after {LIMIT:?}");
-                tokio::time::sleep(POLL).await;
+                assert!(
+                    started_at.elapsed() < WAIT_TIMEOUT,
+                    "the table is not there after {WAIT_TIMEOUT:?}"
+                );
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
     })
 }
 
-/// Someone who looks at the kernel all along, so that the look which finds the weight is no later than the pause between two.
-struct Watcher(JoinHandle<Instant>);
+/// Thread that polls the kernel continuously, so that it detects a new weight within one poll interval.
+struct WeightWatcher(JoinHandle<Instant>);
 
-impl Watcher {
-    /// Returns when the first look is done.
+impl WeightWatcher {
+    /// Starts the thread and waits for its first poll.
     fn start(namespace: &Namespace, options: &Options, weight: u32) -> Self {
-        let key = *wanted(options, 1).keys().nth(changed(options).into()).unwrap();
-        let real = real_servers(options, changed(options)).next().unwrap();
-        let (ready_to, ready) = std::sync::mpsc::channel();
-        let watcher = namespace.thread(move || {
+        let key =
+            *desired_table(options, 1).keys().nth(changed_service_index(options).into()).unwrap();
+        let real = real_servers(options, changed_service_index(options)).next().unwrap();
+        let (ready_tx, ready_rx) = std::sync::mpsc::channel();
+        let watcher = namespace.spawn_thread(move || {
             let runtime = Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let mut linux = Linux::open().unwrap();
                 let ipvs = linux.ipvs().await.unwrap();
-                let began = Instant::now();
+                let started_at = Instant::now();
                 loop {
                     let now = Instant::now();
                     let found = ipvs.read(&[key].into()).await.unwrap();
-                    let shown = found.get(&key).and_then(|service| {
-                        service.destinations.iter().find(|(at, _)| at.ip() == real)
+                    let observed = found.get(&key).and_then(|service| {
+                        service.destinations.iter().find(|(address, _)| address.ip() == real)
                     });
-                    if shown.is_some_and(|(_, destination)| destination.weight == weight) {
+                    if observed.is_some_and(|(_, destination)| destination.weight == weight) {
                         return now;
                     }
-                    // Nobody waits for the second one.
-                    let _ = ready_to.send(());
-                    assert!(began.elapsed() < LIMIT, "the weight is not there after {LIMIT:?}");
-                    tokio::time::sleep(POLL).await;
+                    // Only the first message is received.
+                    let _ = ready_tx.send(());
+                    assert!(
+                        started_at.elapsed() < WAIT_TIMEOUT,
+                        "the weight is not there after {WAIT_TIMEOUT:?}"
+                    );
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             })
         });
-        ready.recv().unwrap();
+        ready_rx.recv().unwrap();
         Self(watcher)
     }
 
-    /// The moment before the look that found it.
-    fn seen(self) -> Instant {
+    /// Waits for the new weight, and returns the time just before the poll that found it.
+    fn wait_for_weight(self) -> Instant {
         self.0.join().unwrap()
     }
 }
 
-/// A namespace whose `lo` is up: without a local table every address counts as a broadcast, and IPVS takes no real server (`inet_addr_type`,
-/// `ip_vs_new_dest`).
-fn namespace() -> Namespace {
-    const LOOPBACK: u32 = 1;
+/// Creates a namespace with `lo` up. Without a local routing table every address counts as broadcast, and IPVS rejects
+/// all real servers (`inet_addr_type`, `ip_vs_new_dest`).
+fn namespace_with_loopback() -> Namespace {
+    const LOOPBACK_INDEX: u32 = 1;
 
     let namespace = Namespace::new().unwrap();
-    link::set_up(&namespace, LOOPBACK, true);
+    link::set_link_up(&namespace, LOOPBACK_INDEX, true);
     namespace
 }
 
 fn run_keepalived(options: &Options, times: &mut Times) {
-    let namespace = namespace();
+    let namespace = namespace_with_loopback();
     let directory = tempfile::tempdir().unwrap();
     let config = directory.path().join("keepalived.conf");
-    let write = |weight| {
+    let write_config = |weight| {
         let mut text = String::from("global_defs {\n}\n");
-        for at in 0..options.services {
-            let port = 1000 + at;
+        for service_index in 0..options.services {
+            let port = 1000 + service_index;
             writeln!(
                 text,
                 "virtual_server {VIP} {port} {{\n lb_algo wlc\n lb_kind DR\n protocol TCP"
             )
             .unwrap();
-            for (index, real) in real_servers(options, at).enumerate() {
-                let weight = if at == changed(options) && index == 0 { weight } else { 1 };
+            for (index, real) in real_servers(options, service_index).enumerate() {
+                let weight = if service_index == changed_service_index(options) && index == 0 {
+                    weight
+                } else {
+                    1
+                };
                 writeln!(text, " real_server {real} {port} {{\n  weight {weight}\n }}").unwrap();
             }
             text.push_str("}\n");
         }
         std::fs::write(&config, text).unwrap();
     };
-    write(1);
+    write_config(1);
     let log = File::create(directory.path().join("log")).unwrap();
     let mut command = Program::new("keepalived");
     command.args(["-C", "-n", "-f"]).arg(&config);
@@ -342,18 +358,18 @@ fn run_keepalived(options: &Options, times: &mut Times) {
         .arg("-c")
         .arg(directory.path().join("checkers"));
     command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-    let wanted = wanted(options, 1);
+    let desired = desired_table(options, 1);
     let started = Instant::now();
-    let mut child = namespace.start(&mut command).unwrap();
-    times.first.push(until_programmed(&namespace, &wanted) - started);
+    let mut child = namespace.spawn_process(&mut command).unwrap();
+    times.initial_load.push(wait_until_programmed(&namespace, &desired) - started);
     for weight in WEIGHTS {
-        write(weight);
-        let watcher = Watcher::start(&namespace, options, weight);
+        write_config(weight);
+        let watcher = WeightWatcher::start(&namespace, options, weight);
         let started = Instant::now();
         signal(&child, Signal::SIGHUP);
-        times.weight.push(watcher.seen() - started);
-        // The reload goes on after that.
-        std::thread::sleep(SETTLE + DRIFT * weight);
+        times.weight_change.push(watcher.wait_for_weight() - started);
+        // keepalived is still reloading at this point.
+        std::thread::sleep(CHANGE_PAUSE + PAUSE_INCREMENT * weight);
     }
     signal(&child, Signal::SIGTERM);
     child.wait().unwrap();
@@ -364,97 +380,98 @@ fn signal(child: &Child, signal: Signal) {
 }
 
 fn run_ipvsadm(options: &Options, times: &mut Times) {
-    let namespace = namespace();
+    let namespace = namespace_with_loopback();
     let directory = tempfile::tempdir().unwrap();
     let rules = directory.path().join("rules");
     let mut text = String::new();
-    for at in 0..options.services {
-        let port = 1000 + at;
+    for service_index in 0..options.services {
+        let port = 1000 + service_index;
         writeln!(text, "-A -t {VIP}:{port} -s wlc").unwrap();
-        for real in real_servers(options, at) {
+        for real in real_servers(options, service_index) {
             writeln!(text, "-a -t {VIP}:{port} -r {real}:{port} -g -w 1").unwrap();
         }
     }
     std::fs::write(&rules, text).unwrap();
     let mut command = Program::new("ipvsadm");
     command.arg("-R").stdin(File::open(&rules).unwrap());
-    let wanted = wanted(options, 1);
+    let desired = desired_table(options, 1);
     let started = Instant::now();
-    let mut child = namespace.start(&mut command).unwrap();
+    let mut child = namespace.spawn_process(&mut command).unwrap();
     assert!(child.wait().unwrap().success(), "ipvsadm -R");
     let ended = Instant::now();
-    until_programmed(&namespace, &wanted);
-    times.first.push(ended - started);
+    wait_until_programmed(&namespace, &desired);
+    times.initial_load.push(ended - started);
 }
 
 /// Returns how many operations each change of the weight took.
 fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
-    let namespace = namespace();
+    let namespace = namespace_with_loopback();
     let directory = tempfile::tempdir().unwrap();
-    let mut state = fleet();
-    let first = applied(&mut state, document(options, 1));
-    let changes: Vec<_> =
-        WEIGHTS.map(|weight| (weight, applied(&mut state, document(options, weight)))).collect();
-    let (applied_to, applied_seen) = watch::channel(first);
-    let (report_to, report) = watch::channel(NodeReport::default());
+    let mut state = single_director_state();
+    let first = apply_document(&mut state, document(options, 1));
+    let changes: Vec<_> = WEIGHTS
+        .map(|weight| (weight, apply_document(&mut state, document(options, weight))))
+        .collect();
+    let (applied_tx, applied_rx) = watch::channel(first);
+    let (report_tx, report) = watch::channel(NodeReport::default());
     let shutdown = CancellationToken::new();
-    let shutdown_seen = shutdown.clone();
+    let agent_shutdown = shutdown.clone();
     let record = OwnerRecord::in_data_dir(directory.path());
-    let wanted = wanted(options, 1);
+    let desired = desired_table(options, 1);
     let started = Instant::now();
-    let agent = namespace.thread(move || {
+    let agent = namespace.spawn_thread(move || {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (inputs, _receiver) = queue().unwrap();
-            let (_tenure_to, tenure) = watch::channel(Tenure::None);
-            let (_outlook_to, outlook) = watch::channel(LeaseStatus::default());
-            let (_links_to, links) = watch::channel(reconcile::Links::default());
-            let (_news_to, news) = mpsc::channel(KERNEL_EVENT_CAPACITY);
+            let (_tenure_tx, tenure) = watch::channel(Tenure::None);
+            let (_lease_status_tx, lease_status) = watch::channel(LeaseStatus::default());
+            let (_links_tx, links) = watch::channel(reconcile::Links::default());
+            let (_events_tx, events) = mpsc::channel(KERNEL_EVENT_CAPACITY);
             let reconciler = Reconciler {
                 routing: watch::channel(reconcile::routing::Faults::default()).1,
                 interfaces: lvsmesh_core::kernel_planner::Interfaces::default(),
                 own: NodeId(1),
                 kernel: Linux::open().unwrap(),
                 record,
-                applied: applied_seen,
+                applied: applied_rx,
                 links,
-                news,
+                news: events,
                 lease: LeaseHandle {
                     takeover: watch::channel(None).1,
                     inputs,
                     tenure,
-                    outlook,
+                    outlook: lease_status,
                     counters: Arc::default(),
                     favoured: RealTimeHandle::default(),
                 },
                 out_of_order: mpsc::channel(1).1,
                 guard: None,
-                report: report_to,
+                report: report_tx,
                 routed: Default::default(),
             };
-            reconcile::run(reconciler, shutdown_seen).await.unwrap();
+            reconcile::run(reconciler, agent_shutdown).await.unwrap();
         });
     });
-    times.first.push(until_programmed(&namespace, &wanted) - started);
-    let converged = |revision| {
-        let began = Instant::now();
+    times.initial_load.push(wait_until_programmed(&namespace, &desired) - started);
+    let wait_for_revision = |revision| {
+        let waiting_since = Instant::now();
         while !(report.borrow().converged && report.borrow().revision == revision) {
-            assert!(began.elapsed() < LIMIT, "{:?}", *report.borrow());
-            std::thread::sleep(POLL);
+            assert!(waiting_since.elapsed() < WAIT_TIMEOUT, "{:?}", *report.borrow());
+            std::thread::sleep(POLL_INTERVAL);
         }
         report.borrow().operations
     };
-    let mut before = converged(1);
+    let mut before = wait_for_revision(1);
     let mut operations = BTreeSet::new();
     for (revision, (weight, change)) in (2..).zip(changes) {
-        let watcher = Watcher::start(&namespace, options, weight);
+        let watcher = WeightWatcher::start(&namespace, options, weight);
         let started = Instant::now();
-        applied_to.send_replace(change);
-        times.weight.push(watcher.seen() - started);
-        let after = converged(revision);
+        applied_tx.send_replace(change);
+        times.weight_change.push(watcher.wait_for_weight() - started);
+        let after = wait_for_revision(revision);
         operations.insert(after - before);
         before = after;
-        std::thread::sleep(SETTLE + DRIFT * weight);
+        std::thread::sleep(CHANGE_PAUSE + PAUSE_INCREMENT * weight);
     }
     shutdown.cancel();
     agent.join().unwrap();

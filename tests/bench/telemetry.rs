@@ -1,13 +1,14 @@
-//! What traces, metrics and logs cost a fleet, and what a receiver that is dead or mute does to it.
+//! Measures the cost of traces, metrics and logs, also with an unreachable or unresponsive OTLP receiver.
 //!
 //! ```text
 //! cargo build --workspace --bins --features bench
 //! OTEL_METRIC_EXPORT_INTERVAL=5000 target/debug/telemetry     # root; three rounds, about six minutes
 //! ```
 //!
-//! Four fleets of two directors and a witness take turns, so that whatever else the machine does strikes them alike. Each is changed twice a second for 20 s.
-//! *Processor* and *memory* are of its three agents together: time as a share of one core, and what is resident at the end. Then the holder's agent is killed.
-//! *Dark* is the longest time without an answer to a client that sends a thousand datagrams a second.
+//! Four fleets of two directors and a witness alternate, so that background load affects them equally. Each gets two
+//! changes per second for 20 s. *Processor* (share of one core) and *memory* (resident at the end) are totals of the
+//! three agents. The holder's agent is then killed. *Dark* is the downtime for a client that sends 1,000 datagrams per
+//! second.
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 use std::net::{Ipv4Addr, TcpListener};
@@ -16,18 +17,15 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use lvsmesh_tests::document::{CLIENT, Document, RS_1, VIP};
 use lvsmesh_tests::eventually;
-use lvsmesh_tests::fleet::{Fleet, Options, machines};
+use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
 use lvsmesh_tests::lab::Lab;
-use lvsmesh_tests::peers::Receiver;
+use lvsmesh_tests::peers::OtlpReceiver;
 use lvsmesh_tests::probe::{Echo, Prober};
 
-/// A fleet is changed for this long.
-const BUSY: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(500);
-/// Whatever takes longer has failed.
-const LIMIT: Duration = Duration::from_secs(40);
-/// No machine has it.
-const NOBODY: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 250);
+const WORKLOAD_DURATION: Duration = Duration::from_secs(20);
+const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
+const UNUSED_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 250);
 
 #[derive(Parser)]
 #[command(about = "What telemetry costs, with a receiver and with one that is dead or mute")]
@@ -36,155 +34,154 @@ struct Arguments {
     rounds: u32,
 }
 
-/// Who takes what agents send.
+/// State of the OTLP receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Receiving {
-    Nothing,
-    All,
-    /// Its host is gone.
-    Dead,
-    /// It takes connections and says nothing.
-    Mute,
+enum ReceiverMode {
+    Disabled,
+    Working,
+    Unreachable,
+    /// Accepts connections but never responds.
+    Unresponsive,
 }
 
-impl Receiving {
-    const ALL: [Self; 4] = [Self::Nothing, Self::All, Self::Dead, Self::Mute];
+impl ReceiverMode {
+    const ALL: [Self; 4] = [Self::Disabled, Self::Working, Self::Unreachable, Self::Unresponsive];
 
     const fn name(self) -> &'static str {
         match self {
-            Self::Nothing => "off",
-            Self::All => "on",
-            Self::Dead => "on, the receiver is dead",
-            Self::Mute => "on, the receiver never answers",
+            Self::Disabled => "off",
+            Self::Working => "on",
+            Self::Unreachable => "on, the receiver is dead",
+            Self::Unresponsive => "on, the receiver never answers",
         }
     }
 }
 
-/// Takes connections and keeps them.
+/// A receiver that accepts connections and never responds.
 #[derive(Debug)]
-struct Mute;
+struct UnresponsiveReceiver;
 
-impl Mute {
+impl UnresponsiveReceiver {
     fn start(lab: &Lab) -> Self {
         let bind = || TcpListener::bind((CLIENT.1, 4317));
-        let listener = lab.node(CLIENT.0).namespace.inside(bind).expect("the port is free");
-        // It ends with the benchmark.
+        let listener = lab.node(CLIENT.0).namespace.run_inside(bind).expect("the port is free");
+        // The thread runs until the benchmark exits.
         drop(std::thread::spawn(move || {
-            let kept: Vec<_> = listener.incoming().collect();
-            drop(kept);
+            let connections: Vec<_> = listener.incoming().collect();
+            drop(connections);
         }));
         Self
     }
 }
 
-struct Seen {
-    processor: f64,
-    resident: f64,
-    dark: f64,
+struct Measurement {
+    cpu_percent: f64,
+    resident_mib: f64,
+    downtime_ms: f64,
 }
 
 fn main() {
     let rounds = Arguments::parse().rounds;
-    let mut all = Receiving::ALL.map(|receiving| (receiving, Vec::new()));
+    let mut results = ReceiverMode::ALL.map(|mode| (mode, Vec::new()));
     for _ in 0..rounds {
-        for (receiving, seen) in &mut all {
-            let new = measure(*receiving);
+        for (mode, measurements) in &mut results {
+            let measurement = measure(*mode);
             println!(
                 "  {}: {:.1} % of a core, {:.1} MiB, dark {:.0} ms",
-                receiving.name(),
-                new.processor,
-                new.resident,
-                new.dark
+                mode.name(),
+                measurement.cpu_percent,
+                measurement.resident_mib,
+                measurement.downtime_ms
             );
-            seen.push(new);
+            measurements.push(measurement);
         }
     }
     println!("\n{:32}  processor     memory    dark", "telemetry");
-    for (receiving, seen) in &all {
-        let middle = |of: fn(&Seen) -> f64| {
-            let mut values: Vec<f64> = seen.iter().map(of).collect();
+    for (mode, measurements) in &results {
+        let median = |field: fn(&Measurement) -> f64| {
+            let mut values: Vec<f64> = measurements.iter().map(field).collect();
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]
         };
         println!(
             "{:32}  {:7.1} %  {:5.1} MiB  {:3.0} ms",
-            receiving.name(),
-            middle(|seen| seen.processor),
-            middle(|seen| seen.resident),
-            middle(|seen| seen.dark)
+            mode.name(),
+            median(|measurements| measurements.cpu_percent),
+            median(|measurements| measurements.resident_mib),
+            median(|measurements| measurements.downtime_ms)
         );
     }
 }
 
-fn measure(receiving: Receiving) -> Seen {
-    let lab = machines();
-    let (mut receiver, mut mute) = (None, None);
-    let otlp = match receiving {
-        Receiving::Nothing => None,
-        Receiving::All => {
-            let started = receiver.insert(Receiver::start(&lab, lab.node(CLIENT.0)));
-            Some(started.endpoint.clone())
+fn measure(mode: ReceiverMode) -> Measurement {
+    let lab = reference_lab();
+    let (mut receiver, mut unresponsive) = (None, None);
+    let otlp_endpoint = match mode {
+        ReceiverMode::Disabled => None,
+        ReceiverMode::Working => {
+            let started = receiver.insert(OtlpReceiver::start(&lab, lab.node(CLIENT.0)));
+            Some(started.grpc_endpoint.clone())
         }
-        Receiving::Dead => Some(format!("http://{NOBODY}:4317")),
-        Receiving::Mute => {
-            mute = Some(Mute::start(&lab));
+        ReceiverMode::Unreachable => Some(format!("http://{UNUSED_ADDRESS}:4317")),
+        ReceiverMode::Unresponsive => {
+            unresponsive = Some(UnresponsiveReceiver::start(&lab));
             Some(format!("http://{}:4317", CLIENT.1))
         }
     };
-    let mut fleet = Fleet::start_on(lab, &Options { otlp, ..Options::default() });
-    // What lvsctl itself sends is not looked at.
-    fleet.ctl.otlp = None;
+    let mut fleet = Fleet::start_on(lab, &Options { otlp_endpoint, ..Options::default() });
+    // lvsctl's own telemetry is not measured.
+    fleet.ctl.otlp_endpoint = None;
     fleet.apply(&document(1));
-    let _first = fleet.holder();
+    let _first = fleet.wait_for_holder();
     let _echoes: Vec<Echo> =
-        fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
+        fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
 
-    let (before, began) = (processor(&fleet), Instant::now());
+    let (before, started_at) = (total_cpu_time(&fleet), Instant::now());
     for weight in 2.. {
         fleet.apply(&document(weight));
-        std::thread::sleep(PAUSE);
-        if began.elapsed() >= BUSY {
+        std::thread::sleep(CHANGE_INTERVAL);
+        if started_at.elapsed() >= WORKLOAD_DURATION {
             break;
         }
     }
-    let used = processor(&fleet) - before;
-    let processor = used.as_secs_f64() / began.elapsed().as_secs_f64() * 100.0;
-    let resident =
-        fleet.names().into_iter().map(|name| fleet.agent(&name).process().resident_kib());
-    let resident = resident.sum::<u32>();
+    let cpu_used = total_cpu_time(&fleet) - before;
+    let cpu_percent = cpu_used.as_secs_f64() / started_at.elapsed().as_secs_f64() * 100.0;
+    let resident_kib =
+        fleet.node_names().into_iter().map(|name| fleet.agent(&name).process().resident_kib());
+    let resident_kib = resident_kib.sum::<u32>();
 
     let prober = Prober::start(fleet.client(), VIP);
-    // On a busy machine it may be another one by now.
-    let holder = fleet.holder();
-    let answered = |by: &dyn Fn(&str) -> bool, since: Instant| {
-        eventually("somebody answers for the VIP", LIMIT, || {
-            let last = prober.answers().pop()?;
-            (by(&last.by) && last.at >= since).then_some(())
+    // On a busy machine the holder may have changed.
+    let holder = fleet.wait_for_holder();
+    let wait_for_reply = |is_expected_node: &dyn Fn(&str) -> bool, since: Instant| {
+        eventually("somebody answers for the VIP", WAIT_TIMEOUT, || {
+            let last = prober.replies().pop()?;
+            (is_expected_node(&last.by) && last.at >= since).then_some(())
         });
     };
-    answered(&|name| name == holder, Instant::now() + Duration::from_millis(300));
+    wait_for_reply(&|name| name == holder, Instant::now() + Duration::from_millis(300));
     let since = Instant::now();
     let _killed = fleet.kill(&holder);
-    answered(&|name| name != holder, since);
-    answered(&|name| name != holder, Instant::now() + Duration::from_millis(300));
-    let silence = prober.longest_silence(since).expect("there were answers before and after");
-    drop((receiver, mute));
-    Seen {
-        processor,
-        resident: f64::from(resident) / 1024.0,
-        dark: silence.length.as_secs_f64() * 1000.0,
+    wait_for_reply(&|name| name != holder, since);
+    wait_for_reply(&|name| name != holder, Instant::now() + Duration::from_millis(300));
+    let outage = prober.longest_outage(since).expect("there were answers before and after");
+    drop((receiver, unresponsive));
+    Measurement {
+        cpu_percent,
+        resident_mib: f64::from(resident_kib) / 1024.0,
+        downtime_ms: outage.duration.as_secs_f64() * 1000.0,
     }
 }
 
 /// A VIP, and a pool that can change on a kernel without IPVS.
 fn document(weight: u32) -> Document {
-    let rest = format!(
+    let pools_and_services = format!(
         "pools: [{{ name: rack, real_servers: [{{ address: {}, port: 80, weight: {weight} }}] }}]\n",
         RS_1.1
     );
-    Document { rest, ..Document::vip_alone() }
+    Document { pools_and_services, ..Document::vip_only() }
 }
 
-fn processor(fleet: &Fleet) -> Duration {
-    fleet.names().iter().map(|name| fleet.agent(name).process().processor_time()).sum()
+fn total_cpu_time(fleet: &Fleet) -> Duration {
+    fleet.node_names().iter().map(|name| fleet.agent(name).process().cpu_time()).sum()
 }

@@ -65,8 +65,8 @@ impl Service<'_> {
         for (name, _) in [RS_1, RS_2] {
             let namespace = &self.cluster.lab.node(name).namespace;
             let at = (VIP, self.port);
-            let tcp = namespace.inside(|| TcpListener::bind(at)).expect("the port is free");
-            let udp = namespace.inside(|| UdpSocket::bind(at)).expect("the port is free");
+            let tcp = namespace.run_inside(|| TcpListener::bind(at)).expect("the port is free");
+            let udp = namespace.run_inside(|| UdpSocket::bind(at)).expect("the port is free");
             std::thread::spawn(move || {
                 tcp.incoming().flatten().for_each(|mut it| drop(it.write_all(name.as_bytes())));
             });
@@ -105,13 +105,13 @@ impl Service<'_> {
         let persistence = if persistent { ", persistence: 1s" } else { "" };
         let check =
             format!("{{ kind: tcp, port: {check_port}, interval: 1s, timeout: 5s, retries: 0 }}");
-        let rest = format!(
+        let pools_and_services = format!(
             "services: [{{ name: s{port}, vip: web, port: {port}, protocol: {protocol}, scheduler: {scheduler}, pool: p{port}{persistence} }}]
 pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}]\n",
             listed(&[RS_1])
         );
-        let mut document = Document { rest, ..self.cluster.document() };
-        document.fleet += match operation {
+        let mut document = Document { pools_and_services, ..self.cluster.document() };
+        document.extra_fleet_keys += match operation {
             _ if protocol == "udp" => "",
             // By default, a failover resets the connections that are open at that moment.
             Operation::Failover => ", ipvs: { connections: keep }",
@@ -121,7 +121,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
             }
             Operation::Drain | Operation::Failure => "",
         };
-        document.yaml()
+        document.to_yaml()
     }
 
     /// The name that a new TCP connection from that address gets.
@@ -164,7 +164,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
             .lab
             .node(CLIENT.0)
             .namespace
-            .inside(|| clients.map(|it| self.ask(it)).collect())
+            .run_inside(|| clients.map(|it| self.ask(it)).collect())
     }
 
     /// Persistent clients stay where they are, so for them the table has to do.
@@ -184,7 +184,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
     }
 
     fn operate(&self) {
-        let run = |arguments: &[&str]| drop(self.ctl.run(arguments).succeeded());
+        let run = |arguments: &[&str]| drop(self.ctl.run(arguments).expect_success());
         let (operation, rs_2) = (self.scenario.4, RS_2.1.to_string());
         match operation {
             Operation::Drain | Operation::Sorry | Operation::Failover => {
@@ -210,9 +210,9 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
                 self.document(&[RS_1, RS_2], 9);
             }
             Operation::Rollback => {
-                let before = self.ctl.run(&["get"]).succeeded();
+                let before = self.ctl.run(&["get"]).expect_success();
                 let flags = ["--yes", "--drain", "3s", "--confirm-within", "5s"];
-                let _tried = self.ctl.apply(&self.document(&[RS_1], 9), &flags).succeeded();
+                let _tried = self.ctl.apply(&self.document(&[RS_1], 9), &flags).expect_success();
                 let body =
                     |text: &str| text.lines().filter(|it| !it.starts_with('#')).collect::<String>();
                 eventually("both revisions are rolled back", PATIENCE, || {
@@ -227,8 +227,8 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
     fn fail(&self) {
         self.served_by(BOTH, 5000);
         self.cluster.lab.unplug(RS_2.0);
-        self.cluster.until(LVS_1.0, "its check fails", |status| {
-            status.complaints().contains("check failed")
+        self.cluster.wait_for_status(LVS_1.0, "its check fails", |status| {
+            status.all_warnings().contains("check failed")
         });
         self.served_by(&[RS_1.0], 5000);
         self.cluster.lab.plug(RS_2.0);
@@ -239,7 +239,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
         let _ready = self
             .ctl
             .apply(&self.document(&[RS_1, RS_2], 9), &["--yes", "--wait", "ready"])
-            .succeeded();
+            .expect_success();
         let all = if self.scenario.4 == Operation::Sorry { &[RS_2.0][..] } else { BOTH };
         self.served_by(all, 0);
         if self.scenario.4 == Operation::Failure {
@@ -264,11 +264,11 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
 
 fn cluster() -> Cluster {
     let mut cluster = Cluster::new(Software::Lvsmesh("strict"), pace::profile(), false);
-    cluster.balance();
+    cluster.enable_load_balancing();
     cluster.boot(true);
     let addresses: Vec<String> =
         CLIENTS.map(|last| format!("address add 192.168.3.{last}/24 dev eth0")).collect();
-    cluster.lab.on(CLIENT.0, &format!("echo '{}' | ip -batch -", addresses.join("\n")));
+    cluster.lab.run_on(CLIENT.0, &format!("echo '{}' | ip -batch -", addresses.join("\n")));
     cluster
 }
 
@@ -293,13 +293,15 @@ fn a_client_that_reuses_its_port_after_a_sorry_server_is_removed_gets_the_main_p
     let (cluster, scenario) = (cluster(), ("rr", "tcp", false, false, Operation::Sorry));
     let service = Service { cluster: &cluster, ctl: cluster.ctl(LVS_1.0), scenario, port: 100 };
     service.listen();
-    let _ready =
-        service.ctl.apply(&service.document(&[], 9), &["--yes", "--wait", "ready"]).succeeded();
+    let _ready = service
+        .ctl
+        .apply(&service.document(&[], 9), &["--yes", "--wait", "ready"])
+        .expect_success();
     let client = SocketAddr::from(([192, 168, 3, CLIENTS.start], 5000));
     for (command, server) in [("drain", RS_1.0), ("undrain", RS_2.0)] {
-        let _done = service.ctl.run(&[command, &RS_2.1.to_string()]).succeeded();
+        let _done = service.ctl.run(&[command, &RS_2.1.to_string()]).expect_success();
         service.served_by(&[server], 0);
-        let name = cluster.lab.node(CLIENT.0).namespace.inside(|| service.connect(client));
+        let name = cluster.lab.node(CLIENT.0).namespace.run_inside(|| service.connect(client));
         assert_eq!(name.expect("the connection is accepted"), server.as_bytes());
     }
 }
@@ -312,7 +314,7 @@ fn waiting_for_ready_outlasts_a_changed_check_that_fails() {
     let _ready = service
         .ctl
         .apply(&service.document(&[RS_1, RS_2], 9), &["--yes", "--wait", "ready"])
-        .succeeded();
+        .expect_success();
     let closed = service
         .document(&[RS_1, RS_2], 10)
         .replace("retries: 0", "retries: 2, delay_before_retry: 3s");
@@ -331,7 +333,7 @@ fn a_rebuilt_director_hashes_as_the_holder_while_a_real_server_is_drained() {
             .lab
             .node(CLIENT.0)
             .namespace
-            .inside(|| clients.map(|it| service.ask(it).ok()).collect::<Vec<_>>())
+            .run_inside(|| clients.map(|it| service.ask(it).ok()).collect::<Vec<_>>())
     };
     let service = Service { cluster: &cluster, ctl: cluster.ctl(LVS_1.0), scenario, port: 100 };
     service.listen();
@@ -340,14 +342,15 @@ fn a_rebuilt_director_hashes_as_the_holder_while_a_real_server_is_drained() {
         &format!("{}, port: 100, weight: 30", CLIENT.1),
         &format!("{}, port: 100, weight: 300", CLIENT.1),
     );
-    let _open = cluster.lab.node(CLIENT.0).namespace.inside(|| TcpListener::bind((CLIENT.1, 9)));
+    let _open =
+        cluster.lab.node(CLIENT.0).namespace.run_inside(|| TcpListener::bind((CLIENT.1, 9)));
     let ctl = service.ctl;
-    let _ready = ctl.apply(&document, &["--yes", "--wait", "ready"]).succeeded();
-    let _drained = ctl.run(&["drain", &CLIENT.1.to_string()]).succeeded();
+    let _ready = ctl.apply(&document, &["--yes", "--wait", "ready"]).expect_success();
+    let _drained = ctl.run(&["drain", &CLIENT.1.to_string()]).expect_success();
     cluster.stop(LVS_2.0);
-    cluster.lab.on(LVS_2.0, "ipvsadm -C");
+    cluster.lab.run_on(LVS_2.0, "ipvsadm -C");
     cluster.start(LVS_2.0);
-    cluster.settle();
+    cluster.converge_on_first_director();
     let before = choices(&cluster);
     assert!(before.iter().all(Option::is_some), "{before:?}");
     eventually("the VIPs move", PATIENCE, || {

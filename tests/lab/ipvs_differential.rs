@@ -4,15 +4,15 @@ use std::net::UdpSocket;
 
 use lvsmesh_tests::Lab;
 use lvsmesh_tests::differential::Event::{Dies, On, Returns};
-use lvsmesh_tests::differential::{Bench, RS_2, Setup};
+use lvsmesh_tests::differential::{RS_2, Scenario, Testbed};
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
-use lvsmesh_tests::pages::Pages;
-use lvsmesh_tests::peers::awkward_servers;
+use lvsmesh_tests::pages::WebServer;
+use lvsmesh_tests::peers::start_nonconforming_servers;
 
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
 
-const DNS: Setup = Setup {
+const DNS: Scenario = Scenario {
     config: r"
 vrrp_instance DNS {
     interface eth0
@@ -45,10 +45,10 @@ virtual_server 192.168.3.100 53 {
     prepare: "",
     real_servers: 2,
     events: &[(Dies(RS_2.0), A, 1), (Returns(RS_2.0), A, 2), (Dies(A), B, 2), (Returns(A), A, 2)],
-    difference: None,
+    expected_difference: None,
 };
 
-const MISC_CHECK: Setup = Setup {
+const MISC_CHECK: Scenario = Scenario {
     config: r#"
 track_file off {
     file /run/off
@@ -93,14 +93,14 @@ virtual_server 192.168.3.100 80 {
     ..DNS
 };
 
-const HTTPS: Setup = Setup {
+const HTTPS: Scenario = Scenario {
     config: include_str!("../data/keepalived-awkward.conf"),
     real_servers: 11,
     events: &[(Dies(RS_1.0), A, 0), (Returns(RS_1.0), A, 11)],
     ..DNS
 };
 
-const MYSQL: Setup = Setup {
+const MYSQL: Scenario = Scenario {
     config: r#"
 vrrp_instance DB {
     state BACKUP
@@ -132,17 +132,17 @@ virtual_server 192.168.3.100 3306 {
         (Dies(B), A, 0),
         (Returns(B), A, 0),
     ],
-    difference: Some("assumed to be the director itself"),
+    expected_difference: Some("assumed to be the director itself"),
     ..DNS
 };
 
 #[test]
 fn udp_dns_direct_routing_with_misc_check_https_checks_and_a_mysql_pair() {
     Lab::require_ipvs();
-    let bench = Bench::boot(2);
+    let bench = Testbed::boot(2);
     let _pages = [RS_1.0, RS_2.0].map(|name| {
         let node = bench.lab.node(name);
-        let names = node.namespace.inside(|| UdpSocket::bind((node.address, 53))).unwrap();
+        let names = node.namespace.run_inside(|| UdpSocket::bind((node.address, 53))).unwrap();
         // A question with its answer bit set is an empty answer.
         std::thread::spawn(move || {
             let mut message = [0; 512];
@@ -151,9 +151,9 @@ fn udp_dns_direct_routing_with_misc_check_https_checks_and_a_mysql_pair() {
                 drop(names.send_to(&message[..length], from));
             }
         });
-        Pages::serve(node, 80)
+        WebServer::start(node, 80)
     });
-    let _servers = awkward_servers(&bench.lab, bench.lab.node(RS_1.0));
+    let _servers = start_nonconforming_servers(&bench.lab, bench.lab.node(RS_1.0));
     for setup in [DNS, MISC_CHECK, HTTPS, MYSQL] {
         bench.compare(&setup);
     }

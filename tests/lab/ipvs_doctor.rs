@@ -28,7 +28,7 @@ impl Drop for Loader {
 }
 
 fn document(scheduler: &str) -> Document {
-    let rest = format!(
+    let pools_and_services = format!(
         "pools:
   - {{ name: web, real_servers: [{{ address: {}, port: 80 }}] }}
 services:
@@ -36,13 +36,13 @@ services:
 ",
         RS_1.1
     );
-    Document { rest, ..Document::vip_alone() }
+    Document { pools_and_services, ..Document::vip_only() }
 }
 
 /// Waits until `lvsctl doctor --all` has printed all of this, and nothing of `absent`. The disk of an emulated machine may be slow.
 fn says(fleet: &Fleet, parts: &[&str], absent: &[&str]) {
     let mut last = String::new();
-    let said = pace::within(Duration::from_secs(30), || {
+    let said = pace::poll_until(Duration::from_secs(30), || {
         last = fleet.ctl.run(&["--timeout", "60s", "doctor", "--all"]).out;
         let said = parts.iter().all(|part| last.contains(part));
         (said && !absent.iter().any(|part| last.contains(part))).then_some(())
@@ -55,14 +55,14 @@ fn a_fleet_that_forwards_is_healthy_until_a_tunnel_is_too_narrow_or_a_scheduler_
     Lab::require_ipvs();
     let fleet = Fleet::start();
     fleet.apply(&document("wlc"));
-    fleet.held_by(LVS_1.0);
-    let _revision = fleet.converged();
+    fleet.wait_until_held_by(LVS_1.0);
+    let _revision = fleet.wait_until_converged();
     says(&fleet, &["3 nodes: "], &["fault: ", "[mtu]", "[module]", "[gate]", "[rp-filter]"]);
 
     let route = |how: &str| {
         let words = format!("ip route {how}");
         let rs = &fleet.lab.node(RS_1.0).namespace;
-        let output = rs.inside(|| Command::new("sh").args(["-c", &words]).output()).unwrap();
+        let output = rs.run_inside(|| Command::new("sh").args(["-c", &words]).output()).unwrap();
         assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
     };
     route("add default via 192.168.3.10");

@@ -15,8 +15,8 @@ use lvsmesh_core::state::State;
 use lvsmesh_kernel::Linux;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::lab::Node;
-use lvsmesh_tests::pages::Pages;
-use lvsmesh_tests::process::{Process, program};
+use lvsmesh_tests::pages::WebServer;
+use lvsmesh_tests::process::{Process, binary_path};
 use lvsmesh_tests::{Lab, eventually, scaled};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data");
@@ -40,7 +40,7 @@ fn value(json: &serde_json::Value) -> Value {
 
 /// The table that a fleet of one director wants under the document that `lvsctl import` makes, with these real servers down.
 fn wanted(arguments: &[&str], down: &[&str]) -> Table {
-    let output = Command::new(program("lvsctl"))
+    let output = Command::new(binary_path("lvsctl"))
         .args(["import", "-o", "json"])
         .args(arguments)
         .output()
@@ -80,7 +80,7 @@ fn wanted(arguments: &[&str], down: &[&str]) -> Table {
 
 /// The table that the node's kernel has, read by the agents' own code.
 fn observed(node: &Node) -> Table {
-    node.namespace.inside(|| {
+    node.namespace.run_inside(|| {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
@@ -93,7 +93,7 @@ fn observed(node: &Node) -> Table {
 fn ipvsadm(node: &Node, option: &str) -> String {
     let output = node
         .namespace
-        .inside(|| Command::new("ipvsadm").arg(option).output())
+        .run_inside(|| Command::new("ipvsadm").arg(option).output())
         .expect("ipvsadm is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -114,7 +114,7 @@ fn configuration(directory: &Path, file: &str) -> PathBuf {
 fn a_running_keepalived_is_taken_over_without_a_change_to_ipvs() {
     Lab::require_ipvs();
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1]);
-    let pages = [LVS_2, RS_1].map(|(name, _)| Pages::serve(lab.node(name), 80));
+    let pages = [LVS_2, RS_1].map(|(name, _)| WebServer::start(lab.node(name), 80));
     let director = lab.node(LVS_1.0);
     let directory = lab.directory(LVS_1.0);
     let [master, backup] = ["keepalived-master.conf", "keepalived-backup.conf"]

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::{Fleet, Options};
-use lvsmesh_tests::pages::{Pages, fetch};
+use lvsmesh_tests::pages::{WebServer, fetch};
 use lvsmesh_tests::probe::ArpProber;
 use lvsmesh_tests::process::Process;
-use lvsmesh_tests::reference::patience;
+use lvsmesh_tests::reference::http_timeout;
 use lvsmesh_tests::{Lab, eventually};
 use nix::sys::signal::Signal;
 
@@ -86,8 +86,8 @@ fn keepalived(lab: &Lab, name: &str, configuration: &str) -> (Process, PathBuf) 
 fn served(fleet: &Fleet, when: &str) {
     for vip in VIPS {
         eventually(&format!("{vip} has the page {when}"), Duration::from_secs(60), || {
-            let page = || fetch(SocketAddr::from((vip, 80)), patience()).ok();
-            fleet.client().namespace.inside(page).filter(|page| page == RS_1.0)
+            let page = || fetch(SocketAddr::from((vip, 80)), http_timeout()).ok();
+            fleet.client().namespace.run_inside(page).filter(|page| page == RS_1.0)
         });
     }
 }
@@ -99,7 +99,7 @@ fn an_instance_with_three_vips_is_imported_beside_the_running_pair_and_taken_ove
     // On a starved machine both keepalived answer at times, which is not the fleet's doing.
     let lab = lab.tolerating(&[OLD_1.0, OLD_2.0]);
     let fleet = Fleet::start_on(lab, &Options::default());
-    let _pages = Pages::serve(fleet.lab.node(RS_1.0), 80);
+    let _pages = WebServer::start(fleet.lab.node(RS_1.0), 80);
     let (mut master, one) = keepalived(&fleet.lab, OLD_1.0, &configuration("MASTER", 150));
     let (mut backup, other) = keepalived(&fleet.lab, OLD_2.0, &configuration("BACKUP", 100));
 
@@ -119,11 +119,12 @@ fn an_instance_with_three_vips_is_imported_beside_the_running_pair_and_taken_ove
         "--node",
         &node(LVS_2.0, &other),
     ]);
-    let document = imported.succeeded();
-    let _applied = fleet.ctl.apply(&document, &[]).succeeded();
-    let status = fleet.until("the status names the pair", Duration::from_secs(60), |status| {
-        status.complaints().contains("192.168.3.104 with priority 150; yielding to it")
-    });
+    let document = imported.expect_success();
+    let _applied = fleet.ctl.apply(&document, &[]).expect_success();
+    let status =
+        fleet.wait_for_status("the status names the pair", Duration::from_secs(60), |status| {
+            status.all_warnings().contains("192.168.3.104 with priority 150; yielding to it")
+        });
     let [group] = status.vips.as_slice() else { panic!("not one VIP group:\n{document}") };
     assert_eq!(status.services.len(), 2, "{document}");
     // The pair still forwards, now to a real server that the fleet has set up.
@@ -131,16 +132,16 @@ fn an_instance_with_three_vips_is_imported_beside_the_running_pair_and_taken_ove
 
     let capture = fleet.lab.capture();
     let _asking = VIPS.map(|vip| ArpProber::start(fleet.client(), vip, Duration::from_millis(20)));
-    let _taken = fleet.ctl.run(&["vip", "take", &group.name]).succeeded();
+    let _taken = fleet.ctl.run(&["vip", "take", &group.name]).expect_success();
     eventually("a node of the fleet answers for each VIP", Duration::from_secs(60), || {
         served(&fleet, "from the fleet or the pair");
         let by_fleet = |vip: &Ipv4Addr| {
-            capture.answering(*vip).last().is_some_and(|(node, _)| node.starts_with("lvs-"))
+            capture.responder_runs(*vip).last().is_some_and(|(node, _)| node.starts_with("lvs-"))
         };
         VIPS.iter().all(by_fleet).then_some(())
     });
     for old in [&mut backup, &mut master] {
-        old.end(Signal::SIGTERM);
+        old.stop_with(Signal::SIGTERM);
     }
     served(&fleet, "from the fleet");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::pages::fetch;
-use lvsmesh_tests::reference::{PAGE, patience};
+use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{Lab, eventually, pace};
 
@@ -22,47 +22,48 @@ fn first_block(page: &str, heading: &str, language: &str) -> String {
 /// Waits until a command on that machine exits with `code` and prints `expected`.
 fn shows(site: &Site, machine: &str, command: &str, code: i32, expected: &str) {
     let mut last = String::new();
-    let seen = pace::within(SPAN, || {
+    let seen = pace::poll_until(SPAN, || {
         let output = site.machine(machine).run(&format!("{command} 2>&1"));
         last = String::from_utf8_lossy(&output.stdout).into_owned();
         (output.status.code() == Some(code) && last.contains(expected)).then_some(())
     });
-    pace::note(&format!("$ {command}\n{last}"));
+    pace::log_line(&format!("$ {command}\n{last}"));
     assert!(seen.is_some(), "`{command}` did not exit with {code} and print {expected:?}");
 }
 
 fn is_served(site: &Site) -> bool {
-    site.lab.node(CLIENT.0).namespace.inside(|| fetch(PAGE, patience())).is_ok()
+    site.lab.node(CLIENT.0).namespace.run_inside(|| fetch(HTTP_SERVICE, http_timeout())).is_ok()
 }
 
 #[test]
 fn a_service_is_set_up_diagnosed_and_repaired_as_the_manual_says() {
     Lab::require_ipvs();
     let site = Site::boot(Path::new("/"));
-    site.run("apt install ./lvsmesh_*.deb # on lvs-1, lvs-2 and rs-1");
-    site.run(&first_block(INSTALL, "## Create a fleet", "sh"));
+    site.run_commands("apt install ./lvsmesh_*.deb # on lvs-1, lvs-2 and rs-1");
+    site.run_commands(&first_block(INSTALL, "## Create a fleet", "sh"));
     let document = first_block(INSTALL, "## Create a service", "yaml");
-    std::fs::write(site.machine(LVS_1.0).file("/root/shop.yaml"), document).expect("there is room");
-    site.follow(&first_block(INSTALL, "## Create a service", "sh"));
+    std::fs::write(site.machine(LVS_1.0).host_path("/root/shop.yaml"), document)
+        .expect("there is room");
+    site.follow_instructions(&first_block(INSTALL, "## Create a service", "sh"));
     shows(&site, LVS_1.0, "lvsctl status", 0, "serving");
 
     let real_server = site.machine(RS_1.0);
-    real_server.succeed("ip rule add ipproto tcp sport 80 blackhole");
+    real_server.run_ok("ip rule add ipproto tcp sport 80 blackhole");
     assert!(!is_served(&site));
     shows(&site, LVS_1.0, "lvsctl status", 3, "health check failed");
     shows(&site, LVS_1.0, "lvsctl explain http", 0, "> check");
-    real_server.succeed("ip rule del ipproto tcp sport 80 blackhole");
+    real_server.run_ok("ip rule del ipproto tcp sport 80 blackhole");
 
     // The second director comes back with an empty disk.
     let dead = site.machine(LVS_2.0);
-    dead.succeed("systemctl stop lvs-agent; rm -r /var/lib/lvsmesh/*");
+    dead.run_ok("systemctl stop lvs-agent; rm -r /var/lib/lvsmesh/*");
     shows(&site, LVS_1.0, "lvsctl status", 3, "lvs-2");
     let steps = first_block(RECOVERY, "## Replace a dead director", "sh");
     let [token, _, start, _] = steps.lines().collect::<Vec<_>>()[..] else { panic!("{steps}") };
-    let printed = site.machine(LVS_1.0).succeed(token);
+    let printed = site.machine(LVS_1.0).run_ok(token);
     let join = printed.lines().find(|line| line.contains("lvs-agent join"));
-    dead.succeed(join.expect("it prints the join command"));
-    dead.succeed(start);
+    dead.run_ok(join.expect("it prints the join command"));
+    dead.run_ok(start);
     shows(&site, LVS_1.0, "lvsctl failover --to lvs-2", 0, "lvs-2");
     shows(&site, LVS_2.0, "lvsctl status", 0, "serving");
     eventually("the new director serves", SPAN, || is_served(&site).then_some(()));

@@ -105,7 +105,11 @@ fn schedulers(way: Way, wanted: fn(Scheduler) -> bool) {
             way.name(),
             scheduler.name()
         );
-        lvsmesh_tests::pace::note(&format!("combination {} {}: ok", way.name(), scheduler.name()));
+        lvsmesh_tests::pace::log_line(&format!(
+            "combination {} {}: ok",
+            way.name(),
+            scheduler.name()
+        ));
         ran.push(scheduler);
     }
     site.probe_through_the_vip();

@@ -52,7 +52,7 @@ fn classic_mistakes_are_reported_with_their_hop_until_they_are_repaired() {
         assert_eq!(scene.failing_clients(), broken);
         assert!(began.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
     }
-    pace::note(&format!(
+    pace::log_line(&format!(
         "all reported after {:?}\n{}",
         began.elapsed(),
         scene.lvsctl("probe no-vip").out
@@ -68,7 +68,7 @@ fn classic_mistakes_are_reported_with_their_hop_until_they_are_repaired() {
         );
     }
     let (explain, doctor) = (scene.lvsctl("explain no-vip").out, scene.lvsctl("doctor lvs-1").out);
-    pace::note(&(explain.clone() + &doctor));
+    pace::log_line(&(explain.clone() + &doctor));
     assert!(
         explain.contains("unknown: via lvs-1")
             && explain.contains("ip address add 192.168.3.100 dev lo")
@@ -116,7 +116,7 @@ fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
     let case = Case("busy", "", "vip");
     let scene = Scene::start(&[case]);
     let _established = scene.connect(case, 6000);
-    scene.fleet.lab.on(LVS_1.0, "test $(wc -l </proc/net/ip_vs_conn) -gt 4200");
+    scene.fleet.lab.run_on(LVS_1.0, "test $(wc -l </proc/net/ip_vs_conn) -gt 4200");
     scene.repair(case, "lvs-1: drop input ip daddr $VIP tcp dport $PORT");
     let began = Instant::now();
     while scene.not_serving().is_empty() {
@@ -130,7 +130,7 @@ fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
 fn failing_clients_are_reported_without_a_quorum() {
     let case = Case("web", "", "vip");
     let mut scene = Scene::start(&[case]);
-    let _set = scene.lvsctl("fleet set no_quorum=sticky --yes --wait").succeeded();
+    let _set = scene.lvsctl("fleet set no_quorum=sticky --yes --wait").expect_success();
     for name in [LVS_2.0, RS_1.0] {
         scene.fleet.kill(name);
     }
@@ -170,7 +170,7 @@ fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
         Case("idle-unprobed", "probe: false", ""),
     ]);
     for next in [LVS_2.0, LVS_1.0] {
-        pace::throughout("all are served", Duration::from_secs(40), || {
+        pace::assert_no_fault_for("all are served", Duration::from_secs(40), || {
             let bad = [scene.failing_clients(), scene.not_serving()];
             bad.iter()
                 .any(|it| !it.is_empty())
@@ -178,19 +178,20 @@ fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
         });
         for name in ["guarded", "fenced", "idle-agent", "dr-director"] {
             scene.failing_clients();
-            let table = scene.lvsctl(&format!("probe {name}")).succeeded();
+            let table = scene.lvsctl(&format!("probe {name}")).expect_success();
             assert!(!table.contains("unknown"), "{table}");
         }
         // Only probes have templates there.
-        let _drained = scene.lvsctl(&format!("drain {} --wait --deadline 20s", RS_1.0)).succeeded();
-        let _undrained = scene.lvsctl(&format!("undrain {}", RS_1.0)).succeeded();
-        let _moved = scene.lvsctl(&format!("failover --to {next}")).succeeded();
+        let _drained =
+            scene.lvsctl(&format!("drain {} --wait --deadline 20s", RS_1.0)).expect_success();
+        let _undrained = scene.lvsctl(&format!("undrain {}", RS_1.0)).expect_success();
+        let _moved = scene.lvsctl(&format!("failover --to {next}")).expect_success();
         assert!(
             (0..5).any(|_| scene.failing_clients().is_empty()),
             "{:?}",
             scene.failing_clients()
         );
     }
-    let events = scene.lvsctl("events -n 0 -o json").succeeded();
+    let events = scene.lvsctl("events -n 0 -o json").expect_success();
     assert!(!events.contains("path-failed"), "{events}");
 }

@@ -14,5 +14,5 @@ fn a_fleet_that_is_installed_as_the_readme_says_serves_a_page() {
     let readme = std::fs::read_to_string(readme).expect("the tests are in the tree");
     let part = markdown::section(&readme, "## Install and run").expect("it says how to install");
     let [commands] = &markdown::blocks(part, Some("sh"))[..] else { panic!("not one block") };
-    Site::boot(Path::new("/")).follow(commands);
+    Site::boot(Path::new("/")).follow_instructions(commands);
 }

@@ -4,8 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, RS_1, VIP};
-use lvsmesh_tests::pace::within;
-use lvsmesh_tests::reference::Reference;
+use lvsmesh_tests::pace::poll_until;
+use lvsmesh_tests::reference::ReferenceDeployment;
 use lvsmesh_tests::{eventually, scaled};
 
 /// What is made beside the fleet's own service: every kind of service, destination and tunnel.
@@ -50,10 +50,10 @@ const VIEWS: [(&str, &str); 10] = [
 
 /// Runs ipvsadm on a node; the words of the command are one blank apart.
 #[track_caller]
-fn ipvsadm(running: &Reference, node: &str, command: &str) -> String {
+fn ipvsadm(running: &ReferenceDeployment, node: &str, command: &str) -> String {
     let namespace = &running.fleet.lab.node(node).namespace;
     let output = namespace
-        .inside(|| Command::new("ipvsadm").args(command.split(' ')).output())
+        .run_inside(|| Command::new("ipvsadm").args(command.split(' ')).output())
         .expect("ipvsadm is installed");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "ipvsadm {command}: {errors}");
@@ -61,16 +61,16 @@ fn ipvsadm(running: &Reference, node: &str, command: &str) -> String {
 }
 
 /// Runs `lvsctl ipvs` for the first director.
-fn lvsctl(running: &Reference, command: &str) -> String {
+fn lvsctl(running: &ReferenceDeployment, command: &str) -> String {
     let words: Vec<&str> = ["ipvs"].into_iter().chain(command.split(' ')).collect();
-    running.fleet.ctl.run(&[&words[..], &["--node", LVS_1.0]].concat()).succeeded()
+    running.fleet.ctl.run(&[&words[..], &["--node", LVS_1.0]].concat()).expect_success()
 }
 
 /// Compares a view with ipvsadm's until they are the same: the estimator, or a connection's end, may come between the two questions.
 #[track_caller]
-fn same(running: &Reference, ours: &str, theirs: &str) -> String {
+fn same(running: &ReferenceDeployment, ours: &str, theirs: &str) -> String {
     let mut last = None;
-    let found = within(Duration::from_secs(20), || {
+    let found = poll_until(Duration::from_secs(20), || {
         let pair = (lvsctl(running, ours), ipvsadm(running, LVS_1.0, theirs));
         if pair.0 == pair.1 {
             return Some(pair.0);
@@ -83,8 +83,8 @@ fn same(running: &Reference, ours: &str, theirs: &str) -> String {
 
 #[test]
 fn every_view_is_ipvsadms_byte_for_byte_and_a_saved_table_comes_back_whole() {
-    let running = Reference::start();
-    running.serve("50s");
+    let running = ReferenceDeployment::start();
+    running.apply_document("50s");
     for command in FOREIGN {
         ipvsadm(&running, LVS_1.0, command);
     }
@@ -106,10 +106,10 @@ fn every_view_is_ipvsadms_byte_for_byte_and_a_saved_table_comes_back_whole() {
             status.vips.iter().any(|vip| !vip.holder.is_empty() && vip.holder != LVS_1.0)
         }) {
             let moved = running.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
-            lvsmesh_tests::pace::note(&format!("moved back: {}{}", moved.out, moved.err));
+            lvsmesh_tests::pace::log_line(&format!("moved back: {}{}", moved.out, moved.err));
         }
         for _ in 0..6 {
-            drop(running.page());
+            drop(running.fetch_once());
         }
         counted(&ipvsadm(&running, LVS_1.0, "-Ln --stats"))
     });
@@ -135,7 +135,7 @@ fn every_view_is_ipvsadms_byte_for_byte_and_a_saved_table_comes_back_whole() {
     };
     for more in ["", " --persistent-conn"] {
         let mut last = None;
-        let found = within(Duration::from_secs(30), || {
+        let found = poll_until(Duration::from_secs(30), || {
             let ours = timeless(lvsctl(&running, &format!("conns{more}")));
             let theirs = timeless(ipvsadm(&running, LVS_1.0, &format!("-Lnc{more}")));
             last = Some((ours.clone(), theirs.clone()));
@@ -149,7 +149,7 @@ fn every_view_is_ipvsadms_byte_for_byte_and_a_saved_table_comes_back_whole() {
 }
 
 /// What is not lvsmesh's is saved, taken away, and put back by lvsctl; and by ipvsadm on another node.
-fn restored(running: &Reference) {
+fn restored(running: &ReferenceDeployment) {
     let saved = lvsctl(running, "save --foreign");
     assert!(saved.contains(" -x 1000 -y 800\n") && !saved.contains(&VIP.to_string()), "{saved}");
     let theirs = ipvsadm(running, LVS_1.0, "-Sn");
@@ -182,10 +182,10 @@ fn restored(running: &Reference) {
     let shown = restore(&["--dry-run"]);
     assert_eq!((shown.code, shown.err.as_str()), (3, ""), "{}", shown.out);
     assert_ne!(settings(), before, "a dry run does nothing");
-    let done = restore(&[]).succeeded();
+    let done = restore(&[]).expect_success();
     assert!(done.contains("22 added, 3 already present"), "{done}");
     assert_eq!(settings(), before);
-    assert!(restore(&[]).succeeded().contains("0 added, 25 already present"));
+    assert!(restore(&[]).expect_success().contains("0 added, 25 already present"));
 
     // lvsmesh's own service is not for a restore to change.
     let other = whole.replace(&format!("-A -t {VIP}:80 -s wlc"), &format!("-A -t {VIP}:80 -s rr"));
@@ -205,7 +205,7 @@ fn restored(running: &Reference) {
     let namespace = &running.fleet.lab.node(RS_1.0).namespace;
     let input = std::fs::File::open(&file).expect("it was just written");
     let taken = namespace
-        .inside(|| Command::new("ipvsadm").arg("-R").stdin(input).output())
+        .run_inside(|| Command::new("ipvsadm").arg("-R").stdin(input).output())
         .expect("ipvsadm is installed");
     assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
     let there = settled(&ipvsadm(running, RS_1.0, "-Ln --thresholds"));
@@ -226,7 +226,7 @@ fn settled(text: &str) -> Vec<String> {
     text.lines().map(line).collect()
 }
 
-fn zeroed(running: &Reference) {
+fn zeroed(running: &ReferenceDeployment) {
     let vip = format!("{VIP}:80");
     let counted = || {
         let text = ipvsadm(running, LVS_1.0, "-Ln --stats");
@@ -249,7 +249,7 @@ fn zeroed(running: &Reference) {
         rates.lines().skip(3).all(idle).then_some(())
     });
     same(running, "rate", "-Ln --rate");
-    let merged = running.fleet.ctl.run(&["ipvs", "rate", "--all"]).succeeded();
+    let merged = running.fleet.ctl.run(&["ipvs", "rate", "--all"]).expect_success();
     let alone = lvsctl(running, "rate");
     assert_eq!(
         merged.lines().skip(1).collect::<Vec<_>>(),

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::pages::{Client, Pages};
+use lvsmesh_tests::pages::{HttpClient, WebServer};
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{eventually, pace};
 
@@ -49,20 +49,21 @@ fn converged(count: usize) -> String {
 
 /// A client of the VIP, on which every machine answers with its name.
 struct Traffic {
-    client: Client,
-    _pages: Vec<Pages>,
+    client: HttpClient,
+    _pages: Vec<WebServer>,
 }
 
 impl Traffic {
     fn start(site: &Site) -> Self {
-        let pages = site.lab.nodes().iter().map(|node| Pages::serve(node, 81)).collect();
+        let pages = site.lab.nodes().iter().map(|node| WebServer::start(node, 81)).collect();
         Self { _pages: pages, ..Self::to_port(site, 81) }
     }
 
     /// For a port on which the machines have a server of their own.
     fn to_port(site: &Site, port: u16) -> Self {
         let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(3));
-        let client = Client::start(site.lab.node(CLIENT.0), (VIP, port).into(), interval, timeout);
+        let client =
+            HttpClient::start(site.lab.node(CLIENT.0), (VIP, port).into(), interval, timeout);
         Self { client, _pages: Vec::new() }
     }
 
@@ -74,7 +75,7 @@ impl Traffic {
                 .requests()
                 .split_off(before)
                 .pop()?
-                .answer
+                .result
                 .ok()
                 .filter(|it| it.starts_with(name))
         });

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS};
 use lvsmesh_tests::document::{LVS_1, LVS_2};
-use lvsmesh_tests::process::{Process, program};
+use lvsmesh_tests::process::{Process, binary_path};
 
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
@@ -18,17 +18,17 @@ const B: &str = LVS_2.0;
 fn reload_with(cluster: &Cluster, text: &str) -> [Process; 2] {
     DIRECTORS.map(|name| {
         let agent = &cluster.agents[name];
-        agent.configure(&text.replace("DIR", &cluster.lab.directory(name).to_string_lossy()));
+        agent.append_config(&text.replace("DIR", &cluster.lab.directory(name).to_string_lossy()));
         let runner = start_runner(cluster, name);
-        agent.succeed(&["reload"]);
+        agent.run_subcommand_ok(&["reload"]);
         runner
     })
 }
 
 fn start_runner(cluster: &Cluster, name: &str) -> Process {
     let (mut command, log) =
-        (Command::new(program("lvs-agent")), cluster.lab.directory(name).join("runner.log"));
-    command.args(["scripts", "--config"]).arg(cluster.agents[name].config());
+        (Command::new(binary_path("lvs-agent")), cluster.lab.directory(name).join("runner.log"));
+    command.args(["scripts", "--config"]).arg(cluster.agents[name].config_path());
     Process::start(&cluster.lab.node(name).namespace, "runner", &mut command, &log)
         .expect("it is built")
 }

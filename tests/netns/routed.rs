@@ -15,28 +15,28 @@ const SOON: Duration = Duration::from_secs(30);
 /// Three ready directors.
 fn start(daemons: [Daemon; 3], more: &str) -> RoutedFleet {
     let fleet = RoutedFleet::start(Network::start(&daemons, 0), more);
-    for name in fleet.network.directors() {
+    for name in fleet.network.director_names() {
         // On a kernel without dummy devices, empty bridges do the same.
         let devices = "for it in quiet ready spare; do ip link add lvs-$it type bridge; done";
-        fleet.network.lab.on(
+        fleet.network.lab.run_on(
             &name,
             &format!("if ip link add probe type dummy; then ip link del probe; else {devices}; fi"),
         );
     }
     fleet.apply(&document("", "", "", []));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     fleet
 }
 
 /// Waits until a command prints that; returns its exit code.
 fn prints(fleet: &RoutedFleet, command: &str, text: &str) -> i32 {
     let run = || fleet.ctl.run(&command.split(' ').collect::<Vec<_>>());
-    let found = pace::within(SOON, || Some(run()).filter(|it| it.out.contains(text)));
+    let found = pace::poll_until(SOON, || Some(run()).filter(|it| it.out.contains(text)));
     found.unwrap_or_else(|| panic!("lvsctl {command} does not print {text:?}: {:?}", run())).code
 }
 
 fn healthy(fleet: &RoutedFleet) {
-    let found = pace::within(SOON, || {
+    let found = pace::poll_until(SOON, || {
         Some(fleet.ctl.run(&["status"])).filter(|it| it.code == 0 && !it.out.contains("WARNINGS"))
     });
     assert!(found.is_some(), "{:?}", fleet.ctl.run(&["status"]));
@@ -64,12 +64,12 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
             .then_some(())
     });
     healthy(&fleet);
-    pace::note(&fleet.ctl.run(&["status"]).out);
+    pace::log_line(&fleet.ctl.run(&["status"]).out);
     assert!(!fleet.ctl.run(&["doctor", "--all"]).out.contains("bgp"));
     let elsewhere = "ip link add m0 up type veth; ip route add default dev m0; sysctl net.ipv4.conf.all.rp_filter=1";
-    fleet.network.lab.on("lvs-3", elsewhere);
+    fleet.network.lab.run_on("lvs-3", elsewhere);
     prints(&fleet, "doctor lvs-3", "[rp-filter]");
-    fleet.network.lab.on("lvs-3", "ip link del m0");
+    fleet.network.lab.run_on("lvs-3", "ip link del m0");
 
     for (director, protocol, session) in
         [("lvs-1", "ipv4_0", "router4"), ("lvs-2", "ipv4_1", "192.168.3.254")]
@@ -101,7 +101,7 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
 
     fleet.network.stop_daemon("lvs-3");
     prints(&fleet, "status", "lvs-3: its BGP sessions are unknown: cannot query BIRD");
-    fleet.reports(&["ready"; 3]);
+    fleet.wait_for_director_states(&["ready"; 3]);
     fleet.network.stop_daemon("lvs-2");
     assert_eq!(prints(&fleet, "node can-stop lvs-1", "no other director is known to announce"), 3);
     let without = Speaker::bird(
@@ -109,7 +109,7 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
         fleet.network.lab.node("lvs-3"),
         &BIRD_CONF.replace("bfd on;", ""),
     );
-    fleet.network.install("lvs-3", without);
+    fleet.network.set_daemon("lvs-3", without);
     prints(&fleet, "doctor lvs-3", "BGP session router4 has no BFD");
 }
 
@@ -120,30 +120,30 @@ fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart
         (fleet.network.next_hops(VIP6).len() == 3).then_some(())
     });
     healthy(&fleet);
-    let updates = fleet.network.router.updates();
+    let updates = fleet.network.router.update_count();
     (1..=3).for_each(|number| fleet.agent(number).restart());
-    pace::throughout("the router hears nothing", Duration::from_secs(12), || {
-        let now = fleet.network.router.updates();
+    pace::assert_no_fault_for("the router hears nothing", Duration::from_secs(12), || {
+        let now = fleet.network.router.update_count();
         (now != updates).then(|| format!("{updates} updates became {now}"))
     });
 
-    fleet.agent(3).end(Signal::SIGKILL);
-    fleet.network.routes_to(&[1, 2]);
+    fleet.agent(3).stop_with(Signal::SIGKILL);
+    fleet.network.wait_for_next_hops(&[1, 2]);
     assert_eq!(prints(&fleet, "status", "it keeps announcing its last known VIPs as spare"), 3);
     fleet.agent(3).start();
-    fleet.all_ready();
+    fleet.wait_until_ready();
 
     fleet.agent(2).process().signal(Signal::SIGSTOP);
-    fleet.network.routes_to(&[1, 3]);
+    fleet.network.wait_for_next_hops(&[1, 3]);
     fleet.agent(2).process().signal(Signal::SIGCONT);
-    fleet.agent(2).start_again_if_ended();
-    fleet.all_ready();
+    fleet.agent(2).restart_if_exited();
+    fleet.wait_until_ready();
 
     fleet.network.isolate_agent("lvs-3");
-    fleet.network.routes_to(&[1, 2]);
+    fleet.network.wait_for_next_hops(&[1, 2]);
     fleet.network.reconnect_agent("lvs-3");
-    fleet.all_ready();
-    let events = fleet.ctl.run(&["events", "-o", "json"]).succeeded();
+    fleet.wait_until_ready();
+    let events = fleet.ctl.run(&["events", "-o", "json"]).expect_success();
     assert!(events.contains("route-ready") && !events.contains("vips-lost"), "{events}");
 }
 
@@ -159,8 +159,8 @@ fn receives(fleet: &RoutedFleet, number: u8, med: Option<&str>) {
             meds.ne(med).then(|| format!("lvs-{number}, {family}, expected {med:?}: {routes}"))
         })
     };
-    pace::within(SOON, || fault().is_none().then_some(()));
-    pace::throughout("the routes", Duration::from_secs(3), fault);
+    pace::poll_until(SOON, || fault().is_none().then_some(()));
+    pace::assert_no_fault_for("the routes", Duration::from_secs(3), fault);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn frr_10_and_bird_3_announce_ready_spare_and_nothing() {
     for (number, name) in [(2, "lvs-2"), (3, "lvs-3")] {
         receives(&fleet, number, Some("100"));
         healthy(&fleet);
-        fleet.agent(number).end(Signal::SIGKILL);
+        fleet.agent(number).stop_with(Signal::SIGKILL);
         receives(&fleet, number, Some("200"));
         fleet.agent(number).start();
         receives(&fleet, number, Some("100"));
@@ -177,7 +177,7 @@ fn frr_10_and_bird_3_announce_ready_spare_and_nothing() {
         fleet.network.start_daemon(name);
         receives(&fleet, number, Some("100"));
         for (command, med) in [("drain", None), ("undrain", Some("100"))] {
-            let _printed = fleet.ctl.run(&[command, "--director", name]).succeeded();
+            let _printed = fleet.ctl.run(&[command, "--director", name]).expect_success();
             receives(&fleet, number, med);
         }
     }
@@ -186,11 +186,13 @@ fn frr_10_and_bird_3_announce_ready_spare_and_nothing() {
 #[test]
 fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
     let mut fleet = start([Bird; 3], "");
-    let _printed =
-        fleet.ctl.run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"]).succeeded();
-    fleet.network.routes_to(&[1, 2]);
+    let _printed = fleet
+        .ctl
+        .run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"])
+        .expect_success();
+    fleet.network.wait_for_next_hops(&[1, 2]);
     assert_eq!(prints(&fleet, "status", "drained by operator/ops: new kernel"), 0);
-    let _printed = fleet.ctl.run(&["drain", "--director", "lvs-2", "--wait"]).succeeded();
+    let _printed = fleet.ctl.run(&["drain", "--director", "lvs-2", "--wait"]).expect_success();
     let last = fleet.ctl.run(&["drain", "--director", "lvs-1"]);
     assert!(
         last.code != 0 && last.err.contains("lvs-1 is the last director of VIP group web"),
@@ -199,27 +201,30 @@ fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
 
     // A drain does not outweigh an outage.
     fleet.network.stop_daemon("lvs-1");
-    fleet.network.routes_to(&[2, 3]);
+    fleet.network.wait_for_next_hops(&[2, 3]);
     fleet.network.start_daemon("lvs-1");
-    fleet.network.routes_to(&[1]);
+    fleet.network.wait_for_next_hops(&[1]);
     for name in ["lvs-2", "lvs-3"] {
-        let _printed = fleet.ctl.run(&["undrain", "--director", name]).succeeded();
+        let _printed = fleet.ctl.run(&["undrain", "--director", name]).expect_success();
     }
-    fleet.all_ready();
+    fleet.wait_until_ready();
 
-    let _printed = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]).succeeded();
+    let _printed = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]).expect_success();
     eventually("a removed node withdraws", SOON, || {
-        (!fleet.network.output("lvs-3", "ip address show lvs-spare").contains(&VIP.to_string()))
-            .then_some(())
+        (!fleet
+            .network
+            .shell_output("lvs-3", "ip address show lvs-spare")
+            .contains(&VIP.to_string()))
+        .then_some(())
     });
-    fleet.agent(3).end(Signal::SIGTERM);
-    fleet.agent(3).succeed(&["leave"]);
-    assert!(!fleet.network.output("lvs-3", "ip link").contains("lvs-"));
+    fleet.agent(3).stop_with(Signal::SIGTERM);
+    fleet.agent(3).run_subcommand_ok(&["leave"]);
+    assert!(!fleet.network.shell_output("lvs-3", "ip link").contains("lvs-"));
 
-    let _printed = fleet.ctl.apply("fleet: { name: routed }", &["--yes"]).succeeded();
-    fleet.network.routes_to(&[]);
+    let _printed = fleet.ctl.apply("fleet: { name: routed }", &["--yes"]).expect_success();
+    fleet.network.wait_for_next_hops(&[]);
     eventually("the devices go with the last group", SOON, || {
-        (!fleet.network.output("lvs-1", "ip link").contains("lvs-")).then_some(())
+        (!fleet.network.shell_output("lvs-1", "ip link").contains("lvs-")).then_some(())
     });
 }
 
@@ -228,17 +233,17 @@ fn a_drained_director_stays_spare_while_no_other_export_is_confirmed() {
     let mut fleet = start([Bird; 3], "");
     for name in ["lvs-2", "lvs-3"] {
         let path = fleet.network.lab.directory(name).join("agent.toml");
-        let routing = format!("[routing]\nbird = {:?}\n", fleet.network.socket(name));
+        let routing = format!("[routing]\nbird = {:?}\n", fleet.network.socket_path(name));
         let config = std::fs::read_to_string(&path).unwrap();
         std::fs::write(&path, config.replace(&routing, "")).unwrap();
     }
     (2..=3).for_each(|number| fleet.agent(number).restart());
-    fleet.all_ready();
-    let _printed = fleet.ctl.run(&["drain", "--director", "lvs-1", "--wait"]).succeeded();
-    fleet.network.routes_to(&[2, 3]);
+    fleet.wait_until_ready();
+    let _printed = fleet.ctl.run(&["drain", "--director", "lvs-1", "--wait"]).expect_success();
+    fleet.network.wait_for_next_hops(&[2, 3]);
     fleet.network.stop_daemon("lvs-2");
     fleet.network.stop_daemon("lvs-3");
-    fleet.network.routes_to(&[1]);
+    fleet.network.wait_for_next_hops(&[1]);
 }
 
 #[test]
@@ -254,9 +259,9 @@ fn neither_a_typo_nor_a_removal_withdraws_the_last_route() {
     fleet.apply(&only("lvs-3"));
     let removal = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]);
     assert!(removal.code != 0 && removal.err.contains("lvs-3 is the last director"), "{removal:?}");
-    fleet.network.routes_to(&[3]);
-    fleet.agent(3).end(Signal::SIGKILL);
-    let _printed = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]).succeeded();
+    fleet.network.wait_for_next_hops(&[3]);
+    fleet.agent(3).stop_with(Signal::SIGKILL);
+    let _printed = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]).expect_success();
 }
 
 #[test]
@@ -271,8 +276,9 @@ fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_ta
         "{refused:?}"
     );
     if !lvsmesh_tests::Lab::has_ipvs() {
-        let _printed = fleet.ctl.apply(&document("", "", "", [(1, 1)]), &["--yes"]).succeeded();
-        fleet.network.routes_to(&[]);
+        let _printed =
+            fleet.ctl.apply(&document("", "", "", [(1, 1)]), &["--yes"]).expect_success();
+        fleet.network.wait_for_next_hops(&[]);
         assert_ne!(prints(&fleet, "status", "down: no director announces the VIP"), 0);
     }
 }
@@ -280,30 +286,32 @@ fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_ta
 #[test]
 fn the_web_ui_and_the_metrics_show_who_announces() {
     let mut fleet = start([Bird; 3], "");
-    fleet.agent(1).serve_page();
+    fleet.agent(1).enable_web_ui();
     let browser = Browser::start(&fleet.network.lab, fleet.network.client());
     let link: serde_json::Value = serde_json::from_str(
-        &fleet.ctl.run(&["open", "--node", "lvs-1", "-o", "json"]).succeeded(),
+        &fleet.ctl.run(&["open", "--node", "lvs-1", "-o", "json"]).expect_success(),
     )
     .unwrap();
     browser.resize(1280, 700);
     browser.open(link["link"].as_str().unwrap());
     let carrying = |count: u64| {
         eventually("the page shows who carries", SOON, || {
-            (browser.run("return document.querySelectorAll('.holds').length") == count)
+            (browser.run_script("return document.querySelectorAll('.holds').length") == count)
                 .then_some(())
         });
     };
     carrying(3);
-    let _printed =
-        fleet.ctl.run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"]).succeeded();
-    browser.says("withdrawn: drained by operator/ops: new kernel");
+    let _printed = fleet
+        .ctl
+        .run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"])
+        .expect_success();
+    browser.wait_for_text("withdrawn: drained by operator/ops: new kernel");
     carrying(2);
-    browser.picture("routed-1280");
-    assert_eq!(browser.complaints(), [""; 0]);
+    browser.save_screenshot("routed-1280");
+    assert_eq!(browser.accessibility_violations(), [""; 0]);
 
     prints(&fleet, "failover --to lvs-2", "routed VIP groups do not move");
-    let metrics = |name| fleet.network.output(name, "curl -s http://127.0.0.1:7402/metrics");
+    let metrics = |name| fleet.network.shell_output(name, "curl -s http://127.0.0.1:7402/metrics");
     for (name, line) in [
         ("lvs-2", r#"lvsmesh_route_state{vip="web",state="ready"} 1"#),
         ("lvs-2", r#"lvsmesh_route_exported{vip="web"} 1"#),

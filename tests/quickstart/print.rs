@@ -1,33 +1,33 @@
-//! What the reader sees.
+//! Terminal output of the demonstration.
 
 use std::io::Write as _;
 use std::time::Duration;
 
 use lvsmesh_tests::pace;
 
-/// Prints a line at once: what is shown here is read while it happens.
-pub(crate) fn say(line: &str) {
+/// Prints a line and flushes it, because the user reads the output live.
+pub(crate) fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
-    // A reader that has gone away does not stop the demonstration.
+    // A closed stdout does not stop the demonstration.
     let _closed = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
-pub(crate) fn heading(text: &str) {
-    say(&format!("\n== {text}"));
+pub(crate) fn print_heading(text: &str) {
+    print_line(&format!("\n== {text}"));
 }
 
-/// A command as the reader would type it; what it prints follows.
-pub(crate) fn typed(command: &str) {
-    say(&format!("\n$ {command}"));
+/// Prints a command after a shell prompt, as if the user had typed it.
+pub(crate) fn print_command(command: &str) {
+    print_line(&format!("\n$ {command}"));
 }
 
 fn is_emulated() -> bool {
-    pace::slow() > 2
+    pace::slowdown_factor() > 2
 }
 
 /// States how the times that follow differ from those of a real fleet.
 pub(crate) fn explain_timing() {
-    say(if is_emulated() {
+    print_line(if is_emulated() {
         "This kernel is emulated: its clock counts instructions, and leases are ten times as long as usual.\n\
          All times below are emulated, and are no measure of lvsmesh's speed."
     } else {
@@ -36,6 +36,6 @@ pub(crate) fn explain_timing() {
 }
 
 /// Formats a measured time, with a label if it is emulated.
-pub(crate) fn duration(span: Duration) -> String {
-    format!("{} ms{}", span.as_millis(), if is_emulated() { " (emulated)" } else { "" })
+pub(crate) fn format_duration(duration: Duration) -> String {
+    format!("{} ms{}", duration.as_millis(), if is_emulated() { " (emulated)" } else { "" })
 }

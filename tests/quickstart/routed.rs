@@ -1,41 +1,49 @@
-//! `deploy/quickstart --routed`: a router, three directors, and connections that outlive one of them.
+//! `deploy/quickstart --routed`: shows that connections through a router survive the loss of one of three directors.
 
 use lvsmesh_tests::routed::{Daemon, Network, ROUTER, RoutedFleet, VIP, document};
 
-use super::print::{explain_timing, heading, say, typed};
+use super::print::{explain_timing, print_command, print_heading, print_line};
 
 const CONNECTIONS: usize = 100;
 
-pub(crate) fn show() {
-    heading("A BGP router, three directors with BIRD, four real servers and a client");
+pub(crate) fn run_demo() {
+    print_heading("A BGP router, three directors with BIRD, four real servers and a client");
     explain_timing();
     let mut fleet = RoutedFleet::start(Network::start(&[Daemon::Bird; 3], 4), "");
     let document = document("", "", "", (1..=4).map(|number| (number, 1)));
-    typed("lvsctl apply -f routed.yaml");
-    say(document.trim_end());
+    print_command("lvsctl apply -f routed.yaml");
+    print_line(document.trim_end());
     fleet.apply(&document);
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let mut connections = fleet.network.connect(CONNECTIONS);
-    let servers = connections.ask();
-    let mut look = |fleet: &RoutedFleet| {
-        typed(&format!("ip route show {VIP}    # on the router"));
-        say(fleet.network.output(ROUTER.0, &format!("ip route show {VIP}")).trim_end());
-        let survivors = connections.survivors(&servers);
-        typed("lvsctl vip status");
-        say(fleet.ctl.run(&["vip", "status"]).out.trim_end());
-        say(&format!("\n{survivors} of {CONNECTIONS} open connections reach their real server."));
+    let servers = connections.probe_servers();
+    let mut print_state = |fleet: &RoutedFleet| {
+        print_command(&format!("ip route show {VIP}    # on the router"));
+        print_line(
+            fleet.network.shell_output(ROUTER.0, &format!("ip route show {VIP}")).trim_end(),
+        );
+        let survivors = connections.count_survivors(&servers);
+        print_command("lvsctl vip status");
+        print_line(fleet.ctl.run(&["vip", "status"]).out.trim_end());
+        print_line(&format!(
+            "\n{survivors} of {CONNECTIONS} open connections reach their real server."
+        ));
         assert_eq!(survivors, CONNECTIONS, "connections were lost");
     };
-    look(&fleet);
+    print_state(&fleet);
 
-    heading("lvs-3 loses power. BFD notices, and the router moves its connections to the others");
+    print_heading(
+        "lvs-3 loses power. BFD notices, and the router moves its connections to the others",
+    );
     fleet.power_off(3);
-    fleet.network.routes_to(&[1, 2]);
-    look(&fleet);
+    fleet.network.wait_for_next_hops(&[1, 2]);
+    print_state(&fleet);
 
-    heading("lvs-3 boots with an empty kernel, and hashes like the others before it announces");
+    print_heading(
+        "lvs-3 boots with an empty kernel, and hashes like the others before it announces",
+    );
     fleet.power_on(3);
-    fleet.all_ready();
-    look(&fleet);
-    say("\nTo set this up on real machines, read docs/guides/routed.md.");
+    fleet.wait_until_ready();
+    print_state(&fleet);
+    print_line("\nTo set this up on real machines, read docs/guides/routed.md.");
 }

@@ -6,23 +6,23 @@ use std::path::Path;
 use std::process::Command;
 
 use lvsmesh_tests::ctl::Lvsctl;
-use lvsmesh_tests::pki::Files;
-use lvsmesh_tests::process::program;
-use lvsmesh_tests::reference::Reference;
+use lvsmesh_tests::pki::CertificateFiles;
+use lvsmesh_tests::process::binary_path;
+use lvsmesh_tests::reference::ReferenceDeployment;
 
-use crate::print::say;
+use crate::print::print_line;
 
-/// Asks for a machine and starts a shell there, until there is nothing more to read.
-pub(crate) fn offer(running: &Reference) {
-    let lab = &running.fleet.lab;
+/// Prompts for a machine and starts a shell on it. Repeats until an empty line or the end of input.
+pub(crate) fn prompt_for_shells(deployment: &ReferenceDeployment) {
+    let lab = &deployment.fleet.lab;
     let names: Vec<_> = lab.nodes().iter().map(|node| node.name.as_str()).collect();
-    // deploy/quickstart stops its progress lines when it reads the first words.
-    say(
+    // deploy/quickstart matches the start of this line to stop its progress output.
+    print_line(
         "\nThe fleet stays up. `lvsctl status` works on every machine; `exit` leaves a shell; an empty line or Ctrl-D here ends the fleet.",
     );
     loop {
         let mut out = std::io::stdout().lock();
-        // A terminal that is gone gives no next line either.
+        // If the terminal is closed, the read below fails too.
         let _closed = write!(out, "\na shell on {}? ", names.join(", ")).and_then(|()| out.flush());
         drop(out);
         let mut line = String::new();
@@ -32,29 +32,31 @@ pub(crate) fn offer(running: &Reference) {
             return;
         }
         let Some(node) = lab.nodes().iter().find(|node| node.name == name) else {
-            say(&format!("there is no {name}"));
+            print_line(&format!("there is no {name}"));
             continue;
         };
-        let started =
-            node.namespace.start(&mut shell(running, name)).and_then(|mut child| child.wait());
+        let started = node
+            .namespace
+            .spawn_process(&mut shell_command(deployment, name))
+            .and_then(|mut child| child.wait());
         if let Err(error) = started {
-            say(&format!("no shell on {name}: {error}"));
+            print_line(&format!("no shell on {name}: {error}"));
         }
     }
 }
 
-fn shell(running: &Reference, name: &str) -> Command {
-    let ctl = &running.fleet.ctl;
-    let home = running.fleet.lab.directory(name);
-    configure(ctl, &home);
-    let mut programs = program("lvsctl");
-    programs.pop();
+fn shell_command(deployment: &ReferenceDeployment, name: &str) -> Command {
+    let ctl = &deployment.fleet.ctl;
+    let home = deployment.fleet.lab.directory(name);
+    write_lvsctl_config(ctl, &home);
+    let mut binary_directory = binary_path("lvsctl");
+    binary_directory.pop();
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("/bin/bash");
     command
         .args(["--norc", "--noprofile", "-i"])
         .env("PS1", format!("{name}# "))
-        .env("PATH", format!("{}:{path}:/usr/sbin:/sbin", programs.display()))
+        .env("PATH", format!("{}:{path}:/usr/sbin:/sbin", binary_directory.display()))
         .env("HOME", &home)
         .current_dir(home);
     // deploy/quickstart reads this program's output through a pipe, but editors and `lvsctl top` need a terminal.
@@ -67,11 +69,11 @@ fn shell(running: &Reference, name: &str) -> Command {
     command
 }
 
-/// Writes the file in which lvsctl finds the agents and its certificate.
-fn configure(ctl: &Lvsctl, home: &Path) {
+/// Writes lvsctl's configuration file, with the endpoints and the certificate.
+fn write_lvsctl_config(ctl: &Lvsctl, home: &Path) {
     let directory = home.join(".config/lvsmesh");
     let mut text = format!("endpoints: [{}]\n", ctl.endpoints.join(", "));
-    if let Some(Files { ca, cert, key }) = &ctl.identity {
+    if let Some(CertificateFiles { ca, cert, key }) = &ctl.identity {
         text.push_str(&format!(
             "ca: {}\ncert: {}\nkey: {}\n",
             ca.display(),
@@ -82,7 +84,7 @@ fn configure(ctl: &Lvsctl, home: &Path) {
     let written = std::fs::create_dir_all(&directory)
         .and_then(|()| std::fs::write(directory.join("config.yaml"), text));
     if let Err(error) = written {
-        say(&format!(
+        print_line(&format!(
             "lvsctl will need --endpoint and certificates: {}: {error}",
             directory.display()
         ));

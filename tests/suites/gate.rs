@@ -46,21 +46,22 @@ impl Scene {
     fn on(pair: Pair, interface: &'static str) -> Self {
         let mut gate = EgressFilter::load().unwrap();
         let slot = gate.allocate_slot().unwrap();
-        let (frames, arp, ipv6) = pair.here.inside(|| {
+        let (frames, arp, ipv6) = pair.here.run_inside(|| {
             let index = index_of(interface);
             gate.program().attach(&mut RouteSocket::open().unwrap(), index).unwrap();
             let targets = (LinkTarget::new(index).unwrap(), LinkTarget::ipv6(index).unwrap());
             (FrameSender::open().unwrap(), targets.0, targets.1)
         });
         let everything = Protocol::from(i32::from(0x0003_u16.to_be()));
-        let ears = pair.there.inside(|| Socket::new(Domain::PACKET, Type::RAW, Some(everything)));
+        let ears =
+            pair.there.run_inside(|| Socket::new(Domain::PACKET, Type::RAW, Some(everything)));
         let ears = ears.unwrap();
         ears.set_nonblocking(true).unwrap();
         Self { pair, interface, gate, slot, ears, frames, arp, ipv6 }
     }
 
     fn index(&self) -> u32 {
-        self.pair.here.inside(|| index_of(self.interface))
+        self.pair.here.run_inside(|| index_of(self.interface))
     }
 
     fn address(&self, address: impl Into<IpAddr>) -> Guarded {
@@ -174,7 +175,8 @@ fn linux_an_advert_leaves_until_its_deadline_and_one_that_gives_up_always() {
     let ifindex = scene.index();
     // Version 3, priority, one address, one second, no checksum: nobody reads it.
     let advert = |vrid: u8, priority: u8| [0x31, vrid, priority, 1, 0, 100, 0, 0, 192, 0, 2, 100];
-    let here = scene.pair.here.inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
+    let here =
+        scene.pair.here.run_inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
     let v4 = |advert: [u8; 12]| scene.arrives(&advert, || here.send(&advert));
     let link_local = eventually("a link-local address", Duration::from_secs(20), || {
         let all = link::all_addresses(&scene.pair.here, "eth0");
@@ -185,7 +187,7 @@ fn linux_an_advert_leaves_until_its_deadline_and_one_that_gives_up_always() {
     });
     let here_v6 = eventually("it is usable", Duration::from_secs(20), || {
         let open = || VrrpSocketV6::open("eth0", index_of("eth0"), link_local).ok();
-        scene.pair.here.inside(open)
+        scene.pair.here.run_inside(open)
     });
     let v6 = |advert: [u8; 12]| {
         // The kernel writes the checksum of a raw socket for ICMPv6 alone.
@@ -211,7 +213,7 @@ fn linux_an_advert_leaves_until_its_deadline_and_one_that_gives_up_always() {
 fn ipvs_kernel_a_claim_leaves_a_vlan_until_its_deadline() {
     for reorder in ["on", "off"] {
         let pair = Pair::new();
-        pair.here.inside(|| {
+        pair.here.run_inside(|| {
             for line in [
                 "ethtool -K eth0 txvlan off".to_owned(),
                 format!("ip link add link eth0 name lan type vlan id 5 reorder_hdr {reorder}"),
@@ -234,7 +236,7 @@ fn ipvs_kernel_a_claim_leaves_a_vlan_until_its_deadline() {
         let claim = ndp::unsolicited(OWN, VIP_V6, false);
         scene.obeys("a neighbour advertisement", || scene.frame(&claim));
         let advert = [0x31, 51, 100, 1, 0, 100, 0, 0, 192, 0, 2, 100];
-        let here = scene.pair.here.inside(|| VrrpSocket::open("lan", ifindex, None).unwrap());
+        let here = scene.pair.here.run_inside(|| VrrpSocket::open("lan", ifindex, None).unwrap());
         scene.obeys("an advert", || scene.arrives(&advert, || here.send(&advert)));
     }
 }
@@ -248,7 +250,7 @@ fn linux_the_kernel_stops_answering_by_itself() {
     let (sender, target) = scene
         .pair
         .there
-        .inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
+        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
     let question = Packet {
         operation: Operation::Request,
         sender_mac: link::mac(&scene.pair.there),
@@ -283,7 +285,7 @@ fn linux_the_kernel_stops_answering_by_itself() {
     assert!(scene.gate.dropped_packets() > stopped);
 
     // Another process's gate takes the place of this one, which then has no say any more; and without any there is none.
-    scene.pair.here.inside(|| {
+    scene.pair.here.run_inside(|| {
         let mut routes = RouteSocket::open().unwrap();
         EgressFilter::load().unwrap().program().attach(&mut routes, index_of("eth0")).unwrap();
         assert!(answers(), "nothing is guarded by the new one");
@@ -302,7 +304,7 @@ fn linux_the_kernel_stops_answering_by_itself() {
 #[test]
 fn linux_an_ingress_queue_is_no_place_for_it() {
     let pair = Pair::new();
-    pair.here.inside(|| {
+    pair.here.run_inside(|| {
         let tc = |arguments: &str| {
             let arguments = arguments.split(' ');
             let status = std::process::Command::new("tc").args(arguments).status().unwrap();

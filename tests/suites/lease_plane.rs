@@ -11,7 +11,9 @@ use lvsmesh_kernel::raw::{
     FrameListener, FrameSender, GROUP, GROUP_V6, LinkTarget, VrrpSocket, VrrpSocketV6,
 };
 use lvsmesh_kernel::{Errno, sysctl};
-use lvsmesh_tests::link::{add_prefix, all_addresses, configure, neighbour, request};
+use lvsmesh_tests::link::{
+    add_address_with_prefix, all_addresses, configure_node, neighbour_mac, request,
+};
 use lvsmesh_tests::netns::Namespace;
 use rtnetlink::{LinkUnspec, LinkVeth};
 
@@ -38,10 +40,10 @@ impl Pair {
             let near = LinkUnspec::new_with_index(index_of("near")).name("eth0").build();
             handle.link().set(near).execute().await
         });
-        configure(&here, HERE);
-        configure(&there, THERE);
+        configure_node(&here, HERE);
+        configure_node(&there, THERE);
         for node in [&here, &there] {
-            node.inside(|| until_usable("eth0"));
+            node.run_inside(|| until_usable("eth0"));
         }
         Self { here, there }
     }
@@ -74,8 +76,8 @@ fn readable(socket: &impl AsFd) {
 fn linux_an_advert_reaches_the_neighbour_as_the_rfc_wants_it() {
     let pair = Pair::new();
     let open = |source| move || VrrpSocket::open("eth0", index_of("eth0"), source).unwrap();
-    let here = pair.here.inside(open(Some(HERE)));
-    let there = pair.there.inside(open(None));
+    let here = pair.here.run_inside(open(Some(HERE)));
+    let there = pair.there.run_inside(open(None));
 
     let mut buffer = [0; 256];
     for message in [&b"\x21first"[..], b"\x31second"] {
@@ -113,14 +115,14 @@ fn linux_an_advert_over_ipv6_reaches_the_neighbour_as_the_rfc_wants_it() {
         let source = link_local(node);
         // Until duplicate address detection is over, the address is nobody's.
         let socket = lvsmesh_tests::eventually("a VRRP socket", Duration::from_secs(20), || {
-            node.inside(|| VrrpSocketV6::open("eth0", index_of("eth0"), source).ok())
+            node.run_inside(|| VrrpSocketV6::open("eth0", index_of("eth0"), source).ok())
         });
         (socket, source)
     };
     let (mut here, source) = open(&pair.here);
     let (mut there, other) = open(&pair.there);
     // A VIP beside it changes nothing.
-    add_prefix(&pair.here, Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1), 128);
+    add_address_with_prefix(&pair.here, Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1), 128);
 
     let mut buffer = [0; 256];
     for message in [&b"\x31first"[..], b"\x31second"] {
@@ -140,7 +142,7 @@ fn linux_an_advert_over_ipv6_reaches_the_neighbour_as_the_rfc_wants_it() {
     let received = here.receive(&mut buffer).unwrap().unwrap();
     assert_eq!((received.source, received.payload), (IpAddr::V6(other), &b"\x31answer"[..]));
 
-    let error = pair.here.inside(|| VrrpSocketV6::open("nosuch0", 9999, source).unwrap_err());
+    let error = pair.here.run_inside(|| VrrpSocketV6::open("nosuch0", 9999, source).unwrap_err());
     assert_eq!(error.errno(), Some(Errno::ENODEV), "{error}");
 }
 
@@ -148,7 +150,7 @@ fn linux_an_advert_over_ipv6_reaches_the_neighbour_as_the_rfc_wants_it() {
 fn linux_an_unsolicited_advertisement_moves_a_neighbours_cache() {
     const VIP_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x100);
     let pair = Pair::new();
-    add_prefix(&pair.there, Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 2), 64);
+    add_address_with_prefix(&pair.there, Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 2), 64);
     let before = [2, 0, 0, 0, 0, 9];
     let after = [2, 0, 0, 0, 0, 1];
     request(&pair.there, "know a neighbour", async |handle| {
@@ -161,22 +163,23 @@ fn linux_an_unsolicited_advertisement_moves_a_neighbours_cache() {
         let request = handle.neighbours().add(index, VIP_V6.into()).replace();
         request.state(stale).link_layer_address(&before).execute().await
     });
-    assert_eq!(neighbour(&pair.there, VIP_V6), Some(before));
+    assert_eq!(neighbour_mac(&pair.there, VIP_V6), Some(before));
     let (sender, target) = pair
         .here
-        .inside(|| (FrameSender::open().unwrap(), LinkTarget::ipv6(index_of("eth0")).unwrap()));
+        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::ipv6(index_of("eth0")).unwrap()));
     sender.send(&target, &ndp::unsolicited(after, VIP_V6, false)).unwrap();
     lvsmesh_tests::eventually("the cache follows", Duration::from_secs(10), || {
-        (neighbour(&pair.there, VIP_V6) == Some(after)).then_some(())
+        (neighbour_mac(&pair.there, VIP_V6) == Some(after)).then_some(())
     });
 }
 
 #[test]
 fn linux_adverts_keep_their_source_while_vips_come_and_go() {
     let pair = Pair::new();
-    let here = pair.here.inside(|| VrrpSocket::open("eth0", index_of("eth0"), Some(HERE)).unwrap());
-    let there = pair.there.inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
-    pair.here.inside(|| {
+    let here =
+        pair.here.run_inside(|| VrrpSocket::open("eth0", index_of("eth0"), Some(HERE)).unwrap());
+    let there = pair.there.run_inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
+    pair.here.run_inside(|| {
         use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
         let mut vip = PreparedAddress::new(index_of("eth0"), VIP, Duration::from_secs(60));
         RouteSocket::open().unwrap().claim(&mut vip).unwrap();
@@ -191,7 +194,7 @@ fn linux_adverts_keep_their_source_while_vips_come_and_go() {
 fn linux_a_vrrp_socket_needs_its_interface_and_its_address() {
     let node = Namespace::new().unwrap();
     let open = |name: &str, index, source| VrrpSocket::open(name, index, source).unwrap_err();
-    node.inside(|| {
+    node.run_inside(|| {
         let error = open("nosuch0", 9999, None);
         assert_eq!(error.errno(), Some(Errno::ENODEV), "{error}");
         assert!(error.to_string().ends_with("a VRRP socket on nosuch0"), "{error}");
@@ -205,13 +208,13 @@ fn linux_gratuitous_arp_reaches_the_neighbour_and_its_sender_hears_nothing() {
     let pair = Pair::new();
     let mac = [2, 0, 0, 0, 0, 1];
     let frame = arp::gratuitous(mac, VIP);
-    let listener = pair.there.inside(|| FrameListener::arp(index_of("eth0")).unwrap());
+    let listener = pair.there.run_inside(|| FrameListener::arp(index_of("eth0")).unwrap());
     let (sender, target) = pair
         .here
-        .inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
+        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
     let (back, back_target) = pair
         .there
-        .inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
+        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
 
     let mut buffer = [0; 128];
     sender.send(&target, &frame).unwrap();
@@ -226,10 +229,10 @@ fn linux_gratuitous_arp_reaches_the_neighbour_and_its_sender_hears_nothing() {
     assert_eq!(heard.get(..arp::FRAME_LEN), Some(&frame[..]));
 
     // The other way, so that there is something that the sending socket could have heard: a listener beside it does.
-    let beside = pair.here.inside(|| FrameListener::arp(index_of("eth0")).unwrap());
+    let beside = pair.here.run_inside(|| FrameListener::arp(index_of("eth0")).unwrap());
     back.send(&back_target, &arp::gratuitous([2, 0, 0, 0, 0, 2], VIP)).unwrap();
     readable(&beside);
-    let queued = pair.here.inside(queued_by_protocol);
+    let queued = pair.here.run_inside(queued_by_protocol);
     assert!(queued.iter().any(|(protocol, bytes)| protocol == "0806" && *bytes > 0), "{queued:?}");
     assert!(queued.iter().all(|(protocol, bytes)| protocol != "0000" || *bytes == 0), "{queued:?}");
     assert!(
@@ -241,7 +244,7 @@ fn linux_gratuitous_arp_reaches_the_neighbour_and_its_sender_hears_nothing() {
 #[test]
 fn linux_a_listener_does_not_hear_what_leaves_its_interface() {
     let pair = Pair::new();
-    let (listener, sender, target) = pair.here.inside(|| {
+    let (listener, sender, target) = pair.here.run_inside(|| {
         let index = index_of("eth0");
         (
             FrameListener::arp(index).unwrap(),
@@ -249,7 +252,7 @@ fn linux_a_listener_does_not_hear_what_leaves_its_interface() {
             LinkTarget::new(index).unwrap(),
         )
     });
-    let there = pair.there.inside(|| FrameListener::arp(index_of("eth0")).unwrap());
+    let there = pair.there.run_inside(|| FrameListener::arp(index_of("eth0")).unwrap());
     sender.send(&target, &arp::gratuitous([2, 0, 0, 0, 0, 1], VIP)).unwrap();
     // It has left, and a copy for this side would have been made before.
     readable(&there);
@@ -262,9 +265,10 @@ fn linux_a_listener_does_not_hear_what_leaves_its_interface() {
 #[test]
 fn linux_an_advert_to_one_router_comes_from_the_socket_s_own_address_with_the_whole_ttl() {
     let pair = Pair::new();
-    let here = pair.here.inside(|| VrrpSocket::open("eth0", index_of("eth0"), Some(HERE)).unwrap());
-    let there = pair.there.inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
-    pair.here.inside(|| {
+    let here =
+        pair.here.run_inside(|| VrrpSocket::open("eth0", index_of("eth0"), Some(HERE)).unwrap());
+    let there = pair.there.run_inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
+    pair.here.run_inside(|| {
         use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
         let mut vip = PreparedAddress::new(index_of("eth0"), VIP, Duration::from_secs(60));
         RouteSocket::open().unwrap().claim(&mut vip).unwrap();
@@ -277,11 +281,11 @@ fn linux_an_advert_to_one_router_comes_from_the_socket_s_own_address_with_the_wh
     assert_eq!((received.ttl, received.payload), (255, &b"\x21one"[..]));
 
     let own = |last| Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, last);
-    add_prefix(&pair.here, own(1), 64);
-    add_prefix(&pair.there, own(2), 64);
+    add_address_with_prefix(&pair.here, own(1), 64);
+    add_address_with_prefix(&pair.there, own(2), 64);
     let open = |node: &Namespace, address| {
         lvsmesh_tests::eventually("a VRRP socket", Duration::from_secs(20), || {
-            node.inside(|| VrrpSocketV6::open("eth0", index_of("eth0"), address).ok())
+            node.run_inside(|| VrrpSocketV6::open("eth0", index_of("eth0"), address).ok())
         })
     };
     let (here, mut there) = (open(&pair.here, own(1)), open(&pair.there, own(2)));
@@ -297,7 +301,7 @@ fn linux_a_listener_for_some_addresses_hears_of_no_others() {
     const OTHER: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 7);
     let pair = Pair::new();
     let six = |last| Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, last);
-    let (arp, neighbours, every) = pair.there.inside(|| {
+    let (arp, neighbours, every) = pair.there.run_inside(|| {
         let index = index_of("eth0");
         (
             FrameListener::arp_from(index, &[VIP, OTHER]).unwrap(),
@@ -305,7 +309,7 @@ fn linux_a_listener_for_some_addresses_hears_of_no_others() {
             FrameListener::arp(index).unwrap(),
         )
     });
-    let (sender, target, target_v6) = pair.here.inside(|| {
+    let (sender, target, target_v6) = pair.here.run_inside(|| {
         let index = index_of("eth0");
         let targets = (LinkTarget::new(index).unwrap(), LinkTarget::ipv6(index).unwrap());
         (FrameSender::open().unwrap(), targets.0, targets.1)
@@ -339,10 +343,10 @@ fn linux_a_listener_for_some_addresses_hears_of_no_others() {
 #[test]
 fn linux_a_listener_knows_the_hardware_address_that_its_interface_has_now() {
     let pair = Pair::new();
-    let listener = pair.here.inside(|| FrameListener::arp(index_of("eth0")).unwrap());
+    let listener = pair.here.run_inside(|| FrameListener::arp(index_of("eth0")).unwrap());
     assert_eq!(listener.hardware_address(), Ok(Some(lvsmesh_tests::link::mac(&pair.here))));
     let moved = [2, 0, 0, 0, 0, 0x77];
-    let output = pair.here.inside(|| {
+    let output = pair.here.run_inside(|| {
         let arguments = ["link", "set", "eth0", "address", "02:00:00:00:00:77"];
         std::process::Command::new("ip").args(arguments).output().unwrap()
     });
@@ -353,7 +357,7 @@ fn linux_a_listener_knows_the_hardware_address_that_its_interface_has_now() {
 #[test]
 fn linux_sending_where_nothing_is_says_so() {
     let node = Namespace::new().unwrap();
-    node.inside(|| {
+    node.run_inside(|| {
         let sender = FrameSender::open().unwrap();
         let frame = arp::gratuitous([2, 0, 0, 0, 0, 1], VIP);
         assert_eq!(sender.send(&LinkTarget::new(9999).unwrap(), &frame), Err(Errno::ENXIO));
@@ -366,11 +370,11 @@ fn linux_sending_where_nothing_is_says_so() {
 fn linux_each_namespace_has_sysctls_of_its_own() {
     let [one, two] = [(); 2].map(|()| Namespace::new().unwrap());
     let ignore = sysctl::interface("lo", "arp_ignore").unwrap();
-    let before = two.inside(|| sysctl::read(&ignore).unwrap());
+    let before = two.run_inside(|| sysctl::read(&ignore).unwrap());
     let value = before.unwrap_or(0) + 1;
-    one.inside(|| sysctl::write(&ignore, value).unwrap());
-    assert_eq!(one.inside(|| sysctl::read(&ignore).unwrap()), Some(value));
-    assert_eq!(two.inside(|| sysctl::read(&ignore).unwrap()), before);
+    one.run_inside(|| sysctl::write(&ignore, value).unwrap());
+    assert_eq!(one.run_inside(|| sysctl::read(&ignore).unwrap()), Some(value));
+    assert_eq!(two.run_inside(|| sysctl::read(&ignore).unwrap()), before);
 }
 
 /// Protocol, in hexadecimal, and bytes queued of each packet socket in this thread's namespace (`packet_seq_show`, net/packet/af_packet.c).

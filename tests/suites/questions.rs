@@ -46,11 +46,12 @@ fn heard(socket: &NeighbourRequestSocket) -> Vec<Vec<u8>> {
 #[test]
 fn linux_the_kernel_passes_requests_for_these_addresses_alone() {
     let pair = Pair::new();
-    let socket = pair.here.inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &VIPS).unwrap());
+    let socket =
+        pair.here.run_inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &VIPS).unwrap());
     let mac = link::mac(&pair.here);
     let (sender, target) = pair
         .there
-        .inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
+        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
     let ask = |target_address, operation, to: Mac| {
         sender.send(&target, &request(target_address, operation).encode(to)).unwrap();
     };
@@ -66,7 +67,7 @@ fn linux_the_kernel_passes_requests_for_these_addresses_alone() {
     };
     ask(Ipv4Addr::new(192, 0, 2, 77), Operation::Request, BROADCAST);
     ask(VIPS[0], Operation::Reply, BROADCAST);
-    link::promiscuous(&pair.here, "eth0");
+    link::enable_promiscuous_mode(&pair.here, "eth0");
     ask(VIPS[0], Operation::Request, [2, 0, 0, 0, 0, 0x77]);
     all();
     let asked: Vec<Ipv4Addr> =
@@ -94,10 +95,11 @@ fn linux_of_more_addresses_than_a_filter_takes_none_is_overheard() {
     // Three instructions each; 4096 are allowed.
     let many: Vec<Ipv4Addr> =
         (1..=1500).map(|n: u16| Ipv4Addr::from(0x0a00_0000 + u32::from(n))).collect();
-    let socket = pair.here.inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &many).unwrap());
+    let socket =
+        pair.here.run_inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &many).unwrap());
     let (sender, target) = pair
         .there
-        .inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
+        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
     let ask = |address, operation| {
         sender.send(&target, &request(address, operation).encode(BROADCAST)).unwrap();
     };
@@ -116,12 +118,13 @@ fn linux_the_kernel_passes_solicitations_for_these_addresses_alone() {
     let pair = Pair::new();
     let vips = [v6(0x100), v6(0x101)];
     let groups: BTreeSet<Ipv6Addr> = vips.iter().copied().map(solicited_node).collect();
-    let socket =
-        pair.here.inside(|| NeighbourRequestSocket::ndp(index_of("eth0"), &vips, &groups).unwrap());
+    let socket = pair
+        .here
+        .run_inside(|| NeighbourRequestSocket::ndp(index_of("eth0"), &vips, &groups).unwrap());
     socket.listen().unwrap();
     let (sender, target) = pair
         .there
-        .inside(|| (FrameSender::open().unwrap(), LinkTarget::ipv6(index_of("eth0")).unwrap()));
+        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::ipv6(index_of("eth0")).unwrap()));
     // The last differs in one word each.
     let others = [v6(0x102), Ipv6Addr::new(0x2001, 0xdb9, 0, 0, 0, 0, 0x1, 0x100)];
     for vip in others.into_iter().chain(vips) {
@@ -135,7 +138,8 @@ fn linux_the_kernel_passes_solicitations_for_these_addresses_alone() {
 #[test]
 fn linux_the_hardware_address_is_the_one_of_this_moment() {
     let pair = Pair::new();
-    let socket = pair.here.inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &VIPS).unwrap());
+    let socket =
+        pair.here.run_inside(|| NeighbourRequestSocket::arp(index_of("eth0"), &VIPS).unwrap());
     assert_eq!(socket.hardware_address().unwrap(), Some(link::mac(&pair.here)));
     let new = [2, 0, 0, 0, 0, 0x42];
     link::set_mac(&pair.here, "eth0", new);
@@ -145,7 +149,7 @@ fn linux_the_hardware_address_is_the_one_of_this_moment() {
 #[test]
 fn linux_questions_on_an_interface_that_is_not_there_are_refused() {
     let node = lvsmesh_tests::netns::Namespace::new().unwrap();
-    node.inside(|| {
+    node.run_inside(|| {
         let refused = NeighbourRequestSocket::arp(9999, &VIPS).unwrap_err();
         assert_eq!(refused.errno(), Some(Errno::ENODEV), "{refused}");
         let refused = NeighbourRequestSocket::ndp(9999, &[v6(1)], &[solicited_node(v6(1))].into());

@@ -11,47 +11,41 @@ use nix::sys::signal::Signal;
 use crate::lab::{Lab, Node};
 use crate::netns::Namespace;
 use crate::pace;
-use crate::pki::Files;
-use crate::process::{Process, program};
+use crate::pki::CertificateFiles;
+use crate::process::{Process, binary_path};
 
-/// What an agent's configuration says, besides its machine's address and directories.
+/// Settings for an agent's `agent.toml`, apart from its addresses and directories.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// `director`, `realserver`.
+    /// `director`, `realserver` or both.
     pub roles: Vec<&'static str>,
-    /// Certificates; none: `--insecure`.
-    pub tls: Option<Files>,
-    /// Lease timing: a profile's name, or P in milliseconds, or P, L and the beat, as in `60/47/5`.
+    /// Certificate files. With `None`, the agent runs with `--insecure`.
+    pub tls: Option<CertificateFiles>,
+    /// Lease timing: a profile name, the promise in ms, or promise/lease/heartbeat in ms, as in `60/47/5`.
     pub profile: String,
-    /// Real-time priority for the lease thread and the guard.
+    /// Whether the lease thread and the guard run at real-time priority.
     pub realtime: bool,
-    /// The kernel keeps the lease's end, where it can.
-    pub gate: bool,
-    /// An OTLP receiver.
-    pub otlp: Option<String>,
+    /// Whether the egress filter enforces lease expiry, if the kernel supports it.
+    pub egress_filter: bool,
+    pub otlp_endpoint: Option<String>,
 }
 
-/// An agent that may be started, killed and started again; it is killed with its lab.
+/// An `lvs-agent` process that a test can start, kill and restart. It is killed when its lab is dropped.
 #[derive(Debug)]
 pub struct Agent {
-    /// Its node's name.
     pub name: String,
     namespace: Namespace,
     directory: PathBuf,
-    run: PathBuf,
-    secure: bool,
-    release: Option<PathBuf>,
-    files: Option<u32>,
-    trusted: Option<PathBuf>,
+    run_directory: PathBuf,
+    uses_tls: bool,
+    release_directory: Option<PathBuf>,
+    max_open_files: Option<u32>,
+    trusted_ca: Option<PathBuf>,
     process: Option<Process>,
 }
 
 impl Agent {
-    /// Writes the configuration; starts nothing.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be written.
+    /// Writes the configuration, but does not start the agent.
     #[must_use]
     pub fn new(lab: &Lab, node: &Node, settings: &Settings) -> Self {
         let directory = lab.directory(&node.name);
@@ -59,177 +53,160 @@ impl Agent {
             name: node.name.clone(),
             namespace: node.namespace.clone(),
             directory,
-            run: lab.run_directory(&node.name),
-            secure: settings.tls.is_some(),
-            release: None,
-            files: None,
-            trusted: None,
+            run_directory: lab.run_directory(&node.name),
+            uses_tls: settings.tls.is_some(),
+            release_directory: None,
+            max_open_files: None,
+            trusted_ca: None,
             process: None,
         };
-        // A director is known by its management address alone, as `init` and `join` write it.
+        // A director lists only its management address, as `init` and `join` would write it.
         let mut addresses = vec![lab.agent_address(node).to_string()];
         addresses.extend(settings.roles.contains(&"realserver").then(|| node.address.to_string()));
         addresses.dedup();
-        let text = agent.configuration(&addresses, settings);
-        std::fs::write(agent.config(), text).expect("the lab's directory is writable");
+        let text = agent.render_config(&addresses, settings);
+        std::fs::write(agent.config_path(), text).expect("the lab's directory is writable");
         agent
     }
 
-    /// The directory in `/proc` of the running agent's thread of that name.
-    ///
-    /// # Panics
-    ///
-    /// If there is none.
+    /// Returns the `/proc` directory of the agent's thread called `name`. Panics if there is none.
     #[must_use]
-    pub fn thread(&self, name: &str) -> PathBuf {
+    pub fn thread_proc_path(&self, name: &str) -> PathBuf {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.process().pid()));
         let mut threads = threads.expect("the agent runs").flatten().map(|thread| thread.path());
-        let named = |thread: &PathBuf| {
+        let has_name = |thread: &PathBuf| {
             std::fs::read_to_string(thread.join("comm")).is_ok_and(|it| it.trim_end() == name)
         };
-        threads.find(named).unwrap_or_else(|| panic!("the agent has no thread {name}"))
+        threads.find(has_name).unwrap_or_else(|| panic!("the agent has no thread {name}"))
     }
 
-    fn configuration(&self, addresses: &[String], settings: &Settings) -> String {
+    fn render_config(&self, addresses: &[String], settings: &Settings) -> String {
         let mut text = format!(
             "name = {:?}\nroles = {:?}\naddresses = {addresses:?}\ndata_dir = {:?}\nrun_dir = {:?}\n",
             self.name,
             settings.roles,
-            self.data(),
-            self.run,
+            self.data_directory(),
+            self.run_directory,
         );
         if let Some(files) = &settings.tls {
-            let Files { ca, cert, key } = files;
+            let CertificateFiles { ca, cert, key } = files;
             let _infallible =
                 write!(text, "\n[tls]\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n");
         }
         let (profile, realtime) = (&settings.profile, settings.realtime);
-        let spans: Vec<_> = profile.split('/').map_while(|span| span.parse::<u64>().ok()).collect();
-        let timing = match spans[..] {
+        let durations_ms: Vec<_> =
+            profile.split('/').map_while(|part| part.parse::<u64>().ok()).collect();
+        let timing = match durations_ms[..] {
             [promise] => format!("promise_ms = {promise}"),
-            [promise, lease, beat] => {
-                format!("promise_ms = {promise}\nlease_ms = {lease}\nbeat_ms = {beat}")
+            [promise, lease, heartbeat] => {
+                format!("promise_ms = {promise}\nlease_ms = {lease}\nbeat_ms = {heartbeat}")
             }
             _ => format!("profile = {profile:?}"),
         };
         let _infallible = write!(text, "\n[beat]\n{timing}\nrealtime = {realtime}\n");
-        if !settings.gate {
+        if !settings.egress_filter {
             text.push_str("gate = false\n");
         }
         let log = std::env::var("LVSMESH_LOG").unwrap_or_else(|_| "info".to_owned());
         let _infallible = write!(text, "\n[telemetry]\nlog = {log:?}\n");
-        if let Some(endpoint) = &settings.otlp {
+        if let Some(endpoint) = &settings.otlp_endpoint {
             let _infallible = writeln!(text, "otlp_endpoint = {endpoint:?}");
         }
         text
     }
 
-    /// Has documents name files with secrets below that directory, which releases before this one cannot be told.
-    ///
-    /// # Panics
-    ///
-    /// If the configuration cannot be written.
-    pub fn keep_secrets_in(&self, directory: &Path) {
-        let config = std::fs::read_to_string(self.config()).expect("the configuration is there");
+    /// Sets the directory for the secret files that documents refer to. Older releases do not support this key.
+    pub fn set_secrets_directory(&self, directory: &Path) {
+        let config =
+            std::fs::read_to_string(self.config_path()).expect("the configuration is there");
         let config = format!("secrets = {directory:?}\n{config}");
-        std::fs::write(self.config(), config).expect("the lab's directory is writable");
+        std::fs::write(self.config_path(), config).expect("the lab's directory is writable");
     }
 
-    /// Runs without `--insecure` although it has no certificates: for a fleet with its own CA.
+    /// Runs without `--insecure` although no certificates are configured, for a fleet with its own CA.
     #[must_use]
     pub fn with_own_ca(self) -> Self {
-        Self { secure: true, ..self }
+        Self { uses_tls: true, ..self }
     }
 
-    /// The endpoint of its local socket.
+    /// Returns the endpoint of the agent's local control socket.
     #[must_use]
-    pub fn socket(&self) -> String {
-        format!("unix:{}", self.run.join("control.sock").display())
+    pub fn socket_endpoint(&self) -> String {
+        format!("unix:{}", self.run_directory.join("control.sock").display())
     }
 
-    /// From its next start on, runs the programs of that directory; `None`: those of this build.
-    pub fn install(&mut self, release: Option<&Path>) {
-        self.release = release.map(Path::to_owned);
+    /// Uses the binaries in `release` from the next start on. `None` selects this build.
+    pub fn set_release(&mut self, release: Option<&Path>) {
+        self.release_directory = release.map(Path::to_owned);
     }
 
-    /// From its next start on, lets it open no more files than that, whatever it asks for.
-    pub fn limit_files(&mut self, most: u32) {
-        self.files = Some(most);
+    /// Sets the soft and hard limits on open files, from the next start on.
+    pub fn limit_open_files(&mut self, max: u32) {
+        self.max_open_files = Some(max);
     }
 
-    /// From its next start on, believes servers as if that authority alone were in this machine's list.
-    pub fn trust(&mut self, authority: &Path) {
-        self.trusted = Some(authority.to_owned());
+    /// Replaces the agent's system trust store with this CA certificate, from the next start on.
+    pub fn trust_ca(&mut self, ca_file: &Path) {
+        self.trusted_ca = Some(ca_file.to_owned());
     }
 
-    /// Adds tables to its configuration.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be written.
-    pub fn configure(&self, more: &str) {
-        let config = std::fs::read_to_string(self.config()).expect("the configuration is there");
-        std::fs::write(self.config(), format!("{config}\n{more}"))
+    /// Appends TOML tables to `agent.toml`.
+    pub fn append_config(&self, tables: &str) {
+        let config =
+            std::fs::read_to_string(self.config_path()).expect("the configuration is there");
+        std::fs::write(self.config_path(), format!("{config}\n{tables}"))
             .expect("the lab's directory is writable");
     }
 
-    /// Its `agent.toml`.
     #[must_use]
-    pub fn config(&self) -> PathBuf {
+    pub fn config_path(&self) -> PathBuf {
         self.directory.join("agent.toml")
     }
 
-    /// Its data directory.
     #[must_use]
-    pub fn data(&self) -> PathBuf {
+    pub fn data_directory(&self) -> PathBuf {
         self.directory.join("data")
     }
 
-    fn log(&self) -> PathBuf {
+    fn log_path(&self) -> PathBuf {
         self.directory.join("agent.log")
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let name = "lvs-agent";
-        let file =
-            self.release.as_ref().map_or_else(|| program(name), |release| release.join(name));
-        let mut command = match self.files {
+        let file = self
+            .release_directory
+            .as_ref()
+            .map_or_else(|| binary_path(name), |release| release.join(name));
+        let mut command = match self.max_open_files {
             None => Command::new(file),
-            Some(most) => {
+            Some(max) => {
                 let mut command = Command::new("prlimit");
-                command.arg(format!("--nofile={most}:{most}")).arg(file);
+                command.arg(format!("--nofile={max}:{max}")).arg(file);
                 command
             }
         };
-        if let Some(authority) = &self.trusted {
-            command.env("SSL_CERT_FILE", authority);
+        if let Some(ca_file) = &self.trusted_ca {
+            command.env("SSL_CERT_FILE", ca_file);
         }
-        command.args(arguments).arg("--config").arg(self.config());
-        if !self.secure {
+        command.args(arguments).arg("--config").arg(self.config_path());
+        if !self.uses_tls {
             command.arg("--insecure");
         }
         command
     }
 
-    /// Runs `lvs-agent ARGUMENTS --config …` to its end.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started.
+    /// Runs `lvs-agent ARGUMENTS --config …` and waits for it to exit.
     #[must_use]
-    pub fn once(&self, arguments: &[&str]) -> Output {
+    pub fn run_subcommand(&self, arguments: &[&str]) -> Output {
         self.namespace
-            .inside(|| self.command(arguments).output())
+            .run_inside(|| self.command(arguments).output())
             .expect("the agent's program can be started")
     }
 
-    /// As [`Self::once`], and expects success.
-    ///
-    /// # Panics
-    ///
-    /// If it fails; says what it printed.
-    pub fn succeed(&self, arguments: &[&str]) {
-        let output = self.once(arguments);
+    /// Like [`Self::run_subcommand`], but panics with the error output if the command fails.
+    pub fn run_subcommand_ok(&self, arguments: &[&str]) {
+        let output = self.run_subcommand(arguments);
         assert!(
             output.status.success(),
             "lvs-agent {arguments:?} on {}: {}\n{}",
@@ -239,24 +216,21 @@ impl Agent {
         );
     }
 
-    /// Makes this node the first of a fleet.
+    /// Creates a fleet with this node as its first member.
     pub fn init(&self, fleet: &str) {
-        self.succeed(&["init", "--fleet", fleet]);
+        self.run_subcommand_ok(&["init", "--fleet", fleet]);
     }
 
     /// Adds this node to the fleet of the agent at `address`.
     pub fn join(&self, address: &str) {
-        self.succeed(&["join", address]);
+        self.run_subcommand_ok(&["join", address]);
     }
 
-    /// Starts `lvs-agent run` and waits until it says that it is ready, as systemd would.
-    ///
-    /// # Panics
-    ///
-    /// If it is not ready within 30 s (scaled), or ends.
+    /// Starts `lvs-agent run` and waits for its systemd readiness notification. Panics if the agent exits or is not
+    /// ready within 30 s (scaled).
     pub fn start(&mut self) {
         let notify = self.directory.join("notify");
-        // Of an earlier start.
+        // Remove the socket of an earlier start.
         let _absent = std::fs::remove_file(&notify);
         let socket = UnixDatagram::bind(&notify).expect("the lab's directory is writable");
         socket.set_read_timeout(Some(Duration::from_millis(100))).expect("the timeout is not zero");
@@ -266,17 +240,17 @@ impl Agent {
             &self.namespace,
             &format!("lvs-agent of {}", self.name),
             &mut command,
-            &self.log(),
+            &self.log_path(),
         );
         let mut process = process.unwrap_or_else(|error| panic!("{error}"));
         let mut buffer = [0_u8; 1024];
-        let ready = pace::within(Duration::from_secs(30), || {
-            if let Some(status) = process.ended() {
+        let ready = pace::poll_until(Duration::from_secs(30), || {
+            if let Some(status) = process.try_wait() {
                 return Some(Err(status));
             }
             let length = socket.recv(&mut buffer).ok()?;
-            let said = String::from_utf8_lossy(&buffer[..length]);
-            said.lines().any(|line| line == "READY=1").then_some(Ok(()))
+            let notification = String::from_utf8_lossy(&buffer[..length]);
+            notification.lines().any(|line| line == "READY=1").then_some(Ok(()))
         });
         match ready {
             Some(Ok(())) => self.process = Some(process),
@@ -289,82 +263,66 @@ impl Agent {
         }
     }
 
-    /// The running agent.
-    ///
-    /// # Panics
-    ///
-    /// If it was not started, or was ended by [`Self::end`].
+    /// Returns the agent's process. Panics if the agent was not started, or was stopped by [`Self::stop_with`].
     #[must_use]
     pub fn process(&self) -> &Process {
         self.process.as_ref().unwrap_or_else(|| panic!("the agent of {} does not run", self.name))
     }
 
-    /// Whether it was started and not ended.
+    /// Whether the test has started the agent and not stopped it.
     #[must_use]
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Sends a signal and waits for the end.
-    pub fn end(&mut self, signal: Signal) -> ExitStatus {
+    /// Sends a signal and waits for the agent to exit.
+    pub fn stop_with(&mut self, signal: Signal) -> ExitStatus {
         let mut process = self
             .process
             .take()
             .unwrap_or_else(|| panic!("the agent of {} does not run", self.name));
-        process.end(signal)
+        process.stop_with(signal)
     }
 
-    /// Serves the fleet's page from now on, on port 7403.
-    ///
-    /// # Panics
-    ///
-    /// If its configuration cannot be changed.
-    pub fn serve_page(&mut self) {
-        let file = self.config();
+    /// Enables the web UI on port 7403 and restarts the agent.
+    pub fn enable_web_ui(&mut self) {
+        let file = self.config_path();
         let config = std::fs::read_to_string(&file).expect("the configuration is there");
         std::fs::write(&file, format!("{config}\n[listen]\npage = \"0.0.0.0:7403\"\n"))
             .expect("the lab's directory is writable");
         self.restart();
     }
 
-    /// Ends it cleanly and starts it again.
+    /// Stops the agent with SIGTERM and starts it again.
     pub fn restart(&mut self) {
-        self.end(Signal::SIGTERM);
+        self.stop_with(Signal::SIGTERM);
         self.start();
     }
 
-    /// Starts it again if it was started and has ended by itself, or by its guard; says whether it had.
-    pub fn start_again_if_ended(&mut self) -> bool {
-        let ended = self.process.as_mut().is_some_and(|process| process.ended().is_some());
-        if ended {
+    /// Restarts the agent if it has exited by itself or was killed by its guard. Returns whether it had exited.
+    pub fn restart_if_exited(&mut self) -> bool {
+        let has_exited = self.process.as_mut().is_some_and(|process| process.try_wait().is_some());
+        if has_exited {
             self.process = None;
             self.start();
         }
-        ended
+        has_exited
     }
 
-    /// Takes its disk away: identity, log, records.
-    ///
-    /// # Panics
-    ///
-    /// If it runs.
-    pub fn lose_disk(&self) {
-        assert!(!self.runs(), "an agent must be down before its disk is taken away");
-        for directory in [self.data(), self.run.clone()] {
+    /// Deletes the agent's identity, log and records. Panics if the agent is running.
+    pub fn wipe_disk(&self) {
+        assert!(!self.is_running(), "an agent must be down before its disk is taken away");
+        for directory in [self.data_directory(), self.run_directory.clone()] {
             if directory.exists() {
                 std::fs::remove_dir_all(&directory).expect("the lab's directory is writable");
             }
         }
     }
 
-    /// Delays these system calls of one thread until the result is dropped.
-    ///
-    /// # Panics
-    ///
-    /// Without strace.
+    /// Delays the given system calls of one thread until the returned process is dropped. Needs strace.
     #[must_use]
     pub fn delay_system_calls(&self, thread: &str, calls: &str, delay: Duration) -> Process {
-        let thread = self.thread(thread);
+        let thread = self.thread_proc_path(thread);
         let inject = format!("inject={calls}:delay_enter={}", delay.as_micros());
         let mut command = Command::new("strace");
         command.args(["-o", "/dev/null", "-e", &format!("trace={calls}"), "-e", &inject, "-p"]);
@@ -379,13 +337,12 @@ impl Agent {
         strace
     }
 
-    /// Everything that it has logged.
+    /// Returns the agent's complete log.
     #[must_use]
-    pub fn logged(&self) -> String {
-        std::fs::read_to_string(self.log()).unwrap_or_default()
+    pub fn read_log(&self) -> String {
+        std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// Where its files are.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory

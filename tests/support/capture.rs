@@ -1,4 +1,4 @@
-//! ARP, neighbour discovery and VRRP frames, as they enter the switch.
+//! Captures ARP, neighbour discovery and VRRP frames as they enter the switch.
 
 use std::collections::BTreeMap;
 use std::io::IoSliceMut;
@@ -20,7 +20,7 @@ use crate::netns::Namespace;
 use crate::pace;
 use crate::split_brain::Detector;
 
-/// Drops IPv4 other than VRRP, and frames on their way out of the switch: only the way in identifies the sender.
+/// Drops IPv4 other than VRRP. Also drops outgoing frames, because only the ingress port identifies the sender.
 const FILTER: [SockFilter; 8] = {
     let (load_word, load_half, load_byte, jump_if_equal, keep) = (0x20, 0x28, 0x30, 0x15, 0x06);
     let (packet_type, outgoing) = (0xffff_f004, libc::PACKET_OUTGOING as u32);
@@ -36,53 +36,41 @@ const FILTER: [SockFilter; 8] = {
     ]
 };
 
-/// More frames than the socket's buffer holds.
-const BACKLOG: u32 = 150_000;
+/// Upper bound on the number of frames in the socket's buffer.
+const MAX_BACKLOG: u32 = 150_000;
 
-/// A frame that a node sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
-    /// When it was read from the switch.
-    pub at: Instant,
-    /// The node behind the port it came in by.
-    pub from: String,
-    /// What it was.
+pub struct CapturedFrame {
+    pub captured_at: Instant,
+    /// Name of the node on the ingress port.
+    pub sender: String,
     pub frame: Frame,
 }
 
-/// The frames that the lab looks at.
+/// The kinds of frame that a [`Capture`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// ARP (RFC 826).
     Arp {
-        /// A reply, not a request.
+        /// Whether this is a reply rather than a request.
         reply: bool,
         /// Sender protocol address.
         sender: Ipv4Addr,
-        /// Target protocol address; the sender's own in a gratuitous ARP.
+        /// Target protocol address. Equals `sender` in a gratuitous ARP.
         target: Ipv4Addr,
-        /// Hardware address of who asks: a request's sender, a reply's target.
+        /// MAC address of the requester: the sender of a request, or the target of a reply.
         asker: [u8; 6],
     },
-    /// A neighbour solicitation (RFC 4861 §4.3) that is no test for duplicates.
-    Solicitation {
-        /// The address that is asked for.
-        target: Ipv6Addr,
-    },
+    /// A neighbour solicitation (RFC 4861 §4.3), excluding duplicate address detection.
+    Solicitation { target: Ipv6Addr },
     /// A neighbour advertisement (RFC 4861 §4.4).
-    Neighbour {
-        /// The address that it is about.
-        target: Ipv6Addr,
-        /// It answers a solicitation.
-        solicited: bool,
-    },
+    Neighbour { target: Ipv6Addr, solicited: bool },
     /// A VRRP advertisement (RFC 3768, RFC 9568) over IPv4 or IPv6.
     Advert {
         /// 2 or 3.
         version: u8,
-        /// Virtual router id.
         vrid: u8,
-        /// 0: the sender gives up.
+        /// Priority 0 announces that the sender stops being master.
         priority: u8,
     },
 }
@@ -105,9 +93,9 @@ impl Frame {
                 })
             }
             0x0800 if *payload.get(9)? == 112 => {
-                Self::advert(payload.get(usize::from(payload.first()? & 0x0f) * 4..)?)
+                Self::parse_advert(payload.get(usize::from(payload.first()? & 0x0f) * 4..)?)
             }
-            0x86dd if *payload.get(6)? == 112 => Self::advert(payload.get(40..)?),
+            0x86dd if *payload.get(6)? == 112 => Self::parse_advert(payload.get(40..)?),
             0x86dd if *payload.get(6)? == 58 => {
                 let message = payload.get(40..)?;
                 let target: [u8; 16] = message.get(8..24)?.try_into().ok()?;
@@ -122,7 +110,7 @@ impl Frame {
         }
     }
 
-    fn advert(message: &[u8]) -> Option<Self> {
+    fn parse_advert(message: &[u8]) -> Option<Self> {
         Some(Self::Advert {
             version: message.first()? >> 4,
             vrid: *message.get(1)?,
@@ -130,9 +118,9 @@ impl Frame {
         })
     }
 
-    /// Whether it asks who has the address.
+    /// Whether this is an ARP request or a neighbour solicitation for `address`.
     #[must_use]
-    pub fn asks_for(&self, address: IpAddr) -> bool {
+    pub fn is_request_for(&self, address: IpAddr) -> bool {
         match *self {
             Self::Arp { reply: false, sender, target, .. } => {
                 target == address && sender != address
@@ -142,9 +130,9 @@ impl Frame {
         }
     }
 
-    /// Whether its sender says, being asked, that it has the address.
+    /// Whether this is a solicited ARP reply or neighbour advertisement for `address`.
     #[must_use]
-    pub fn answers_for(&self, address: IpAddr) -> bool {
+    pub fn is_reply_for(&self, address: IpAddr) -> bool {
         match *self {
             Self::Arp { reply: true, sender, target, .. } => sender == address && target != address,
             Self::Neighbour { target, solicited } => solicited && target == address,
@@ -153,17 +141,18 @@ impl Frame {
     }
 }
 
-/// An address that is asked for and, with ARP, the requester's hardware address, which the reply repeats.
-type Request = (IpAddr, Option<[u8; 6]>);
+/// The requested address and, for ARP, the requester's MAC address, which the reply repeats.
+type RequestKey = (IpAddr, Option<[u8; 6]>);
 
-/// Who has answered the latest request of each kind. A requester asks again only after the answers to its last request are due.
+/// The nodes that answered the latest request with each key. A requester retries only after the replies to its previous
+/// request are due.
 #[derive(Debug, Default)]
-struct Responders(BTreeMap<Request, Vec<String>>);
+struct Responders(BTreeMap<RequestKey, Vec<String>>);
 
 impl Responders {
-    /// Follows one frame. If it is another machine's answer to a request that was answered already, returns the address and all who answered.
-    fn follow(&mut self, from: &str, frame: Frame) -> Option<(IpAddr, &[String])> {
-        let request: Request = match frame {
+    /// Records a frame. If it makes a double answer, returns the address and all nodes that answered the request.
+    fn record(&mut self, from: &str, frame: Frame) -> Option<(IpAddr, &[String])> {
+        let request: RequestKey = match frame {
             Frame::Arp { reply: false, target, asker, .. } => (target.into(), Some(asker)),
             Frame::Arp { reply: true, sender, asker, .. } => (sender.into(), Some(asker)),
             Frame::Solicitation { target } | Frame::Neighbour { target, .. } => {
@@ -172,10 +161,10 @@ impl Responders {
             Frame::Advert { .. } => return None,
         };
         let (address, _) = request;
-        if frame.asks_for(address) {
+        if frame.is_request_for(address) {
             self.0.insert(request, Vec::new());
         }
-        let machines = self.0.get_mut(&request).filter(|_| frame.answers_for(address))?;
+        let machines = self.0.get_mut(&request).filter(|_| frame.is_reply_for(address))?;
         if machines.iter().any(|machine| machine == from) {
             return None;
         }
@@ -184,11 +173,12 @@ impl Responders {
     }
 }
 
-/// A running recording; ends when dropped. Fails the test if two machines answer one request, for any address: see [`crate::split_brain`].
+/// A packet capture that runs until it is dropped. Fails the test if two machines answer one request for any address.
+/// See [`crate::split_brain`].
 #[derive(Debug)]
 pub struct Capture {
-    seen: Arc<Mutex<Vec<Seen>>>,
-    lost: Arc<AtomicU32>,
+    frames: Arc<Mutex<Vec<CapturedFrame>>>,
+    dropped_frames: Arc<AtomicU32>,
     detector: Arc<Detector>,
     stop: Arc<AtomicBool>,
     reader: Option<JoinHandle<()>>,
@@ -200,11 +190,11 @@ impl Capture {
         ports: BTreeMap<u32, String>,
         tolerated: &[String],
     ) -> Self {
-        let seen = Arc::new(Mutex::new(Vec::new()));
+        let frames = Arc::new(Mutex::new(Vec::new()));
         let detector = Arc::new(Detector::new(tolerated));
         let stop = Arc::new(AtomicBool::new(false));
-        // Opened before this returns, so that nothing sent from now on is missed.
-        let socket = switch.inside(|| {
+        // Open the socket before returning, so that no later frame is missed.
+        let socket = switch.run_inside(|| {
             socket(
                 AddressFamily::Packet,
                 SockType::Raw,
@@ -215,36 +205,37 @@ impl Capture {
         });
         setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))
             .expect("a receive timeout can be set");
-        // Beyond `net/core/rmem_max`, which root may: a reader that has to wait for the processor must not lose what was seen.
+        // Exceed `net/core/rmem_max`, as root may, so that no frames are lost while the reader waits for a CPU.
         setsockopt(&socket, sockopt::RcvBufForce, &(32 << 20)).expect("root may set any buffer");
         setsockopt(&socket, sockopt::RxqOvfl, &1).expect("drops can be counted");
         SockRef::from(&socket).attach_filter(&FILTER).expect("the filter is valid");
-        let lost = Arc::new(AtomicU32::new(0));
-        let dropped = Arc::clone(&lost);
-        let (writer, ended, alarm) = (Arc::clone(&seen), Arc::clone(&stop), Arc::clone(&detector));
+        let dropped_frames = Arc::new(AtomicU32::new(0));
+        let drop_counter = Arc::clone(&dropped_frames);
+        let (thread_frames, stop_flag, thread_detector) =
+            (Arc::clone(&frames), Arc::clone(&stop), Arc::clone(&detector));
         let reader = std::thread::spawn(move || {
-            pace::hasten();
+            pace::raise_thread_priority();
             let mut buffer = [0_u8; 256];
             let mut control = nix::cmsg_space!(u32);
             let mut responders = Responders::default();
-            let mut backlog = BACKLOG;
+            let mut backlog = MAX_BACKLOG;
             while backlog > 0 {
                 // Frames that are queued when the capture ends are still checked.
-                let ending = ended.load(Ordering::Relaxed);
-                backlog -= u32::from(ending);
-                let flags = if ending { MsgFlags::MSG_DONTWAIT } else { MsgFlags::empty() };
+                let is_stopping = stop_flag.load(Ordering::Relaxed);
+                backlog -= u32::from(is_stopping);
+                let flags = if is_stopping { MsgFlags::MSG_DONTWAIT } else { MsgFlags::empty() };
                 let mut parts = [IoSliceMut::new(&mut buffer)];
                 let control = Some(control.as_mut_slice());
                 let message =
                     match recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut parts, control, flags) {
                         Ok(message) => message,
-                        Err(_) if ending => break,
+                        Err(_) if is_stopping => break,
                         Err(_) => continue,
                     };
-                let at = Instant::now();
+                let captured_at = Instant::now();
                 if let Some(ControlMessageOwned::RxqOvfl(total)) =
                     message.cmsgs().expect("the counter fits").next()
-                    && dropped.swap(total, Ordering::Relaxed) != total
+                    && drop_counter.swap(total, Ordering::Relaxed) != total
                 {
                     // A lost request would make its answer look like a second answer to the request before it.
                     responders = Responders::default();
@@ -256,77 +247,78 @@ impl Capture {
                     continue;
                 };
                 if let Some(frame) = buffer.get(..length).and_then(Frame::parse) {
-                    if let Some((address, machines)) = responders.follow(node, frame) {
+                    if let Some((address, machines)) = responders.record(node, frame) {
                         let request =
                             format!("one request for {address}, the second with {frame:?}");
-                        alarm.double_answer(&request, machines);
+                        thread_detector.record_double_answer(&request, machines);
                     }
-                    let mut seen = writer.lock().unwrap_or_else(PoisonError::into_inner);
-                    seen.push(Seen { at, from: node.clone(), frame });
+                    let mut frames = thread_frames.lock().unwrap_or_else(PoisonError::into_inner);
+                    frames.push(CapturedFrame { captured_at, sender: node.clone(), frame });
                 }
             }
         });
-        Self { seen, lost, detector, stop, reader: Some(reader) }
+        Self { frames, dropped_frames, detector, stop, reader: Some(reader) }
     }
 
-    /// Everything seen until now, oldest first.
+    /// Returns all captured frames, oldest first.
     #[must_use]
-    pub fn frames(&self) -> Vec<Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn frames(&self) -> Vec<CapturedFrame> {
+        self.frames.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How many frames were seen until now.
     #[must_use]
-    pub fn count(&self) -> usize {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner).len()
+    pub fn frame_count(&self) -> usize {
+        self.frames.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// How many frames the kernel has dropped because the reader fell behind.
+    /// Number of frames that the kernel dropped because the reader fell behind.
     #[must_use]
-    pub fn lost(&self) -> u32 {
-        self.lost.load(Ordering::Relaxed)
+    pub fn dropped_frames(&self) -> u32 {
+        self.dropped_frames.load(Ordering::Relaxed)
     }
 
-    /// What was seen after the first `count` frames.
+    /// Returns the captured frames after the first `count`.
     #[must_use]
-    pub fn after(&self, count: usize) -> Vec<Seen> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.get(count..).unwrap_or_default().to_vec()
+    pub fn frames_after(&self, count: usize) -> Vec<CapturedFrame> {
+        let frames = self.frames.lock().unwrap_or_else(PoisonError::into_inner);
+        frames.get(count..).unwrap_or_default().to_vec()
     }
 
-    /// Who sent adverts in the last `span`, and with what.
+    /// Returns the adverts captured within the last `max_age`.
     #[must_use]
-    pub fn adverts(&self, span: Duration) -> Vec<Seen> {
+    pub fn recent_adverts(&self, max_age: Duration) -> Vec<CapturedFrame> {
         let mut frames = self.frames();
-        frames
-            .retain(|seen| matches!(seen.frame, Frame::Advert { .. }) && seen.at.elapsed() <= span);
+        frames.retain(|captured| {
+            matches!(captured.frame, Frame::Advert { .. })
+                && captured.captured_at.elapsed() <= max_age
+        });
         frames
     }
 
-    /// Double answers for `address`, tolerated ones included: when, and who answered.
+    /// Returns the time and the responders of each double answer for `address`, including tolerated ones.
     #[must_use]
-    pub fn answered_twice(&self, address: impl Into<IpAddr>) -> Vec<(Instant, Vec<String>)> {
+    pub fn double_answers(&self, address: impl Into<IpAddr>) -> Vec<(Instant, Vec<String>)> {
         let address = address.into();
         let mut responders = Responders::default();
-        let double = |seen: Seen| {
-            let (asked, machines) = responders.follow(&seen.from, seen.frame)?;
-            (asked == address).then(|| (seen.at, machines.to_vec()))
+        let to_double_answer = |captured: CapturedFrame| {
+            let (requested, machines) = responders.record(&captured.sender, captured.frame)?;
+            (requested == address).then(|| (captured.captured_at, machines.to_vec()))
         };
-        self.frames().into_iter().filter_map(double).collect()
+        self.frames().into_iter().filter_map(to_double_answer).collect()
     }
 
-    /// Who answered requests for `address`, in order, each node once for each unbroken run of answers, with their number.
+    /// Returns the nodes that answered for `address`, in order, as a name and a count per run of consecutive replies.
     #[must_use]
-    pub fn answering(&self, address: impl Into<IpAddr>) -> Vec<(String, usize)> {
+    pub fn responder_runs(&self, address: impl Into<IpAddr>) -> Vec<(String, usize)> {
         let address = address.into();
         let mut runs: Vec<(String, usize)> = Vec::new();
-        for seen in self.frames() {
-            if !seen.frame.answers_for(address) {
+        for captured in self.frames() {
+            if !captured.frame.is_reply_for(address) {
                 continue;
             }
             match runs.last_mut() {
-                Some((node, count)) if *node == seen.from => *count += 1,
-                _ => runs.push((seen.from, 1)),
+                Some((node, count)) if *node == captured.sender => *count += 1,
+                _ => runs.push((captured.sender, 1)),
             }
         }
         runs
@@ -339,7 +331,7 @@ impl Drop for Capture {
         if let Some(reader) = self.reader.take() {
             let _ended = reader.join();
         }
-        self.detector.conclude();
+        self.detector.assert_no_split_brain();
     }
 }
 
@@ -349,7 +341,7 @@ mod tests {
 
     #[cfg(feature = "privileged")]
     #[test]
-    fn an_overflow_is_counted_and_is_not_a_split_brain() {
+    fn buffer_overflow_is_counted_and_not_reported_as_split_brain() {
         use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet};
         use lvsmesh_kernel::raw::{FrameSender, LinkTarget};
 
@@ -357,7 +349,7 @@ mod tests {
 
         let lab = crate::Lab::new(&[LVS_1, LVS_2, CLIENT]);
         let [first, second, client] = [LVS_1, LVS_2, CLIENT].map(|(name, _)| {
-            let (sender, link) = lab.node(name).namespace.inside(|| {
+            let (sender, link) = lab.node(name).namespace.run_inside(|| {
                 let index = nix::net::if_::if_nametoindex("eth0").unwrap();
                 (FrameSender::open().unwrap(), LinkTarget::new(index).unwrap())
             });
@@ -379,24 +371,24 @@ mod tests {
         };
         let capture = lab.capture();
 
-        // The reader waits for this lock, and loses the last request.
-        let stalled = capture.seen.lock().unwrap();
+        // The reader blocks on this lock, so the last request is dropped.
+        let frames_lock = capture.frames.lock().unwrap();
         client(request(1));
         first(reply);
-        (0..BACKLOG).for_each(|_| client(request(2)));
+        (0..MAX_BACKLOG).for_each(|_| client(request(2)));
         client(request(1));
-        drop(stalled);
+        drop(frames_lock);
         pace::eventually("the capture has both replies", Duration::from_secs(20), || {
             second(reply);
-            (capture.answering(VIP).len() == 2).then_some(())
+            (capture.responder_runs(VIP).len() == 2).then_some(())
         });
-        assert!(capture.lost() > 0);
+        assert!(capture.dropped_frames() > 0);
     }
 
     #[test]
-    fn only_answers_of_two_machines_to_one_request_are_a_double_answer() {
+    fn double_answer_requires_two_machines_replying_to_one_request() {
         let (vip, client) = (Ipv4Addr::new(192, 168, 3, 100), Ipv4Addr::new(192, 168, 3, 10));
-        let ask =
+        let request =
             |n| ("c", Frame::Arp { reply: false, sender: client, target: vip, asker: [n; 6] });
         let reply = |n| Frame::Arp { reply: true, sender: vip, target: client, asker: [n; 6] };
         let gratuitous = Frame::Arp { reply: true, sender: vip, target: vip, asker: [1; 6] };
@@ -405,25 +397,25 @@ mod tests {
         let advertise = |solicited| Frame::Neighbour { target, solicited };
         #[rustfmt::skip]
         let cases = [
-            ("two machines",        vec![ask(1), ("a", reply(1)), ("b", reply(1))],             true),
-            ("one machine twice",   vec![ask(1), ("a", reply(1)), ("a", reply(1))],             false),
-            ("a failover",          vec![ask(1), ("a", reply(1)), ask(1), ("b", reply(1))],     false),
-            ("two requesters",      vec![ask(1), ask(2), ("a", reply(1)), ("b", reply(2))],     false),
-            ("a late answer",       vec![ask(1), ("a", reply(1)), ask(2), ("b", reply(1))],     true),
-            ("gratuitous ARP",      vec![ask(1), ("a", reply(1)), ("b", gratuitous)],           false),
+            ("two machines",        vec![request(1), ("a", reply(1)), ("b", reply(1))],             true),
+            ("one machine twice",   vec![request(1), ("a", reply(1)), ("a", reply(1))],             false),
+            ("a failover",          vec![request(1), ("a", reply(1)), request(1), ("b", reply(1))],     false),
+            ("two requesters",      vec![request(1), request(2), ("a", reply(1)), ("b", reply(2))],     false),
+            ("a late answer",       vec![request(1), ("a", reply(1)), request(2), ("b", reply(1))],     true),
+            ("gratuitous ARP",      vec![request(1), ("a", reply(1)), ("b", gratuitous)],           false),
             ("IPv6",                vec![solicit, ("a", advertise(true)), ("b", advertise(true))],  true),
             ("IPv6, unsolicited",   vec![solicit, ("a", advertise(true)), ("b", advertise(false))], false),
         ];
-        for (why, frames, expected) in cases {
+        for (case, frames, expected) in cases {
             let mut responders = Responders::default();
             let found =
-                frames.iter().any(|(from, frame)| responders.follow(from, *frame).is_some());
-            assert_eq!(found, expected, "{why}");
+                frames.iter().any(|(from, frame)| responders.record(from, *frame).is_some());
+            assert_eq!(found, expected, "{case}");
         }
     }
 
     #[test]
-    fn neighbour_discovery_is_read_from_its_bytes() {
+    fn parses_neighbour_solicitation_and_advertisement() {
         let target = Ipv6Addr::new(0xfd00, 3, 0, 0, 0, 0, 0, 0x64);
         let frame = |source: Ipv6Addr, kind: u8, flags: u8| {
             let mut frame = vec![0_u8; 12];
@@ -434,19 +426,21 @@ mod tests {
             frame.extend(target.octets());
             Frame::parse(&frame)
         };
-        let asked = Frame::Solicitation { target };
-        assert_eq!(frame(Ipv6Addr::LOCALHOST, 135, 0), Some(asked));
+        let solicitation = Frame::Solicitation { target };
+        assert_eq!(frame(Ipv6Addr::LOCALHOST, 135, 0), Some(solicitation));
         assert_eq!(frame(Ipv6Addr::UNSPECIFIED, 135, 0), None, "a test for duplicates");
-        let answer = Frame::Neighbour { target, solicited: true };
-        assert_eq!(frame(target, 136, 0x60), Some(answer));
-        assert!(answer.answers_for(target.into()) && asked.asks_for(target.into()));
-        let unasked = Frame::Neighbour { target, solicited: false };
-        assert_eq!(frame(target, 136, 0x20), Some(unasked));
-        assert!(!unasked.answers_for(target.into()));
+        let advertisement = Frame::Neighbour { target, solicited: true };
+        assert_eq!(frame(target, 136, 0x60), Some(advertisement));
+        assert!(
+            advertisement.is_reply_for(target.into()) && solicitation.is_request_for(target.into())
+        );
+        let unsolicited = Frame::Neighbour { target, solicited: false };
+        assert_eq!(frame(target, 136, 0x20), Some(unsolicited));
+        assert!(!unsolicited.is_reply_for(target.into()));
     }
 
     #[test]
-    fn an_advert_and_an_arp_reply_are_read_from_their_bytes() {
+    fn parses_vrrp_advert_and_arp() {
         let mut advert = vec![0_u8; 12];
         advert.extend([
             0x08, 0x00, 0x45, 0, 0, 40, 0, 0, 0, 0, 255, 112, 0, 0, 192, 168, 3, 101, 224, 0, 0, 18,

@@ -1,4 +1,4 @@
-//! `lvsctl`, run on a machine of a lab, and what it says.
+//! Runs `lvsctl` on a lab machine and parses its output.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -6,73 +6,60 @@ use std::process::{Command, Output};
 use serde::Deserialize;
 
 use crate::netns::Namespace;
-use crate::pki::Files;
-use crate::process::{Process, program};
+use crate::pki::CertificateFiles;
+use crate::process::{Process, binary_path};
 
-/// Where lvsctl runs, whom it asks, and as whom.
+/// The namespace, endpoints and credentials with which `lvsctl` runs.
 #[derive(Clone, Debug)]
 pub struct Lvsctl {
-    /// Where it runs.
     pub namespace: Namespace,
     /// `ADDRESS:PORT` of agents, tried in this order.
     pub endpoints: Vec<String>,
-    /// An operator's certificate; none: `--insecure`.
-    pub identity: Option<Files>,
-    /// For the documents that it applies.
+    /// An operator's certificate. With `None`, lvsctl runs with `--insecure`.
+    pub identity: Option<CertificateFiles>,
+    /// Home directory, also used for applied documents and logs.
     pub directory: PathBuf,
-    /// An OTLP receiver for its own spans.
-    pub otlp: Option<String>,
-    /// Where the program is; `None`: that of this build.
-    pub release: Option<PathBuf>,
+    /// OTLP endpoint for lvsctl's own spans.
+    pub otlp_endpoint: Option<String>,
+    /// Directory of the `lvsctl` binary. `None` selects this build.
+    pub release_directory: Option<PathBuf>,
 }
 
-/// How a run of lvsctl ended.
+/// Exit code and output of an `lvsctl` command.
 #[derive(Clone, Debug)]
-pub struct Run {
-    /// Exit code; -1 if a signal ended it.
+pub struct CtlOutput {
+    /// Exit code, or -1 if the process was killed by a signal.
     pub code: i32,
-    /// What it printed.
+    /// Standard output.
     pub out: String,
-    /// What it complained about.
+    /// Standard error.
     pub err: String,
 }
 
-impl Run {
-    /// Expects success and returns what was printed.
-    ///
-    /// # Panics
-    ///
-    /// With any other exit code than 0.
+impl CtlOutput {
+    /// Asserts that the exit code is 0, and returns the standard output.
     #[must_use]
-    pub fn succeeded(self) -> String {
+    pub fn expect_success(self) -> String {
         assert_eq!(self.code, 0, "lvsctl failed\n{}{}", self.out, self.err);
         self.out
     }
 }
 
 impl Lvsctl {
-    /// Runs lvsctl to its end.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started.
+    /// Runs lvsctl and waits for it to exit.
     #[must_use]
-    pub fn run(&self, arguments: &[&str]) -> Run {
+    pub fn run(&self, arguments: &[&str]) -> CtlOutput {
         let mut command = self.command(arguments);
         let Output { status, stdout, stderr } =
-            self.namespace.inside(|| command.output()).expect("lvsctl can be started");
-        Run {
+            self.namespace.run_inside(|| command.output()).expect("lvsctl can be started");
+        CtlOutput {
             code: status.code().unwrap_or(-1),
             out: String::from_utf8_lossy(&stdout).into_owned(),
             err: String::from_utf8_lossy(&stderr).into_owned(),
         }
     }
 
-    /// Starts lvsctl, for what has no end of its own.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started.
+    /// Starts lvsctl in the background, for commands that do not exit by themselves.
     #[must_use]
     pub fn start(&self, arguments: &[&str]) -> Process {
         let log = self.directory.join(format!("{}.log", arguments.join("")));
@@ -80,55 +67,51 @@ impl Lvsctl {
             .unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// The command, for whoever wants to read while it runs.
+    /// Builds the command without running it, for callers that stream its output.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let name = "lvsctl";
-        let file = self.release.as_ref().map(|release| release.join(name));
-        let mut command = Command::new(file.unwrap_or_else(|| program(name)));
+        let file = self.release_directory.as_ref().map(|release| release.join(name));
+        let mut command = Command::new(file.unwrap_or_else(|| binary_path(name)));
         for endpoint in &self.endpoints {
             command.arg("--endpoint").arg(endpoint);
         }
         match &self.identity {
-            Some(Files { ca, cert, key }) => {
+            Some(CertificateFiles { ca, cert, key }) => {
                 command.arg("--ca").arg(ca).arg("--cert").arg(cert).arg("--key").arg(key);
             }
             None => {
                 command.arg("--insecure");
             }
         }
-        if let Some(endpoint) = &self.otlp {
+        if let Some(endpoint) = &self.otlp_endpoint {
             command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint);
         }
         command.args(arguments).env("HOME", &self.directory).env_remove("LVSCTL_ENDPOINTS");
         command
     }
 
-    /// `lvsctl apply -f` of a text, with more arguments.
-    ///
-    /// # Panics
-    ///
-    /// If the document cannot be written.
+    /// Writes `document` to a file and runs `lvsctl apply -f` on it.
     #[must_use]
-    pub fn apply(&self, document: &str, more: &[&str]) -> Run {
+    pub fn apply(&self, document: &str, extra_arguments: &[&str]) -> CtlOutput {
         let file = self.directory.join("document.yaml");
         std::fs::write(&file, document).expect("the lab's directory is writable");
         let file = file.to_string_lossy();
         let mut arguments = vec!["apply", "-f", &file];
-        arguments.extend(more);
+        arguments.extend(extra_arguments);
         self.run(&arguments)
     }
 
-    /// `lvsctl status -o json`, if any agent answers.
+    /// Returns the parsed output of `lvsctl status -o json`, or `None` if no agent responds.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         let run = self.run(&["status", "-o", "json"]);
-        // A fleet without a quorum has a status too, and an exit code of its own.
+        // Ignore the exit code, because a fleet without a quorum still prints a status.
         serde_json::from_str(&run.out).ok()
     }
 }
 
-/// `lvsctl status -o json`, as far as tests look at it.
+/// The fields of `lvsctl status -o json` that tests use.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
 #[expect(
@@ -251,15 +234,14 @@ pub struct NodeStatus {
 }
 
 impl Status {
-    /// A node by its name.
     #[must_use]
     pub fn node(&self, name: &str) -> Option<&NodeStatus> {
         self.nodes.iter().find(|node| node.name == name)
     }
 
-    /// Everything that it warns of, the fleet's and the nodes', in one text.
+    /// Returns the warnings of the fleet and of all nodes, one per line.
     #[must_use]
-    pub fn complaints(&self) -> String {
+    pub fn all_warnings(&self) -> String {
         let nodes = self.nodes.iter().flat_map(|node| &node.warnings);
         self.warnings.iter().chain(nodes).map(|line| format!("{line}\n")).collect()
     }

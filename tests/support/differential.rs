@@ -1,4 +1,5 @@
-//! One configuration under keepalived, and then imported under the packaged lvsmesh, with the same events. After each, both must look alike.
+//! Differential tests: run a configuration under keepalived, import it into the packaged lvsmesh, and replay the same
+//! events. The observed state must match after each event.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -7,88 +8,85 @@ use std::time::{Duration, Instant};
 
 use crate::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
-use crate::machine::{Machine, package};
-use crate::pace::{self, within};
-use crate::probe::{Echo, ask};
+use crate::machine::{Machine, package_path};
+use crate::pace::{self, poll_until};
+use crate::probe::{Echo, probe_once};
 
-/// The directors, of which a bench has two or three.
+/// The directors. A test uses the first two or all three.
 pub const DIRECTORS: [(&str, Ipv4Addr); 3] =
     [LVS_1, LVS_2, ("lvs-3", Ipv4Addr::new(192, 168, 3, 103))];
 
 /// The second real server.
 pub const RS_2: (&str, Ipv4Addr) = ("rs-2", Ipv4Addr::new(192, 168, 3, 4));
 
-/// Appends its user and its arguments to `/run/calls`; for a VRRP state also the addresses and routes at that moment.
-const RECORD: &str = r#"install /dev/stdin /usr/local/bin/record <<'END'
+/// Installs a script that appends its user and arguments to `/run/calls`. For a VRRP state change it also appends the
+/// current addresses and routes.
+const INSTALL_RECORD_SCRIPT: &str = r#"install /dev/stdin /usr/local/bin/record <<'END'
 #!/bin/sh
 [ "$1" = rs-2 ] || kernel=$(printf 'address show scope global\nroute show table all\n' | ip -4 -o -batch - |
   awk '$3 == "inet" { sub("/.*", "", $4); print $4 } / via / { print $1 }' | sort)
 echo $(id -un) $* $kernel >>/run/calls
 END"#;
 
-/// As in keepalived's own unit. Debian's kills `notify_stop` before it has done anything.
-const KILL_MODE: &str = "cd /etc/systemd/system; mkdir keepalived.service.d; printf '[Service]\\nKillMode=process\\n' >keepalived.service.d/kill.conf";
+/// Sets `KillMode` as in keepalived's upstream unit. Debian's unit kills `notify_stop` before it has done anything.
+const SET_KILL_MODE: &str = "cd /etc/systemd/system; mkdir keepalived.service.d; printf '[Service]\\nKillMode=process\\n' >keepalived.service.d/kill.conf";
 
-/// Both programs' routes and rules, without who has added them.
-const ROUTES: &str = "(ip -4 route show table all | grep -v 'table local'; ip rule) | grep -v 'dev vrrp' | sed -E 's/ proto [a-z0-9]+//; s/ linkdown//; s/ +$//' | sort";
+/// Lists routes and rules without their `proto`, which differs between the two programs.
+const LIST_ROUTES: &str = "(ip -4 route show table all | grep -v 'table local'; ip rule) | grep -v 'dev vrrp' | sed -E 's/ proto [a-z0-9]+//; s/ linkdown//; s/ +$//' | sort";
 
-/// A configuration, and what happens to it.
+/// A keepalived configuration and the events to replay against it.
 #[derive(Clone, Copy, Debug)]
-pub struct Setup {
+pub struct Scenario {
     /// `keepalived.conf`, in which `PRIORITY`, `OWN` and `PEER` are a director's priority, address and peer.
     pub config: &'static str,
-    /// Of each director.
+    /// VRRP priority of each director.
     pub priorities: &'static [u8],
-    /// Shell lines for each director, before its daemon starts.
+    /// Shell commands that run on each director before its daemon starts.
     pub prepare: &'static str,
-    /// How many real servers the holder has at first.
+    /// Initial number of real servers in the holder's table.
     pub real_servers: usize,
-    /// Each with the director that holds afterwards, and the number of its real servers.
+    /// Each event, with the expected holder and the expected number of real servers afterwards.
     pub events: &'static [(Event, &'static str, usize)],
-    /// What the report names as a difference. The IPVS tables are not compared then.
-    pub difference: Option<&'static str>,
+    /// A behaviour difference that the import report must list. If set, the IPVS tables are not compared.
+    pub expected_difference: Option<&'static str>,
 }
 
-/// What happens.
+/// A fault or action in a scenario.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
-    /// Shell lines on a director, in which `DAEMON` is its unit.
+    /// Runs shell commands on a director. `DAEMON` is replaced by the name of its systemd unit.
     On(&'static str, &'static str),
-    /// Shell lines in the switch.
+    /// Runs shell commands in the switch's namespace.
     Switch(&'static str),
-    /// A machine leaves the networks, and a director's daemon is killed.
+    /// Disconnects a machine from all networks and, on a director, kills the daemon.
     Dies(&'static str),
-    /// That is undone.
+    /// Reconnects a machine and, on a director, starts the daemon.
     Returns(&'static str),
 }
 
-/// What is compared.
+/// The state that is compared between keepalived and lvsmesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct View {
-    /// Who answers a client at the VIP.
+struct ObservedState {
+    /// The director that answers a client on the VIP.
     holder: String,
     table: Vec<String>,
-    /// By living director.
+    /// Routes and rules of each running director.
     routes: BTreeMap<String, String>,
+    /// The script calls recorded on each running director.
     calls: BTreeMap<String, Vec<String>>,
 }
 
-/// Directors that boot and have the package, two real servers and a client, on the networks `eth0` to `eth2`.
+/// Booted directors with the package installed, two real servers and a client, on networks `eth0` to `eth2`.
 #[derive(Debug)]
-pub struct Bench {
-    /// By name.
+pub struct Testbed {
+    /// The directors by name.
     pub machines: BTreeMap<&'static str, Machine>,
     _echoes: Vec<Echo>,
-    /// Where they are.
     pub lab: Lab,
 }
 
-impl Bench {
-    /// With so many directors.
-    ///
-    /// # Panics
-    ///
-    /// If one does not come up.
+impl Testbed {
+    /// Boots the given number of directors and installs the package on them.
     #[must_use]
     pub fn boot(directors: usize) -> Self {
         let directors = &DIRECTORS[..directors];
@@ -98,8 +96,10 @@ impl Bench {
         lab.add_network("eth2", [203, 0, 113]);
         let boot = |name: &'static str| {
             let machine = Machine::boot(&lab, name, Path::new("/"));
-            std::fs::copy(package(), machine.file("/root/lvsmesh.deb")).expect("there is room");
-            machine.succeed(&format!("dpkg -i lvsmesh.deb; {RECORD}\n{KILL_MODE}"));
+            std::fs::copy(package_path(), machine.host_path("/root/lvsmesh.deb"))
+                .expect("there is room");
+            machine
+                .run_ok(&format!("dpkg -i lvsmesh.deb; {INSTALL_RECORD_SCRIPT}\n{SET_KILL_MODE}"));
             (name, machine)
         };
         let machines = std::thread::scope(|scope| {
@@ -113,129 +113,127 @@ impl Bench {
         }
     }
 
-    /// Plays the setup under both programs.
-    ///
-    /// # Panics
-    ///
-    /// If they differ.
-    pub fn compare(&self, setup: &Setup) {
-        self.start_keepalived(setup);
-        let expected = self.play(setup, "keepalived", None);
-        self.on_all("systemctl stop keepalived");
-        self.start_lvsmesh(setup);
-        self.play(setup, "lvs-agent", Some(&expected));
-        self.on_all("systemctl stop lvs-agent lvs-scripts; lvs-agent withdraw; rm -r /var/lib/lvsmesh/* /run/lvsmesh/*");
+    /// Runs the scenario under keepalived and under lvsmesh. Panics if the results differ.
+    pub fn compare(&self, scenario: &Scenario) {
+        self.start_keepalived(scenario);
+        let expected = self.replay(scenario, "keepalived", None);
+        self.run_on_all("systemctl stop keepalived");
+        self.start_lvsmesh(scenario);
+        self.replay(scenario, "lvs-agent", Some(&expected));
+        self.run_on_all("systemctl stop lvs-agent lvs-scripts; lvs-agent withdraw; rm -r /var/lib/lvsmesh/* /run/lvsmesh/*");
     }
 
-    fn on_all(&self, lines: &str) {
-        self.machines.values().for_each(|machine| drop(machine.succeed(lines)));
+    fn run_on_all(&self, script: &str) {
+        self.machines.values().for_each(|machine| drop(machine.run_ok(script)));
     }
 
-    fn config(&self, setup: &Setup, name: &str) -> String {
-        let place = DIRECTORS.iter().position(|(other, _)| *other == name).unwrap_or_default();
-        setup
+    fn keepalived_config(&self, scenario: &Scenario, name: &str) -> String {
+        let index = DIRECTORS.iter().position(|(other, _)| *other == name).unwrap_or_default();
+        scenario
             .config
-            .replace("PRIORITY", &setup.priorities[place].to_string())
-            .replace("PEER", &DIRECTORS[usize::from(place == 0)].1.to_string())
+            .replace("PRIORITY", &scenario.priorities[index].to_string())
+            .replace("PEER", &DIRECTORS[usize::from(index == 0)].1.to_string())
             .replace("OWN", &self.lab.node(name).address.to_string())
     }
 
-    /// Starts keepalived on the directors, the first one first.
-    ///
-    /// # Panics
-    ///
-    /// If that one does not become master.
-    pub fn start_keepalived(&self, setup: &Setup) {
+    /// Starts keepalived on the directors in order. Panics if the first does not become master.
+    pub fn start_keepalived(&self, scenario: &Scenario) {
         for (name, machine) in &self.machines {
             std::fs::write(
-                machine.file("/etc/keepalived/keepalived.conf"),
-                self.config(setup, name),
+                machine.host_path("/etc/keepalived/keepalived.conf"),
+                self.keepalived_config(scenario, name),
             )
             .expect("there is room");
-            machine.succeed(&format!(
+            machine.run_ok(&format!(
                 "install -m 666 /dev/null /run/calls\n{}\nsystemctl start keepalived",
-                setup.prepare
+                scenario.prepare
             ));
-            self.held_by(LVS_1.0);
+            self.wait_until_held_by(LVS_1.0);
         }
     }
 
-    /// Waits until that director answers the client.
-    ///
-    /// # Panics
-    ///
-    /// If it does not.
-    pub fn held_by(&self, name: &str) {
+    /// Waits until director `name` answers the client.
+    pub fn wait_until_held_by(&self, name: &str) {
         pace::eventually(&format!("{name} answers"), Duration::from_secs(30), || {
-            (ask(self.lab.node(CLIENT.0), VIP)? == name).then_some(())
+            (probe_once(self.lab.node(CLIENT.0), VIP)? == name).then_some(())
         });
     }
 
-    /// Imports the configurations, installs what that writes, and starts a fleet with the document.
-    ///
-    /// # Panics
-    ///
-    /// If `--strict` does not say what the setup expects, or a step fails.
-    pub fn start_lvsmesh(&self, setup: &Setup) {
+    /// Imports the keepalived configurations, installs the generated files, and starts a fleet with the document.
+    /// Panics if a step fails or `--strict` does not report the expected difference.
+    pub fn start_lvsmesh(&self, scenario: &Scenario) {
         let first = &self.machines[LVS_1.0];
         let mut import =
             "rm -rf out; lvsctl import keepalived --strict --fleet web --out out".to_owned();
         for name in self.machines.keys() {
-            std::fs::write(first.file(&format!("/root/{name}.conf")), self.config(setup, name))
-                .expect("there is room");
+            std::fs::write(
+                first.host_path(&format!("/root/{name}.conf")),
+                self.keepalived_config(scenario, name),
+            )
+            .expect("there is room");
             import += &format!(" --node {name}={name}.conf");
         }
         let imported = first.run(&import);
         let report = String::from_utf8_lossy(&imported.stderr);
-        assert_eq!(imported.status.code(), Some(setup.difference.map_or(0, |_| 3)), "{report}");
-        let named = |what: &str| {
+        assert_eq!(
+            imported.status.code(),
+            Some(scenario.expected_difference.map_or(0, |_| 3)),
+            "{report}"
+        );
+        let is_reported = |difference: &str| {
             report
                 .lines()
-                .any(|it| it.starts_with("note: behaves differently") && it.contains(what))
+                .any(|it| it.starts_with("note: behaves differently") && it.contains(difference))
         };
-        assert!(setup.difference.is_none_or(named), "{report}");
+        assert!(scenario.expected_difference.is_none_or(is_reported), "{report}");
         let mut join = String::new();
         for (name, machine) in &self.machines {
-            let file = first.succeed(&format!("cat out/{name}/agent.toml"));
-            // The one addition: many tests share these processors.
+            let file = first.run_ok(&format!("cat out/{name}/agent.toml"));
+            // The only addition to the imported file: slow timing, because many tests share the CPUs.
             std::fs::write(
-                machine.file("/etc/lvsmesh/agent.toml"),
+                machine.host_path("/etc/lvsmesh/agent.toml"),
                 file + "[beat]\nprofile = 'wan'\n",
             )
             .expect("there is room");
-            let enter = if join.is_empty() { "lvs-agent init --fleet web" } else { &join };
+            let init_or_join = if join.is_empty() { "lvs-agent init --fleet web" } else { &join };
             let address = self.lab.node(name).address;
-            let said = machine.succeed(&format!(
-                ": >/run/calls\n{}\n{enter} --address {address}; systemctl start lvs-agent",
-                setup.prepare
+            let output = machine.run_ok(&format!(
+                ": >/run/calls\n{}\n{init_or_join} --address {address}; systemctl start lvs-agent",
+                scenario.prepare
             ));
-            join.extend(said.lines().find(|line| line.starts_with("lvs-agent join")));
+            join.extend(output.lines().find(|line| line.starts_with("lvs-agent join")));
         }
         let voters = format!(
             "test $(lvsctl node list -o json | grep -cE '\"(leader|follower|voter)\"') -ge {}",
             self.machines.len()
         );
-        first.eventually(&voters);
-        first.eventually("lvsctl apply -f out/web.yaml");
+        first.retry_until_ok(&voters);
+        first.retry_until_ok("lvsctl apply -f out/web.yaml");
     }
 
-    /// The views after the start and after each event: the first that lasts, or the one that is `expected`.
-    fn play(&self, setup: &Setup, daemon: &str, expected: Option<&[View]>) -> Vec<View> {
-        let start = (Event::Returns(CLIENT.0), LVS_1.0, setup.real_servers);
-        let (mut views, mut dead) = (Vec::new(), None);
+    /// Replays the events, and returns the state after the start and after each event. Each state must be stable and,
+    /// if `expected` is given, equal to the expected one.
+    fn replay(
+        &self,
+        scenario: &Scenario,
+        daemon: &str,
+        expected: Option<&[ObservedState]>,
+    ) -> Vec<ObservedState> {
+        let start = (Event::Returns(CLIENT.0), LVS_1.0, scenario.real_servers);
+        let (mut states, mut dead) = (Vec::new(), None);
         for (index, &(event, holder, real_servers)) in
-            [start].iter().chain(setup.events).enumerate()
+            [start].iter().chain(scenario.events).enumerate()
         {
-            self.happen(event, daemon);
+            self.apply_event(event, daemon);
             match event {
                 Event::Dies(name) => dead = Some(name),
                 Event::Returns(_) => dead = None,
                 Event::On(..) | Event::Switch(_) => {}
             }
-            let (mut last, mut since) = (None, Instant::now());
-            let agreed = within(Duration::from_secs(40), || {
-                let mut view = self.view(setup, dead);
-                for (name, calls) in view.iter_mut().flat_map(|view| &mut view.calls) {
+            let (mut last, mut stable_since) = (None, Instant::now());
+            let stable_state = poll_until(Duration::from_secs(40), || {
+                let mut state = self.observe(scenario, dead);
+                for (name, calls) in state.iter_mut().flat_map(|state| &mut state.calls) {
                     if index == 0 && name == holder {
                         // A fleet's leader can claim a new group without waiting as a backup first.
                         calls.retain(|call| !call.to_lowercase().contains("backup"));
@@ -244,73 +242,74 @@ impl Bench {
                         calls.dedup();
                     }
                 }
-                if view != last {
-                    (last, since) = (view.clone(), Instant::now());
+                if state != last {
+                    (last, stable_since) = (state.clone(), Instant::now());
                 }
-                let view = view.filter(|it| it.holder == holder)?;
-                let counted =
-                    view.table.iter().filter(|it| it.starts_with("-a")).count() == real_servers;
-                let right = expected.map_or(counted, |all| all[index] == view);
-                (right && since.elapsed() > Duration::from_millis(1500)).then_some(view)
+                let state = state.filter(|it| it.holder == holder)?;
+                let has_expected_servers =
+                    state.table.iter().filter(|it| it.starts_with("-a")).count() == real_servers;
+                let is_expected = expected.map_or(has_expected_servers, |all| all[index] == state);
+                (is_expected && stable_since.elapsed() > Duration::from_millis(1500))
+                    .then_some(state)
             });
-            let wanted = expected.map(|all| &all[index]);
-            views.push(agreed.unwrap_or_else(|| panic!("{daemon}, after {event:?}: {last:#?}\nexpected {holder}, {real_servers}: {wanted:#?}")));
-            self.on_all(": >/run/calls");
+            let expected_state = expected.map(|all| &all[index]);
+            states.push(stable_state.unwrap_or_else(|| panic!("{daemon}, after {event:?}: {last:#?}\nexpected {holder}, {real_servers}: {expected_state:#?}")));
+            self.run_on_all(": >/run/calls");
         }
-        views
+        states
     }
 
-    fn happen(&self, event: Event, daemon: &str) {
-        let links = |name: &str, state: &str| {
-            self.lab.at_switch(&format!(
+    fn apply_event(&self, event: Event, daemon: &str) {
+        let set_links = |name: &str, state: &str| {
+            self.lab.run_on_switch(&format!(
                 "ip link set eth1-{name} {state}; ip link set eth2-{name} {state}"
             ));
         };
         match event {
-            Event::On(name, lines) => {
-                drop(self.machines[name].succeed(&lines.replace("DAEMON", daemon)));
+            Event::On(name, script) => {
+                drop(self.machines[name].run_ok(&script.replace("DAEMON", daemon)));
             }
-            Event::Switch(lines) => self.lab.at_switch(lines),
+            Event::Switch(script) => self.lab.run_on_switch(script),
             Event::Dies(name) => {
-                // Frozen first, so that it hands nothing over.
+                // Freeze the daemon first, so that it cannot hand over.
                 let machine = self.machines.get(name);
-                machine.inspect(|it| drop(it.succeed(&format!("systemctl kill -s STOP {daemon}"))));
+                machine.inspect(|it| drop(it.run_ok(&format!("systemctl kill -s STOP {daemon}"))));
                 self.lab.unplug(name);
-                links(name, "down");
+                set_links(name, "down");
                 machine.inspect(|it| {
-                    drop(it.succeed(&format!("pkill -KILL -x {daemon}; systemctl stop {daemon}")));
+                    drop(it.run_ok(&format!("pkill -KILL -x {daemon}; systemctl stop {daemon}")));
                 });
             }
             Event::Returns(name) => {
-                links(name, "up");
+                set_links(name, "up");
                 self.lab.plug(name);
                 self.machines
                     .get(name)
-                    .inspect(|it| drop(it.succeed(&format!("systemctl start {daemon}"))));
+                    .inspect(|it| drop(it.run_ok(&format!("systemctl start {daemon}"))));
             }
         }
     }
 
-    fn view(&self, setup: &Setup, dead: Option<&str>) -> Option<View> {
-        let holder = ask(self.lab.node(CLIENT.0), VIP)?;
+    fn observe(&self, scenario: &Scenario, dead: Option<&str>) -> Option<ObservedState> {
+        let holder = probe_once(self.lab.node(CLIENT.0), VIP)?;
         let mut table = Vec::new();
-        if setup.real_servers > 0 && setup.difference.is_none() {
+        if scenario.real_servers > 0 && scenario.expected_difference.is_none() {
             table.extend(
                 self.machines[holder.as_str()]
-                    .succeed("ipvsadm -Sn | sort")
+                    .run_ok("ipvsadm -Sn | sort")
                     .lines()
                     .map(str::to_owned),
             );
         }
         let (mut routes, mut calls) = (BTreeMap::new(), BTreeMap::new());
         for (name, machine) in self.machines.iter().filter(|(name, _)| Some(**name) != dead) {
-            routes.insert((*name).to_owned(), machine.succeed(ROUTES));
-            let made = std::fs::read_to_string(machine.file("/run/calls")).ok()?;
-            let mut made: Vec<String> = made.lines().map(str::to_owned).collect();
-            // The calls of each script stay in order. Different scripts run at once.
-            made.sort_by_key(|call| call.split(' ').take(2).collect::<String>());
-            calls.insert((*name).to_owned(), made);
+            routes.insert((*name).to_owned(), machine.run_ok(LIST_ROUTES));
+            let recorded = std::fs::read_to_string(machine.host_path("/run/calls")).ok()?;
+            let mut recorded: Vec<String> = recorded.lines().map(str::to_owned).collect();
+            // Keep the order of each script's calls only, because different scripts run concurrently.
+            recorded.sort_by_key(|call| call.split(' ').take(2).collect::<String>());
+            calls.insert((*name).to_owned(), recorded);
         }
-        Some(View { holder, table, routes, calls })
+        Some(ObservedState { holder, table, routes, calls })
     }
 }

@@ -13,32 +13,28 @@ use crate::agent::Agent;
 
 use crate::process::Process;
 
-/// A file system of its own in place of a directory.
+/// A size-limited tmpfs that is mounted over a directory.
 #[derive(Debug)]
-pub struct Small(PathBuf);
+pub struct SmallDisk(PathBuf);
 
-impl Small {
-    /// Mounts a tmpfs of that size, with the files that the directory had.
-    ///
-    /// # Panics
-    ///
-    /// If they do not fit.
+impl SmallDisk {
+    /// Mounts a tmpfs of the given size on `directory` and copies the existing files into it. Panics if they do not
+    /// fit.
     #[must_use]
-    pub fn replace(directory: &Path, kilobytes: u64) -> Self {
-        let away = directory.with_extension("away");
-        std::fs::rename(directory, &away).expect("the lab's directory is writable");
+    pub fn mount_over(directory: &Path, kilobytes: u64) -> Self {
+        let backup = directory.with_extension("away");
+        std::fs::rename(directory, &backup).expect("the lab's directory is writable");
         std::fs::create_dir(directory).expect("the lab's directory is writable");
         let options = format!("size={kilobytes}k,mode=700");
         mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
             .expect("root may mount a tmpfs");
-        let small = Self(directory.to_owned());
-        let from = away.join(".");
+        let disk = Self(directory.to_owned());
+        let from = backup.join(".");
         let copied = Command::new("cp").arg("-a").arg(from).arg(directory).status();
         assert!(copied.is_ok_and(|status| status.success()), "what was there fits");
-        small
+        disk
     }
 
-    /// Gives it another size.
     pub fn resize(&self, kilobytes: u64) {
         let options = format!("size={kilobytes}k");
         let none: Option<&str> = None;
@@ -46,7 +42,7 @@ impl Small {
             .expect("root may resize a tmpfs");
     }
 
-    /// Remounts it. No file may be open for writing.
+    /// Remounts the disk read-only or writable. No file may be open for writing.
     pub fn set_read_only(&self, read_only: bool) {
         let flags = if read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
         let none: Option<&str> = None;
@@ -54,7 +50,7 @@ impl Small {
             .expect("root may remount a tmpfs");
     }
 
-    /// Takes all free space.
+    /// Uses up all free space.
     pub fn fill(&self) {
         let file = File::options().create(true).append(true).open(self.0.join("filler"));
         let mut file = file.expect("a full tmpfs still has inodes");
@@ -62,19 +58,15 @@ impl Small {
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Also while an agent still runs there.
+        // A lazy unmount also works while an agent still uses the disk.
         let _gone = umount2(&self.0, MntFlags::MNT_DETACH);
     }
 }
 
-/// Delays each sync of an agent's log, until the returned process is dropped.
-///
-/// # Panics
-///
-/// Without strace.
+/// Delays each sync of an agent's Raft log until the returned process is dropped. Needs strace.
 #[must_use]
-pub fn slow(agent: &Agent, delay: Duration) -> Process {
+pub fn delay_syncs(agent: &Agent, delay: Duration) -> Process {
     agent.delay_system_calls("raft", "fsync,fdatasync", delay)
 }

@@ -2,65 +2,65 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// The fleet's name.
 pub const FLEET: &str = "lab";
 /// The address that clients use.
 pub const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 100);
-/// One that they use in a lab with IPv6.
+/// The VIP in a lab with IPv6.
 pub const VIP_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 3, 0, 0, 0, 0, 0, 0x100);
 /// Director.
 pub const LVS_1: (&str, Ipv4Addr) = ("lvs-1", Ipv4Addr::new(192, 168, 3, 101));
-/// Director and realserver.
+/// Director and real server.
 pub const LVS_2: (&str, Ipv4Addr) = ("lvs-2", Ipv4Addr::new(192, 168, 3, 102));
-/// Realserver.
+/// Real server.
 pub const RS_1: (&str, Ipv4Addr) = ("rs-1", Ipv4Addr::new(192, 168, 3, 3));
-/// No part of the fleet; asks for pages, and runs lvsctl.
+/// The client, which is not part of the fleet. It sends requests and runs lvsctl.
 pub const CLIENT: (&str, Ipv4Addr) = ("client", Ipv4Addr::new(192, 168, 3, 10));
 
 /// The parts of a document that tests vary.
 #[derive(Clone, Debug)]
 pub struct Document {
-    /// Of the VIP group, with commas between them.
+    /// Comma-separated addresses of the VIP group.
     pub addresses: String,
     /// VRRP version: 2 (with PASS 1111) or 3.
     pub vrrp_version: u8,
-    /// How a holder makes the VIP answer. Most tests look for the VIP on the holder's interface, where it is only with `address`.
+    /// The VIP group's `attach` mode. Most tests look for the VIP on the holder's interface, which requires `address`.
     pub attach: &'static str,
-    /// With units.
+    /// Advert interval with a unit, such as `1s`.
     pub advert_interval: &'static str,
-    /// More of the VIP group, behind its interface: a line of its own with four blanks before it.
-    pub vip: String,
-    /// More of its `vrrp`: `, coexist: contest`.
-    pub vrrp: String,
-    /// More VIP groups, as YAML with two blanks before each.
-    pub vips: String,
-    /// More of `fleet`, behind its name: `, ipvs: { connections: keep }`.
-    pub fleet: String,
+    /// Extra keys of the VIP group, inserted after `interface`. Each starts on a new line, indented by four spaces.
+    pub extra_vip_keys: String,
+    /// Extra keys of the group's `vrrp`, such as `, coexist: contest`.
+    pub extra_vrrp_keys: String,
+    /// Additional VIP groups, as YAML list items indented by two spaces.
+    pub extra_vip_groups: String,
+    /// Extra keys of `fleet`, such as `, ipvs: { connections: keep }`.
+    pub extra_fleet_keys: String,
     /// Pools and services, as YAML.
-    pub rest: String,
+    pub pools_and_services: String,
 }
 
 impl Document {
-    /// A VIP and nothing behind it: what a kernel without IPVS can do.
+    /// Returns a document with one VIP and no services, which works on a kernel without IPVS.
     #[must_use]
-    pub fn vip_alone() -> Self {
+    pub fn vip_only() -> Self {
         Self {
             addresses: VIP.to_string(),
             vrrp_version: 2,
             attach: "address",
             advert_interval: "1s",
-            vip: String::new(),
-            vrrp: String::new(),
-            vips: String::new(),
-            fleet: String::new(),
-            rest: String::new(),
+            extra_vip_keys: String::new(),
+            extra_vrrp_keys: String::new(),
+            extra_vip_groups: String::new(),
+            extra_fleet_keys: String::new(),
+            pools_and_services: String::new(),
         }
     }
 
-    /// The reference deployment, with a check that notices a dead page in about a second and `persistence` with its unit.
+    /// Returns the reference deployment's document, whose health check detects a dead web server in about a second.
+    /// `persistence` includes its unit.
     #[must_use]
     pub fn reference(persistence: &str) -> Self {
-        let rest = format!(
+        let pools_and_services = format!(
             r"pools:
   - name: web
     real_servers:
@@ -73,25 +73,33 @@ services:
             rs = RS_1.1,
             both = LVS_2.1,
         );
-        Self { rest, ..Self::vip_alone() }
+        Self { pools_and_services, ..Self::vip_only() }
     }
 
-    /// The whole text.
     #[must_use]
-    pub fn yaml(&self) -> String {
-        let Self { addresses, vrrp_version, attach, advert_interval, vip, vrrp, vips, fleet, rest } =
-            self;
+    pub fn to_yaml(&self) -> String {
+        let Self {
+            addresses,
+            vrrp_version,
+            attach,
+            advert_interval,
+            extra_vip_keys,
+            extra_vrrp_keys,
+            extra_vip_groups,
+            extra_fleet_keys,
+            pools_and_services,
+        } = self;
         let auth = if *vrrp_version == 2 { ", auth: { pass: \"1111\" }" } else { "" };
         format!(
-            r"fleet: {{ name: {FLEET}{fleet} }}
+            r"fleet: {{ name: {FLEET}{extra_fleet_keys} }}
 vips:
   - name: web
     addresses: [{addresses}]
-    interface: eth0{vip}
+    interface: eth0{extra_vip_keys}
     attach: {attach}
     preference: [{}, {}]
-    vrrp: {{ vrid: 51, version: {vrrp_version}, advert_interval: {advert_interval}, priority: 200{auth}{vrrp} }}
-{vips}{rest}",
+    vrrp: {{ vrid: 51, version: {vrrp_version}, advert_interval: {advert_interval}, priority: 200{auth}{extra_vrrp_keys} }}
+{extra_vip_groups}{pools_and_services}",
             LVS_1.0, LVS_2.0
         )
     }

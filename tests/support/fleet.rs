@@ -1,4 +1,4 @@
-//! The reference deployment: two directors, two realservers on three machines, and a client.
+//! The reference deployment: two directors and two real servers on three machines, and a client.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -12,67 +12,65 @@ use crate::agent::{Agent, Settings};
 use crate::ctl::{Lvsctl, Status};
 use crate::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use crate::lab::{Lab, Node};
-use crate::pki::Authority;
+use crate::pki::CertificateAuthority;
 use crate::{link, pace};
 
-/// A fleet on a lab of its own.
+/// A running fleet in its own lab.
 #[derive(Debug)]
 pub struct Fleet {
-    // Before the lab, which kills what is left when it goes.
+    // Declared before the lab, whose drop kills all remaining processes.
     agents: BTreeMap<String, Agent>,
     /// lvsctl on the client's machine, with an operator's certificate.
     pub ctl: Lvsctl,
-    /// Signed the certificates of its nodes and operators.
-    pub authority: Authority,
-    /// Its machines.
+    /// The CA that signed the certificates of the nodes and operators.
+    pub ca: CertificateAuthority,
     pub lab: Lab,
 }
 
-/// What may differ between fleets.
+/// Options for starting a [`Fleet`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Lease timing, a profile's name or P in milliseconds; [`pace::profile`] unless a test says otherwise.
+    /// Lease timing: a profile name, or the promise in ms. Defaults to [`pace::profile`].
     pub profile: String,
-    /// An OTLP receiver.
-    pub otlp: Option<String>,
-    /// Real-time priority for leases and guards.
+    pub otlp_endpoint: Option<String>,
+    /// Whether lease threads and guards run at real-time priority.
     pub realtime: bool,
-    /// The kernel keeps the lease's end.
-    pub gate: bool,
-    /// The second director is a director alone.
-    pub pure: bool,
-    /// There is no third node.
-    pub two: bool,
-    /// More machines of the lab that are real servers.
-    pub real_servers: &'static [&'static str],
-    /// Where the agents' programs are; `None`: those of this build.
-    pub release: Option<PathBuf>,
-    /// The agents believe servers with certificates of the fleet's authority.
-    pub trusting: bool,
-    /// More tables of each `agent.toml`.
-    pub more: String,
+    /// Whether the egress filter enforces lease expiry.
+    pub egress_filter: bool,
+    /// Whether the second director is only a director, and not also a real server.
+    pub dedicated_directors: bool,
+    /// Whether to leave out the third node, `rs-1`.
+    pub without_witness: bool,
+    /// Additional lab machines that join as real servers.
+    pub extra_real_servers: &'static [&'static str],
+    /// Directory of the agents' binary. `None` selects this build.
+    pub release_directory: Option<PathBuf>,
+    /// Whether the agents trust external servers whose certificates the fleet's CA signed.
+    pub trust_fleet_ca: bool,
+    /// TOML tables to append to each `agent.toml`.
+    pub extra_config: String,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
             profile: pace::profile().to_owned(),
-            otlp: None,
+            otlp_endpoint: None,
             realtime: false,
-            gate: true,
-            pure: false,
-            two: false,
-            real_servers: &[],
-            release: None,
-            trusting: false,
-            more: String::new(),
+            egress_filter: true,
+            dedicated_directors: false,
+            without_witness: false,
+            extra_real_servers: &[],
+            release_directory: None,
+            trust_fleet_ca: false,
+            extra_config: String::new(),
         }
     }
 }
 
-/// The machines of the reference deployment, the client last.
+/// Creates a lab with the machines of the reference deployment. The client is the last one.
 #[must_use]
-pub fn machines() -> Lab {
+pub fn reference_lab() -> Lab {
     Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT])
 }
 
@@ -80,41 +78,42 @@ const ROLES: [(&str, &[&str]); 3] =
     [(LVS_1.0, &["director"]), (LVS_2.0, &["director", "realserver"]), (RS_1.0, &["realserver"])];
 
 impl Fleet {
-    /// Brings the reference deployment up: `init` on the first director, `join` on the others, everybody a voter. The agents talk over a management
-    /// network, and the VIP is on the service network.
+    /// Starts the reference deployment with `init` on the first director and `join` on the other nodes, and waits until
+    /// all vote. The agents use a management network, and the VIP is on the service network.
     #[must_use]
     pub fn start() -> Self {
-        Self::start_on(machines().with_management(), &Options::default())
+        Self::start_on(reference_lab().with_management(), &Options::default())
     }
 
-    /// As [`Self::start`], on machines that are there already.
+    /// Like [`Self::start`], but on an existing lab.
     #[must_use]
     pub fn start_on(lab: Lab, options: &Options) -> Self {
-        let authority = Authority::new(FLEET);
+        let ca = CertificateAuthority::new(FLEET);
         let mut agents = BTreeMap::new();
-        let nodes = if options.two { &ROLES[..2] } else { &ROLES[..] };
-        let more = options.real_servers.iter().map(|name| (*name, &["realserver"][..]));
-        let all: Vec<(&str, &[&str])> = nodes.iter().copied().chain(more).collect();
-        for (name, roles) in &all {
-            let roles = if options.pure { &roles[..1] } else { roles };
-            let files = authority.node(&lab.directory(name), name);
-            let trusted = options.trusting.then(|| files.ca.clone());
+        let nodes = if options.without_witness { &ROLES[..2] } else { &ROLES[..] };
+        let extra_nodes =
+            options.extra_real_servers.iter().map(|name| (*name, &["realserver"][..]));
+        let all_nodes: Vec<(&str, &[&str])> = nodes.iter().copied().chain(extra_nodes).collect();
+        for (name, roles) in &all_nodes {
+            let roles = if options.dedicated_directors { &roles[..1] } else { roles };
+            let files = ca.issue_node(&lab.directory(name), name);
+            let trusted_ca = options.trust_fleet_ca.then(|| files.ca.clone());
             let settings = Settings {
                 roles: roles.to_vec(),
                 tls: Some(files),
                 profile: options.profile.clone(),
                 realtime: options.realtime,
-                gate: options.gate,
-                otlp: options.otlp.clone(),
+                egress_filter: options.egress_filter,
+                otlp_endpoint: options.otlp_endpoint.clone(),
             };
             let mut agent = Agent::new(&lab, lab.node(name), &settings);
-            agent.install(options.release.as_deref());
-            if options.release.is_none() {
-                agent.keep_secrets_in(&lab.directory("secrets"));
+            agent.set_release(options.release_directory.as_deref());
+            if options.release_directory.is_none() {
+                agent.set_secrets_directory(&lab.directory("secrets"));
             }
-            agent.configure(&options.more);
-            if let Some(authority) = trusted {
-                agent.trust(&authority);
+            agent.append_config(&options.extra_config);
+            if let Some(authority) = trusted_ca {
+                agent.trust_ca(&authority);
             }
             agents.insert((*name).to_owned(), agent);
         }
@@ -126,57 +125,48 @@ impl Fleet {
                 .filter(|(name, _)| agents.contains_key(*name))
                 .map(|(_, address)| format!("{address}:7400"))
                 .collect(),
-            identity: Some(authority.operator(&directory, "ops")),
+            identity: Some(ca.issue_operator(&directory, "ops")),
             directory,
-            otlp: options.otlp.clone(),
-            release: None,
+            otlp_endpoint: options.otlp_endpoint.clone(),
+            release_directory: None,
         };
-        let mut fleet = Self { agents, ctl, authority, lab };
+        let mut fleet = Self { agents, ctl, ca, lab };
         fleet.agent(LVS_1.0).init(FLEET);
         fleet.agent_mut(LVS_1.0).start();
-        for (name, _) in &all[1..] {
+        for (name, _) in &all_nodes[1..] {
             fleet.agent(name).join(&format!("{}:7400", LVS_1.1));
             fleet.agent_mut(name).start();
         }
-        fleet.until("all nodes vote", Duration::from_secs(30), |status| {
-            let voting = |name: &(&str, &[&str])| {
+        fleet.wait_for_status("all nodes vote", Duration::from_secs(30), |status| {
+            let is_voter = |name: &(&str, &[&str])| {
                 status.node(name.0).is_some_and(|node| node.reachable && node.raft != "learner")
             };
-            status.quorum && nodes.iter().all(voting)
+            status.quorum && nodes.iter().all(is_voter)
         });
         fleet
     }
 
-    /// Prints the status and what every agent has logged, for whoever looks for the cause of something.
-    pub fn tell_all(&self) {
-        pace::note(&format!("--- status\n{}", self.ctl.run(&["status", "-o", "json"]).out));
-        for name in self.names() {
-            pace::note(&format!("--- log of {name}\n{}", self.agent(&name).logged()));
+    /// Prints the status and every agent's log, for debugging.
+    pub fn print_diagnostics(&self) {
+        pace::log_line(&format!("--- status\n{}", self.ctl.run(&["status", "-o", "json"]).out));
+        for name in self.node_names() {
+            pace::log_line(&format!("--- log of {name}\n{}", self.agent(&name).read_log()));
         }
     }
 
-    /// An agent by its node's name.
-    ///
-    /// # Panics
-    ///
-    /// If there is none.
+    /// Returns the agent of node `name`. Panics if there is none.
     #[must_use]
     pub fn agent(&self, name: &str) -> &Agent {
         self.agents.get(name).unwrap_or_else(|| panic!("the fleet has no nodes {name}"))
     }
 
-    /// An agent by its node's name.
-    ///
-    /// # Panics
-    ///
-    /// If there is none.
     pub fn agent_mut(&mut self, name: &str) -> &mut Agent {
         self.agents.get_mut(name).unwrap_or_else(|| panic!("the fleet has no nodes {name}"))
     }
 
-    /// All agents' node names.
+    /// Returns the names of all nodes that have an agent.
     #[must_use]
-    pub fn names(&self) -> Vec<String> {
+    pub fn node_names(&self) -> Vec<String> {
         self.agents.keys().cloned().collect()
     }
 
@@ -186,41 +176,38 @@ impl Fleet {
         self.lab.node(CLIENT.0)
     }
 
-    /// Waits for a status of which something holds, and returns it.
-    ///
-    /// # Panics
-    ///
-    /// If none comes within `span` (scaled); shows the last.
-    pub fn until(
+    /// Waits for a status that satisfies `predicate` and returns it. Panics with the last status after `timeout`
+    /// (scaled).
+    pub fn wait_for_status(
         &self,
-        what: &str,
-        span: Duration,
-        mut holds: impl FnMut(&Status) -> bool,
+        description: &str,
+        timeout: Duration,
+        mut predicate: impl FnMut(&Status) -> bool,
     ) -> Status {
         let mut last = None;
-        let found = pace::within(span, || {
+        let found = pace::poll_until(timeout, || {
             last = self.ctl.status();
-            last.clone().filter(&mut holds)
+            last.clone().filter(&mut predicate)
         });
         found.unwrap_or_else(|| {
-            panic!("not within {:?}: {what}; the status is {last:#?}", pace::scaled(span))
+            panic!("not within {:?}: {description}; the status is {last:#?}", pace::scaled(timeout))
         })
     }
 
     /// Applies a document and expects success.
     pub fn apply(&self, document: &Document) {
-        let _printed = self.ctl.apply(&document.yaml(), &["-m", "the lab's"]).succeeded();
+        let _printed = self.ctl.apply(&document.to_yaml(), &["-m", "the lab's"]).expect_success();
     }
 
-    /// Nodes whose kernel has the VIP on `eth0`.
+    /// Returns the nodes that have the VIP on `eth0`.
     #[must_use]
-    pub fn attached(&self) -> Vec<String> {
-        self.having(VIP)
+    pub fn nodes_with_vip(&self) -> Vec<String> {
+        self.nodes_with_address(VIP)
     }
 
-    /// Nodes whose kernel has that address on `eth0`.
+    /// Returns the nodes that have `address` on `eth0`.
     #[must_use]
-    pub fn having(&self, address: impl Into<IpAddr>) -> Vec<String> {
+    pub fn nodes_with_address(&self, address: impl Into<IpAddr>) -> Vec<String> {
         let address = address.into();
         let nodes = self
             .agents
@@ -229,26 +216,26 @@ impl Fleet {
         nodes.cloned().collect()
     }
 
-    /// Waits until exactly one node, and that one, has the VIP.
-    pub fn held_by(&self, name: &str) {
+    /// Waits until `name` is the only node that has the VIP.
+    pub fn wait_until_held_by(&self, name: &str) {
         pace::eventually(&format!("{name} alone holds the VIP"), Duration::from_secs(20), || {
-            (self.attached() == [name]).then_some(())
+            (self.nodes_with_vip() == [name]).then_some(())
         });
     }
 
     /// Waits until exactly one node has the VIP, and returns its name.
-    pub fn holder(&self) -> String {
+    pub fn wait_for_holder(&self) -> String {
         pace::eventually("one node alone holds the VIP", Duration::from_secs(20), || {
-            match self.attached().as_slice() {
+            match self.nodes_with_vip().as_slice() {
                 [name] => Some(name.clone()),
                 _ => None,
             }
         })
     }
 
-    /// Waits until every node has applied the same revision and its kernel matches it; returns that revision.
-    pub fn converged(&self) -> u64 {
-        let status = self.until(
+    /// Waits until every node's kernel matches the same revision, and returns that revision.
+    pub fn wait_until_converged(&self) -> u64 {
+        let status = self.wait_for_status(
             "every node has the same revision in its kernel",
             Duration::from_secs(30),
             |status| {
@@ -261,23 +248,15 @@ impl Fleet {
         status.revision
     }
 
-    /// A node's Prometheus page, as the node itself gets it.
-    ///
-    /// # Panics
-    ///
-    /// If it does not answer.
+    /// Fetches a node's Prometheus metrics over its loopback interface. Panics if the agent does not respond.
     #[must_use]
     pub fn metrics(&self, name: &str) -> String {
-        self.metrics_as(name, "*/*")
+        self.metrics_with_accept(name, "*/*")
     }
 
-    /// The same in that media type.
-    ///
-    /// # Panics
-    ///
-    /// If it does not answer.
+    /// Like [`Self::metrics`], with the given `Accept` header.
     #[must_use]
-    pub fn metrics_as(&self, name: &str, accept: &str) -> String {
+    pub fn metrics_with_accept(&self, name: &str, accept: &str) -> String {
         let request =
             format!("GET /metrics HTTP/1.0\r\nHost: localhost\r\nAccept: {accept}\r\n\r\n");
         let read = || -> std::io::Result<String> {
@@ -287,13 +266,13 @@ impl Fleet {
             stream.read_to_string(&mut text)?;
             Ok(text)
         };
-        self.lab.node(name).namespace.inside(read).expect("the agent serves its metrics")
+        self.lab.node(name).namespace.run_inside(read).expect("the agent serves its metrics")
     }
 
-    /// Kills an agent with SIGKILL; returns when.
+    /// Kills an agent with SIGKILL, and returns the time of the kill.
     pub fn kill(&mut self, name: &str) -> Instant {
-        let at = Instant::now();
-        self.agent_mut(name).end(Signal::SIGKILL);
-        at
+        let killed_at = Instant::now();
+        self.agent_mut(name).stop_with(Signal::SIGKILL);
+        killed_at
     }
 }

@@ -1,4 +1,4 @@
-//! Machines on one switch.
+//! A virtual network of machines (network namespaces) on one switch.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -12,24 +12,23 @@ use tempfile::TempDir;
 
 use crate::capture::Capture;
 use crate::netns::{self, Namespace};
-use crate::pace::note;
+use crate::pace::log_line;
 use crate::{link, pace};
 
-/// The network on `mgmt0`.
-const MANAGEMENT: [u8; 3] = [172, 31, 0];
+/// First three octets of the management network on `mgmt0`.
+const MANAGEMENT_SUBNET: [u8; 3] = [172, 31, 0];
 
 /// One machine: a namespace with `lo`, and an `eth0` that is plugged into the lab's switch.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Short, unique in the lab.
+    /// Short name, unique in the lab.
     pub name: String,
-    /// Of `eth0`, with a /24.
+    /// Address of `eth0`, in a /24.
     pub address: Ipv4Addr,
-    /// Of `eth0`.
+    /// MAC address of `eth0`.
     pub mac: [u8; 6],
-    /// Where its processes run.
     pub namespace: Namespace,
-    /// Index of its port in the switch's namespace.
+    /// Interface index of the node's port in the switch's namespace.
     pub port: u32,
 }
 
@@ -38,48 +37,44 @@ pub struct Node {
 pub struct Lab {
     switch: Namespace,
     nodes: Vec<Node>,
-    /// By machine, its port on the management network. Empty if there is none.
-    management: BTreeMap<String, u32>,
-    /// Machines whose double answers are no failure.
-    tolerated: Vec<String>,
+    /// Each machine's switch port on the management network. Empty if the lab has no such network.
+    management_ports: BTreeMap<String, u32>,
+    /// Machines whose double answers do not fail the test.
+    double_answers_allowed: Vec<String>,
     directory: Option<TempDir>,
-    /// On a tmpfs.
-    memory: Option<TempDir>,
+    /// Parent of the machines' run directories, on a tmpfs.
+    tmpfs_directory: Option<TempDir>,
 }
 
 impl Lab {
-    /// Makes a machine for each name and address.
-    ///
-    /// # Panics
-    ///
-    /// Without root's rights, or if the kernel refuses a part: there is no lab to test in then.
+    /// Creates a machine for each name and address. Panics without root, or if the kernel rejects part of the setup.
     #[must_use]
     pub fn new(machines: &[(&str, Ipv4Addr)]) -> Self {
         Self::build(machines, false)
     }
 
-    /// As [`new`](Self::new), with IPv6: each machine has a link-local address and [`v6`] of its own, with a /64.
+    /// Like [`new`](Self::new), with IPv6. Each machine gets a link-local address and its [`ipv6_address`] in a /64.
     #[must_use]
     pub fn dual_stack(machines: &[(&str, Ipv4Addr)]) -> Self {
         Self::build(machines, true)
     }
 
     fn build(machines: &[(&str, Ipv4Addr)], ipv6: bool) -> Self {
-        assert!(netns::permitted(), "the lab needs root: it makes network namespaces");
+        assert!(netns::is_root(), "the lab needs root: it makes network namespaces");
         // The servers of finished tests keep their sockets until the test program ends.
         raise_open_files().expect("a process may raise its soft limit");
         let switch = Namespace::new().expect("root may make a network namespace");
-        quiet(&switch, false);
-        let bridge = link::bridge(&switch);
+        set_default_sysctls(&switch, false);
+        let bridge = link::create_bridge(&switch);
         let node = |(number, (name, address)): (usize, &(&str, Ipv4Addr))| {
             let namespace = Namespace::new().expect("root may make a network namespace");
-            quiet(&namespace, ipv6);
+            set_default_sysctls(&namespace, ipv6);
             let port = namespace.with_descriptor(|node| {
-                link::plug_in(&switch, bridge, &format!("port{number}"), node.as_fd())
+                link::connect_to_bridge(&switch, bridge, &format!("port{number}"), node.as_fd())
             });
-            link::configure(&namespace, *address);
+            link::configure_node(&namespace, *address);
             if ipv6 {
-                link::add_prefix(&namespace, v6(*address), 64);
+                link::add_address_with_prefix(&namespace, ipv6_address(*address), 64);
             }
             Node {
                 name: (*name).to_owned(),
@@ -92,68 +87,61 @@ impl Lab {
         let nodes = machines.iter().enumerate().map(node).collect();
         let directory =
             TempDir::with_prefix("lvsmesh-lab-").expect("the temporary directory is writable");
-        // Run directories are on a tmpfs, as `/run` is; what a container has as `/run` may be a disk.
-        let memory = TempDir::with_prefix_in("lvsmesh-lab-", "/dev/shm").ok();
+        // Put run directories on a tmpfs, as on a real host. In a container, `/run` may be on a disk.
+        let tmpfs_directory = TempDir::with_prefix_in("lvsmesh-lab-", "/dev/shm").ok();
         Self {
             switch,
             nodes,
-            management: BTreeMap::new(),
-            tolerated: Vec::new(),
+            management_ports: BTreeMap::new(),
+            double_answers_allowed: Vec::new(),
             directory: Some(directory),
-            memory,
+            tmpfs_directory,
         }
     }
 
-    /// Lets these machines answer the same request without failing the test, as a keepalived pair may. A double answer that involves any
-    /// other machine is still a split brain.
+    /// Lets these machines answer the same request without failing the test, as a keepalived pair may. A double answer
+    /// that involves any other machine is still a split brain.
     #[must_use]
     pub fn tolerating(mut self, machines: &[&str]) -> Self {
-        self.tolerated = machines.iter().map(|&name| name.to_owned()).collect();
+        self.double_answers_allowed = machines.iter().map(|&name| name.to_owned()).collect();
         self
     }
 
-    /// Adds a management network, over which agents then talk. What cuts a whole machine off cuts it off there too.
-    ///
-    /// # Panics
-    ///
-    /// If the kernel refuses a part.
+    /// Adds a management network for traffic between agents. Cutting off or unplugging a machine affects this network
+    /// too.
     #[must_use]
     pub fn with_management(mut self) -> Self {
-        self.add_network("mgmt0", MANAGEMENT);
+        self.add_network("mgmt0", MANAGEMENT_SUBNET);
         for Node { name, .. } in &self.nodes {
-            let port = self.switch.inside(|| if_nametoindex(format!("mgmt0-{name}").as_str()));
-            self.management.insert(name.clone(), port.expect("it was just made"));
+            let port = self.switch.run_inside(|| if_nametoindex(format!("mgmt0-{name}").as_str()));
+            self.management_ports.insert(name.clone(), port.expect("it was just made"));
         }
         self
     }
 
-    /// The address at which other agents reach a machine's.
+    /// Returns the address at which other agents reach the agent of `node`.
     #[must_use]
     pub fn agent_address(&self, node: &Node) -> Ipv4Addr {
-        let ([a, b, c], [.., last]) = (MANAGEMENT, node.address.octets());
-        if self.management.contains_key(&node.name) {
+        let ([a, b, c], [.., last]) = (MANAGEMENT_SUBNET, node.address.octets());
+        if self.management_ports.contains_key(&node.name) {
             Ipv4Addr::new(a, b, c, last)
         } else {
             node.address
         }
     }
 
-    /// A machine's ports, that on the management network first.
+    /// Returns a machine's switch ports, starting with the management port.
     fn ports(&self, node: &str) -> impl Iterator<Item = u32> {
-        self.management.get(node).copied().into_iter().chain([self.node(node).port])
+        self.management_ports.get(node).copied().into_iter().chain([self.node(node).port])
     }
 
-    /// The same as a set for nft(8).
+    /// Formats a machine's switch ports as an nft(8) set.
     fn port_set(&self, node: &str) -> String {
         let ports: Vec<String> = self.ports(node).map(|port| port.to_string()).collect();
         format!("{{ {} }}", ports.join(", "))
     }
 
-    /// A machine by its name.
-    ///
-    /// # Panics
-    ///
-    /// If there is none.
+    /// Returns the machine called `name`. Panics if there is none.
     #[must_use]
     pub fn node(&self, name: &str) -> &Node {
         self.nodes
@@ -162,19 +150,18 @@ impl Lab {
             .unwrap_or_else(|| panic!("the lab has no node {name}"))
     }
 
-    /// All machines.
     #[must_use]
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// The name of the machine behind a port of the switch.
+    /// Returns the name of the machine on a switch port.
     #[must_use]
-    pub fn behind(&self, port: u32) -> Option<&str> {
+    pub fn node_on_port(&self, port: u32) -> Option<&str> {
         self.nodes.iter().find(|node| node.port == port).map(|node| node.name.as_str())
     }
 
-    /// A directory for a machine's files; made if it is not there.
+    /// Returns the directory for a machine's files, and creates it if necessary.
     #[must_use]
     pub fn directory(&self, node: &str) -> PathBuf {
         let root = self.directory.as_ref().expect("the directory goes when the lab does");
@@ -183,78 +170,71 @@ impl Lab {
         directory
     }
 
-    /// A directory for what a machine has below `/run`; made if it is not there.
+    /// Returns a machine's equivalent of `/run`, and creates it if necessary.
     #[must_use]
     pub fn run_directory(&self, node: &str) -> PathBuf {
-        let Some(memory) = &self.memory else { return self.directory(node).join("run") };
-        let directory = memory.path().join(node);
+        let Some(tmpfs) = &self.tmpfs_directory else { return self.directory(node).join("run") };
+        let directory = tmpfs.path().join(node);
         std::fs::create_dir_all(&directory).expect("/dev/shm is writable");
         directory
     }
 
-    /// Where this lab's files are.
+    /// Returns the directory that contains all machines' directories.
     #[must_use]
     pub fn root(&self) -> &Path {
         self.directory.as_ref().expect("the directory goes when the lab does").path()
     }
 
-    /// Cuts a machine off at the switch: nothing comes or goes, and it still has its carrier, as with a switch that has failed.
-    pub fn cut(&self, node: &str) {
-        self.ports(node).for_each(|port| link::port_forwards(&self.switch, port, false));
+    /// Drops all of a machine's frames at the switch while its links keep their carrier, like a failed switch.
+    pub fn cut_off(&self, node: &str) {
+        self.ports(node).for_each(|port| link::set_port_forwarding(&self.switch, port, false));
     }
 
-    /// Undoes [`Self::cut`].
-    pub fn restore(&self, node: &str) {
-        self.ports(node).for_each(|port| link::port_forwards(&self.switch, port, true));
+    /// Undoes [`Self::cut_off`].
+    pub fn reconnect(&self, node: &str) {
+        self.ports(node).for_each(|port| link::set_port_forwarding(&self.switch, port, true));
     }
 
-    /// Pulls a machine's cable: it loses its carrier.
+    /// Takes a machine's switch ports down, so that it loses its carrier.
     pub fn unplug(&self, node: &str) {
-        self.ports(node).for_each(|port| link::set_up(&self.switch, port, false));
+        self.ports(node).for_each(|port| link::set_link_up(&self.switch, port, false));
     }
 
     /// Undoes [`Self::unplug`].
     pub fn plug(&self, node: &str) {
-        self.ports(node).for_each(|port| link::set_up(&self.switch, port, true));
+        self.ports(node).for_each(|port| link::set_link_up(&self.switch, port, true));
     }
 
-    /// Sets both the carrier of a machine's `eth0` and whether the switch forwards its frames. Unlike [`Self::cut`], that survives a change of carrier.
+    /// Sets the carrier of a machine's `eth0` and whether the switch forwards its frames. Unlike [`Self::cut_off`], the
+    /// forwarding state survives a carrier change.
     pub fn set_port(&self, node: &str, carrier: bool, forwards: bool) {
         let number = self.nodes.iter().take_while(|it| it.name != node).count();
         let state = if carrier { "up" } else { "down" };
         let bridge = if forwards { "master br0" } else { "nomaster" };
-        self.at_switch(&format!("ip link set port{number} {state} {bridge}"));
+        self.run_on_switch(&format!("ip link set port{number} {state} {bridge}"));
     }
 
-    /// Takes a machine's interface down, or up again, as an operator on it would.
-    pub fn set_interface(&self, node: &str, up: bool) {
-        link::set_own_up(&self.node(node).namespace, up);
+    /// Sets a machine's `eth0` administratively up or down.
+    pub fn set_interface_up(&self, node: &str, up: bool) {
+        link::set_eth0_up(&self.node(node).namespace, up);
     }
 
-    /// Drops in the switch what would reach a machine (`deaf`), or what comes from it. The other way is open, and both ends have their carrier.
-    /// One machine at a time.
-    ///
-    /// # Panics
-    ///
-    /// Without nftables and its bridge family (nft(8)).
-    pub fn half_cut(&self, node: &str, deaf: bool) {
-        let (side, port) = (if deaf { "oif" } else { "iif" }, self.port_set(node));
-        self.filter(&format!(
+    /// Drops the frames to a machine (`drop_inbound`) or from it, in the switch. The other direction and the carrier
+    /// are unaffected. Works for one machine at a time, and needs the nftables bridge family.
+    pub fn cut_one_way(&self, node: &str, drop_inbound: bool) {
+        let (side, port) = (if drop_inbound { "oif" } else { "iif" }, self.port_set(node));
+        self.apply_nft_rules(&format!(
             "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
              add chain bridge half forward {{ type filter hook forward priority 0; }}\n\
              add rule bridge half forward {side} {port} drop\n"
         ));
     }
 
-    /// Drops in the switch what a machine and others than `except` say to each other over TCP and UDP: agents do not hear each other, and all
-    /// hear ARP and VRRP. One machine at a time.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::half_cut`].
-    pub fn control_cut(&self, node: &str, except: Ipv4Addr) {
+    /// Drops TCP and UDP between a machine and all hosts other than `except`, in the switch. This partitions the
+    /// agents, while ARP and VRRP still pass. Works for one machine at a time, and needs the nftables bridge family.
+    pub fn cut_control_plane(&self, node: &str, except: Ipv4Addr) {
         let port = self.port_set(node);
-        self.filter(&format!(
+        self.apply_nft_rules(&format!(
             "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
              add chain bridge half forward {{ type filter hook forward priority 0; }}\n\
              add rule bridge half forward oif {port} ip saddr != {except} ip protocol {{ tcp, udp }} drop\n\
@@ -262,15 +242,15 @@ impl Lab {
         ));
     }
 
-    /// Undoes [`Self::half_cut`] and [`Self::control_cut`].
-    pub fn mend(&self) {
-        self.filter("delete table bridge half\n");
+    /// Undoes [`Self::cut_one_way`] and [`Self::cut_control_plane`].
+    pub fn clear_switch_filter(&self) {
+        self.apply_nft_rules("delete table bridge half\n");
     }
 
-    fn filter(&self, rules: &str) {
+    fn apply_nft_rules(&self, rules: &str) {
         let file = self.root().join("half.nft");
         std::fs::write(&file, rules).expect("the temporary directory is writable");
-        let output = self.switch.inside(|| Command::new("nft").arg("-f").arg(&file).output());
+        let output = self.switch.run_inside(|| Command::new("nft").arg("-f").arg(&file).output());
         let output = output.expect("nft is there: tests/install lab");
         assert!(
             output.status.success(),
@@ -279,33 +259,33 @@ impl Lab {
         );
     }
 
-    /// Gives every machine that interface on a network of its own, with the last byte of its address in that /24. In the switch the bridge is
-    /// `br-INTERFACE`, and a machine's port `INTERFACE-MACHINE`.
+    /// Adds a /24 network, and connects every machine to it by `interface`, keeping the last octet of its address. In
+    /// the switch, the bridge is `br-INTERFACE` and a machine's port is `INTERFACE-MACHINE`.
     pub fn add_network(&self, interface: &str, [a, b, c]: [u8; 3]) {
         let mut script = format!("ip link add br-{interface} up type bridge\n");
         for Node { name, namespace, .. } in &self.nodes {
-            let place = namespace.with_descriptor(|file| {
+            let netns_path = namespace.with_descriptor(|file| {
                 format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
             });
             script += &format!(
-                "ip link add {interface}-{name} up master br-{interface} type veth peer name {interface} netns {place}\n"
+                "ip link add {interface}-{name} up master br-{interface} type veth peer name {interface} netns {netns_path}\n"
             );
         }
-        self.at_switch(&script);
+        self.run_on_switch(&script);
         for Node { name, address, .. } in &self.nodes {
             let last = address.octets()[3];
-            self.on(name, &format!("ip address add {a}.{b}.{c}.{last}/24 dev {interface}; ip link set {interface} up"));
+            self.run_on(name, &format!("ip address add {a}.{b}.{c}.{last}/24 dev {interface}; ip link set {interface} up"));
         }
     }
 
     /// Runs a shell script on a machine, and expects success.
-    pub fn on(&self, node: &str, script: &str) {
-        shell(&self.node(node).namespace, script);
+    pub fn run_on(&self, node: &str, script: &str) {
+        run_shell(&self.node(node).namespace, script);
     }
 
-    /// The same in the switch.
-    pub fn at_switch(&self, script: &str) {
-        shell(&self.switch, script);
+    /// Runs a shell script in the switch's namespace, and expects success.
+    pub fn run_on_switch(&self, script: &str) {
+        run_shell(&self.switch, script);
     }
 
     /// Starts recording ARP and VRRP frames as they enter the switch.
@@ -314,11 +294,11 @@ impl Lab {
         Capture::start(
             &self.switch,
             self.nodes.iter().map(|node| (node.port, node.name.clone())).collect(),
-            &self.tolerated,
+            &self.double_answers_allowed,
         )
     }
 
-    /// Whether this kernel has IPVS, loading its module if it is one.
+    /// Whether this kernel has IPVS. Loads the module if necessary.
     #[must_use]
     pub fn has_ipvs() -> bool {
         if Path::new("/proc/net/ip_vs").exists() {
@@ -328,11 +308,7 @@ impl Lab {
         loaded.is_ok_and(|status| status.success()) && Path::new("/proc/net/ip_vs").exists()
     }
 
-    /// Fails the test on a kernel without IPVS: a test that needs it never passes by being skipped.
-    ///
-    /// # Panics
-    ///
-    /// Without IPVS.
+    /// Panics on a kernel without IPVS, so that a test that needs IPVS never passes by being skipped.
     pub fn require_ipvs() {
         assert!(
             Self::has_ipvs(),
@@ -350,36 +326,39 @@ impl Drop for Lab {
             }
         }
         for node in &self.nodes {
-            node.namespace.clear();
+            node.namespace.kill_processes();
         }
         if std::env::var_os("LVSMESH_KEEP").is_some() {
-            for directory in [self.directory.take(), self.memory.take()].into_iter().flatten() {
-                note(&format!("kept: {}", directory.keep().display()));
+            for directory in
+                [self.directory.take(), self.tmpfs_directory.take()].into_iter().flatten()
+            {
+                log_line(&format!("kept: {}", directory.keep().display()));
             }
         }
     }
 }
 
-/// The IPv6 address of the machine with that IPv4 address, in a lab that has both.
+/// Returns the IPv6 address of the machine with this IPv4 address, in a dual-stack lab.
 #[must_use]
-pub fn v6(address: Ipv4Addr) -> Ipv6Addr {
+pub fn ipv6_address(address: Ipv4Addr) -> Ipv6Addr {
     let [.., last] = address.octets();
     Ipv6Addr::new(0xfd00, 3, 0, 0, 0, 0, 0, last.into())
 }
 
-/// Turns IPv6 off, whose address tests would put route events of their own between those that a test counts, or just its address tests and
-/// its look-out for routers; and reverse-path filtering, which a machine may inherit from its host.
-fn quiet(namespace: &Namespace, ipv6: bool) {
-    let off = if ipv6 { "0" } else { "1" };
-    namespace.inside(|| {
+/// Disables IPv6 or, with `ipv6`, only duplicate address detection and router discovery. These would add route events
+/// to those that a test counts. Also disables reverse-path filtering, which a namespace may inherit from the host.
+fn set_default_sysctls(namespace: &Namespace, ipv6: bool) {
+    let disable_ipv6 = if ipv6 { "0" } else { "1" };
+    namespace.run_inside(|| {
         for (name, value) in [
-            ("ipv6/conf/all/disable_ipv6", off),
-            ("ipv6/conf/default/disable_ipv6", off),
+            ("ipv6/conf/all/disable_ipv6", disable_ipv6),
+            ("ipv6/conf/default/disable_ipv6", disable_ipv6),
             ("ipv6/conf/all/accept_dad", "0"),
             ("ipv6/conf/default/accept_dad", "0"),
             ("ipv6/conf/default/accept_ra", "0"),
             ("ipv6/conf/default/router_solicitations", "0"),
-            // Link-local addresses made of the hardware address (RFC 4291, appendix A), whatever the host's habit is.
+            // Derive link-local addresses from the MAC address (RFC 4291, appendix A), regardless of the host's
+            // setting.
             ("ipv6/conf/default/addr_gen_mode", "0"),
             ("ipv4/conf/all/rp_filter", "0"),
             ("ipv4/conf/default/rp_filter", "0"),
@@ -393,8 +372,8 @@ fn quiet(namespace: &Namespace, ipv6: bool) {
     });
 }
 
-fn shell(namespace: &Namespace, script: &str) {
-    let output = namespace.inside(|| Command::new("sh").args(["-ec", script]).output());
+fn run_shell(namespace: &Namespace, script: &str) {
+    let output = namespace.run_inside(|| Command::new("sh").args(["-ec", script]).output());
     let output = output.expect("there is a shell");
     assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
 }
@@ -412,10 +391,10 @@ fn print_logs(root: &Path) {
     for file in log_files(root) {
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        let shown = if pace::slow() > 1 { 40 } else { 60 };
-        note(&format!("--- the last lines of {}", file.display()));
-        for line in lines.iter().skip(lines.len().saturating_sub(shown)) {
-            note(line);
+        let max_lines = if pace::slowdown_factor() > 1 { 40 } else { 60 };
+        log_line(&format!("--- the last lines of {}", file.display()));
+        for line in lines.iter().skip(lines.len().saturating_sub(max_lines)) {
+            log_line(line);
         }
     }
 }
@@ -425,7 +404,7 @@ fn save_logs(root: &Path, directory: &Path) {
     for file in log_files(root) {
         let name = file.strip_prefix(root).unwrap_or(&file).to_string_lossy().replace('/', "-");
         if let Err(error) = std::fs::copy(&file, directory.join(&name)) {
-            note(&format!("cannot save {name} in {}: {error}", directory.display()));
+            log_line(&format!("cannot save {name} in {}: {error}", directory.display()));
         }
     }
 }

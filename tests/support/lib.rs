@@ -1,21 +1,22 @@
-//! Fleets in network namespaces, made and watched from one process.
+//! Test harness that creates and observes fleets in network namespaces, from one process.
 //!
 //! ```text
-//!   Lab      namespaces, a switch between them, links that can be cut        netns, link, lab
-//!   Fleet    agents, certificates, lvsctl, on the nodes of a lab             pki, agent, ctl, fleet
-//!   Cluster  a fleet or a keepalived pair on three networks, and accidents    cluster, disk, accidents
-//!   Routed   directors behind a BGP router                                   routed
-//!   Site      machines that boot, with the package on them                     machine, site
-//!   peers    keepalived, FRR, tshark, a name server, an OTLP receiver, a browser          process, peers, browser
-//!   load     pages and their clients, open connections, one datagram a millisecond  pages, connections, probe
-//!   truth    frames at the switch, route events and addresses in a node      capture, monitor, link, watcher, split_brain
+//!   Lab       namespaces, a switch, links that can be cut            netns, link, lab
+//!   Fleet     agents, certificates and lvsctl on a lab's nodes       pki, agent, ctl, fleet
+//!   Cluster   a fleet or keepalived pair, and failure scenarios      cluster, disk, accidents
+//!   Routed    directors behind a BGP router                          routed
+//!   Site      booted machines with the package                       machine, site
+//!   peers     keepalived, FRR, tshark, DNS, OTLP, a browser          process, peers, browser
+//!   load      HTTP servers and clients, TCP connections, UDP probes  pages, connections, probe
+//!   observers frames at the switch, route events, addresses          capture, monitor, link, watcher, split_brain
 //! ```
 //!
-//! Everything ends with the value that made it, also when a test panics: a namespace lives as long as its descriptor, and a process that is
-//! still inside one when its lab ends is killed by its pid. Nothing waits for a fixed time: [`pace::eventually`] waits for a condition, and
-//! its deadline grows with `LVSMESH_SLOW` where the kernel under test is an emulated one.
+//! Every resource is released when its owner is dropped, also when a test panics. A namespace lives as long as its
+//! descriptor, and dropping a lab kills the processes that are still in its namespaces. Tests wait for conditions with
+//! [`pace::eventually`] instead of sleeping. `LVSMESH_SLOW` extends the timeouts for an emulated kernel.
 //!
-//! The programs under test are the ones beside the test program (`target/debug/lvs-agent`, `lvsctl`): build the workspace first.
+//! The binaries under test are those next to the test program (`target/debug/lvs-agent`, `lvsctl`), so build the
+//! workspace first.
 
 pub mod accidents;
 pub mod agent;

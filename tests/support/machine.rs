@@ -1,6 +1,7 @@
-//! Machines that boot: a Debian with its own systemd, packages and files, in a namespace of a lab.
+//! Bootable machines: a Debian container with its own systemd, packages and files, in a lab's network namespace.
 //!
-//! *In*: a directory with a Debian, which stays as it is: this machine's own, or a fresh one. *Out*: a shell on the machine. `systemd-nspawn` runs it.
+//! `systemd-nspawn` boots an overlay of a Debian root directory, which is not modified. That directory is the host's
+//! root or a fresh installation. Tests run shell commands on the machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,11 +13,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::lab::Lab;
-use crate::pace::within;
-use crate::process::{Process, program};
+use crate::pace::poll_until;
+use crate::process::{Process, binary_path};
 
-/// Arguments: the machine's name, where its files are, the Debian below them, and the control groups that are its own.
-const BOOT: &str = r#"
+/// Arguments: the machine's name, the directory for its files, the Debian root (the overlay's lower layer), and its
+/// cgroups.
+const BOOT_SCRIPT: &str = r#"
 name=$0 own=$1 lower=$2; shift 2
 for group; do echo $$ >"$group/cgroup.procs"; done
 # Machines of other tests may have the same name.
@@ -44,35 +46,31 @@ exec systemd-nspawn --quiet --register=no --keep-unit --link-journal=no --resolv
   --network-namespace-path=/proc/self/ns/net --capability=all --system-call-filter='bpf @resources' --boot
 "#;
 
-/// A machine that runs; ends when dropped.
+/// A running container, which is killed on drop.
 #[derive(Debug)]
 pub struct Machine {
     name: String,
     container: Process,
-    /// Its first process.
-    init: Pid,
-    groups: Vec<PathBuf>,
+    init_pid: Pid,
+    cgroups: Vec<PathBuf>,
 }
 
 impl Machine {
-    /// Boots the Debian in `root` in the place of that node of the lab.
-    ///
-    /// # Panics
-    ///
-    /// If it does not come up.
+    /// Boots the Debian in `root` on the lab node `name`. Panics if it does not come up.
     #[must_use]
     pub fn boot(lab: &Lab, name: &str, root: &Path) -> Self {
-        let groups = own_groups(name);
+        let cgroups = create_cgroups(name);
         let mut command = Command::new("unshare");
-        command.args(["--mount", "--propagation", "private", "bash", "-euc", BOOT, name]);
-        command.arg(lab.run_directory(name)).arg(root).args(&groups);
+        command.args(["--mount", "--propagation", "private", "bash", "-euc", BOOT_SCRIPT, name]);
+        command.arg(lab.run_directory(name)).arg(root).args(&cgroups);
         let log = lab.directory(name).join("console.log");
         let container = Process::start(&lab.node(name).namespace, name, &mut command, &log);
         let container = container.expect("util-linux is there");
-        let mut machine = Self { name: name.to_owned(), container, init: Pid::from_raw(0), groups };
-        let up = within(Duration::from_secs(60), || {
-            // The first child prepares the machine and ends.
-            machine.init = machine.child()?;
+        let mut machine =
+            Self { name: name.to_owned(), container, init_pid: Pid::from_raw(0), cgroups };
+        let up = poll_until(Duration::from_secs(60), || {
+            // The first child only prepares the container and exits.
+            machine.init_pid = machine.first_child_pid()?;
             let state = machine.run("systemctl is-system-running").stdout;
             ["running", "degraded"].contains(&String::from_utf8_lossy(&state).trim()).then_some(())
         });
@@ -80,75 +78,59 @@ impl Machine {
         machine
     }
 
-    /// Shuts it down, as before a reboot. [`Self::boot`] then starts it with what it had on its disk.
-    ///
-    /// # Panics
-    ///
-    /// If that takes minutes.
+    /// Shuts the machine down. [`Self::boot`] can then start it again with the same disk. Panics if the shutdown takes
+    /// more than three minutes (scaled).
     pub fn shut_down(mut self) {
-        self.succeed("systemctl reboot");
-        let ended = within(Duration::from_secs(180), || self.container.ended());
-        assert!(ended.is_some(), "{} does not end:\n{}", self.name, self.container.output());
+        self.run_ok("systemctl reboot");
+        let exit_status = poll_until(Duration::from_secs(180), || self.container.try_wait());
+        assert!(exit_status.is_some(), "{} does not end:\n{}", self.name, self.container.output());
     }
 
-    fn child(&self) -> Option<Pid> {
+    fn first_child_pid(&self) -> Option<Pid> {
         let children = format!("/proc/{0}/task/{0}/children", self.container.pid());
         let children = fs::read_to_string(children).ok()?;
         children.split_whitespace().next()?.parse().map(Pid::from_raw).ok()
     }
 
-    /// Its first process.
     #[must_use]
-    pub const fn init(&self) -> Pid {
-        self.init
+    pub const fn init_pid(&self) -> Pid {
+        self.init_pid
     }
 
-    /// Where a file of this machine is for the test.
+    /// Translates a path on this machine into a path that the test can open.
     #[must_use]
-    pub fn file(&self, path: &str) -> PathBuf {
-        PathBuf::from(format!("/proc/{}/root{path}", self.init))
+    pub fn host_path(&self, path: &str) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root{path}", self.init_pid))
     }
 
-    /// Runs lines of a shell as root, in `/root`.
-    ///
-    /// # Panics
-    ///
-    /// If there is no shell.
+    /// Runs a shell script as root, in `/root`.
     #[must_use]
-    pub fn run(&self, lines: &str) -> Output {
+    pub fn run(&self, script: &str) -> Output {
         let mut command = Command::new("nsenter");
         command.args(["--mount", "--uts", "--ipc", "--net", "--pid", "--root"]);
-        command.args(["--target", &self.init.to_string()]);
-        command.args(["bash", "-euc", &format!("cd /root\n{lines}")]);
+        command.args(["--target", &self.init_pid.to_string()]);
+        command.args(["bash", "-euc", &format!("cd /root\n{script}")]);
         command.env_clear().env("HOME", "/root").env("DEBIAN_FRONTEND", "noninteractive");
         command.env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
         command.output().expect("nsenter can be started")
     }
 
-    /// Repeats the lines until they succeed.
-    ///
-    /// # Panics
-    ///
-    /// If they do not within a minute (scaled).
+    /// Repeats a shell script until it succeeds. Panics after a minute (scaled).
     #[track_caller]
-    pub fn eventually(&self, lines: &str) {
-        if within(Duration::from_secs(60), || self.run(lines).status.success().then_some(()))
+    pub fn retry_until_ok(&self, script: &str) {
+        if poll_until(Duration::from_secs(60), || self.run(script).status.success().then_some(()))
             .is_none()
         {
-            self.succeed(&format!("lvsctl status || true\n{lines}"));
+            self.run_ok(&format!("lvsctl status || true\n{script}"));
         }
     }
 
-    /// Expects success and returns what was printed.
-    ///
-    /// # Panics
-    ///
-    /// If the last line fails, or another one does.
+    /// Runs a shell script and returns its standard output. Panics if any command fails.
     #[track_caller]
-    pub fn succeed(&self, lines: &str) -> String {
-        let Output { status, stdout, stderr } = self.run(lines);
+    pub fn run_ok(&self, script: &str) -> String {
+        let Output { status, stdout, stderr } = self.run(script);
         let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-        assert!(status.success(), "on {}: {status}\n{lines}\n{out}{err}", self.name);
+        assert!(status.success(), "on {}: {status}\n{script}\n{out}{err}", self.name);
         out.into_owned()
     }
 }
@@ -157,65 +139,67 @@ impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = self.run("journalctl --no-pager --unit lvs-agent | tail -n 100");
-            crate::pace::note(&format!("{}: {}", self.name, String::from_utf8_lossy(&log.stdout)));
+            crate::pace::log_line(&format!(
+                "{}: {}",
+                self.name,
+                String::from_utf8_lossy(&log.stdout)
+            ));
         }
-        // Everything on it dies with its first process.
-        if let Some(init) = self.child() {
+        // Killing init kills all processes in the container.
+        if let Some(init) = self.first_child_pid() {
             let _gone = kill(init, Signal::SIGKILL);
         }
-        let _ended = within(Duration::from_secs(5), || self.container.ended());
-        for group in &self.groups {
-            let _removed = within(Duration::from_secs(2), || remove_group(group).ok());
+        let _ended = poll_until(Duration::from_secs(5), || self.container.try_wait());
+        for cgroup in &self.cgroups {
+            let _removed = poll_until(Duration::from_secs(2), || remove_cgroup(cgroup).ok());
         }
     }
 }
 
-/// Makes a control group for a machine in each hierarchy that systemd uses: two machines in one would end each other's services.
-fn own_groups(name: &str) -> Vec<PathBuf> {
+/// Creates a cgroup for a machine in each hierarchy that systemd uses. Two machines in one cgroup would stop each
+/// other's services.
+fn create_cgroups(name: &str) -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mounts").expect("/proc is mounted");
     let hierarchies = mounts.lines().filter_map(|line| {
-        let [_, place, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else {
+        let [_, mount_point, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else {
             return None;
         };
         let systemd = options.split(',').any(|option| option == "name=systemd");
-        (kind == "cgroup2" || (kind == "cgroup" && systemd)).then_some(place)
+        (kind == "cgroup2" || (kind == "cgroup" && systemd)).then_some(mount_point)
     });
-    static MADE: AtomicU32 = AtomicU32::new(0);
-    let number = MADE.fetch_add(1, Ordering::Relaxed);
-    let own = format!("lvsmesh-{}-{number}-{name}", std::process::id());
-    let groups: Vec<PathBuf> = hierarchies.map(|place| Path::new(place).join(&own)).collect();
-    for group in &groups {
-        fs::create_dir_all(group).expect("root may make a control group");
+    static NEXT_ID: AtomicU32 = AtomicU32::new(0);
+    let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+    let cgroup_name = format!("lvsmesh-{}-{number}-{name}", std::process::id());
+    let cgroups: Vec<PathBuf> =
+        hierarchies.map(|mount_point| Path::new(mount_point).join(&cgroup_name)).collect();
+    for cgroup in &cgroups {
+        fs::create_dir_all(cgroup).expect("root may make a control group");
     }
-    groups
+    cgroups
 }
 
-fn remove_group(group: &Path) -> std::io::Result<()> {
-    for entry in fs::read_dir(group)? {
+fn remove_cgroup(cgroup: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(cgroup)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            remove_group(&entry.path())?;
+            remove_cgroup(&entry.path())?;
         }
     }
-    fs::remove_dir(group)
+    fs::remove_dir(cgroup)
 }
 
-/// The package of the programs under test.
-///
-/// # Panics
-///
-/// If there is none, or it is older than they are.
+/// Returns the path of the Debian package under test. Panics if there is none, or if it is older than `lvs-agent`.
 #[must_use]
-pub fn package() -> PathBuf {
-    let agent = program("lvs-agent");
+pub fn package_path() -> PathBuf {
+    let agent = binary_path("lvs-agent");
     let test_program = std::env::current_exe().expect("a running program has a file");
     let folder = test_program.ancestors().nth(3).unwrap_or(Path::new("/")).join("debian");
-    let changed = |file: &Path| fs::metadata(file).and_then(|file| file.modified()).ok();
+    let modified_at = |file: &Path| fs::metadata(file).and_then(|file| file.modified()).ok();
     let files = fs::read_dir(&folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let packages = files.filter(|file| file.extension().is_some_and(|kind| kind == "deb"));
     packages
-        .filter(|file| changed(file) >= changed(&agent))
-        .max_by_key(|file| changed(file))
+        .filter(|file| modified_at(file) >= modified_at(&agent))
+        .max_by_key(|file| modified_at(file))
         .unwrap_or_else(|| {
             panic!(
                 "no package of {} is in {}: run `deploy/package --profile dev`",

@@ -1,4 +1,4 @@
-//! Route events of a namespace: what anybody changed in its links, addresses and routes.
+//! Records the rtnetlink events of a namespace: changes to links, addresses, routes and rules.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd as _;
@@ -18,20 +18,19 @@ use nix::sys::time::TimeVal;
 use crate::netns::Namespace;
 
 /// RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV4_ROUTE, RTMGRP_IPV4_RULE of <linux/rtnetlink.h>.
-const GROUPS: u32 = 0x1 | 0x10 | 0x40 | 0x80;
+const MULTICAST_GROUPS: u32 = 0x1 | 0x10 | 0x40 | 0x80;
 
-/// A change that the kernel told everybody about.
+/// An rtnetlink notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// An address was added, or its lifetime renewed.
     Added(Ipv4Addr),
-    /// An address was removed.
     Removed(Ipv4Addr),
-    /// Something else: a link, a route, a rule; as text.
+    /// Any other change, such as to a link, route or rule, as text.
     Other(String),
 }
 
-/// A running recording; ends when dropped.
+/// Records rtnetlink events until it is dropped.
 #[derive(Debug)]
 pub struct Monitor {
     events: Arc<Mutex<Vec<Event>>>,
@@ -40,10 +39,9 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Starts recording.
     #[must_use]
     pub fn start(namespace: &Namespace) -> Self {
-        let socket = namespace.inside(|| {
+        let socket = namespace.run_inside(|| {
             let socket = socket(
                 AddressFamily::Netlink,
                 SockType::Raw,
@@ -51,7 +49,7 @@ impl Monitor {
                 SockProtocol::NetlinkRoute,
             )
             .expect("a netlink socket needs no rights");
-            bind(socket.as_raw_fd(), &NetlinkAddr::new(0, GROUPS))
+            bind(socket.as_raw_fd(), &NetlinkAddr::new(0, MULTICAST_GROUPS))
                 .expect("route groups need no rights");
             socket
         });
@@ -59,10 +57,10 @@ impl Monitor {
             .expect("a receive timeout can be set");
         let events = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
-        let (writer, ended) = (Arc::clone(&events), Arc::clone(&stop));
+        let (thread_events, stop_flag) = (Arc::clone(&events), Arc::clone(&stop));
         let reader = std::thread::spawn(move || {
             let mut buffer = vec![0_u8; 32 << 10];
-            while !ended.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 let Ok(length) = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) else {
                     continue;
                 };
@@ -71,10 +69,10 @@ impl Monitor {
                     let size = usize::try_from(message.header.length)
                         .unwrap_or(rest.len())
                         .next_multiple_of(4);
-                    writer
+                    thread_events
                         .lock()
                         .unwrap_or_else(PoisonError::into_inner)
-                        .push(event(message.payload));
+                        .push(parse_event(message.payload));
                     rest = rest.get(size.max(16)..).unwrap_or_default();
                     if rest.is_empty() {
                         break;
@@ -85,27 +83,27 @@ impl Monitor {
         Self { events, stop, reader: Some(reader) }
     }
 
-    /// Everything until now, oldest first.
+    /// Returns all recorded events, oldest first.
     #[must_use]
     pub fn events(&self) -> Vec<Event> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What is not about `address`: neither the address itself nor the route to it that the kernel makes and removes with it.
+    /// Returns all events except those for `address` and for the route that the kernel adds and removes with it.
     #[must_use]
-    pub fn events_besides(&self, address: Ipv4Addr) -> Vec<Event> {
+    pub fn events_excluding(&self, address: Ipv4Addr) -> Vec<Event> {
         let mut events = self.events();
-        let own = format!("{address}");
+        let address_text = format!("{address}");
         events.retain(|event| match event {
             Event::Added(other) | Event::Removed(other) => *other != address,
-            Event::Other(text) => !text.contains(&own),
+            Event::Other(text) => !text.contains(&address_text),
         });
         events
     }
 }
 
-fn event(payload: NetlinkPayload<RouteNetlinkMessage>) -> Event {
-    let local = |attributes: &[AddressAttribute]| {
+fn parse_event(payload: NetlinkPayload<RouteNetlinkMessage>) -> Event {
+    let local_address = |attributes: &[AddressAttribute]| {
         attributes.iter().find_map(|attribute| {
             if let AddressAttribute::Local(IpAddr::V4(address)) = attribute {
                 Some(*address)
@@ -116,12 +114,12 @@ fn event(payload: NetlinkPayload<RouteNetlinkMessage>) -> Event {
     };
     if let NetlinkPayload::InnerMessage(message) = &payload {
         if let RouteNetlinkMessage::NewAddress(address) = message
-            && let Some(address) = local(&address.attributes)
+            && let Some(address) = local_address(&address.attributes)
         {
             return Event::Added(address);
         }
         if let RouteNetlinkMessage::DelAddress(address) = message
-            && let Some(address) = local(&address.attributes)
+            && let Some(address) = local_address(&address.attributes)
         {
             return Event::Removed(address);
         }

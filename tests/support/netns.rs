@@ -1,4 +1,4 @@
-//! Network namespaces without names: each lives as long as its descriptor, so nothing is left behind by a test that dies.
+//! Anonymous network namespaces. Each lives as long as its descriptor, so a crashed test leaves nothing behind.
 
 use std::fs::File;
 use std::io;
@@ -19,13 +19,9 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Makes an empty one: nothing but a `lo` that is down.
-    ///
-    /// # Errors
-    ///
-    /// Without CAP_SYS_ADMIN.
+    /// Creates a namespace that has only `lo`, which is down. Needs CAP_SYS_ADMIN.
     pub fn new() -> io::Result<Self> {
-        // Only the thread that calls unshare moves; it ends here, and the descriptor keeps the namespace.
+        // unshare moves only the calling thread. That thread exits here, and the descriptor keeps the namespace alive.
         let file = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             File::open("/proc/thread-self/ns/net")
@@ -41,14 +37,14 @@ impl Namespace {
             .expect("root may enter a network namespace that it made");
     }
 
-    /// Hands out the descriptor, for requests that name a namespace by it.
+    /// Calls `work` with the namespace's file descriptor, for requests that identify a namespace by descriptor.
     pub fn with_descriptor<T>(&self, work: impl FnOnce(&File) -> T) -> T {
         work(&self.file)
     }
 
-    /// Runs `work` on a thread inside and returns what it returns; a panic inside goes on outside.
-    pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        let inside = std::thread::scope(|scope| {
+    /// Runs `work` on a thread in this namespace and returns its result. A panic propagates to the caller.
+    pub fn run_inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let result = std::thread::scope(|scope| {
             scope
                 .spawn(|| {
                     self.enter();
@@ -56,11 +52,11 @@ impl Namespace {
                 })
                 .join()
         });
-        inside.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
-    /// Starts a thread inside.
-    pub fn thread<T: Send + 'static>(
+    /// Spawns a thread in this namespace.
+    pub fn spawn_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
@@ -71,17 +67,13 @@ impl Namespace {
         })
     }
 
-    /// Starts a program inside.
-    ///
-    /// # Errors
-    ///
-    /// If it cannot be started.
-    pub fn start(&self, command: &mut Command) -> io::Result<Child> {
+    /// Spawns a process in this namespace.
+    pub fn spawn_process(&self, command: &mut Command) -> io::Result<Child> {
         // A child starts in the namespace of the thread that forks it.
-        self.inside(|| command.spawn())
+        self.run_inside(|| command.spawn())
     }
 
-    /// The processes that are inside now, this one's threads not counted.
+    /// Returns the processes in this namespace, excluding the test process itself.
     #[must_use]
     pub fn processes(&self) -> Vec<Pid> {
         let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
@@ -97,15 +89,15 @@ impl Namespace {
             .collect()
     }
 
-    /// Kills every process that is inside, until none is.
-    pub fn clear(&self) {
+    /// Kills all processes in this namespace, and repeats until none is left.
+    pub fn kill_processes(&self) {
         for _ in 0..50 {
-            let inside = self.processes();
-            if inside.is_empty() {
+            let pids = self.processes();
+            if pids.is_empty() {
                 return;
             }
-            for pid in inside {
-                // It may have ended since it was listed.
+            for pid in pids {
+                // The process may have exited since it was listed.
                 let _gone = kill(pid, Signal::SIGKILL);
             }
             std::thread::sleep(std::time::Duration::from_millis(10));
@@ -113,8 +105,8 @@ impl Namespace {
     }
 }
 
-/// Threads are not processes, but the one that a test runs in may itself have been moved: says whether root's rights are there at all.
+/// Whether the process runs as root, which is required to create namespaces.
 #[must_use]
-pub fn permitted() -> bool {
+pub fn is_root() -> bool {
     nix::unistd::geteuid().is_root()
 }

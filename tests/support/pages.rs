@@ -1,4 +1,4 @@
-//! Pages that say who served them, and the clients that ask for them.
+//! A minimal HTTP server that responds with its node's name, and clients for it.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -12,39 +12,38 @@ use socket2::SockRef;
 use crate::lab::Node;
 use crate::netns::Namespace;
 
-/// A web server whose only page is the name of its node; ends when dropped, and from then on refuses connections.
+/// A web server that responds with its node's name. After it is dropped, the port refuses connections.
 #[derive(Debug)]
-pub struct Pages {
+pub struct WebServer {
     stop: Arc<AtomicBool>,
     port: u16,
     namespace: Namespace,
     server: Option<JoinHandle<()>>,
 }
 
-impl Pages {
-    /// Serves on every address of the node.
-    ///
-    /// # Panics
-    ///
-    /// If the port is taken.
+impl WebServer {
+    /// Listens on `port` on all addresses of the node. Panics if the port is in use.
     #[must_use]
-    pub fn serve(node: &Node, port: u16) -> Self {
-        let listener = node.namespace.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)));
+    pub fn start(node: &Node, port: u16) -> Self {
+        let listener =
+            node.namespace.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)));
         let listener = listener
             .unwrap_or_else(|error| panic!("listen on port {port} of {}: {error}", node.name));
         let stop = Arc::new(AtomicBool::new(false));
-        let (ended, page) = (Arc::clone(&stop), node.name.clone());
+        let (stop_flag, body) = (Arc::clone(&stop), node.name.clone());
         let server = std::thread::spawn(move || {
             for connection in listener.incoming() {
-                if ended.load(Ordering::Relaxed) {
-                    // Closing is not enough: a child that another test has just forked shares the socket until it runs its program.
+                if stop_flag.load(Ordering::Relaxed) {
+                    // Closing is not enough, because a child that another test has just forked shares the socket until
+                    // it calls exec.
                     let _closed = SockRef::from(&listener).shutdown(Shutdown::Both);
                     return;
                 }
-                let page = page.clone();
-                // A probe opens a connection and says nothing; it must not keep others waiting.
+                let body = body.clone();
+                // One thread per connection, so that a health check that connects and sends nothing does not block
+                // other clients.
                 std::thread::spawn(move || {
-                    connection.and_then(|connection| answer(connection, &page))
+                    connection.and_then(|connection| respond(connection, &body))
                 });
             }
         });
@@ -52,112 +51,113 @@ impl Pages {
     }
 }
 
-impl Drop for Pages {
+impl Drop for WebServer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         // A last connection wakes the server.
-        let _woken = self.namespace.inside(|| TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)));
+        let _woken =
+            self.namespace.run_inside(|| TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)));
         if let Some(server) = self.server.take() {
             let _ended = server.join();
         }
     }
 }
 
-fn answer(mut connection: TcpStream, page: &str) -> io::Result<()> {
+fn respond(mut connection: TcpStream, body: &str) -> io::Result<()> {
     connection.set_read_timeout(Some(Duration::from_secs(30)))?;
     let mut request = Vec::new();
-    let mut part = [0_u8; 512];
+    let mut buffer = [0_u8; 512];
     while !request.ends_with(b"\r\n\r\n") {
-        match connection.read(&mut part)? {
+        match connection.read(&mut buffer)? {
             0 => return Ok(()),
-            length => request.extend_from_slice(&part[..length]),
+            length => request.extend_from_slice(&buffer[..length]),
         }
     }
-    let length = page.len() + 1;
+    let length = body.len() + 1;
     write!(
         connection,
-        "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n\r\n{page}\n"
+        "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\n\r\n{body}\n"
     )
 }
 
-/// Asks for the page over a new connection from the calling thread's namespace; returns the name of the node that served it.
-///
-/// # Errors
-///
-/// If there is no whole page within `patience`.
-pub fn fetch(from: SocketAddr, patience: Duration) -> io::Result<String> {
-    let mut connection = TcpStream::connect_timeout(&from, patience)?;
-    connection.set_read_timeout(Some(patience))?;
-    connection.set_write_timeout(Some(patience))?;
+/// Sends a GET request over a new connection from the calling thread's namespace. Returns the name of the node that
+/// served it, or an error if there is no complete response within `timeout`.
+pub fn fetch(server: SocketAddr, timeout: Duration) -> io::Result<String> {
+    let mut connection = TcpStream::connect_timeout(&server, timeout)?;
+    connection.set_read_timeout(Some(timeout))?;
+    connection.set_write_timeout(Some(timeout))?;
     connection.write_all(b"GET / HTTP/1.0\r\nHost: lvsmesh\r\n\r\n")?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer)?;
-    let page = answer.split_once("\r\n\r\n").map(|(_, page)| page.trim().to_owned());
-    page.filter(|page| !page.is_empty())
+    let mut response = String::new();
+    connection.read_to_string(&mut response)?;
+    let body = response.split_once("\r\n\r\n").map(|(_, body)| body.trim().to_owned());
+    body.filter(|body| !body.is_empty())
         .ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "no page in the answer"))
 }
 
-/// One request of a [`Client`].
+/// One request of an [`HttpClient`].
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// When it was begun.
-    pub began: Instant,
-    /// When its answer was there, or it had failed.
-    pub ended: Instant,
-    /// Who served it, or why nobody did.
-    pub answer: Result<String, String>,
+    pub started_at: Instant,
+    /// When the response arrived or the request failed.
+    pub finished_at: Instant,
+    /// The name of the node that served the request, or the error.
+    pub result: Result<String, String>,
 }
 
 impl Request {
-    /// Whether any part of it lies between two moments.
+    /// Whether the request was in progress at any time between `from` and `to`.
     #[must_use]
     pub fn overlaps(&self, from: Instant, to: Instant) -> bool {
-        self.began <= to && self.ended >= from
+        self.started_at <= to && self.finished_at >= from
     }
 }
 
-/// Asks for the page again and again, a new connection each time, until it is dropped.
+/// Sends HTTP requests, each on a new connection, until it is dropped.
 #[derive(Debug)]
-pub struct Client {
+pub struct HttpClient {
     requests: Arc<Mutex<Vec<Request>>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Client {
-    /// Begins a request about every `interval`, or as soon as the one before it has ended.
+impl HttpClient {
+    /// Starts a request about every `interval`, or when the previous request has finished if that is later.
     #[must_use]
-    pub fn start(node: &Node, from: SocketAddr, interval: Duration, patience: Duration) -> Self {
+    pub fn start(node: &Node, server: SocketAddr, interval: Duration, timeout: Duration) -> Self {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
-        let (writer, ended) = (Arc::clone(&requests), Arc::clone(&stop));
-        let thread = node.namespace.thread(move || {
-            // Two clients of one pace take turns, and a scheduler that takes turns too gives each of them one server for ever: now and then one
-            // lets the other go twice.
-            for lets_pass in [false, false, true].into_iter().cycle() {
-                if ended.load(Ordering::Relaxed) {
+        let (thread_requests, stop_flag) = (Arc::clone(&requests), Arc::clone(&stop));
+        let thread = node.namespace.spawn_thread(move || {
+            // Two clients with the same interval alternate, so a round-robin scheduler would always send each to the
+            // same server. Delay every third request to break that lockstep.
+            for adds_delay in [false, false, true].into_iter().cycle() {
+                if stop_flag.load(Ordering::Relaxed) {
                     return;
                 }
-                let began = Instant::now();
-                let answer = fetch(from, patience).map_err(|error| error.to_string());
-                let request = Request { began, ended: Instant::now(), answer };
-                let took = request.ended - began;
-                writer.lock().unwrap_or_else(PoisonError::into_inner).push(request);
-                let pause = (began + interval).saturating_duration_since(Instant::now());
-                std::thread::sleep(if lets_pass { pause + took.min(interval * 5) } else { pause });
+                let started_at = Instant::now();
+                let result = fetch(server, timeout).map_err(|error| error.to_string());
+                let request = Request { started_at, finished_at: Instant::now(), result };
+                let elapsed = request.finished_at - started_at;
+                thread_requests.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+                let pause = (started_at + interval).saturating_duration_since(Instant::now());
+                std::thread::sleep(if adds_delay {
+                    pause + elapsed.min(interval * 5)
+                } else {
+                    pause
+                });
             }
         });
         Self { requests, stop, thread: Some(thread) }
     }
 
-    /// All requests that have ended, oldest first.
+    /// Returns all finished requests, oldest first.
     #[must_use]
     pub fn requests(&self) -> Vec<Request> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl Drop for Client {
+impl Drop for HttpClient {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {

@@ -1,4 +1,4 @@
-//! Programs that other people wrote, beside which a fleet must live.
+//! Third-party programs that a fleet must interoperate with.
 
 mod awkward;
 pub mod bgp;
@@ -25,12 +25,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-pub use awkward::awkward_servers;
+pub use awkward::start_nonconforming_servers;
 pub use consul::Consul;
 pub use dig::dig;
 pub use etcd::Etcd;
 pub use frr::Frr;
-pub use grpcurl::{Answers, Grpcurl};
+pub use grpcurl::{Grpcurl, ResponseStream};
 pub use health_server::HealthServer;
 pub use keepalived::{Instance, Keepalived};
 pub use kubernetes::Kubernetes;
@@ -40,9 +40,9 @@ pub use name_server::NameServer;
 pub use nginx::Nginx;
 pub use pool_client::PoolClient;
 pub use prometheus::Prometheus;
-pub use receiver::{Receiver, Span};
-pub use reflecting_client::ask_with_python;
-pub use tshark::{Dissected, Tshark};
+pub use receiver::{OtlpReceiver, Span};
+pub use reflecting_client::call_with_python;
+pub use tshark::{DecodedAdvert, Tshark};
 
 use crate::lab::Node;
 use crate::pace;
@@ -52,24 +52,24 @@ fn start(node: &Node, name: &str, command: &mut Command, log: PathBuf) -> Proces
     Process::start(&node.namespace, name, command, &log).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Waits until somebody listens on that port of a machine.
+/// Waits until a server listens on `port` of the node.
 ///
 /// # Panics
 ///
-/// If nobody does within 20 s (scaled), or if the port is an ephemeral one: any connection from that machine could take it before the server does, and the
-/// one made here could connect to itself.
-fn listens(node: &Node, port: u16) {
+/// After 20 s (scaled), or if the port is ephemeral. Any outgoing connection could take such a port before the server
+/// does, and the connection made here could connect to itself.
+fn wait_for_listener(node: &Node, port: u16) {
     assert!(port < 32_768, "port {port} is in the ephemeral range");
-    let at = format!("{}:{port}", node.address);
-    pace::eventually(&format!("somebody listens on {at}"), Duration::from_secs(20), || {
-        node.namespace.inside(|| std::net::TcpStream::connect(&at)).ok()
+    let endpoint = format!("{}:{port}", node.address);
+    pace::eventually(&format!("somebody listens on {endpoint}"), Duration::from_secs(20), || {
+        node.namespace.run_inside(|| std::net::TcpStream::connect(&endpoint)).ok()
     });
 }
 
-/// The virtual environment that `tests/run` makes, with that package in it.
+/// Returns the Python virtual environment that `tests/run` creates. Panics if `package` is not installed in it.
 pub(crate) fn venv(package: &str) -> PathBuf {
-    let ours = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/venv"));
-    let root = std::env::var_os("LVSMESH_VENV").map_or_else(ours, PathBuf::from);
+    let default_path = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/venv"));
+    let root = std::env::var_os("LVSMESH_VENV").map_or_else(default_path, PathBuf::from);
     let pythons = std::fs::read_dir(root.join("lib")).into_iter().flatten().filter_map(Result::ok);
     let mut packages = pythons.map(|python| python.path().join("site-packages").join(package));
     assert!(

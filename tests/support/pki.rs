@@ -1,4 +1,4 @@
-//! A certificate authority for one fleet: every agent and operator gets a certificate that names it.
+//! A test CA for one fleet. It issues each agent and operator a certificate with its identity.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -9,31 +9,24 @@ use rcgen::{
     KeyUsagePurpose, SanType,
 };
 
-/// An authority.
 #[derive(Debug)]
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
     fleet: String,
 }
 
-/// Where a certificate, its key and its authority's certificate were written, as PEM.
+/// Paths of the PEM files for a certificate, its key and its CA.
 #[derive(Clone, Debug)]
-pub struct Files {
-    /// The authority's certificate.
+pub struct CertificateFiles {
     pub ca: PathBuf,
-    /// The certificate.
     pub cert: PathBuf,
-    /// Its key, readable by the owner alone.
+    /// The private key, readable only by the owner.
     pub key: PathBuf,
 }
 
-impl Authority {
-    /// Makes one with a new key.
-    ///
-    /// # Panics
-    ///
-    /// If the system has no randomness.
+impl CertificateAuthority {
+    /// Creates a CA with a new key.
     #[must_use]
     pub fn new(fleet: &str) -> Self {
         let key = KeyPair::generate().expect("a P-256 key needs only randomness");
@@ -47,25 +40,35 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem, fleet: fleet.to_owned() }
     }
 
-    /// Gives a node a certificate for both sides of a connection.
+    /// Issues a node certificate, valid for both server and client authentication.
     #[must_use]
-    pub fn node(&self, directory: &Path, name: &str) -> Files {
+    pub fn issue_node(&self, directory: &Path, name: &str) -> CertificateFiles {
         self.issue(directory, "node", name, None)
     }
 
-    /// The same, for that long from now on.
+    /// Issues a node certificate that expires after `lifetime`.
     #[must_use]
-    pub fn node_for(&self, directory: &Path, name: &str, lifetime: Duration) -> Files {
+    pub fn issue_node_with_lifetime(
+        &self,
+        directory: &Path,
+        name: &str,
+        lifetime: Duration,
+    ) -> CertificateFiles {
         self.issue(directory, "node", name, Some(lifetime))
     }
 
-    /// Gives an operator a certificate.
     #[must_use]
-    pub fn operator(&self, directory: &Path, name: &str) -> Files {
+    pub fn issue_operator(&self, directory: &Path, name: &str) -> CertificateFiles {
         self.issue(directory, "operator", name, None)
     }
 
-    fn issue(&self, directory: &Path, kind: &str, name: &str, lifetime: Option<Duration>) -> Files {
+    fn issue(
+        &self,
+        directory: &Path,
+        kind: &str,
+        name: &str,
+        lifetime: Option<Duration>,
+    ) -> CertificateFiles {
         let key = KeyPair::generate().expect("a P-256 key needs only randomness");
         let mut params =
             CertificateParams::new(vec!["lvsmesh".to_owned()]).expect("a plain host name");
@@ -73,7 +76,7 @@ impl Authority {
         params
             .subject_alt_names
             .push(SanType::URI(Ia5String::try_from(identity).expect("names are ASCII")));
-        // A server that is asked by its address.
+        // If the name is an IP address, add it as a SAN for clients that connect by address.
         params.subject_alt_names.extend(name.parse().map(SanType::IpAddress));
         params.distinguished_name.push(DnType::CommonName, name);
         if let Some(lifetime) = lifetime {
@@ -90,7 +93,7 @@ impl Authority {
                 .unwrap_or_else(|error| panic!("write {}: {error}", file.display()));
             file
         };
-        let files = Files {
+        let files = CertificateFiles {
             ca: write("-ca", &self.pem),
             cert: write("", &certificate.pem()),
             key: write("-key", &key.serialize_pem()),

@@ -1,4 +1,4 @@
-//! Who answers for an address, asked once a millisecond, and who answers ARP for it.
+//! UDP and ARP probes that show which node answers for an address.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -14,10 +14,10 @@ use crate::lab::Node;
 use crate::split_brain::Detector;
 use crate::{link, pace};
 
-/// Discard's port: no service, so a datagram to it is for the holder itself.
+/// The discard port. It has no virtual service, so the holder itself receives the datagram.
 const PORT: u16 = 9;
 
-/// Answers every datagram with the name of its node, and what came behind the first byte; ends when dropped.
+/// A UDP server that replies with its node's name and the request without its first byte. It stops on drop.
 #[derive(Debug)]
 pub struct Echo {
     stop: Arc<AtomicBool>,
@@ -25,39 +25,35 @@ pub struct Echo {
 }
 
 impl Echo {
-    /// Listens on every address of the node.
-    ///
-    /// # Panics
-    ///
-    /// If the port is taken.
+    /// Listens on all IPv4 addresses of the node. Panics if the port is in use.
     #[must_use]
     pub fn start(node: &Node) -> Self {
         Self::listen(node, Ipv4Addr::UNSPECIFIED.into())
     }
 
-    /// As [`start`](Self::start), IPv4 and IPv6.
+    /// Like [`start`](Self::start), for both IPv4 and IPv6.
     #[must_use]
     pub fn dual_stack(node: &Node) -> Self {
         Self::listen(node, Ipv6Addr::UNSPECIFIED.into())
     }
 
     fn listen(node: &Node, address: IpAddr) -> Self {
-        let socket = node.namespace.inside(|| UdpSocket::bind((address, PORT)));
+        let socket = node.namespace.run_inside(|| UdpSocket::bind((address, PORT)));
         let socket = socket
             .unwrap_or_else(|error| panic!("listen on UDP port {PORT} of {}: {error}", node.name));
-        make_room(&socket);
+        enlarge_receive_buffer(&socket);
         socket.set_read_timeout(Some(Duration::from_millis(50))).expect("the timeout is not zero");
         let stop = Arc::new(AtomicBool::new(false));
-        let (ended, name) = (Arc::clone(&stop), node.name.clone());
+        let (stop_flag, name) = (Arc::clone(&stop), node.name.clone());
         let thread = std::thread::spawn(move || {
-            pace::hasten();
+            pace::raise_thread_priority();
             let mut buffer = [0_u8; 64];
-            while !ended.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 if let Ok((length, from)) = socket.recv_from(&mut buffer) {
-                    let mut answer = name.clone().into_bytes();
-                    answer.extend(buffer.get(1..length).unwrap_or_default());
-                    // The way back may be cut: that is what is being measured.
-                    let _lost = socket.send_to(&answer, from);
+                    let mut reply = name.clone().into_bytes();
+                    reply.extend(buffer.get(1..length).unwrap_or_default());
+                    // Sending may fail, because tests cut the return path on purpose.
+                    let _lost = socket.send_to(&reply, from);
                 }
             }
         });
@@ -74,19 +70,19 @@ impl Drop for Echo {
     }
 }
 
-/// Any port, of the family of `address`.
-fn any(address: IpAddr) -> SocketAddr {
+/// Returns the wildcard socket address in the family of `address`.
+fn wildcard_address(address: IpAddr) -> SocketAddr {
     match address {
         IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     }
 }
 
-/// Asks once, from a node, and says who answered within a second.
+/// Sends one probe from `node`. Returns the name of the node that replies within a second.
 #[must_use]
-pub fn ask(node: &Node, address: impl Into<IpAddr>) -> Option<String> {
+pub fn probe_once(node: &Node, address: impl Into<IpAddr>) -> Option<String> {
     let address = address.into();
-    let socket = node.namespace.inside(|| UdpSocket::bind(any(address))).ok()?;
+    let socket = node.namespace.run_inside(|| UdpSocket::bind(wildcard_address(address))).ok()?;
     socket.set_read_timeout(Some(Duration::from_secs(1))).ok()?;
     socket.send_to(b"?", SocketAddr::from((address, PORT))).ok()?;
     let mut buffer = [0_u8; 64];
@@ -94,175 +90,189 @@ pub fn ask(node: &Node, address: impl Into<IpAddr>) -> Option<String> {
     Some(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
-/// An answer to a datagram.
+/// A reply to a UDP probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// When it came.
+pub struct ProbeReply {
+    /// When the reply was received.
     pub at: Instant,
-    /// The node that gave it.
+    /// Name of the node that replied.
     pub by: String,
-    /// Which datagram it answers: they are counted from 1.
+    /// Sequence number of the probe, starting at 1.
     pub question: u64,
 }
 
-/// Sends a datagram to an address every millisecond and notes every answer, until it is dropped. Fails the test if two machines
-/// answer one datagram: see [`crate::split_brain`].
+/// Sends a UDP probe to an address every millisecond and records the replies, until it is dropped. Fails the test if
+/// two machines answer one probe. See [`crate::split_brain`].
 #[derive(Debug)]
 pub struct Prober {
-    answers: Arc<Mutex<Vec<Answer>>>,
-    asked: Arc<AtomicU64>,
-    stop: Arc<AtomicBool>,
+    replies: Arc<Mutex<Vec<ProbeReply>>>,
+    sent_count: Arc<AtomicU64>,
+    stop_sender: Arc<AtomicBool>,
     sender: Option<JoinHandle<()>>,
     reader: Option<JoinHandle<()>>,
-    deaf: Arc<AtomicBool>,
+    stop_reader: Arc<AtomicBool>,
     detector: Arc<Detector>,
 }
 
-/// A time without an answer.
+/// A gap between two consecutive replies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Silence {
-    /// The last answer before it.
-    pub from: Instant,
-    /// How long it was.
-    pub length: Duration,
-    /// Who answered before it.
-    pub before: String,
-    /// Who answered after it.
-    pub after: String,
+pub struct Outage {
+    /// Time of the last reply before the gap.
+    pub started_at: Instant,
+    pub duration: Duration,
+    pub responder_before: String,
+    pub responder_after: String,
 }
 
 impl Prober {
-    /// Starts asking from a node.
+    /// Starts probing `address` from `node`.
     #[must_use]
     pub fn start(node: &Node, address: impl Into<IpAddr>) -> Self {
-        Self::every(Duration::from_millis(1), node, address)
+        Self::start_with_interval(Duration::from_millis(1), node, address)
     }
 
-    /// The same, with another time between two datagrams.
+    /// Like [`Self::start`], with a custom interval between probes.
     #[must_use]
-    pub fn every(gap: Duration, node: &Node, address: impl Into<IpAddr>) -> Self {
+    pub fn start_with_interval(
+        interval: Duration,
+        node: &Node,
+        address: impl Into<IpAddr>,
+    ) -> Self {
         let address = address.into();
-        let socket =
-            node.namespace.inside(|| UdpSocket::bind(any(address))).expect("some port is free");
-        make_room(&socket);
+        let socket = node
+            .namespace
+            .run_inside(|| UdpSocket::bind(wildcard_address(address)))
+            .expect("some port is free");
+        enlarge_receive_buffer(&socket);
         socket.set_read_timeout(Some(Duration::from_millis(50))).expect("the timeout is not zero");
-        let answers = Arc::new(Mutex::new(Vec::new()));
-        let stop = Arc::new(AtomicBool::new(false));
-        let asked = Arc::new(AtomicU64::new(0));
-        let sending = socket.try_clone().expect("a socket can be cloned");
-        let (ended, counter) = (Arc::clone(&stop), Arc::clone(&asked));
+        let replies = Arc::new(Mutex::new(Vec::new()));
+        let stop_sender = Arc::new(AtomicBool::new(false));
+        let sent_count = Arc::new(AtomicU64::new(0));
+        let send_socket = socket.try_clone().expect("a socket can be cloned");
+        let (stop_flag, counter) = (Arc::clone(&stop_sender), Arc::clone(&sent_count));
         let sender = std::thread::spawn(move || {
-            pace::hasten();
+            pace::raise_thread_priority();
             let mut next = Instant::now();
-            while !ended.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 let question = counter.fetch_add(1, Ordering::Relaxed) + 1;
                 let text = format!("? {question}");
-                // No route and no neighbour are answers too: silence.
-                let _lost = sending.send_to(text.as_bytes(), SocketAddr::from((address, PORT)));
-                next += gap;
+                // A missing route or neighbour counts as a lost probe.
+                let _lost = send_socket.send_to(text.as_bytes(), SocketAddr::from((address, PORT)));
+                next += interval;
                 std::thread::sleep(next.saturating_duration_since(Instant::now()));
             }
         });
-        let (writer, deaf) = (Arc::clone(&answers), Arc::new(AtomicBool::new(false)));
+        let (thread_replies, stop_reader) =
+            (Arc::clone(&replies), Arc::new(AtomicBool::new(false)));
         let detector = Arc::new(Detector::new(&[]));
-        let (ended, alarm) = (Arc::clone(&deaf), Arc::clone(&detector));
+        let (stop_flag, thread_detector) = (Arc::clone(&stop_reader), Arc::clone(&detector));
         let reader = std::thread::spawn(move || {
-            pace::hasten();
-            let mut first_by = BTreeMap::new();
+            pace::raise_thread_priority();
+            let mut first_responders = BTreeMap::new();
             let mut buffer = [0_u8; 64];
-            while !ended.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 let Ok(length) = socket.recv(&mut buffer) else { continue };
                 let at = Instant::now();
                 let text = String::from_utf8_lossy(&buffer[..length]);
                 let Some((by, question)) = text.split_once(' ') else { continue };
                 let Ok(question) = question.parse() else { continue };
-                let first: &String = first_by.entry(question).or_insert_with(|| by.to_owned());
+                let first: &String =
+                    first_responders.entry(question).or_insert_with(|| by.to_owned());
                 if first != by {
                     let request = format!("one datagram to {address}");
-                    alarm.double_answer(&request, &[first.clone(), by.to_owned()]);
+                    thread_detector.record_double_answer(&request, &[first.clone(), by.to_owned()]);
                 }
-                let answer = Answer { at, by: by.to_owned(), question };
-                writer.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
+                let reply = ProbeReply { at, by: by.to_owned(), question };
+                thread_replies.lock().unwrap_or_else(PoisonError::into_inner).push(reply);
             }
         });
-        Self { answers, asked, stop, sender: Some(sender), reader: Some(reader), deaf, detector }
+        Self {
+            replies,
+            sent_count,
+            stop_sender,
+            sender: Some(sender),
+            reader: Some(reader),
+            stop_reader,
+            detector,
+        }
     }
 
-    /// How many datagrams were sent until now.
     #[must_use]
-    pub fn asked(&self) -> u64 {
-        self.asked.load(Ordering::Relaxed)
+    pub fn sent_count(&self) -> u64 {
+        self.sent_count.load(Ordering::Relaxed)
     }
 
-    /// The answers to the datagrams after `question`, oldest first.
+    /// Returns the replies to the probes with a number above `sequence`, oldest first.
     #[must_use]
-    pub fn answers_after(&self, question: u64) -> Vec<Answer> {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        answers.iter().filter(|answer| answer.question > question).cloned().collect()
+    pub fn replies_after(&self, sequence: u64) -> Vec<ProbeReply> {
+        let replies = self.replies.lock().unwrap_or_else(PoisonError::into_inner);
+        replies.iter().filter(|reply| reply.question > sequence).cloned().collect()
     }
 
-    /// Stops asking, gives the last answers time to come, and says how many datagrams were sent and how many of them were not answered.
+    /// Stops probing and waits for the last replies. Returns the numbers of sent and of unanswered probes.
     #[must_use]
     pub fn finish(mut self) -> (usize, usize) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop_sender.store(true, Ordering::Relaxed);
         if let Some(sender) = self.sender.take() {
             let _ended = sender.join();
         }
-        let sent = usize::try_from(self.asked()).expect("a test asks less often");
-        // The reader takes what is there until half a second has brought nothing.
-        let mut before = usize::MAX;
-        while before != self.answers().len() {
-            before = self.answers().len();
+        let sent = usize::try_from(self.sent_count()).expect("a test asks less often");
+        // Wait until no reply has arrived for half a second.
+        let mut received = usize::MAX;
+        while received != self.replies().len() {
+            received = self.replies().len();
             std::thread::sleep(Duration::from_millis(500));
         }
-        (sent, sent - before)
+        (sent, sent - received)
     }
 
-    /// All answers until now, oldest first.
+    /// Returns all replies so far, oldest first.
     #[must_use]
-    pub fn answers(&self) -> Vec<Answer> {
-        self.answers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn replies(&self) -> Vec<ProbeReply> {
+        self.replies.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Who gave the newest answer, if it is younger than `age`.
+    /// Returns the node that sent the latest reply, unless that reply is older than `max_age`.
     #[must_use]
-    pub fn answering(&self, age: Duration) -> Option<String> {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        answers.last().filter(|answer| answer.at.elapsed() <= age).map(|answer| answer.by.clone())
+    pub fn current_responder(&self, max_age: Duration) -> Option<String> {
+        let replies = self.replies.lock().unwrap_or_else(PoisonError::into_inner);
+        replies.last().filter(|reply| reply.at.elapsed() <= max_age).map(|reply| reply.by.clone())
     }
 
-    /// The longest time without an answer, of those that began after `since` (less 10 ms: the last answer before a fault comes before it).
+    /// Returns the longest gap between replies that ends after `since` minus 10 ms. The margin is there because the
+    /// last reply before a fault precedes the fault.
     #[must_use]
-    pub fn longest_silence(&self, since: Instant) -> Option<Silence> {
-        let answers = self.answers();
+    pub fn longest_outage(&self, since: Instant) -> Option<Outage> {
+        let replies = self.replies();
         let since = since.checked_sub(Duration::from_millis(10)).unwrap_or(since);
-        let silences = answers.windows(2).filter_map(|pair| match pair {
-            [before, after] => Some(Silence {
-                from: before.at,
-                length: after.at - before.at,
-                before: before.by.clone(),
-                after: after.by.clone(),
+        let outages = replies.windows(2).filter_map(|pair| match pair {
+            [before, after] => Some(Outage {
+                started_at: before.at,
+                duration: after.at - before.at,
+                responder_before: before.by.clone(),
+                responder_after: after.by.clone(),
             }),
             _ => None,
         });
-        silences
-            .filter(|silence| silence.from + silence.length >= since)
-            .max_by_key(|silence| silence.length)
+        outages
+            .filter(|outage| outage.started_at + outage.duration >= since)
+            .max_by_key(|outage| outage.duration)
     }
 }
 
 impl Drop for Prober {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        self.deaf.store(true, Ordering::Relaxed);
+        self.stop_sender.store(true, Ordering::Relaxed);
+        self.stop_reader.store(true, Ordering::Relaxed);
         for thread in [self.sender.take(), self.reader.take()].into_iter().flatten() {
             let _ended = thread.join();
         }
-        self.detector.conclude();
+        self.detector.assert_no_split_brain();
     }
 }
 
-/// Makes a node ask by ARP or neighbour solicitation for an address again and again, until it is dropped; [`crate::capture`] sees who answers.
+/// Makes a node repeatedly resolve an address by ARP or neighbour solicitation, until dropped. [`crate::capture`]
+/// records the replies.
 #[derive(Debug)]
 pub struct ArpProber {
     stop: Arc<AtomicBool>,
@@ -270,25 +280,24 @@ pub struct ArpProber {
 }
 
 impl ArpProber {
-    /// Asks every `interval`.
     #[must_use]
     pub fn start(node: &Node, address: impl Into<IpAddr>, interval: Duration) -> Self {
         let address = address.into();
         let stop = Arc::new(AtomicBool::new(false));
-        let ended = Arc::clone(&stop);
-        let thread = node.namespace.thread(move || {
+        let stop_flag = Arc::clone(&stop);
+        let thread = node.namespace.spawn_thread(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
                 .expect("a runtime needs only descriptors");
-            let socket = UdpSocket::bind(any(address)).expect("some port is free");
+            let socket = UdpSocket::bind(wildcard_address(address)).expect("some port is free");
             runtime.block_on(async {
                 let (connection, handle, _) =
                     rtnetlink::new_connection().expect("a netlink socket needs no rights");
                 let connection = tokio::spawn(connection);
-                while !ended.load(Ordering::Relaxed) {
-                    // The kernel asks everybody when it knows nothing and has a packet to send.
-                    link::forget_neighbour(&handle, address)
+                while !stop_flag.load(Ordering::Relaxed) {
+                    // With no cache entry, the kernel sends a new request for the next packet.
+                    link::flush_neighbour(&handle, address)
                         .await
                         .expect("root may forget neighbours");
                     let _lost = socket.send_to(b"?", SocketAddr::from((address, PORT)));
@@ -310,7 +319,8 @@ impl Drop for ArpProber {
     }
 }
 
-/// Gives a socket room for some seconds of datagrams: those that it drops while its reader waits for a processor would count as lost by the fleet.
-fn make_room(socket: &UdpSocket) {
+/// Enlarges the receive buffer to several seconds of datagrams. Otherwise, datagrams dropped while the reader waits for
+/// a CPU would count as lost by the fleet.
+fn enlarge_receive_buffer(socket: &UdpSocket) {
     setsockopt(socket, RcvBufForce, &(4 << 20)).expect("root may have large buffers");
 }

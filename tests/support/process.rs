@@ -1,4 +1,4 @@
-//! A program in a namespace, with its output in a file.
+//! Runs a process in a namespace, with its output in a log file.
 
 use std::fs::File;
 use std::io;
@@ -10,9 +10,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, SysconfVar, sysconf};
 
 use crate::netns::Namespace;
-use crate::pace::within;
+use crate::pace::poll_until;
 
-/// A running program; killed when dropped.
+/// A running process, which is killed on drop.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -21,11 +21,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a program inside a namespace; what it prints is added to `log`.
-    ///
-    /// # Errors
-    ///
-    /// If the log cannot be written or the program cannot be started; names both.
+    /// Starts a process in a namespace, and appends its output to `log`. An error includes `name` and the log's path.
     pub fn start(
         namespace: &Namespace,
         name: &str,
@@ -40,73 +36,59 @@ impl Process {
         };
         let output = File::options().create(true).append(true).open(log).map_err(context)?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        let child = namespace.start(command).map_err(context)?;
+        let child = namespace.spawn_process(command).map_err(context)?;
         Ok(Self { name: name.to_owned(), child, log: log.to_owned() })
     }
 
-    /// Its process id.
     #[must_use]
     pub fn pid(&self) -> Pid {
         Pid::from_raw(i32::try_from(self.child.id()).expect("a process id fits"))
     }
 
-    /// Sends a signal.
-    ///
-    /// # Panics
-    ///
-    /// If it has ended and was waited for.
+    /// Sends a signal. Panics if the process has exited and was reaped.
     pub fn signal(&self, signal: Signal) {
         kill(self.pid(), signal)
             .unwrap_or_else(|error| panic!("send {signal} to {}: {error}", self.name));
     }
 
-    /// How it ended, if it has.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status if the process has exited.
+    pub fn try_wait(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Sends a signal and waits for the end.
-    ///
-    /// # Panics
-    ///
-    /// If it does not end within 20 s (scaled).
-    pub fn end(&mut self, signal: Signal) -> ExitStatus {
+    /// Sends a signal and waits for the process to exit. Panics after 20 s (scaled).
+    pub fn stop_with(&mut self, signal: Signal) -> ExitStatus {
         self.signal(signal);
         self.wait(Duration::from_secs(20))
     }
 
-    /// Waits for the end.
-    ///
-    /// # Panics
-    ///
-    /// If it does not come within `span` (scaled).
-    pub fn wait(&mut self, span: Duration) -> ExitStatus {
-        match within(span, || self.ended()) {
+    /// Waits for the process to exit. Panics after `timeout` (scaled).
+    pub fn wait(&mut self, timeout: Duration) -> ExitStatus {
+        match poll_until(timeout, || self.try_wait()) {
             Some(status) => status,
             None => panic!("{} (pid {}) does not end", self.name, self.child.id()),
         }
     }
 
-    /// Processor time that it has used so far.
+    /// Returns the user and system CPU time used so far.
     #[must_use]
-    pub fn processor_time(&self) -> Duration {
+    pub fn cpu_time(&self) -> Duration {
         let ticks = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
         let tick = Duration::from_secs(1) / u32::try_from(ticks).unwrap_or(100);
         let stat =
             std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap_or_default();
-        // The fields after the name; utime and stime are the fourteenth and fifteenth of proc_pid_stat(5).
+        // Skip the command name. utime and stime are fields 14 and 15 in proc_pid_stat(5).
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-        let spent = fields.split_whitespace().skip(11).take(2);
-        tick * spent.filter_map(|field| field.parse::<u32>().ok()).sum::<u32>()
+        let tick_fields = fields.split_whitespace().skip(11).take(2);
+        tick * tick_fields.filter_map(|field| field.parse::<u32>().ok()).sum::<u32>()
     }
 
-    /// KiB of its memory that are resident now.
     #[must_use]
     pub fn resident_kib(&self) -> u32 {
         memory_kib(self.pid(), "VmRSS")
     }
 
-    /// Everything it has printed since its log was made.
+    /// Returns the contents of the process's log file.
     #[must_use]
     pub fn output(&self) -> String {
         std::fs::read(&self.log)
@@ -117,31 +99,30 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if self.ended().is_none() {
-            // A stopped process is killed all the same.
+        if self.try_wait().is_none() {
+            // SIGKILL also works on a suspended process.
             let _gone = self.child.kill();
             let _reaped = self.child.wait();
         }
     }
 }
 
-/// A program of this project, which Cargo builds beside the test programs.
-///
-/// # Panics
-///
-/// If it was not built.
+/// Returns the path of a workspace binary, which Cargo builds next to the test programs. Panics if it was not built.
 #[must_use]
-pub fn program(name: &str) -> PathBuf {
-    let here = std::env::current_exe().expect("a running program has a file");
-    let directories = here.ancestors().skip(1).take(2).map(Path::to_owned);
-    let given = std::env::var_os("LVSMESH_PROGRAMS").map(PathBuf::from);
-    given
+pub fn binary_path(name: &str) -> PathBuf {
+    let test_binary = std::env::current_exe().expect("a running program has a file");
+    let directories = test_binary.ancestors().skip(1).take(2).map(Path::to_owned);
+    let override_directory = std::env::var_os("LVSMESH_PROGRAMS").map(PathBuf::from);
+    override_directory
         .into_iter()
         .chain(directories)
         .map(|directory| directory.join(name))
         .find(|file| file.is_file())
         .unwrap_or_else(|| {
-            panic!("{name} is not beside {}: run `cargo build --workspace` first", here.display())
+            panic!(
+                "{name} is not beside {}: run `cargo build --workspace` first",
+                test_binary.display()
+            )
         })
 }
 
@@ -160,7 +141,7 @@ pub fn cpu_time(pid: Pid) -> Duration {
     times.map(Duration::from_nanos).sum()
 }
 
-/// A figure of `/proc/PID/status` in KiB, such as `VmRSS`.
+/// Returns a field of `/proc/PID/status`, such as `VmRSS`, in KiB.
 #[must_use]
 pub fn memory_kib(pid: Pid, name: &str) -> u32 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();

@@ -4,26 +4,22 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::pace;
 
-/// A generator.
 #[derive(Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// Starts from `LVSMESH_SEED`, or from `seed` if that is not set, and prints which.
-    ///
-    /// # Panics
-    ///
-    /// If `LVSMESH_SEED` is not a number.
+    /// Seeds the generator from `LVSMESH_SEED`, or from `seed` by default, and prints the seed. Panics if the variable
+    /// is not a number.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let seed = std::env::var("LVSMESH_SEED").map_or(seed, |it| it.parse().expect("a number"));
-        pace::note(&format!("LVSMESH_SEED={seed}"));
+        pace::log_line(&format!("LVSMESH_SEED={seed}"));
         Self(seed)
     }
 
     /// A seed that differs from run to run.
     #[must_use]
-    pub fn any_seed() -> u64 {
+    pub fn seed_from_clock() -> u64 {
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().subsec_nanos().into()
     }
 
@@ -36,16 +32,12 @@ impl Random {
         (mixed ^ (mixed >> 31)) % bound.max(1)
     }
 
-    /// A duration shorter than `most`.
-    pub fn up_to(&mut self, most: Duration) -> Duration {
-        Duration::from_micros(self.below(u64::try_from(most.as_micros()).unwrap_or(u64::MAX)))
+    /// Returns a random duration shorter than `max`.
+    pub fn duration_below(&mut self, max: Duration) -> Duration {
+        Duration::from_micros(self.below(u64::try_from(max.as_micros()).unwrap_or(u64::MAX)))
     }
 
-    /// One of the items.
-    ///
-    /// # Panics
-    ///
-    /// If there are none.
+    /// Returns a random item. Panics if `items` is empty.
     pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
         items[usize::try_from(self.below(items.len() as u64)).unwrap_or(0)]
     }

@@ -1,4 +1,4 @@
-//! The reference deployment with pages behind it and clients in front of it; needs IPVS.
+//! The reference deployment with web servers and clients. Needs IPVS.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,80 +7,76 @@ use std::time::{Duration, Instant};
 use crate::ctl::{NodeStatus, Status};
 use crate::document::{Document, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
-use crate::pages::{Client, Pages, Request, fetch};
-use crate::probe::{Echo, Prober, Silence};
+use crate::pages::{HttpClient, Request, WebServer, fetch};
+use crate::probe::{Echo, Outage, Prober};
 use crate::{Fleet, eventually, pace, scaled};
 
-/// Where clients find the pages.
-pub const PAGE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(VIP), 80);
+/// Address of the virtual HTTP service.
+pub const HTTP_SERVICE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(VIP), 80);
 
-/// How long a client waits for a page.
 #[must_use]
-pub fn patience() -> Duration {
+pub fn http_timeout() -> Duration {
     pace::request_timeout(Duration::from_millis(500))
 }
 
-/// A fleet that serves pages.
+/// A fleet whose real servers run web servers.
 #[derive(Debug)]
-pub struct Reference {
-    /// Servers by their node's name; remove one and its port refuses connections.
-    pub pages: BTreeMap<String, Pages>,
+pub struct ReferenceDeployment {
+    /// Web servers by node name. Removing one makes its port refuse connections.
+    pub web_servers: BTreeMap<String, WebServer>,
     _echoes: Vec<Echo>,
-    /// The agents, lvsctl and the machines.
     pub fleet: Fleet,
 }
 
-/// A time in which a failover was allowed to lose requests.
+/// The period in which a failover may lose requests.
 #[derive(Clone, Debug)]
-pub struct Window {
-    /// When the fault was made.
-    pub from: Instant,
-    /// When the new holder had first answered a datagram and the node that is also a realserver, if it had held, had no table any more: until
-    /// then it schedules once more what the new holder sends it as a realserver, and connections that it moved are reset when the table goes.
-    pub to: Instant,
-    /// The longest time without an answer to a datagram.
-    pub silence: Silence,
+pub struct FailoverWindow {
+    pub fault_at: Instant,
+    /// When the new holder first answered a probe or, if later, when the dual-role node removed its IPVS table after
+    /// losing the VIP. Until then, that node schedules the packets that it receives as a real server a second time. The
+    /// connections that it redirected are reset when the table is removed.
+    pub recovered_at: Instant,
+    /// The longest gap between replies to UDP probes.
+    pub outage: Outage,
 }
 
-impl Reference {
-    /// Brings the fleet and the servers up; there is no document yet.
-    ///
-    /// # Panics
-    ///
-    /// On a kernel without IPVS.
+impl ReferenceDeployment {
+    /// Starts the fleet and the web servers without applying a document. Panics on a kernel without IPVS.
     #[must_use]
     pub fn start() -> Self {
         Lab::require_ipvs();
         let fleet = Fleet::start();
-        let serve = |name: &str| (name.to_owned(), Pages::serve(fleet.lab.node(name), 80));
-        let pages = [LVS_2.0, RS_1.0].into_iter().map(serve).collect();
-        let echoes = fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
-        Self { pages, _echoes: echoes, fleet }
+        let serve = |name: &str| (name.to_owned(), WebServer::start(fleet.lab.node(name), 80));
+        let web_servers = [LVS_2.0, RS_1.0].into_iter().map(serve).collect();
+        let echoes =
+            fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
+        Self { web_servers, _echoes: echoes, fleet }
     }
 
-    /// Applies the reference document and waits until both servers get traffic; returns the status of that moment.
-    pub fn serve(&self, persistence: &str) -> Status {
+    /// Applies the reference document, waits until both real servers get traffic, and returns the status.
+    pub fn apply_document(&self, persistence: &str) -> Status {
         self.fleet.apply(&Document::reference(persistence));
-        self.all_ready()
+        self.wait_until_ready()
     }
 
-    /// The same, with a VIP that is on no interface, and for which the holder's agent answers.
-    pub fn serve_answered(&self, persistence: &str) -> Status {
+    /// Like [`Self::apply_document`], with `attach: responder`, so that the holder's agent answers ARP for the VIP.
+    pub fn apply_responder_document(&self, persistence: &str) -> Status {
         self.fleet.apply(&Document { attach: "responder", ..Document::reference(persistence) });
-        self.all_served()
+        self.wait_until_serving()
     }
 
-    /// Waits until both servers get traffic and one node alone has the VIP on its interface.
-    pub fn all_ready(&self) -> Status {
-        let status = self.all_served();
-        self.fleet.holder();
+    /// Waits until both real servers get traffic and exactly one node has the VIP on its interface.
+    pub fn wait_until_ready(&self) -> Status {
+        let status = self.wait_until_serving();
+        self.fleet.wait_for_holder();
         status
     }
 
-    /// Waits until both servers get traffic and one node alone is said to hold the VIP, with its kernel's deadline. The status shows
-    /// services as the replicated state has them, so the holder must also have converged: until then its table may be empty.
-    pub fn all_served(&self) -> Status {
-        self.fleet.until("both servers get traffic", Duration::from_secs(60), |status| {
+    /// Waits until both real servers get traffic and the status reports exactly one holder, with its egress filter
+    /// active. The holder must also have converged, because the status shows the replicated state and the holder's IPVS
+    /// table may still be empty.
+    pub fn wait_until_serving(&self) -> Status {
+        self.fleet.wait_for_status("both servers get traffic", Duration::from_secs(60), |status| {
             let serving =
                 status.services.iter().all(|service| service.ready == 2 && service.total == 2);
             let converged = |node: &NodeStatus| node.converged && node.revision == status.revision;
@@ -93,110 +89,118 @@ impl Reference {
         })
     }
 
-    /// Asks for the page once from the client.
-    ///
-    /// # Errors
-    ///
-    /// If there is none within [`patience`].
-    pub fn page(&self) -> std::io::Result<String> {
-        self.fleet.client().namespace.inside(|| fetch(PAGE, patience()))
+    /// Sends one request from the client, and returns the name of the real server. Fails after [`http_timeout`].
+    pub fn fetch_once(&self) -> std::io::Result<String> {
+        self.fleet.client().namespace.run_inside(|| fetch(HTTP_SERVICE, http_timeout()))
     }
 
-    /// Asks for the page so many times, one after the other.
-    ///
-    /// # Panics
-    ///
-    /// If one is not answered.
+    /// Sends `count` requests in sequence, and returns the name of the real server for each. Panics if any fails.
     #[must_use]
-    pub fn pages(&self, count: usize) -> Vec<String> {
-        let ask = || (0..count).map(|_| fetch(PAGE, patience())).collect::<Vec<_>>();
-        let answers = self.fleet.client().namespace.inside(ask).into_iter().enumerate();
-        answers
-            .map(|(number, page)| {
-                page.unwrap_or_else(|error| panic!("request {number} of {count}: {error}"))
+    pub fn fetch_many(&self, count: usize) -> Vec<String> {
+        let fetch_all =
+            || (0..count).map(|_| fetch(HTTP_SERVICE, http_timeout())).collect::<Vec<_>>();
+        let responses = self.fleet.client().namespace.run_inside(fetch_all).into_iter().enumerate();
+        responses
+            .map(|(number, response)| {
+                response.unwrap_or_else(|error| panic!("request {number} of {count}: {error}"))
             })
             .collect()
     }
 
-    /// Starts a client that asks again and again.
+    /// Starts a client that sends HTTP requests continuously.
     #[must_use]
-    pub fn client(&self) -> Client {
-        Client::start(self.fleet.client(), PAGE, scaled(Duration::from_millis(20)), patience())
+    pub fn start_client(&self) -> HttpClient {
+        HttpClient::start(
+            self.fleet.client(),
+            HTTP_SERVICE,
+            scaled(Duration::from_millis(20)),
+            http_timeout(),
+        )
     }
 
-    /// Starts sending datagrams to the VIP, one a millisecond on a real machine.
+    /// Starts sending UDP probes to the VIP, one per millisecond (scaled), and waits for a reply.
     #[must_use]
-    pub fn prober(&self) -> Prober {
+    pub fn start_prober(&self) -> Prober {
         // In an emulated machine a datagram a millisecond would starve the agents.
-        let prober = Prober::every(scaled(Duration::from_millis(1)), self.fleet.client(), VIP);
+        let prober =
+            Prober::start_with_interval(scaled(Duration::from_millis(1)), self.fleet.client(), VIP);
         eventually("the holder answers datagrams", Duration::from_secs(10), || {
-            prober.answering(Duration::from_millis(200))
+            prober.current_responder(Duration::from_millis(200))
         });
         prober
     }
 
-    /// Waits until `to` answers after a fault at `from`, and measures the silence.
-    ///
-    /// # Panics
-    ///
-    /// If it does not within 30 s (scaled).
+    /// Waits until `new_holder` answers probes after a fault at `fault_at`, and measures the outage. Panics after 30 s
+    /// (scaled).
     #[must_use]
-    pub fn window(&self, prober: &Prober, from: Instant, to: &str) -> Window {
-        let first = eventually(&format!("{to} answers datagrams"), Duration::from_secs(30), || {
-            prober
-                .answers()
-                .into_iter()
-                .rev()
-                .take_while(|answer| answer.at >= from)
-                .filter(|answer| answer.by == to)
-                .last()
-        });
-        let mut end = first.at;
-        if to != LVS_2.0 && self.forwards(LVS_2.0) {
-            eventually("the dual-role node's table is gone", Duration::from_secs(20), || {
-                (!self.forwards(LVS_2.0)).then_some(())
+    pub fn measure_failover(
+        &self,
+        prober: &Prober,
+        fault_at: Instant,
+        new_holder: &str,
+    ) -> FailoverWindow {
+        let first_reply =
+            eventually(&format!("{new_holder} answers datagrams"), Duration::from_secs(30), || {
+                prober
+                    .replies()
+                    .into_iter()
+                    .rev()
+                    .take_while(|reply| reply.at >= fault_at)
+                    .filter(|reply| reply.by == new_holder)
+                    .last()
             });
-            end = Instant::now();
+        let mut recovered_at = first_reply.at;
+        if new_holder != LVS_2.0 && self.has_ipvs_services(LVS_2.0) {
+            eventually("the dual-role node's table is gone", Duration::from_secs(20), || {
+                (!self.has_ipvs_services(LVS_2.0)).then_some(())
+            });
+            recovered_at = Instant::now();
         }
-        let silence =
-            prober.longest_silence(from).expect("there were answers before and after the fault");
-        Window { from, to: end, silence }
+        let outage =
+            prober.longest_outage(fault_at).expect("there were answers before and after the fault");
+        FailoverWindow { fault_at, recovered_at, outage }
     }
 
-    /// Whether a node's IPVS table has a service.
     #[must_use]
-    pub fn forwards(&self, node: &str) -> bool {
+    pub fn has_ipvs_services(&self, node: &str) -> bool {
         let read = || std::fs::read_to_string("/proc/thread-self/net/ip_vs");
-        let table = self.fleet.lab.node(node).namespace.inside(read);
-        let service =
+        let table = self.fleet.lab.node(node).namespace.run_inside(read);
+        let is_service =
             |line: &str| ["TCP ", "UDP ", "FWM "].iter().any(|kind| line.starts_with(kind));
-        table.expect("the kernel has IPVS").lines().any(service)
+        table.expect("the kernel has IPVS").lines().any(is_service)
     }
 }
 
-/// Requests that were not answered and do not touch any window, one line each: when, seen from every window, and why.
+/// Returns a line for each failed request outside all failover windows, with the error and the time relative to each
+/// window.
 #[must_use]
-pub fn lost_outside(requests: &[Request], windows: &[Window]) -> Vec<String> {
-    let inside =
-        |request: &Request| windows.iter().any(|window| request.overlaps(window.from, window.to));
-    let seen_from = |request: &Request, window: &Window| {
-        let after = |moment: Instant| {
+pub fn failures_outside_windows(requests: &[Request], windows: &[FailoverWindow]) -> Vec<String> {
+    let is_in_window = |request: &Request| {
+        windows.iter().any(|window| request.overlaps(window.fault_at, window.recovered_at))
+    };
+    let describe_offset = |request: &Request, window: &FailoverWindow| {
+        let seconds_after = |time: Instant| {
             let (late, early) = (
-                request.began.saturating_duration_since(moment),
-                moment.saturating_duration_since(request.began),
+                request.started_at.saturating_duration_since(time),
+                time.saturating_duration_since(request.started_at),
             );
             late.as_secs_f64() - early.as_secs_f64()
         };
-        let (fault, end) = (after(window.from), after(window.to));
+        let (fault, end) = (seconds_after(window.fault_at), seconds_after(window.recovered_at));
         format!(
             "{fault:+.3} s from the fault and {end:+.3} s from the end of {} to {}",
-            window.silence.before, window.silence.after
+            window.outage.responder_before, window.outage.responder_after
         )
     };
-    let line = |request: &Request| {
-        let why = request.answer.as_ref().err()?;
-        let when: Vec<_> = windows.iter().map(|window| seen_from(request, window)).collect();
-        Some(format!("{why} after {:?}, begun {}", request.ended - request.began, when.join("; ")))
+    let describe_failure = |request: &Request| {
+        let error = request.result.as_ref().err()?;
+        let offsets: Vec<_> =
+            windows.iter().map(|window| describe_offset(request, window)).collect();
+        Some(format!(
+            "{error} after {:?}, begun {}",
+            request.finished_at - request.started_at,
+            offsets.join("; ")
+        ))
     };
-    requests.iter().filter(|request| !inside(request)).filter_map(line).collect()
+    requests.iter().filter(|request| !is_in_window(request)).filter_map(describe_failure).collect()
 }

@@ -1,4 +1,4 @@
-//! Directors behind a BGP router that spreads flows over them.
+//! Directors behind a BGP router that distributes flows over them by ECMP.
 
 mod fleet;
 mod network;
@@ -6,4 +6,4 @@ mod servers;
 
 pub use fleet::{RoutedFleet, document};
 pub use network::{CLIENT, Daemon, Network, ROUTER, SERVICE, VIP, VIP6, director, real_server};
-pub use servers::LONG_ANSWER;
+pub use servers::LONG_RESPONSE_LEN;

@@ -1,23 +1,20 @@
-//! Reports a split brain: two machines answer for one address.
+//! Reports a split brain, in which two machines answer for one address.
 //!
-//! [`Capture`](crate::capture::Capture) and [`Prober`](crate::probe::Prober) check every answer as it arrives, so a test needs no assertion of
-//! its own, and no other failure or timeout can come first. `tests/verdict` fails every run whose output contains [`MARKER`].
+//! [`Capture`](crate::capture::Capture) and [`Prober`](crate::probe::Prober) check every answer as it arrives, so a
+//! test needs no assertion of its own, and no other failure or timeout can come first. `tests/verdict` fails every run
+//! whose output contains [`MARKER`].
 
 use std::io::Write as _;
 use std::sync::OnceLock;
 
-/// Starts every report of a split brain.
+/// Prefix of every split-brain report.
 pub const MARKER: &str = "SPLIT-BRAIN";
 
-/// Fails the test with a split brain that the test itself has found.
-///
-/// # Panics
-///
-/// Always.
+/// Fails the test with a split brain that the test itself has detected.
 #[track_caller]
-pub fn fail(what: &str) -> ! {
-    announce(&test_name(), what);
-    panic!("{MARKER}: {what}");
+pub fn fail(description: &str) -> ! {
+    print_report(&test_name(), description);
+    panic!("{MARKER}: {description}");
 }
 
 /// Receives the double answers that a background thread observes, and fails the test that created it.
@@ -25,33 +22,33 @@ pub fn fail(what: &str) -> ! {
 pub(crate) struct Detector {
     test: String,
     tolerated: Vec<String>,
-    first: OnceLock<String>,
+    first_report: OnceLock<String>,
 }
 
 impl Detector {
     /// A double answer is ignored if both machines are among `tolerated`.
     pub(crate) fn new(tolerated: &[String]) -> Self {
-        Self { test: test_name(), tolerated: tolerated.to_vec(), first: OnceLock::new() }
+        Self { test: test_name(), tolerated: tolerated.to_vec(), first_report: OnceLock::new() }
     }
 
-    /// Records that these machines all answered one request. The first such report is printed at once.
-    pub(crate) fn double_answer(&self, request: &str, machines: &[String]) {
+    /// Records that these machines all answered one request. The first report is printed immediately.
+    pub(crate) fn record_double_answer(&self, request: &str, machines: &[String]) {
         if machines.iter().all(|machine| self.tolerated.contains(machine)) {
             return;
         }
-        self.first.get_or_init(|| {
-            let what = format!("{} answered {request}", machines.join(" and "));
-            announce(&self.test, &what);
-            what
+        self.first_report.get_or_init(|| {
+            let description = format!("{} answered {request}", machines.join(" and "));
+            print_report(&self.test, &description);
+            description
         });
     }
 
     /// Fails the test if a double answer was recorded, unless the test is failing already.
-    pub(crate) fn conclude(&self) {
-        if let Some(what) = self.first.get()
+    pub(crate) fn assert_no_split_brain(&self) {
+        if let Some(description) = self.first_report.get()
             && !std::thread::panicking()
         {
-            panic!("{MARKER}: {what}");
+            panic!("{MARKER}: {description}");
         }
     }
 }
@@ -61,8 +58,8 @@ fn test_name() -> String {
     std::thread::current().name().unwrap_or("unnamed thread").to_owned()
 }
 
-/// Bypasses the harness's output capture, which loses the report if the test program never ends.
-fn announce(test: &str, what: &str) {
-    let line = format!("\n{MARKER} in {test}: {what}\n");
+/// Writes directly to stderr, because the harness's output capture loses the report if the test program never exits.
+fn print_report(test: &str, description: &str) {
+    let line = format!("\n{MARKER} in {test}: {description}\n");
     let _unwritable = std::io::stderr().write_all(line.as_bytes());
 }

@@ -1,8 +1,8 @@
-//! A client that asks a thousand times a second, by ARP and by datagram, who has an address; and what its answers must never say.
+//! Probes a VIP 1,000 times per second by ARP and by UDP, and records which machines claim it.
 //!
-//! Every question has a number, which its answer repeats: an ARP request in the hardware address of who asks, a datagram in its payload. So an
-//! answer belongs to its question however late it comes, and of two answers it is known whether they answer the same. What machines say is
-//! taken from the switch, as it enters by a machine's port: also from a machine whose frames the switch drops after that.
+//! Each probe has a sequence number that its reply repeats: in the requester's MAC address for ARP, and in the payload
+//! for UDP. This matches late and duplicate replies to their probe. Claims are captured as they enter the switch, so
+//! they are recorded even if the switch then drops them.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -15,230 +15,230 @@ use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet};
 use lvsmesh_kernel::raw::{FrameSender, LinkTarget};
 use nix::net::if_::if_nametoindex;
 
-use crate::capture::{Capture, Frame, Seen};
+use crate::capture::{Capture, CapturedFrame, Frame};
 use crate::lab::{Lab, Node};
 use crate::pace;
-use crate::probe::{Answer, Prober};
+use crate::probe::{ProbeReply, Prober};
 
-/// Who asks by ARP. Nobody else in a lab has it, so no machine learns the asker's changing hardware address for one that it needs.
-const ASKER: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 9);
+/// Source address of the ARP probes. No lab machine uses it, so the changing MAC addresses overwrite no needed ARP
+/// entry.
+const PROBE_SOURCE: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 9);
 
-/// Hardware addresses of ARP's askers begin so; four bytes with the number of the question follow. Locally administered, of one station.
-const NUMBERED: [u8; 2] = [0x02, 0x3f];
+/// Locally administered unicast prefix of the probes' MAC addresses. The other four bytes are the sequence number.
+const PROBE_MAC_PREFIX: [u8; 2] = [0x02, 0x3f];
 
-/// Between two questions.
-const EVERY: Duration = Duration::from_millis(1);
+const PROBE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Asks until it is dropped. Fails the test if two machines answer one request: see [`crate::split_brain`].
+/// Probes a VIP until it is dropped. Fails the test if two machines answer one request. See [`crate::split_brain`].
 #[derive(Debug)]
 pub struct Watcher {
     vip: Ipv4Addr,
     capture: Capture,
-    datagrams: Prober,
-    asked: Arc<AtomicU32>,
+    prober: Prober,
+    arp_sent_count: Arc<AtomicU32>,
     stop: Arc<AtomicBool>,
-    asking: Option<JoinHandle<()>>,
+    arp_thread: Option<JoinHandle<()>>,
 }
 
-/// A moment, from which on a [`Story`] is told.
+/// A position in the recording. [`Watcher::since`] returns the [`Observations`] after it.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
-    frames: usize,
-    question: u32,
-    datagram: u64,
+    frame_count: usize,
+    arp_sequence: u32,
+    udp_sequence: u64,
 }
 
 impl Mark {
-    /// Whether the ARP request of that number had been sent by then.
+    /// Whether the ARP request with this sequence number was sent before the mark.
     #[must_use]
-    pub fn follows(&self, question: u32) -> bool {
-        question <= self.question
+    pub fn is_after_request(&self, sequence: u32) -> bool {
+        sequence <= self.arp_sequence
     }
 
-    /// How many datagrams were sent after it, up to and with the one of that number.
+    /// Returns the number of UDP probes sent after the mark, up to and including `sequence`.
     #[must_use]
-    pub fn datagrams_until(&self, question: u64) -> u64 {
-        question.saturating_sub(self.datagram)
+    pub fn datagrams_until(&self, sequence: u64) -> u64 {
+        sequence.saturating_sub(self.udp_sequence)
     }
 }
 
-/// How a machine says that it has the address.
+/// The kind of frame with which a machine claims the VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
-    /// It answers the question of that number by ARP.
+pub enum ClaimKind {
+    /// A reply to the watcher's ARP request with this sequence number.
     Answer(u32),
-    /// By ARP, asked by nobody or by somebody else than the watcher.
+    /// Any other ARP packet from the VIP, such as a gratuitous ARP or a reply to another host.
     Arp,
-    /// By a VRRP advert with a priority above 0.
+    /// A VRRP advert with a priority above 0.
     Advert,
 }
 
-/// What a machine said.
+/// A frame with which a machine claims the VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// When the switch had it.
+    /// When the frame was captured at the switch.
     pub at: Instant,
-    /// The machine.
+    /// Name of the machine that sent the frame.
     pub by: String,
-    /// How it said it.
-    pub way: Way,
+    /// The kind of frame that made the claim.
+    pub way: ClaimKind,
 }
 
-/// What was said and answered since a [`Mark`].
+/// The claims and UDP replies recorded since a [`Mark`].
 #[derive(Clone, Debug)]
-pub struct Story {
-    /// Everything that says that a machine has the address, in the order in which it reached the switch.
+pub struct Observations {
+    /// Claims in the order in which they reached the switch.
     pub claims: Vec<Claim>,
-    /// The answers to datagrams, in the order in which the datagrams were sent.
-    pub datagrams: Vec<Answer>,
+    /// Replies to UDP probes, in the order in which the probes were sent.
+    pub udp_replies: Vec<ProbeReply>,
 }
 
 impl Watcher {
-    /// Asks from a machine for an address, and watches the switch.
-    ///
-    /// # Panics
-    ///
-    /// Without root's rights.
+    /// Starts probing `vip` from the node `from`, and capturing at the switch. Needs root.
     #[must_use]
     pub fn start(lab: &Lab, from: &Node, vip: Ipv4Addr) -> Self {
         let capture = lab.capture();
         let stop = Arc::new(AtomicBool::new(false));
-        let asked = Arc::new(AtomicU32::new(0));
-        let (ended, counter, mac) = (Arc::clone(&stop), Arc::clone(&asked), from.mac);
-        let asking = from.namespace.thread(move || {
-            pace::hasten();
+        let arp_sent_count = Arc::new(AtomicU32::new(0));
+        let (stop_flag, counter, mac) = (Arc::clone(&stop), Arc::clone(&arp_sent_count), from.mac);
+        let asking = from.namespace.spawn_thread(move || {
+            pace::raise_thread_priority();
             let interface = if_nametoindex("eth0").expect("a machine of a lab has eth0");
             let target = LinkTarget::new(interface).expect("eth0 is there");
             let sender = FrameSender::open().expect("root may open a packet socket");
             let mut next = Instant::now();
-            while !ended.load(Ordering::Relaxed) {
-                let question = counter.fetch_add(1, Ordering::Relaxed) + 1;
-                // A full queue loses the question.
-                let _lost = sender.send(&target, &request(mac, question, vip));
-                next += EVERY;
+            while !stop_flag.load(Ordering::Relaxed) {
+                let sequence = counter.fetch_add(1, Ordering::Relaxed) + 1;
+                // The request is lost if the queue is full.
+                let _lost = sender.send(&target, &arp_probe(mac, sequence, vip));
+                next += PROBE_INTERVAL;
                 std::thread::sleep(next.saturating_duration_since(Instant::now()));
             }
         });
-        let datagrams = Prober::start(from, vip);
-        Self { vip, capture, datagrams, asked, stop, asking: Some(asking) }
+        let prober = Prober::start(from, vip);
+        Self { vip, capture, prober, arp_sent_count, stop, arp_thread: Some(asking) }
     }
 
-    /// Now.
+    /// Returns the current position in the recording.
     #[must_use]
     pub fn mark(&self) -> Mark {
         Mark {
-            frames: self.capture.count(),
-            question: self.asked.load(Ordering::Relaxed),
-            datagram: self.datagrams.asked(),
+            frame_count: self.capture.frame_count(),
+            arp_sequence: self.arp_sent_count.load(Ordering::Relaxed),
+            udp_sequence: self.prober.sent_count(),
         }
     }
 
-    /// What was said from then until now.
+    /// Returns the claims and replies recorded since `mark`.
     #[must_use]
-    pub fn since(&self, mark: Mark) -> Story {
+    pub fn since(&self, mark: Mark) -> Observations {
         let vip = self.vip;
-        let claims = self.capture.after(mark.frames).into_iter();
-        let claims = claims.filter_map(|Seen { at, from, frame }| {
-            way(frame, vip).map(|way| Claim { at, by: from, way })
+        let claims = self.capture.frames_after(mark.frame_count).into_iter();
+        let claims = claims.filter_map(|CapturedFrame { captured_at, sender, frame }| {
+            claim_kind(frame, vip).map(|way| Claim { at: captured_at, by: sender, way })
         });
-        let mut datagrams = self.datagrams.answers_after(mark.datagram);
-        datagrams.sort_by_key(|answer| answer.question);
-        Story { claims: claims.collect(), datagrams }
+        let mut udp_replies = self.prober.replies_after(mark.udp_sequence);
+        udp_replies.sort_by_key(|reply| reply.question);
+        Observations { claims: claims.collect(), udp_replies }
     }
 
-    /// Whether no machine claims the address for that long. On a busy machine the capture lags, which looks like
-    /// silence, so this also waits until it has read a request that was sent afterwards.
+    /// Whether no machine claims the VIP for `duration`. On a busy machine the capture lags, which looks like silence,
+    /// so this also waits until a later request has been captured.
     #[must_use]
-    pub fn is_silent_for(&self, span: Duration) -> bool {
+    pub fn is_silent_for(&self, duration: Duration) -> bool {
         let start = self.mark();
-        std::thread::sleep(span);
+        std::thread::sleep(duration);
         let end = self.mark();
-        let is_later = |seen: &Seen| {
-            matches!(seen.frame, Frame::Arp { sender: ASKER, asker: [_, _, number @ ..], .. }
-                if !end.follows(u32::from_be_bytes(number)))
+        let is_later = |captured: &CapturedFrame| {
+            matches!(captured.frame, Frame::Arp { sender: PROBE_SOURCE, asker: [_, _, number @ ..], .. }
+                if !end.is_after_request(u32::from_be_bytes(number)))
         };
         pace::eventually("the capture catches up", Duration::from_secs(20), || {
-            self.capture.after(end.frames).iter().any(is_later).then_some(())
+            self.capture.frames_after(end.frame_count).iter().any(is_later).then_some(())
         });
         self.since(start).claims.is_empty()
     }
 
-    /// How many questions were asked since then: by ARP, and by datagram.
+    /// Returns the numbers of ARP probes and UDP probes sent since `mark`.
     #[must_use]
-    pub fn asked_since(&self, mark: Mark) -> (u32, u64) {
+    pub fn sent_since(&self, mark: Mark) -> (u32, u64) {
         let now = self.mark();
-        (now.question - mark.question, now.datagram - mark.datagram)
+        (now.arp_sequence - mark.arp_sequence, now.udp_sequence - mark.udp_sequence)
     }
 
-    /// How many frames the capture has lost.
     #[must_use]
-    pub fn lost(&self) -> u32 {
-        self.capture.lost()
+    pub fn dropped_frames(&self) -> u32 {
+        self.capture.dropped_frames()
     }
 
-    /// The machine that has answered both an ARP request and a datagram of those that were asked after `mark`, each the last time.
+    /// Returns the machine that sent both the latest ARP reply and the latest UDP reply to probes after `mark`.
     #[must_use]
     pub fn answered_by(&self, mark: Mark) -> Option<String> {
-        let story = self.since(mark);
-        let answers =
-            |claim: &&Claim| matches!(claim.way, Way::Answer(question) if question > mark.question);
-        let arp = story.claims.iter().rev().find(answers)?;
-        let datagram = story.datagrams.last()?;
+        let observations = self.since(mark);
+        let is_new_reply = |claim: &&Claim| matches!(claim.way, ClaimKind::Answer(sequence) if sequence > mark.arp_sequence);
+        let arp = observations.claims.iter().rev().find(is_new_reply)?;
+        let datagram = observations.udp_replies.last()?;
         (arp.by == datagram.by).then(|| arp.by.clone())
     }
 
-    /// The datagrams alone: how long nobody answered.
+    /// Returns the UDP prober, for measuring outages.
     #[must_use]
-    pub fn datagrams(&self) -> &Prober {
-        &self.datagrams
+    pub fn prober(&self) -> &Prober {
+        &self.prober
     }
 }
 
 impl Drop for Watcher {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.asking.take() {
-            let ended = thread.join();
-            // A watcher that has not asked has seen nothing.
+        if let Some(thread) = self.arp_thread.take() {
+            let result = thread.join();
+            // If the probe thread panicked, the observations are incomplete.
             if !std::thread::panicking() {
-                ended.expect("the watcher has asked to its end");
+                result.expect("the watcher has asked to its end");
             }
         }
     }
 }
 
-impl Story {
-    /// The ARP requests, by number, that more than one machine answered.
+impl Observations {
+    /// Returns the sequence number and the responders of each ARP request that more than one machine answered.
     #[must_use]
-    pub fn twice(&self) -> Vec<(u32, Vec<String>)> {
-        let number = |claim: &Claim| match claim.way {
-            Way::Answer(question) => Some((question, claim.by.clone())),
-            Way::Arp | Way::Advert => None,
+    pub fn double_answers(&self) -> Vec<(u32, Vec<String>)> {
+        let probe_reply = |claim: &Claim| match claim.way {
+            ClaimKind::Answer(sequence) => Some((sequence, claim.by.clone())),
+            ClaimKind::Arp | ClaimKind::Advert => None,
         };
-        by_more_than_one(self.claims.iter().filter_map(number))
+        find_double_answers(self.claims.iter().filter_map(probe_reply))
     }
 
-    /// Claims that are not in the order in which machines were made holder: see `out_of_turn`.
+    /// Returns the claims that contradict the order of `holders`. See `out_of_order_indices`.
     #[must_use]
-    pub fn claims_out_of_turn(&self, holders: &[String]) -> Vec<Claim> {
-        let by = self.claims.iter().map(|claim| claim.by.as_str());
-        out_of_turn(by, holders).into_iter().map(|index| self.claims[index].clone()).collect()
+    pub fn out_of_order_claims(&self, holders: &[String]) -> Vec<Claim> {
+        let senders = self.claims.iter().map(|claim| claim.by.as_str());
+        out_of_order_indices(senders, holders)
+            .into_iter()
+            .map(|index| self.claims[index].clone())
+            .collect()
     }
 
-    /// The same of the answers to datagrams, in the order in which these were sent.
+    /// Returns the UDP replies that contradict the order of `holders`.
     #[must_use]
-    pub fn datagrams_out_of_turn(&self, holders: &[String]) -> Vec<Answer> {
-        let by = self.datagrams.iter().map(|answer| answer.by.as_str());
-        out_of_turn(by, holders).into_iter().map(|index| self.datagrams[index].clone()).collect()
+    pub fn out_of_order_replies(&self, holders: &[String]) -> Vec<ProbeReply> {
+        let responders = self.udp_replies.iter().map(|reply| reply.by.as_str());
+        out_of_order_indices(responders, holders)
+            .into_iter()
+            .map(|index| self.udp_replies[index].clone())
+            .collect()
     }
 
-    /// Who claimed, each once for each unbroken run of claims, with their number.
+    /// Returns the sender and the length of each run of consecutive claims from one machine.
     #[must_use]
-    pub fn runs(&self) -> Vec<(String, usize)> {
+    pub fn claim_runs(&self) -> Vec<(String, usize)> {
         let mut runs: Vec<(String, usize)> = Vec::new();
         for claim in &self.claims {
             match runs.last_mut() {
-                Some((by, count)) if *by == claim.by => *count += 1,
+                Some((sender, count)) if *sender == claim.by => *count += 1,
                 _ => runs.push((claim.by.clone(), 1)),
             }
         }
@@ -246,38 +246,43 @@ impl Story {
     }
 }
 
-/// Where `said` leaves the order of `holders`, by index: once a machine has spoken, those before it are silent, until one of them comes again in
-/// `holders`. Holders that say nothing are passed over.
-fn out_of_turn<'a>(said: impl Iterator<Item = &'a str>, holders: &[String]) -> Vec<usize> {
+/// Returns the indices at which `senders` violates the order of `holders`. After a holder has sent, earlier holders
+/// must not send unless they appear in `holders` again. Holders that never send are skipped.
+fn out_of_order_indices<'a>(
+    senders: impl Iterator<Item = &'a str>,
+    holders: &[String],
+) -> Vec<usize> {
     let mut rest = holders;
-    let mut out = Vec::new();
-    for (index, by) in said.enumerate() {
-        match rest.iter().position(|holder| holder == by) {
+    let mut indices = Vec::new();
+    for (index, sender) in senders.enumerate() {
+        match rest.iter().position(|holder| holder == sender) {
             Some(position) => rest = &rest[position..],
-            None => out.push(index),
+            None => indices.push(index),
         }
     }
-    out
+    indices
 }
 
-fn by_more_than_one<N: Ord>(answers: impl Iterator<Item = (N, String)>) -> Vec<(N, Vec<String>)> {
-    let mut who: BTreeMap<N, Vec<String>> = BTreeMap::new();
-    for (question, by) in answers {
-        let by_whom = who.entry(question).or_default();
-        if !by_whom.contains(&by) {
-            by_whom.push(by);
+fn find_double_answers<N: Ord>(
+    replies: impl Iterator<Item = (N, String)>,
+) -> Vec<(N, Vec<String>)> {
+    let mut by_sequence: BTreeMap<N, Vec<String>> = BTreeMap::new();
+    for (sequence, by) in replies {
+        let responders = by_sequence.entry(sequence).or_default();
+        if !responders.contains(&by) {
+            responders.push(by);
         }
     }
-    who.into_iter().filter(|(_, by)| by.len() > 1).collect()
+    by_sequence.into_iter().filter(|(_, by)| by.len() > 1).collect()
 }
 
-/// The frame that asks for an address. The switch learns the machine that sends it, and not the hardware address that it asks with.
-fn request(mac: [u8; 6], question: u32, vip: Ipv4Addr) -> [u8; 42] {
-    let ([a, b], [c, d, e, f]) = (NUMBERED, question.to_be_bytes());
+/// Builds an ARP probe. The Ethernet source is the real MAC address, so the switch does not learn the numbered one.
+fn arp_probe(mac: [u8; 6], sequence: u32, vip: Ipv4Addr) -> [u8; 42] {
+    let ([a, b], [c, d, e, f]) = (PROBE_MAC_PREFIX, sequence.to_be_bytes());
     let packet = Packet {
         operation: Operation::Request,
         sender_mac: [a, b, c, d, e, f],
-        sender: ASKER,
+        sender: PROBE_SOURCE,
         target_mac: [0; 6],
         target: vip,
     };
@@ -286,16 +291,16 @@ fn request(mac: [u8; 6], question: u32, vip: Ipv4Addr) -> [u8; 42] {
     frame
 }
 
-/// How a frame says that its sender has the address, if it does.
-fn way(frame: Frame, vip: Ipv4Addr) -> Option<Way> {
+/// Returns how the frame claims `vip`, or `None` if it is not a claim.
+fn claim_kind(frame: Frame, vip: Ipv4Addr) -> Option<ClaimKind> {
     match frame {
-        Frame::Arp { reply: true, sender, target: ASKER, asker: [a, b, c, d, e, f] }
-            if sender == vip && [a, b] == NUMBERED =>
+        Frame::Arp { reply: true, sender, target: PROBE_SOURCE, asker: [a, b, c, d, e, f] }
+            if sender == vip && [a, b] == PROBE_MAC_PREFIX =>
         {
-            Some(Way::Answer(u32::from_be_bytes([c, d, e, f])))
+            Some(ClaimKind::Answer(u32::from_be_bytes([c, d, e, f])))
         }
-        Frame::Arp { sender, .. } if sender == vip => Some(Way::Arp),
-        Frame::Advert { priority: 1.., .. } => Some(Way::Advert),
+        Frame::Arp { sender, .. } if sender == vip => Some(ClaimKind::Arp),
+        Frame::Advert { priority: 1.., .. } => Some(ClaimKind::Advert),
         Frame::Arp { .. }
         | Frame::Solicitation { .. }
         | Frame::Neighbour { .. }
@@ -310,11 +315,11 @@ mod tests {
     const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 100);
 
     #[test]
-    fn a_machine_that_speaks_after_its_successor_is_out_of_turn() {
+    fn claim_after_successors_claim_is_out_of_order() {
         type Case<'a> = (&'a str, &'a [&'a str], &'a [&'a str], &'a [usize]);
         #[rustfmt::skip]
         let cases: [Case<'_>; 7] = [
-            // why                             said                       holders           out of turn
+            // case                            senders                    holders           out of order
             ("one holder",                     &["a", "a"],               &["a"],           &[]),
             ("one after another",              &["a", "b", "b"],          &["a", "b"],      &[]),
             ("late",                           &["a", "b", "a", "b"],     &["a", "b"],      &[2]),
@@ -323,38 +328,42 @@ mod tests {
             ("a holder that had no time",      &["a", "c", "b"],          &["a", "b", "c"], &[2]),
             ("who was never made holder",      &["a", "x", "a"],          &["a"],           &[1]),
         ];
-        for (why, said, holders, expected) in cases {
+        for (case, senders, holders, expected) in cases {
             let holders: Vec<String> = holders.iter().map(|&name| name.to_owned()).collect();
-            assert_eq!(out_of_turn(said.iter().copied(), &holders), expected, "{why}");
+            assert_eq!(out_of_order_indices(senders.iter().copied(), &holders), expected, "{case}");
         }
     }
 
     #[test]
-    fn an_answer_names_its_question_and_two_to_one_question_are_found() {
+    fn arp_replies_match_probes_and_double_answers_are_detected() {
         let mac = [2, 0, 0, 0, 0, 1];
-        let asked = Packet::decode(&request(mac, 70_000, VIP)).expect("it is ARP");
-        let answered =
-            Frame::Arp { reply: true, sender: VIP, target: asked.sender, asker: asked.sender_mac };
-        assert_eq!(way(answered, VIP), Some(Way::Answer(70_000)));
-        let unasked = Frame::Arp { reply: false, sender: VIP, target: VIP, asker: mac };
-        assert_eq!(way(unasked, VIP), Some(Way::Arp));
+        let request = Packet::decode(&arp_probe(mac, 70_000, VIP)).expect("it is ARP");
+        let reply = Frame::Arp {
+            reply: true,
+            sender: VIP,
+            target: request.sender,
+            asker: request.sender_mac,
+        };
+        assert_eq!(claim_kind(reply, VIP), Some(ClaimKind::Answer(70_000)));
+        let gratuitous = Frame::Arp { reply: false, sender: VIP, target: VIP, asker: mac };
+        assert_eq!(claim_kind(gratuitous, VIP), Some(ClaimKind::Arp));
         let advert = |priority| Frame::Advert { version: 3, vrid: 51, priority };
-        assert_eq!(way(advert(1), VIP), Some(Way::Advert));
-        assert_eq!(way(advert(0), VIP), None, "a goodbye");
-        let other = Frame::Arp { reply: false, sender: ASKER, target: VIP, asker: mac };
-        assert_eq!(way(other, VIP), None);
+        assert_eq!(claim_kind(advert(1), VIP), Some(ClaimKind::Advert));
+        assert_eq!(claim_kind(advert(0), VIP), None, "a goodbye");
+        let other = Frame::Arp { reply: false, sender: PROBE_SOURCE, target: VIP, asker: mac };
+        assert_eq!(claim_kind(other, VIP), None);
 
         let at = Instant::now();
         let claim = |by: &str, way| Claim { at, by: by.to_owned(), way };
         let claims = vec![
-            claim("a", Way::Answer(1)),
-            claim("a", Way::Answer(1)),
-            claim("b", Way::Arp),
-            claim("b", Way::Answer(2)),
-            claim("a", Way::Answer(2)),
+            claim("a", ClaimKind::Answer(1)),
+            claim("a", ClaimKind::Answer(1)),
+            claim("b", ClaimKind::Arp),
+            claim("b", ClaimKind::Answer(2)),
+            claim("a", ClaimKind::Answer(2)),
         ];
-        let story = Story { claims, datagrams: Vec::new() };
-        assert_eq!(story.twice(), [(2, vec!["b".to_owned(), "a".to_owned()])]);
-        assert_eq!(story.runs().len(), 3);
+        let observations = Observations { claims, udp_replies: Vec::new() };
+        assert_eq!(observations.double_answers(), [(2, vec!["b".to_owned(), "a".to_owned()])]);
+        assert_eq!(observations.claim_runs().len(), 3);
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 
 fn root() -> PathBuf {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -199,7 +199,7 @@ fn the_commented_configuration_is_the_one_that_the_agent_prints() {
     let file = root().join("deploy/config/agent.toml");
     let text = std::fs::read_to_string(&file)
         .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    let output = Command::new(program("lvs-agent"))
+    let output = Command::new(binary_path("lvs-agent"))
         .arg("--print-default-config")
         .output()
         .expect("the agent's program can be started");
@@ -210,7 +210,7 @@ fn the_commented_configuration_is_the_one_that_the_agent_prints() {
 #[test]
 fn both_programs_report_the_same_commit() {
     let [agent, client] = ["lvs-agent", "lvsctl"].map(|name| {
-        let output = Command::new(program(name)).arg("--version").output().expect("it starts");
+        let output = Command::new(binary_path(name)).arg("--version").output().expect("it starts");
         String::from_utf8_lossy(&output.stdout).replace(name, "")
     });
     assert_eq!(agent, client);

@@ -1,33 +1,35 @@
-//! The reference deployment under constant requests, for a test that looks at it from outside the virtual machine: a browser is too slow inside.
+//! Runs the reference deployment under constant load, for a test outside the VM. A browser is too slow inside the VM.
 //!
-//! Port 7403 leads to the page of `rs-1`. Port 7400 takes a line of arguments for `lvsctl`, and answers what that prints. It runs until it is killed.
+//! Port 7403 is forwarded to the web UI of `rs-1`. Port 7400 accepts a line of `lvsctl` arguments and returns the
+//! command's output. The program runs until it is killed.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
 use lvsmesh_tests::pace;
-use lvsmesh_tests::reference::Reference;
+use lvsmesh_tests::reference::ReferenceDeployment;
 
 fn main() -> io::Result<()> {
-    let mut running = Reference::start();
-    running.fleet.agent_mut(RS_1.0).serve_page();
-    running.serve("0s");
-    running.fleet.held_by(LVS_1.0);
-    let _requests = running.client();
+    let mut deployment = ReferenceDeployment::start();
+    deployment.fleet.agent_mut(RS_1.0).enable_web_ui();
+    deployment.apply_document("0s");
+    deployment.fleet.wait_until_held_by(LVS_1.0);
+    let _requests = deployment.start_client();
 
-    let (page, orders) = (TcpListener::bind("0.0.0.0:7403")?, TcpListener::bind("0.0.0.0:7400")?);
-    running
+    let (web_ui_listener, command_listener) =
+        (TcpListener::bind("0.0.0.0:7403")?, TcpListener::bind("0.0.0.0:7400")?);
+    deployment
         .fleet
         .client()
         .namespace
-        .thread(move || page.incoming().try_for_each(|browser| relay(browser?)));
-    pace::note("the fleet serves");
-    for connection in orders.incoming() {
+        .spawn_thread(move || web_ui_listener.incoming().try_for_each(|browser| relay(browser?)));
+    pace::log_line("the fleet serves");
+    for connection in command_listener.incoming() {
         let (mut connection, mut line) = (connection?, String::new());
         BufReader::new(&connection).read_line(&mut line)?;
-        let run = running.fleet.ctl.run(&line.split_whitespace().collect::<Vec<_>>());
-        connection.write_all(run.succeeded().as_bytes())?;
+        let run = deployment.fleet.ctl.run(&line.split_whitespace().collect::<Vec<_>>());
+        connection.write_all(run.expect_success().as_bytes())?;
     }
     Ok(())
 }

@@ -1,21 +1,23 @@
-//! How long a VIP is dark when its holder fails or is asked to go: keepalived and lvsmesh in turns, on one switch, seen by one client that asks a
-//! thousand times a second by datagram and as often by ARP. In network namespaces; no IPVS is needed.
+//! Compares VIP downtime of keepalived and lvsmesh when the holder fails or hands over. One client on the same switch
+//! sends 1,000 UDP probes and 1,000 ARP requests per second. Runs in network namespaces and needs no IPVS.
 //!
 //! ```text
 //! cargo build --workspace --bins --features bench    # or with --release, and then target/release below
-//! target/debug/failover                        # root, Debian's keepalived and nftables; ten rounds, about a quarter of an hour
-//! target/debug/failover --pair --hogs 2        # two directors with `no_quorum: auto`, and no witness
-//! target/debug/failover --hogs 10              # and ten minutes with 24 processes that want the processor; --rounds 0: nothing else
-//! target/debug/failover --quick-hogs 10        # the same at P = 60 ms, beside keepalived with adverts of 10 ms; --realtime, --nice
-//! target/debug/failover --quick-stalls 40      # all of them without a processor for 40 to 320 ms, forty times; likewise
+//! target/debug/failover                    # needs root, keepalived and nftables; ten rounds, about 15 minutes
+//! target/debug/failover --pair --hogs 2    # two directors with `no_quorum: auto`, and no witness
+//! target/debug/failover --hogs 10          # also ten minutes with 24 busy processes; with --rounds 0, only that
+//! target/debug/failover --quick-hogs 10    # as --hogs, with a 60 ms promise and 10 ms adverts; --realtime, --nice
+//! target/debug/failover --quick-stalls 40  # stall all daemons for 40 to 320 ms, 40 times; timing as --quick-hogs
 //! ```
 //!
-//! keepalived runs on two machines of its own, lvsmesh on two directors (neither a realserver) and a witness; each has a VIP of its own.
+//! keepalived runs on two separate machines, lvsmesh on two director-only nodes and a witness. Each has its own VIP.
 //!
-//! *Dark* is the longest time between two answers, by datagram or by ARP, whichever is longer: a client that knows the old holder may be served
-//! where a new one is not. *Lost* counts datagrams without an answer. *Twice* counts ARP requests that two machines answered.
+//! *Dark* is the downtime: the longest gap between two UDP replies or between two ARP replies. Both count because a
+//! client that has cached the old holder's MAC may be served while a new client is not. *Lost* counts unanswered
+//! datagrams. *Twice* counts ARP requests that two machines answered.
 //!
-//! Ends with 1 if a gate is missed, and gates are ratios, so that a slow machine is none: see `GATES` and [`judge`]. No gate is in milliseconds.
+//! Exits with 1 if a threshold is missed. Thresholds are ratios, not milliseconds, so that a slow machine does not fail
+//! them. See `MAX_DOWNTIME_RATIOS` and [`check_thresholds`].
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 mod strain;
@@ -30,22 +32,22 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
-use lvsmesh_tests::watcher::{Mark, Story, Watcher, Way};
+use lvsmesh_tests::watcher::{ClaimKind, Mark, Observations, Watcher};
 use lvsmesh_tests::{Lab, eventually, link, pace};
 use nix::sys::signal::Signal;
-use strain::{Strain, bear};
+use strain::{Stress, run_stress_test};
 
-const OLD_1: (&str, Ipv4Addr) = ("old-1", Ipv4Addr::new(192, 168, 3, 104));
-const OLD_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
-const OLD_VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 200);
+const KEEPALIVED_1: (&str, Ipv4Addr) = ("old-1", Ipv4Addr::new(192, 168, 3, 104));
+const KEEPALIVED_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
+const KEEPALIVED_VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 200);
 
-/// P, L and the beat in milliseconds of the quickest fleet: the longest whole L that the rules allow with that P, and a shorter beat than P alone would give. And
-/// the interval of adverts in seconds that it stands beside.
-const QUICK: &str = "60/47/5";
-const QUICK_INTERVAL: &str = "0.01";
+/// The fastest timing, as promise/lease/heartbeat in ms. The lease is the longest that this promise allows, and the
+/// heartbeat interval is shorter than its default.
+const FASTEST_TIMING: &str = "60/47/5";
+/// keepalived's advert interval in seconds for the comparison with `FASTEST_TIMING`.
+const FASTEST_ADVERT_INTERVAL: &str = "0.01";
 
-/// Longer than anything that is waited for takes.
-const LIMIT: Duration = Duration::from_secs(40);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Parser)]
 struct Options {
@@ -75,10 +77,10 @@ struct Options {
     no_gate: bool,
 }
 
-/// What is done to the holder.
+/// The fault or operation that is applied to the holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
-    /// Its link is cut at the switch; it keeps its carrier.
+    /// The switch drops the holder's frames, but the link keeps its carrier.
     Silent,
     /// SIGKILL.
     Killed,
@@ -92,134 +94,146 @@ enum Event {
     Partitioned,
 }
 
-/// What one round showed.
+/// Result of one round.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
-    dark: Duration,
-    lost: u64,
-    twice: usize,
+struct Measurement {
+    downtime: Duration,
+    lost_datagrams: u64,
+    double_answers: usize,
 }
 
-/// One line of the table.
+/// One row of the result table.
 struct Row {
-    what: String,
-    seen: Vec<Seen>,
+    label: String,
+    rounds: Vec<Measurement>,
 }
 
 impl Row {
     fn new(what: impl Into<String>) -> Self {
-        Self { what: what.into(), seen: Vec::new() }
+        Self { label: what.into(), rounds: Vec::new() }
     }
 
-    fn add(&mut self, seen: Seen) {
+    fn add(&mut self, round: Measurement) {
         println!(
             "  {}: dark {:.1} ms, lost {}, twice {}",
-            self.what,
-            ms(seen.dark),
-            seen.lost,
-            seen.twice
+            self.label,
+            as_millis(round.downtime),
+            round.lost_datagrams,
+            round.double_answers
         );
-        self.seen.push(seen);
+        self.rounds.push(round);
     }
 
-    fn dark(&self) -> f64 {
-        let mut dark: Vec<_> = self.seen.iter().map(|seen| seen.dark).collect();
-        dark.sort();
-        let middle = dark.len() / 2;
-        // Of an even number, what is half-way between the two in the middle.
-        let lower = if dark.len().is_multiple_of(2) { dark[middle - 1] } else { dark[middle] };
-        ms(lower + dark[middle]) / 2.0
+    fn median_downtime_ms(&self) -> f64 {
+        let mut downtimes: Vec<_> = self.rounds.iter().map(|round| round.downtime).collect();
+        downtimes.sort();
+        let middle = downtimes.len() / 2;
+        // With an even count, average the two middle values.
+        let lower = if downtimes.len().is_multiple_of(2) {
+            downtimes[middle - 1]
+        } else {
+            downtimes[middle]
+        };
+        as_millis(lower + downtimes[middle]) / 2.0
     }
 
-    fn longest(&self) -> f64 {
-        self.seen.iter().map(|seen| ms(seen.dark)).fold(0.0, f64::max)
+    fn max_downtime_ms(&self) -> f64 {
+        self.rounds.iter().map(|round| as_millis(round.downtime)).fold(0.0, f64::max)
     }
 
-    fn lost(&self) -> u64 {
-        let mut lost: Vec<_> = self.seen.iter().map(|seen| seen.lost).collect();
+    fn median_lost_datagrams(&self) -> u64 {
+        let mut lost: Vec<_> = self.rounds.iter().map(|round| round.lost_datagrams).collect();
         lost.sort_unstable();
         lost[lost.len() / 2]
     }
 
-    fn twice(&self) -> usize {
-        self.seen.iter().map(|seen| seen.twice).sum()
+    fn total_double_answers(&self) -> usize {
+        self.rounds.iter().map(|round| round.double_answers).sum()
     }
 }
 
-fn ms(span: Duration) -> f64 {
-    span.as_secs_f64() * 1000.0
+fn as_millis(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1000.0
 }
 
-/// The switch and everybody on it.
-fn machines() -> Lab {
+fn build_lab() -> Lab {
     // Double answers are counted and printed.
-    Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2])
-        .tolerating(&[LVS_1.0, LVS_2.0, OLD_1.0, OLD_2.0])
+    Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, KEEPALIVED_1, KEEPALIVED_2]).tolerating(&[
+        LVS_1.0,
+        LVS_2.0,
+        KEEPALIVED_1.0,
+        KEEPALIVED_2.0,
+    ])
 }
 
-/// Watches one event: `act` returns when it is done, `settled` once somebody has taken over.
-fn watch(
+/// Measures the downtime of one event. `trigger` causes the event; `has_recovered` detects the takeover.
+fn measure_event(
     watcher: &Watcher,
     holder: &str,
-    act: impl FnOnce(),
-    settled: impl Fn(&Watcher, Mark) -> bool,
-) -> Seen {
-    let began = watcher.mark();
-    eventually("the holder answers for a while", LIMIT, || {
-        let answering = watcher.answered_by(began)? == holder;
-        (answering && watcher.since(began).datagrams.len() > 300).then_some(())
+    trigger: impl FnOnce(),
+    has_recovered: impl Fn(&Watcher, Mark) -> bool,
+) -> Measurement {
+    let start_mark = watcher.mark();
+    eventually("the holder answers for a while", WAIT_TIMEOUT, || {
+        let answering = watcher.answered_by(start_mark)? == holder;
+        (answering && watcher.since(start_mark).udp_replies.len() > 300).then_some(())
     });
     let mark = watcher.mark();
-    // Some answers before the event, of either kind: the silence begins with the last of them.
-    eventually("the holder still answers", LIMIT, || {
-        let story = watcher.since(mark);
-        (watcher.answered_by(mark).is_some() && story.datagrams.len() > 20).then_some(())
+    // Record some ARP and UDP replies before the event, because the downtime starts at the last of them.
+    eventually("the holder still answers", WAIT_TIMEOUT, || {
+        let observations = watcher.since(mark);
+        (watcher.answered_by(mark).is_some() && observations.udp_replies.len() > 20).then_some(())
     });
-    std::thread::sleep(phase());
-    act();
-    let acted = watcher.mark();
-    eventually("somebody else has taken over", LIMIT, || settled(watcher, acted).then_some(()));
-    let taken = watcher.mark();
-    // Some more, so that what is asked now is not at the end of what is looked at.
-    eventually("the successor answers for a while", LIMIT, || {
-        (watcher.since(taken).datagrams.len() > 200).then_some(())
+    std::thread::sleep(next_phase_offset());
+    trigger();
+    let event_mark = watcher.mark();
+    eventually("somebody else has taken over", WAIT_TIMEOUT, || {
+        has_recovered(watcher, event_mark).then_some(())
     });
-    let story = watcher.since(mark);
-    let last = story.datagrams.last().map_or(0, |answer| answer.question);
-    // Answers to the newest are still under way.
-    let counted = story.datagrams.iter().filter(|answer| answer.question + 50 <= last).count();
-    let asked = mark.datagrams_until(last.saturating_sub(50));
-    Seen {
-        dark: longest(&story),
-        lost: asked.saturating_sub(u64::try_from(counted).unwrap_or(u64::MAX)),
-        twice: story.twice().len(),
+    let takeover_mark = watcher.mark();
+    // Wait for more replies, so that the probes sent now are not at the end of the measured range.
+    eventually("the successor answers for a while", WAIT_TIMEOUT, || {
+        (watcher.since(takeover_mark).udp_replies.len() > 200).then_some(())
+    });
+    let observations = watcher.since(mark);
+    let last = observations.udp_replies.last().map_or(0, |answer| answer.question);
+    // Ignore the last 50 probes, whose replies may still be in flight.
+    let answered =
+        observations.udp_replies.iter().filter(|answer| answer.question + 50 <= last).count();
+    let sent = mark.datagrams_until(last.saturating_sub(50));
+    Measurement {
+        downtime: downtime(&observations),
+        lost_datagrams: sent.saturating_sub(u64::try_from(answered).unwrap_or(u64::MAX)),
+        double_answers: observations.double_answers().len(),
     }
 }
 
-/// A part of a second, another each time and evenly spread: whatever has an interval is struck at every phase of it alike.
-fn phase() -> Duration {
+/// Returns a different, evenly distributed delay below 1 s on each call, so that events hit periodic timers at all
+/// phases.
+fn next_phase_offset() -> Duration {
     static CALLS: AtomicU32 = AtomicU32::new(0);
     let calls = f64::from(CALLS.fetch_add(1, Ordering::Relaxed));
-    // The golden ratio's multiples leave the smallest gaps.
+    // Multiples of the golden ratio are distributed most evenly.
     Duration::from_secs(1).mul_f64((calls * 0.618_033_988_749_895).fract())
 }
 
-/// The longest time between two answers of one kind.
-fn longest(story: &Story) -> Duration {
-    let arp = story.claims.iter().filter(|claim| matches!(claim.way, Way::Answer(_)));
-    let mut datagrams: Vec<Instant> = story.datagrams.iter().map(|answer| answer.at).collect();
+/// Returns the longest gap between two ARP replies or between two UDP replies.
+fn downtime(observations: &Observations) -> Duration {
+    let arp = observations.claims.iter().filter(|claim| matches!(claim.way, ClaimKind::Answer(_)));
+    let mut datagrams: Vec<Instant> =
+        observations.udp_replies.iter().map(|answer| answer.at).collect();
     datagrams.sort();
-    gap(arp.map(|claim| claim.at).collect()).max(gap(datagrams))
+    longest_gap(arp.map(|claim| claim.at).collect()).max(longest_gap(datagrams))
 }
 
-fn gap(moments: Vec<Instant>) -> Duration {
-    moments.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+fn longest_gap(times: Vec<Instant>) -> Duration {
+    times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// Who gets the processor when.
+/// CPU scheduling priority of keepalived and lvsmesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Schedule {
-    /// keepalived as any process; lvsmesh's lease threads with nice -20, which they give themselves.
+enum Scheduling {
+    /// The defaults: normal priority for keepalived, nice -20 for lvsmesh's lease threads.
     AsItComes,
     /// Both with nice -20.
     Nice,
@@ -227,177 +241,190 @@ enum Schedule {
     RealTime,
 }
 
-/// A pair of keepalived with adverts of that interval and version, the first preferred; gone when dropped, with its VIP.
-struct Pair<'a> {
+/// Two keepalived instances, of which the first is preferred. Dropping the pair stops both and removes the VIP.
+struct KeepalivedPair<'a> {
     lab: &'a Lab,
-    running: Vec<Keepalived>,
+    instances: Vec<Keepalived>,
 }
 
-impl<'a> Pair<'a> {
-    fn start(lab: &'a Lab, interval: &'static str, schedule: Schedule) -> Self {
+impl<'a> KeepalivedPair<'a> {
+    fn start(lab: &'a Lab, interval: &'static str, scheduling: Scheduling) -> Self {
         let version = if interval == "1" { 2 } else { 3 };
         let start = |(name, priority): (&str, u8)| {
             let instance = Instance {
                 vrid: 52,
                 priority,
-                ..Instance::backup(version, interval, &[OLD_VIP.into()])
+                ..Instance::backup(version, interval, &[KEEPALIVED_VIP.into()])
             };
-            let globals = match schedule {
-                Schedule::AsItComes => "",
-                Schedule::Nice => "  vrrp_priority -20\n",
-                Schedule::RealTime => "  vrrp_rt_priority 10\n",
+            let globals = match scheduling {
+                Scheduling::AsItComes => "",
+                Scheduling::Nice => "  vrrp_priority -20\n",
+                Scheduling::RealTime => "  vrrp_rt_priority 10\n",
             };
-            Keepalived::start_with(lab, lab.node(name), &[instance], globals)
+            Keepalived::start_with_globals(lab, lab.node(name), &[instance], globals)
         };
-        let running = vec![start((OLD_1.0, 150)), start((OLD_2.0, 100))];
-        running[0].enters("MASTER", LIMIT);
-        running[1].enters("BACKUP", LIMIT);
-        Self { lab, running }
+        let instances = vec![start((KEEPALIVED_1.0, 150)), start((KEEPALIVED_2.0, 100))];
+        instances[0].wait_for_state("MASTER", WAIT_TIMEOUT);
+        instances[1].wait_for_state("BACKUP", WAIT_TIMEOUT);
+        Self { lab, instances }
     }
 
-    /// Something happens to the master.
-    fn suffers(&mut self, event: Event) -> Seen {
+    /// Applies `event` to the master and measures the downtime.
+    fn inject_event(&mut self, event: Event) -> Measurement {
         let lab = self.lab;
-        let mut first = Some(self.running.remove(0));
-        let seen = watch(
-            &Watcher::start(lab, lab.node(CLIENT.0), OLD_VIP),
-            OLD_1.0,
+        let mut master = Some(self.instances.remove(0));
+        let measurement = measure_event(
+            &Watcher::start(lab, lab.node(CLIENT.0), KEEPALIVED_VIP),
+            KEEPALIVED_1.0,
             || match event {
-                Event::Silent => lab.cut(OLD_1.0),
-                Event::Killed => first.take().expect("it runs").kill(),
+                Event::Silent => lab.cut_off(KEEPALIVED_1.0),
+                Event::Killed => master.take().expect("it runs").kill(),
                 Event::Stopped | Event::Moved | Event::Restarted => {
-                    let _status = first.take().expect("it runs").stop();
+                    let _status = master.take().expect("it runs").stop();
                 }
-                Event::Partitioned => partition(lab, OLD_1.0),
+                Event::Partitioned => partition(lab, KEEPALIVED_1.0),
             },
-            |watcher, acted| {
-                let story = watcher.since(acted);
-                story.claims.iter().any(|claim| claim.by == OLD_2.0 || event == Event::Partitioned)
-                    && story
+            |watcher, event_mark| {
+                let observations = watcher.since(event_mark);
+                observations
+                    .claims
+                    .iter()
+                    .any(|claim| claim.by == KEEPALIVED_2.0 || event == Event::Partitioned)
+                    && observations
                         .claims
                         .iter()
-                        .filter(|claim| matches!(claim.way, Way::Answer(_)))
+                        .filter(|claim| matches!(claim.way, ClaimKind::Answer(_)))
                         .count()
                         > 100
             },
         );
-        lab.restore(OLD_1.0);
-        seen
+        lab.reconnect(KEEPALIVED_1.0);
+        measurement
     }
 }
 
-impl Drop for Pair<'_> {
+impl Drop for KeepalivedPair<'_> {
     fn drop(&mut self) {
-        self.running.clear();
-        for name in [OLD_1.0, OLD_2.0] {
+        self.instances.clear();
+        for name in [KEEPALIVED_1.0, KEEPALIVED_2.0] {
             let namespace = &self.lab.node(name).namespace;
-            namespace.clear();
-            if link::has_address(namespace, "eth0", OLD_VIP) {
-                link::delete_address(namespace, "eth0", OLD_VIP);
+            namespace.kill_processes();
+            if link::has_address(namespace, "eth0", KEEPALIVED_VIP) {
+                link::delete_address(namespace, "eth0", KEEPALIVED_VIP);
             }
         }
     }
 }
 
 fn partition(lab: &Lab, holder: &str) {
-    lab.control_cut(holder, CLIENT.1);
+    lab.cut_control_plane(holder, CLIENT.1);
     std::thread::sleep(Duration::from_secs(5));
-    lab.mend();
+    lab.clear_switch_filter();
     std::thread::sleep(Duration::from_secs(2));
 }
 
-/// A fleet of two directors, and unless it is a `pair`, a witness.
-fn fleet(profile: &str, realtime: bool, pair: bool) -> Fleet {
+/// Starts a fleet of two directors, plus a witness unless `pair` is set.
+fn start_fleet(profile: &str, realtime: bool, pair: bool) -> Fleet {
     let options = FleetOptions {
         profile: profile.to_owned(),
         realtime,
-        pure: true,
-        two: pair,
+        dedicated_directors: true,
+        without_witness: pair,
         ..FleetOptions::default()
     };
-    let fleet = Fleet::start_on(machines(), &options);
+    let fleet = Fleet::start_on(build_lab(), &options);
     let policy = if pair { ", no_quorum: auto" } else { "" };
     for name in [LVS_1.0, LVS_2.0].into_iter().filter(|_| pair) {
         // The standby needs a reply from its gateway before it takes over.
-        fleet.lab.on(name, &format!("ip route add default via {}", RS_1.1));
+        fleet.lab.run_on(name, &format!("ip route add default via {}", RS_1.1));
     }
     fleet.apply(&Document {
         attach: "responder",
-        fleet: policy.to_owned(),
-        ..Document::vip_alone()
+        extra_fleet_keys: policy.to_owned(),
+        ..Document::vip_only()
     });
-    holder(&fleet);
+    wait_for_holder(&fleet);
     fleet
 }
 
-/// Waits until every node is there and one of them holds.
-fn holder(fleet: &Fleet) -> String {
-    let status = fleet.until("the fleet is whole", LIMIT, |status| {
-        let here = status.nodes.iter().all(|node| node.reachable && node.converged);
-        status.quorum && here && status.vips.iter().all(|vip| vip.authority == "lease" && vip.gated)
+/// Waits until all nodes have converged and a director holds the lease. Returns the holder's name.
+fn wait_for_holder(fleet: &Fleet) -> String {
+    let status = fleet.wait_for_status("the fleet is whole", WAIT_TIMEOUT, |status| {
+        let all_converged = status.nodes.iter().all(|node| node.reachable && node.converged);
+        status.quorum
+            && all_converged
+            && status.vips.iter().all(|vip| vip.authority == "lease" && vip.gated)
     });
     status.vips[0].holder.clone()
 }
 
-/// Something happens to the holder.
-fn suffers(fleet: &mut Fleet, event: Event) -> Seen {
-    let first = holder(fleet);
-    let other = if first == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
+/// Applies `event` to the fleet's holder and measures the downtime.
+fn inject_fleet_event(fleet: &mut Fleet, event: Event) -> Measurement {
+    let holder = wait_for_holder(fleet);
+    let standby = if holder == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
     let successor =
-        if matches!(event, Event::Restarted | Event::Partitioned) { None } else { Some(other) };
-    let seen = watch(
+        if matches!(event, Event::Restarted | Event::Partitioned) { None } else { Some(standby) };
+    let measurement = measure_event(
         &Watcher::start(&fleet.lab, fleet.client(), VIP),
-        &first,
+        &holder,
         || match event {
-            Event::Silent => fleet.lab.cut(&first),
-            Event::Killed => fleet.agent(&first).process().signal(Signal::SIGKILL),
-            Event::Stopped => fleet.agent(&first).process().signal(Signal::SIGTERM),
-            Event::Partitioned => partition(&fleet.lab, &first),
+            Event::Silent => fleet.lab.cut_off(&holder),
+            Event::Killed => fleet.agent(&holder).process().signal(Signal::SIGKILL),
+            Event::Stopped => fleet.agent(&holder).process().signal(Signal::SIGTERM),
+            Event::Partitioned => partition(&fleet.lab, &holder),
             Event::Restarted => {
-                for name in [first.as_str(), other] {
-                    eventually("it can be stopped", LIMIT, || {
+                for name in [holder.as_str(), standby] {
+                    eventually("it can be stopped", WAIT_TIMEOUT, || {
                         (fleet.ctl.run(&["node", "can-stop", name]).code == 0).then_some(())
                     });
                     fleet.agent_mut(name).restart();
                 }
             }
             Event::Moved => {
-                let _moved = fleet.ctl.run(&["failover", "--to", other]).succeeded();
+                let _moved = fleet.ctl.run(&["failover", "--to", standby]).expect_success();
             }
         },
-        |watcher, acted| {
-            watcher.answered_by(acted).is_some_and(|by| successor.is_none_or(|it| by == it))
+        |watcher, event_mark| {
+            watcher.answered_by(event_mark).is_some_and(|by| successor.is_none_or(|it| by == it))
         },
     );
     match event {
-        Event::Silent => fleet.lab.restore(&first),
+        Event::Silent => fleet.lab.reconnect(&holder),
         Event::Killed | Event::Stopped => {
-            let agent = fleet.agent_mut(&first);
-            eventually("the agent has ended", LIMIT, || agent.start_again_if_ended().then_some(()));
+            let agent = fleet.agent_mut(&holder);
+            eventually("the agent has ended", WAIT_TIMEOUT, || {
+                agent.restart_if_exited().then_some(())
+            });
         }
         Event::Moved | Event::Restarted | Event::Partitioned => {}
     }
-    seen
+    measurement
 }
 
-/// A profile's name, or what P, L and the beat are.
-fn timing(profile: &str) -> String {
+/// Formats a timing profile: its name, or its promise, lease and heartbeat interval.
+fn format_timing(profile: &str) -> String {
     match profile.split('/').collect::<Vec<_>>()[..] {
-        [promise, lease, beat] => format!("P = {promise} ms, L = {lease}, a beat each {beat}"),
+        [promise, lease, heartbeat] => {
+            format!("P = {promise} ms, L = {lease}, a beat each {heartbeat}")
+        }
         _ => profile.to_owned(),
     }
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    pace::at_real_time();
-    let schedule = match (options.realtime, options.nice) {
-        (true, _) => Schedule::RealTime,
-        (false, true) => Schedule::Nice,
-        (false, false) => Schedule::AsItComes,
+    pace::enable_realtime_probes();
+    let scheduling = match (options.realtime, options.nice) {
+        (true, _) => Scheduling::RealTime,
+        (false, true) => Scheduling::Nice,
+        (false, false) => Scheduling::AsItComes,
     };
-    let load = || std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    println!("{} rounds, {schedule:?}; load at the start {}", options.rounds, load().trim());
+    let load_average = || std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    println!(
+        "{} rounds, {scheduling:?}; load at the start {}",
+        options.rounds,
+        load_average().trim()
+    );
 
     let mut rows: Vec<(Row, Row)> = Vec::new();
     let phases: [(&str, &[(Event, &'static str)]); 3] = [
@@ -412,13 +439,13 @@ fn main() -> ExitCode {
             ],
         ),
         ("fast", &[(Event::Silent, "0.05")]),
-        (QUICK, &[(Event::Silent, QUICK_INTERVAL)]),
+        (FASTEST_TIMING, &[(Event::Silent, FASTEST_ADVERT_INTERVAL)]),
     ];
     let pair = [Event::Silent, Event::Stopped, Event::Killed, Event::Restarted, Event::Partitioned]
         .map(|it| (it, "1"));
     let phases = if options.pair { vec![("default", &pair[..])] } else { phases.to_vec() };
     for (profile, cases) in phases.into_iter().filter(|_| options.rounds > 0) {
-        let mut fleet = fleet(profile, options.realtime, options.pair);
+        let mut fleet = start_fleet(profile, options.realtime, options.pair);
         let _echoes: Vec<Echo> = fleet
             .lab
             .nodes()
@@ -426,87 +453,123 @@ fn main() -> ExitCode {
             .filter(|node| node.name != CLIENT.0)
             .map(Echo::start)
             .collect();
-        let first = rows.len();
+        let first_row = rows.len();
         for (event, interval) in cases {
             rows.push((
                 Row::new(format!("{event:?}, keepalived with adverts of {interval} s")),
-                Row::new(format!("{event:?}, lvsmesh at {}", timing(profile))),
+                Row::new(format!("{event:?}, lvsmesh at {}", format_timing(profile))),
             ));
         }
         for round in 1..=options.rounds {
             println!("{profile}, round {round}");
-            for ((event, interval), (theirs, ours)) in cases.iter().zip(&mut rows[first..]) {
-                let mut pair = Pair::start(&fleet.lab, interval, schedule);
-                theirs.add(pair.suffers(*event));
+            for ((event, interval), (keepalived_row, lvsmesh_row)) in
+                cases.iter().zip(&mut rows[first_row..])
+            {
+                let mut pair = KeepalivedPair::start(&fleet.lab, interval, scheduling);
+                keepalived_row.add(pair.inject_event(*event));
                 drop(pair);
-                ours.add(suffers(&mut fleet, *event));
+                lvsmesh_row.add(inject_fleet_event(&mut fleet, *event));
             }
         }
     }
     let mut under_load = Vec::new();
     if options.hogs > 0 {
-        under_load.push(bear(Strain::Hogs(options.hogs), schedule, "default", "1", options.pair));
+        under_load.push(run_stress_test(
+            Stress::Hogs(options.hogs),
+            scheduling,
+            "default",
+            "1",
+            options.pair,
+        ));
     }
-    let quick = [
-        (options.quick_hogs, Strain::Hogs as fn(u64) -> Strain),
-        (options.quick_stalls, Strain::Stalls),
+    let fastest_timing_runs = [
+        (options.quick_hogs, Stress::Hogs as fn(u64) -> Stress),
+        (options.quick_stalls, Stress::Stalls),
     ];
-    for (amount, strain) in quick.into_iter().filter(|(amount, _)| *amount > 0) {
-        under_load.push(bear(strain(amount), schedule, QUICK, QUICK_INTERVAL, options.pair));
+    for (amount, stress) in fastest_timing_runs.into_iter().filter(|(amount, _)| *amount > 0) {
+        under_load.push(run_stress_test(
+            stress(amount),
+            scheduling,
+            FASTEST_TIMING,
+            FASTEST_ADVERT_INTERVAL,
+            options.pair,
+        ));
     }
 
-    println!("load at the end {}", load().trim());
+    println!("load at the end {}", load_average().trim());
     println!("{:56}{:>12}{:>10}{:>8}{:>8}", "", "dark, ms", "longest", "lost", "twice");
-    for row in rows.iter().flat_map(|(theirs, ours)| [theirs, ours]) {
-        let (dark, longest) = (row.dark(), row.longest());
-        println!("{:56}{dark:>12.1}{longest:>10.1}{:>8}{:>8}", row.what, row.lost(), row.twice());
+    for row in rows.iter().flat_map(|(keepalived_row, lvsmesh_row)| [keepalived_row, lvsmesh_row]) {
+        let (median, longest) = (row.median_downtime_ms(), row.max_downtime_ms());
+        println!(
+            "{:56}{median:>12.1}{longest:>10.1}{:>8}{:>8}",
+            row.label,
+            row.median_lost_datagrams(),
+            row.total_double_answers()
+        );
     }
-    let met = judge(&rows, &under_load, options.pair);
-    if met || options.no_gate { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let passed = check_thresholds(&rows, &under_load, options.pair);
+    if passed || options.no_gate { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The most that lvsmesh may be dark as a part of keepalived's time, in the order of the rows; `None`: no ratio is meant, because that keepalived
-/// goes on answering, because it has no such command, or because its adverts are six times as frequent as P is long, where the ratio is only shown.
-const GATES: [Option<f64>; 7] = [Some(0.1), Some(1.0), None, Some(0.25), None, Some(1.0), None];
-/// The same for `--pair`.
-const PAIR_GATES: [Option<f64>; 5] = [Some(0.15), Some(0.25), None, None, None];
+/// Maximum ratio of lvsmesh's downtime to keepalived's, in row order. `None` only reports the ratio, because keepalived
+/// keeps answering, has no such command, or sends six adverts per promise duration.
+const MAX_DOWNTIME_RATIOS: [Option<f64>; 7] =
+    [Some(0.1), Some(1.0), None, Some(0.25), None, Some(1.0), None];
+const PAIR_MAX_DOWNTIME_RATIOS: [Option<f64>; 5] = [Some(0.15), Some(0.25), None, None, None];
 
-/// Whether every gate is met: the ratios; nobody ever one of two; a stop and a move lose nothing, in any round; a killed agent is replaced in a
-/// fraction of the time that a silent host takes; and under load the holder changes as rarely as [`strain::Seen`] asks.
-fn judge(rows: &[(Row, Row)], under_load: &[strain::Seen], pair: bool) -> bool {
-    let mut met = true;
-    let mut gate = |what: String, fine: bool| {
-        println!("{} {what}", if fine { "met   " } else { "MISSED" });
-        met &= fine;
+/// Prints each threshold and returns whether all are met. Downtime ratios must be within their limits, and no request
+/// may be answered twice. Planned events must lose no datagram. Failover after a kill must take at most half as long as
+/// after a silent failure. Each run under load must pass [`strain::StressResult::passed`].
+fn check_thresholds(rows: &[(Row, Row)], under_load: &[strain::StressResult], pair: bool) -> bool {
+    let mut passed = true;
+    let mut check = |label: String, is_met: bool| {
+        println!("{} {label}", if is_met { "met   " } else { "MISSED" });
+        passed &= is_met;
     };
-    for ((theirs, ours), most) in
-        rows.iter().zip(if pair { PAIR_GATES.to_vec() } else { GATES.to_vec() })
-    {
-        let ratio = ours.dark() / theirs.dark();
-        println!("       {} / {}: {ratio:.3}", ours.what, theirs.what);
-        if let Some(most) = most {
-            gate(
-                format!("{} / {}: {ratio:.3}, at most {most}", ours.what, theirs.what),
-                ratio <= most,
+    for ((keepalived_row, lvsmesh_row), max) in rows.iter().zip(if pair {
+        PAIR_MAX_DOWNTIME_RATIOS.to_vec()
+    } else {
+        MAX_DOWNTIME_RATIOS.to_vec()
+    }) {
+        let ratio = lvsmesh_row.median_downtime_ms() / keepalived_row.median_downtime_ms();
+        println!("       {} / {}: {ratio:.3}", lvsmesh_row.label, keepalived_row.label);
+        if let Some(max) = max {
+            check(
+                format!(
+                    "{} / {}: {ratio:.3}, at most {max}",
+                    lvsmesh_row.label, keepalived_row.label
+                ),
+                ratio <= max,
             );
         }
-        gate(
-            format!("{}: overlap {}", ours.what, if ours.twice() == 0 { "none" } else { "seen" }),
-            ours.twice() == 0,
+        check(
+            format!(
+                "{}: overlap {}",
+                lvsmesh_row.label,
+                if lvsmesh_row.total_double_answers() == 0 { "none" } else { "seen" }
+            ),
+            lvsmesh_row.total_double_answers() == 0,
         );
-        if ["Stopped", "Moved", "Restarted"].iter().any(|event| ours.what.starts_with(event)) {
-            let most = ours.seen.iter().map(|seen| seen.lost).max().unwrap_or(0);
-            gate(format!("{}: at most {most} lost in a round, allowed 0", ours.what), most == 0);
+        if ["Stopped", "Moved", "Restarted"]
+            .iter()
+            .any(|event| lvsmesh_row.label.starts_with(event))
+        {
+            let max =
+                lvsmesh_row.rounds.iter().map(|result| result.lost_datagrams).max().unwrap_or(0);
+            check(
+                format!("{}: at most {max} lost in a round, allowed 0", lvsmesh_row.label),
+                max == 0,
+            );
         }
     }
     if let [(_, silent), _, (_, killed), ..] = rows
         && !pair
     {
-        let ratio = killed.dark() / silent.dark();
-        gate(format!("killed / silent: {ratio:.3}, at most 0.5"), ratio <= 0.5);
+        let ratio = killed.median_downtime_ms() / silent.median_downtime_ms();
+        check(format!("killed / silent: {ratio:.3}, at most 0.5"), ratio <= 0.5);
     }
-    for seen in under_load {
-        gate(seen.line(), seen.met());
+    for result in under_load {
+        check(result.summary(), result.passed());
     }
-    met
+    passed
 }

@@ -1,4 +1,4 @@
-//! How often a VIP changes its holder though nobody has failed: while the machine has too much to do, or while its host takes the processor away.
+//! Counts spurious failovers while the machine is overloaded, or while its host steals the CPU.
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,91 +10,99 @@ use lvsmesh_tests::watcher::Watcher;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use crate::{Pair, Schedule, fleet, holder, timing};
+use crate::{KeepalivedPair, Scheduling, format_timing, start_fleet, wait_for_holder};
 
-/// Processes that want the processor.
-const HOGS: usize = 24;
+const CPU_HOG_COUNT: usize = 24;
 
-/// For how long everybody is without a processor, in turns. keepalived's backups wait 36 ms for an advert of 10 ms, voters 60 ms or more.
-const STALLS: [Duration; 4] = [
+/// Stall durations, used in rotation. With 10 ms adverts a keepalived backup waits 36 ms; a voter waits 60 ms or more.
+const STALL_DURATIONS: [Duration; 4] = [
     Duration::from_millis(40),
     Duration::from_millis(80),
     Duration::from_millis(160),
     Duration::from_millis(320),
 ];
 
-/// What the machine has to bear.
+/// The kind of CPU stress to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Strain {
-    /// 24 processes that never rest, for so many minutes.
+pub(crate) enum Stress {
+    /// Runs 24 busy-looping processes for this many minutes.
     Hogs(u64),
-    /// Directors, witness and keepalived stand still together, so many times. A host does that to a virtual machine that has used up its share.
+    /// Stalls the directors, the witness and keepalived together this many times, as a host does to a VM that has used
+    /// up its CPU share.
     Stalls(u64),
 }
 
-/// What came of it.
-pub(crate) struct Seen {
-    what: String,
-    /// Times that a director became holder, after the first.
-    ours: usize,
-    /// Times that a holder's lease had run out and was renewed before anybody else had one: the VIP did not move, and was silent for a moment.
-    lapses: usize,
-    /// Times that a keepalived became master, after the first.
-    theirs: usize,
-    /// Questions to the fleet's VIP that two machines answered.
-    twice: usize,
-    /// Questions that there should have been, at least: one in ten milliseconds, on a machine on which nobody gets the processor when he wants it.
-    expected: u32,
-    /// Questions.
-    asked: u32,
-    /// What `ours` must be.
-    gate: Gate,
+pub(crate) struct StressResult {
+    label: String,
+    /// Number of holder changes in the fleet.
+    lvsmesh_failovers: usize,
+    /// Number of times that the lease expired and the same holder renewed it. The VIP was briefly down but did not
+    /// move.
+    lease_lapses: usize,
+    /// Number of master changes in the keepalived pair.
+    keepalived_failovers: usize,
+    /// Number of ARP requests for the fleet's VIP that two machines answered.
+    double_answers: usize,
+    /// Minimum number of ARP requests for a valid run: one per 10 ms, which allows for an overloaded machine.
+    min_probes: u32,
+    probes_sent: u32,
+    limit: FailoverLimit,
 }
 
-/// What is asked of a count beside keepalived's.
+/// Limit on lvsmesh's failovers, relative to keepalived's.
 #[derive(Clone, Copy)]
-enum Gate {
-    /// 0.
-    None,
-    /// Less, or 0 beside 0.
-    Fewer,
-    /// Not more.
-    NotMore,
+enum FailoverLimit {
+    Zero,
+    /// Zero failovers also pass if keepalived has zero.
+    FewerThanKeepalived,
+    NoMoreThanKeepalived,
 }
 
-impl Seen {
-    pub(crate) fn met(&self) -> bool {
-        let enough = match self.gate {
-            Gate::None => self.ours == 0,
-            Gate::Fewer => self.ours < self.theirs || self.ours == 0,
-            Gate::NotMore => self.ours <= self.theirs,
+impl StressResult {
+    pub(crate) fn passed(&self) -> bool {
+        let is_within_limit = match self.limit {
+            FailoverLimit::Zero => self.lvsmesh_failovers == 0,
+            FailoverLimit::FewerThanKeepalived => {
+                self.lvsmesh_failovers < self.keepalived_failovers || self.lvsmesh_failovers == 0
+            }
+            FailoverLimit::NoMoreThanKeepalived => {
+                self.lvsmesh_failovers <= self.keepalived_failovers
+            }
         };
-        enough && self.twice == 0 && self.asked > self.expected
+        is_within_limit && self.double_answers == 0 && self.probes_sent > self.min_probes
     }
 
-    pub(crate) fn line(&self) -> String {
-        let Self { what, ours, lapses, theirs, twice, asked, .. } = self;
+    pub(crate) fn summary(&self) -> String {
+        let Self {
+            label,
+            lvsmesh_failovers,
+            lease_lapses,
+            keepalived_failovers,
+            double_answers,
+            probes_sent,
+            ..
+        } = self;
         format!(
-            "{what}: changes {ours} (lapses {lapses}), keepalived's {theirs}; overlap {twice} of {asked} questions"
+            "{label}: changes {lvsmesh_failovers} (lapses {lease_lapses}), keepalived's {keepalived_failovers}; overlap {double_answers} of {probes_sent} questions"
         )
     }
 }
 
-/// 24 processes that never rest; ended when dropped.
-struct Hogs(Vec<Child>);
+/// Busy-looping processes, which are killed on drop.
+struct CpuHogs(Vec<Child>);
 
-impl Hogs {
+impl CpuHogs {
     fn start() -> Self {
         let hog = |_| {
             let mut command = Command::new("sh");
             command.args(["-c", "while :; do :; done"]).stdin(Stdio::null());
             command.spawn().expect("there is a shell")
         };
-        Self((0..HOGS).map(hog).collect())
+        Self((0..CPU_HOG_COUNT).map(hog).collect())
     }
 }
 
-impl Drop for Hogs {
+impl Drop for CpuHogs {
     fn drop(&mut self) {
         for hog in &mut self.0 {
             let _ended = hog.kill();
@@ -103,126 +111,126 @@ impl Drop for Hogs {
     }
 }
 
-/// Has the calling thread, and what it starts from now on, run on the first processor alone. Returns where it ran before.
-fn confine() -> CpuSet {
+/// Pins the calling thread and its future children to the first CPU. Returns the previous affinity.
+fn pin_to_first_cpu() -> CpuSet {
     let before = sched_getaffinity(Pid::from_raw(0)).expect("every thread has processors");
     let first = (0..CpuSet::count()).find(|cpu| before.is_set(*cpu).unwrap_or(false));
-    let mut one = CpuSet::new();
-    one.set(first.expect("one of them")).expect("it is one that there is");
-    sched_setaffinity(Pid::from_raw(0), &one).expect("a thread may give processors up");
+    let mut single_cpu = CpuSet::new();
+    single_cpu.set(first.expect("one of them")).expect("it is one that there is");
+    sched_setaffinity(Pid::from_raw(0), &single_cpu).expect("a thread may give processors up");
     before
 }
 
-/// Takes the first processor away from everybody who has no other.
-fn stall(length: Duration) {
-    /// Above whatever is measured, and those who watch it.
+/// Stalls all threads that are pinned to the first CPU, by spinning there at real-time priority.
+fn stall_first_cpu(duration: Duration) {
+    /// Higher than the priority of the daemons and the probes.
     const PRIORITY: i32 = 40;
-    /// The longest stall is shorter.
-    const LIMIT: Duration = Duration::from_secs(5);
+    /// Must exceed the longest stall.
+    const REALTIME_CPU_LIMIT: Duration = Duration::from_secs(5);
 
     let spin = move || {
-        let _before = confine();
-        let _this_thread = set_real_time_priority(PRIORITY, LIMIT, LIMIT)
+        let _before = pin_to_first_cpu();
+        let _this_thread = set_real_time_priority(PRIORITY, REALTIME_CPU_LIMIT, REALTIME_CPU_LIMIT)
             .expect("root may have real-time priority");
-        let began = Instant::now();
-        while began.elapsed() < length {
+        let started_at = Instant::now();
+        while started_at.elapsed() < duration {
             std::hint::spin_loop();
         }
     };
     std::thread::spawn(spin).join().expect("it only waits");
 }
 
-/// A fleet with that timing and a pair with adverts of that interval, neither of whose machines fails.
-pub(crate) fn bear(
-    strain: Strain,
-    schedule: Schedule,
-    spans: &str,
+/// Runs a healthy fleet and a healthy keepalived pair under `stress`, and counts their failovers.
+pub(crate) fn run_stress_test(
+    stress: Stress,
+    scheduling: Scheduling,
+    profile: &str,
     interval: &'static str,
-    two: bool,
-) -> Seen {
-    let everywhere = matches!(strain, Strain::Stalls(_)).then(confine);
-    let fleet = fleet(spans, schedule == Schedule::RealTime, two);
-    let pair = Pair::start(&fleet.lab, interval, schedule);
-    if let Some(everywhere) = everywhere {
-        sched_setaffinity(Pid::from_raw(0), &everywhere).expect("it had them before");
+    without_witness: bool,
+) -> StressResult {
+    let original_affinity = matches!(stress, Stress::Stalls(_)).then(pin_to_first_cpu);
+    let fleet = start_fleet(profile, scheduling == Scheduling::RealTime, without_witness);
+    let pair = KeepalivedPair::start(&fleet.lab, interval, scheduling);
+    if let Some(original_affinity) = original_affinity {
+        sched_setaffinity(Pid::from_raw(0), &original_affinity).expect("it had them before");
     }
     let watcher = Watcher::start(&fleet.lab, fleet.client(), VIP);
-    let said = |what: &str| -> usize {
-        let count = |name| fleet.agent(name).logged().matches(what).count();
+    let count_in_logs = |text: &str| -> usize {
+        let count = |name| fleet.agent(name).read_log().matches(text).count();
         [LVS_1.0, LVS_2.0].into_iter().map(count).sum()
     };
-    let masters = || -> usize {
-        let states = pair.running.iter().flat_map(Keepalived::states);
+    let count_master_transitions = || -> usize {
+        let states = pair.instances.iter().flat_map(Keepalived::states);
         states.filter(|state| state == "MASTER").count()
     };
-    let standby = if holder(&fleet) == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
+    let standby = if wait_for_holder(&fleet) == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
     let counts = || {
-        let lapses = said("the lease expired and was renewed");
-        if !two {
-            return [said(": holding epoch="), lapses, masters()];
+        let lapses = count_in_logs("the lease expired and was renewed");
+        if !without_witness {
+            return [count_in_logs(": holding epoch="), lapses, count_master_transitions()];
         }
         // The holder of a pair keeps the VIP when its lease expires, so only the other director's claims are changes.
-        let standby = fleet.agent(standby).logged();
+        let standby = fleet.agent(standby).read_log();
         let claims = [": holding epoch=", "holding the VIPs without"]
             .map(|line| standby.matches(line).count());
-        [1 + claims[0] + claims[1], said("lease lost"), masters()]
+        [1 + claims[0] + claims[1], count_in_logs("lease lost"), count_master_transitions()]
     };
-    // What happens while the one comes up beside the other is not what the load does.
+    // Wait until the counts are stable, so that start-up transitions are not blamed on the load.
     let mut before = [0; 3];
     while before != counts() {
         before = counts();
         std::thread::sleep(Duration::from_secs(3));
     }
     assert!(before[0] > 0 && before[2] > 0, "each has a holder");
-    let since = || {
+    let counts_since_start = || {
         let now = counts();
-        [0, 1, 2].map(|which| now[which] - before[which])
+        [0, 1, 2].map(|index| now[index] - before[index])
     };
-    let (began, at) = (watcher.mark(), Instant::now());
-    let tell = |what: &str, number: u64| {
-        let [ours, lapses, theirs] = since();
-        println!("  {what} {number}: {ours} changes, {lapses} lapses, keepalived {theirs} changes");
+    let (start_mark, started_at) = (watcher.mark(), Instant::now());
+    let print_progress = |text: &str, number: u64| {
+        let [ours, lapses, theirs] = counts_since_start();
+        println!("  {text} {number}: {ours} changes, {lapses} lapses, keepalived {theirs} changes");
     };
-    match strain {
-        Strain::Hogs(minutes) => {
-            let load = Hogs::start();
+    match stress {
+        Stress::Hogs(minutes) => {
+            let load = CpuHogs::start();
             for minute in 1..=minutes {
                 std::thread::sleep(Duration::from_secs(60));
-                tell("minute", minute);
+                print_progress("minute", minute);
             }
             drop(load);
         }
-        Strain::Stalls(count) => {
-            for (number, length) in (1..=count).zip(STALLS.into_iter().cycle()) {
-                stall(length);
+        Stress::Stalls(count) => {
+            for (number, length) in (1..=count).zip(STALL_DURATIONS.into_iter().cycle()) {
+                stall_first_cpu(length);
                 std::thread::sleep(Duration::from_secs(1));
-                if number.is_multiple_of(STALLS.len() as u64) {
-                    tell("stall", number);
+                if number.is_multiple_of(STALL_DURATIONS.len() as u64) {
+                    print_progress("stall", number);
                 }
             }
         }
     }
-    let asked = watcher.asked_since(began).0;
-    let expected = u32::try_from(at.elapsed().as_millis() / 10).unwrap_or(u32::MAX);
-    holder(&fleet);
-    let [ours, lapses, theirs] = since();
-    let seen = Seen {
-        what: format!(
-            "{strain:?}, {schedule:?}, lvsmesh at {}, keepalived with adverts of {interval} s",
-            timing(spans)
+    let probes_sent = watcher.sent_since(start_mark).0;
+    let min_probes = u32::try_from(started_at.elapsed().as_millis() / 10).unwrap_or(u32::MAX);
+    wait_for_holder(&fleet);
+    let [lvsmesh_failovers, lease_lapses, keepalived_failovers] = counts_since_start();
+    let result = StressResult {
+        label: format!(
+            "{stress:?}, {scheduling:?}, lvsmesh at {}, keepalived with adverts of {interval} s",
+            format_timing(profile)
         ),
-        ours,
-        lapses,
-        theirs,
-        twice: watcher.since(began).twice().len(),
-        expected,
-        asked,
-        gate: match (interval, schedule) {
-            ("1", _) => Gate::None,
-            (_, Schedule::AsItComes) => Gate::Fewer,
-            (_, Schedule::Nice | Schedule::RealTime) => Gate::NotMore,
+        lvsmesh_failovers,
+        lease_lapses,
+        keepalived_failovers,
+        double_answers: watcher.since(start_mark).double_answers().len(),
+        min_probes,
+        probes_sent,
+        limit: match (interval, scheduling) {
+            ("1", _) => FailoverLimit::Zero,
+            (_, Scheduling::AsItComes) => FailoverLimit::FewerThanKeepalived,
+            (_, Scheduling::Nice | Scheduling::RealTime) => FailoverLimit::NoMoreThanKeepalived,
         },
     };
-    println!("  {}", seen.line());
-    seen
+    println!("  {}", result.summary());
+    result
 }

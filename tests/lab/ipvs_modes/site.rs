@@ -487,7 +487,7 @@ impl Site {
     pub(super) fn counters(&self) -> String {
         let mut text = String::new();
         for (number, name) in NAMES.iter().enumerate() {
-            let lines = self.node(number).namespace.inside(|| {
+            let lines = self.node(number).namespace.run_inside(|| {
                 let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
                 let devices = read("dev").unwrap_or_default();
                 let snmp = read("snmp6").unwrap_or_default();
@@ -500,7 +500,7 @@ impl Site {
     }
 
     fn client<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        self.node(0).namespace.inside(work)
+        self.node(0).namespace.run_inside(work)
     }
 }
 
@@ -520,7 +520,7 @@ impl Answering {
             }
         }
         let groups: BTreeSet<Ipv6Addr> = v6.iter().copied().map(ndp::solicited_node).collect();
-        let (arp, ndp) = node.namespace.inside(|| {
+        let (arp, ndp) = node.namespace.run_inside(|| {
             let index = if_nametoindex("eth0").expect("every machine has one");
             let arp =
                 NeighbourRequestSocket::arp(index, &v4).unwrap_or_else(|e| panic!("{}", chain(&e)));
@@ -577,7 +577,7 @@ fn inside<T: Send, F>(node: &Node, work: F) -> T
 where
     F: AsyncFnOnce(&mut Linux) -> T + Send,
 {
-    node.namespace.inside(|| {
+    node.namespace.run_inside(|| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -590,7 +590,7 @@ where
 }
 
 fn write(node: &Node, name: &str, value: i64) {
-    node.namespace.inside(|| {
+    node.namespace.run_inside(|| {
         std::fs::write(format!("/proc/sys/{name}"), value.to_string())
             .unwrap_or_else(|error| panic!("{name}: {error}"));
     });
@@ -617,7 +617,7 @@ fn enable_ipv6(node: &Node, last: u8) {
 fn serve(node: &Node, port: u16) {
     let listener = node
         .namespace
-        .inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)))
+        .run_inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)))
         .unwrap_or_else(|error| panic!("listen on port {port} of {}: {error}", node.name));
     let name = node.name.clone();
     // Ends with the test program: what it holds is a descriptor.

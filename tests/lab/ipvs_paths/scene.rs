@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use lvsmesh_tests::ctl::Run;
+use lvsmesh_tests::ctl::CtlOutput;
 use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
-use lvsmesh_tests::lab::v6;
+use lvsmesh_tests::lab::ipv6_address;
 use lvsmesh_tests::routed::ROUTER;
 use lvsmesh_tests::{Fleet, Lab};
 use serde_json::Value;
@@ -45,8 +45,9 @@ impl Service {
             name if name.contains("far") => (format!("s{number}"), [10, 8, 0, number].into()),
             _ => (format!("s{number}"), [192, 168, 3, number].into()),
         };
-        let family =
-            |it: Ipv4Addr| if case.0.contains("v6") { v6(it).into() } else { IpAddr::V4(it) };
+        let family = |it: Ipv4Addr| {
+            if case.0.contains("v6") { ipv6_address(it).into() } else { IpAddr::V4(it) }
+        };
         Self {
             case: *case,
             machine,
@@ -69,7 +70,7 @@ impl Service {
         for (machine, line) in
             lines.lines().map(|it| it.split_once(": ").unwrap_or((&self.machine, it)))
         {
-            lab.on(machine, &format!("{variables}\n{FUNCTIONS}\n{line}"));
+            lab.run_on(machine, &format!("{variables}\n{FUNCTIONS}\n{line}"));
         }
     }
 
@@ -77,7 +78,7 @@ impl Service {
         let listener = lab
             .node(&self.machine)
             .namespace
-            .inside(|| TcpListener::bind((address, self.at.port())));
+            .run_inside(|| TcpListener::bind((address, self.at.port())));
         let listener = listener.expect("the port is free");
         std::thread::spawn(move || listener.incoming().for_each(drop));
     }
@@ -123,7 +124,7 @@ fn network(services: &[Service]) -> Lab {
             ),
             _ => format!("ip route add default via {}", ROUTER.1),
         };
-        lab.on(
+        lab.run_on(
             &node.name,
             &format!(
                 "cd /proc/sys/net/ipv4/conf; for f in */*_redirects; do echo 0 >$f; done; {routes}"
@@ -157,14 +158,14 @@ impl Scene {
             "fleet: {{ name: {FLEET} }}\nvips:\n\
              - {{ name: web, addresses: [{VIP}, '{}'], interface: eth0, vrrp: {{ vrid: 51, version: 3 }} }}\n\
              pools:\n{pools}services:\n{listed}",
-            v6(VIP)
+            ipv6_address(VIP)
         );
-        let _applied = fleet.ctl.apply(&document, &["--yes", "--wait", "ready"]).succeeded();
-        let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
+        let _applied = fleet.ctl.apply(&document, &["--yes", "--wait", "ready"]).expect_success();
+        let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
         Self { fleet, services }
     }
 
-    pub(super) fn lvsctl(&self, command: &str) -> Run {
+    pub(super) fn lvsctl(&self, command: &str) -> CtlOutput {
         self.fleet.ctl.run(&Vec::from_iter(command.split(' ')))
     }
 
@@ -181,7 +182,7 @@ impl Scene {
     pub(super) fn connect(&self, case: Case, count: usize) -> TcpStream {
         let service = self.services.iter().find(|it| it.case == case).expect("a known case");
         let connect = || TcpStream::connect(service.at).expect("the service accepts");
-        self.fleet.client().namespace.inside(|| {
+        self.fleet.client().namespace.run_inside(|| {
             (1..count).for_each(|_| drop(connect()));
             connect()
         })
@@ -202,7 +203,8 @@ impl Scene {
             (service.case.0.to_owned(), socket)
         };
         let used = self.services.iter().filter(|it| !it.is("idle"));
-        let sockets: Vec<_> = self.fleet.client().namespace.inside(|| used.map(connect).collect());
+        let sockets: Vec<_> =
+            self.fleet.client().namespace.run_inside(|| used.map(connect).collect());
         std::thread::sleep(Duration::from_secs(2));
         sockets
             .into_iter()

@@ -3,7 +3,7 @@
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
-use lvsmesh_tests::disk::Small;
+use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::routed::{CLIENT, RoutedFleet, SERVICE, VIP, director, document, real_server};
 use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
@@ -19,7 +19,7 @@ fn serves_until_all_are_spare(fleet: &RoutedFleet) {
         open(fleet, 5);
         (!fleet.network.router.birdc("show route all").contains("BGP.med: 100")).then_some(())
     });
-    fleet.network.routes_to(&[1, 2, 3]);
+    fleet.network.wait_for_next_hops(&[1, 2, 3]);
     open(fleet, 30);
 }
 
@@ -33,64 +33,64 @@ fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
     };
     write(&fleet, &ALL, "0");
     fleet.apply(&document("", "", CHECK, equal(3)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let (mut connections, servers) = open(&fleet, 60);
 
     write(&fleet, &["lvs-2"], "1");
-    fleet.network.routes_to(&[1, 3]);
+    fleet.network.wait_for_next_hops(&[1, 3]);
     write(&fleet, &["lvs-3"], "1");
-    fleet.reports(&["ready", "spare", "spare"]);
+    fleet.wait_for_director_states(&["ready", "spare", "spare"]);
     let stop = fleet.ctl.run(&["node", "can-stop", "lvs-1"]);
     assert!(stop.code == 3 && stop.out.contains("of VIP group web is ready"), "{stop:?}");
     write(&fleet, &ALL, "1");
     serves_until_all_are_spare(&fleet);
     write(&fleet, &ALL, "0");
-    fleet.all_ready();
+    fleet.wait_until_ready();
 
     fleet.network.isolate_agent("lvs-3");
-    fleet.network.routes_to(&[1, 2]);
-    assert_eq!(connections.survivors(&servers), 60, "with an agent that is cut off");
+    fleet.network.wait_for_next_hops(&[1, 2]);
+    assert_eq!(connections.count_survivors(&servers), 60, "with an agent that is cut off");
     fleet.network.reconnect_agent("lvs-3");
-    fleet.all_ready();
+    fleet.wait_until_ready();
 
     fleet.agent(3).process().signal(Signal::SIGSTOP);
-    fleet.network.routes_to(&[1, 2]);
-    assert_eq!(connections.survivors(&servers), 60, "with a stopped agent");
-    fleet.agent(3).end(Signal::SIGKILL);
-    fleet.agent(2).end(Signal::SIGKILL);
+    fleet.network.wait_for_next_hops(&[1, 2]);
+    assert_eq!(connections.count_survivors(&servers), 60, "with a stopped agent");
+    fleet.agent(3).stop_with(Signal::SIGKILL);
+    fleet.agent(2).stop_with(Signal::SIGKILL);
     serves_until_all_are_spare(&fleet);
-    assert_eq!(connections.survivors(&servers), 60, "without a majority");
+    assert_eq!(connections.count_survivors(&servers), 60, "without a majority");
 
     // Without the log, the last agent goes by its own checks, and keeps the real server's place in the hash.
-    fleet.network.lab.cut("rs-2");
+    fleet.network.lab.cut_off("rs-2");
     weighs(&fleet, &["lvs-1"], 2, 0);
-    fleet.network.lab.restore("rs-2");
+    fleet.network.lab.reconnect("rs-2");
     weighs(&fleet, &["lvs-1"], 2, 1);
 
-    fleet.agent(1).end(Signal::SIGKILL);
-    pace::throughout("the route stays", Duration::from_secs(7), || {
+    fleet.agent(1).stop_with(Signal::SIGKILL);
+    pace::assert_no_fault_for("the route stays", Duration::from_secs(7), || {
         (fleet.network.next_hops(VIP).len() != 3).then(|| "a next hop went".to_owned())
     });
     open(&fleet, 30);
     (1..=3).for_each(|number| fleet.agent(number).start());
-    fleet.all_ready();
-    assert_eq!(connections.survivors(&servers), 60, "after everything");
+    fleet.wait_until_ready();
+    assert_eq!(connections.count_survivors(&servers), 60, "after everything");
 }
 
 #[test]
 fn a_leader_that_is_cut_off_from_the_real_servers_withdraws_and_removes_none() {
     let fleet = start(2, "");
     fleet.apply(&document("", "", CHECK, equal(2)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     lvsctl(&fleet, "failover --to lvs-1");
     let (mut connections, servers) = open(&fleet, 60);
     let (first, second) = (real_server(1).1, real_server(2).1);
-    fleet.network.lab.on("lvs-1", &format!("nft 'add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; add rule ip cut in ip saddr {{ {first}, {second} }} drop'"));
+    fleet.network.lab.run_on("lvs-1", &format!("nft 'add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; add rule ip cut in ip saddr {{ {first}, {second} }} drop'"));
     eventually("the leader has no traffic", SOON, || {
-        assert_eq!(connections.survivors(&servers), 60);
+        assert_eq!(connections.count_survivors(&servers), 60);
         (fleet.network.next_hops(VIP).len() == 2).then_some(())
     });
-    fleet.network.routes_to(&[2, 3]);
+    fleet.network.wait_for_next_hops(&[2, 3]);
     open(&fleet, 30);
     let status = fleet.ctl.run(&["status"]);
     assert!(
@@ -99,18 +99,23 @@ fn a_leader_that_is_cut_off_from_the_real_servers_withdraws_and_removes_none() {
     );
 
     // A real server that no director reaches is still removed.
-    fleet.network.lab.cut("rs-2");
+    fleet.network.lab.cut_off("rs-2");
     eventually("rs-2 is removed", SOON, || {
-        (!fleet.network.output("lvs-3", "ipvsadm -Sn").contains(&second.to_string())).then_some(())
+        (!fleet.network.shell_output("lvs-3", "ipvsadm -Sn").contains(&second.to_string()))
+            .then_some(())
     });
     weighs(&fleet, &["lvs-2", "lvs-3"], 1, 1);
     weighs(&fleet, &["lvs-1"], 1, 0);
 
-    fleet.network.lab.restore("rs-2");
+    fleet.network.lab.reconnect("rs-2");
     eventually("rs-2 is back", SOON, || {
-        fleet.network.output("lvs-3", "ipvsadm -Sn").contains(&second.to_string()).then_some(())
+        fleet
+            .network
+            .shell_output("lvs-3", "ipvsadm -Sn")
+            .contains(&second.to_string())
+            .then_some(())
     });
-    fleet.network.routes_to(&[2, 3]);
+    fleet.network.wait_for_next_hops(&[2, 3]);
     let events = lvsctl(&fleet, "events -n 0");
     assert!(!events.contains(&format!("{first}:80 of pool web is down")), "{events}");
 }
@@ -118,28 +123,28 @@ fn a_leader_that_is_cut_off_from_the_real_servers_withdraws_and_removes_none() {
 /// Cuts lvs-2 off from a real server as a broken VLAN would: neither probes nor forwarded packets arrive.
 fn cut(fleet: &RoutedFleet, number: u8) {
     let address = real_server(number).1;
-    fleet
-        .network
-        .lab
-        .on("lvs-2", &format!("ip neighbour replace {address} lladdr 02:00:00:00:00:99 dev eth0"));
+    fleet.network.lab.run_on(
+        "lvs-2",
+        &format!("ip neighbour replace {address} lladdr 02:00:00:00:00:99 dev eth0"),
+    );
 }
 
 #[test]
 fn a_lost_quorum_sends_no_traffic_to_a_director_that_reaches_no_real_server() {
     let mut fleet = start(1, "");
     fleet.apply(&document("", "", CHECK, equal(1)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     cut(&fleet, 1);
-    fleet.network.routes_to(&[1, 3]);
+    fleet.network.wait_for_next_hops(&[1, 3]);
     for number in [1, 3] {
-        fleet.agent(number).end(Signal::SIGKILL);
+        fleet.agent(number).stop_with(Signal::SIGKILL);
     }
-    pace::throughout("clients are served", Duration::from_secs(30), || {
+    pace::assert_no_fault_for("clients are served", Duration::from_secs(30), || {
         open(&fleet, 5);
         Some(fleet.network.next_hops(VIP).join(" ")).filter(|hops| hops.contains("lvs-2"))
     });
-    fleet.network.lab.on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
-    fleet.network.routes_to(&[1, 2, 3]);
+    fleet.network.lab.run_on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
+    fleet.network.wait_for_next_hops(&[1, 2, 3]);
     open(&fleet, 30);
 }
 
@@ -147,11 +152,11 @@ fn a_lost_quorum_sends_no_traffic_to_a_director_that_reaches_no_real_server() {
 fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
     let mut fleet = start(3, "");
     fleet.apply(&document("", "", CHECK, equal(3)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     cut(&fleet, 1);
     weighs(&fleet, &["lvs-2"], 1, 0);
     weighs(&fleet, &["lvs-1", "lvs-3"], 1, 1);
-    fleet.network.routes_to(&[1, 2, 3]);
+    fleet.network.wait_for_next_hops(&[1, 2, 3]);
     open(&fleet, 120);
     eventually("status names the director", SOON, || {
         let status = fleet.ctl.run(&["status"]).out;
@@ -159,21 +164,22 @@ fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
     });
 
     fleet.agent(2).restart();
-    pace::throughout("a restart keeps the weight at 0", Duration::from_secs(8), || {
+    pace::assert_no_fault_for("a restart keeps the weight at 0", Duration::from_secs(8), || {
         open(&fleet, 10);
-        Some(fleet.network.output("lvs-2", "ipvsadm -Sn")).filter(|table| !table.contains("-w 0"))
+        Some(fleet.network.shell_output("lvs-2", "ipvsadm -Sn"))
+            .filter(|table| !table.contains("-w 0"))
     });
 
     cut(&fleet, 2);
-    fleet.network.routes_to(&[1, 3]);
-    fleet.agent(2).end(Signal::SIGKILL);
+    fleet.network.wait_for_next_hops(&[1, 3]);
+    fleet.agent(2).stop_with(Signal::SIGKILL);
     fleet.agent(2).start();
-    pace::throughout("a restart does not make it ready", Duration::from_secs(8), || {
+    pace::assert_no_fault_for("a restart does not make it ready", Duration::from_secs(8), || {
         (fleet.network.next_hops(VIP).len() != 2).then(|| "it has a route".to_owned())
     });
 
-    fleet.network.lab.on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
-    fleet.all_ready();
+    fleet.network.lab.run_on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
+    fleet.wait_until_ready();
     weighs(&fleet, &ALL, 1, 1);
 }
 
@@ -181,35 +187,40 @@ fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
 fn a_drain_loses_nothing_and_outlasts_a_reboot_and_unserved_addresses_are_withdrawn() {
     let mut fleet = start(2, "");
     fleet.apply(&document("", ", routed: { unserved: withdraw }", CHECK, equal(2)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let (mut connections, servers) = open(&fleet, 90);
     let mut drain = fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait"]);
     let ended = eventually("the drain ends", SOON, || {
-        assert_eq!(connections.survivors(&servers), 90);
-        drain.ended()
+        assert_eq!(connections.count_survivors(&servers), 90);
+        drain.try_wait()
     });
     assert!(ended.success(), "{}", drain.output());
     let top = lvsctl(&fleet, "top --once");
     assert!(top.contains("! withdrawn") && top.contains("▲ announces"), "{top}");
-    let packets = fleet.network.packets("lvs-2", VIP);
-    assert_eq!(connections.survivors(&servers), 90);
+    let packets = fleet.network.forwarded_packets("lvs-2", VIP);
+    assert_eq!(connections.count_survivors(&servers), 90);
     assert!(
-        packets > 0 && fleet.network.packets("lvs-2", VIP) == packets,
+        packets > 0 && fleet.network.forwarded_packets("lvs-2", VIP) == packets,
         "packets have not ceased"
     );
 
     fleet.power_off(2);
     fleet.power_on(2);
-    fleet.reports(&["ready", "withdrawn", "ready"]);
-    assert!(!fleet.network.output("lvs-2", "ip address show lvs-spare").contains(&VIP.to_string()));
+    fleet.wait_for_director_states(&["ready", "withdrawn", "ready"]);
+    assert!(
+        !fleet
+            .network
+            .shell_output("lvs-2", "ip address show lvs-spare")
+            .contains(&VIP.to_string())
+    );
     lvsctl(&fleet, "undrain --director lvs-2");
-    fleet.all_ready();
-    assert_eq!(connections.survivors(&servers), 90);
+    fleet.wait_until_ready();
+    assert_eq!(connections.count_survivors(&servers), 90);
 
-    ["rs-1", "rs-2"].iter().for_each(|name| fleet.network.lab.cut(name));
-    fleet.network.routes_to(&[]);
-    fleet.network.lab.restore("rs-1");
-    fleet.network.routes_to(&[1, 2, 3]);
+    ["rs-1", "rs-2"].iter().for_each(|name| fleet.network.lab.cut_off(name));
+    fleet.network.wait_for_next_hops(&[]);
+    fleet.network.lab.reconnect("rs-1");
+    fleet.network.wait_for_next_hops(&[1, 2, 3]);
     open(&fleet, 30);
 }
 
@@ -217,15 +228,15 @@ fn a_drain_loses_nothing_and_outlasts_a_reboot_and_unserved_addresses_are_withdr
 fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
     let fleet = start(2, "");
     fleet.apply(&document("", "", "", equal(2)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     // Like a router that ignores the withdrawal.
-    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
+    fleet.network.lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
     let times_out = |reason: &str| {
         let mut drain =
             fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait", "--deadline", "12s"]);
         let ended = eventually("the drain ends", SOON, || {
             open(&fleet, 1);
-            drain.ended()
+            drain.try_wait()
         });
         assert!(ended.code() == Some(8) && drain.output().contains(reason), "{}", drain.output());
     };
@@ -233,11 +244,13 @@ fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
         fleet
             .network
             .lab
-            .on("lvs-2", &format!("echo {value} >/proc/sys/net/ipv4/vs/run_estimation"));
+            .run_on("lvs-2", &format!("echo {value} >/proc/sys/net/ipv4/vs/run_estimation"));
     };
     times_out("it still gets packets");
     // The router may have no other route.
-    assert!(fleet.network.output("lvs-2", "ip address show lvs-spare").contains(&VIP.to_string()));
+    assert!(
+        fleet.network.shell_output("lvs-2", "ip address show lvs-spare").contains(&VIP.to_string())
+    );
     estimation(0);
     times_out("`run_estimation` is 0");
     estimation(1);
@@ -249,19 +262,19 @@ fn the_route_stays_when_a_track_script_fails_everywhere_or_all_ready_agents_are_
     let script = r#"commands.well = ["/usr/bin/test", "!", "-e", "NAME/../broken"]"#;
     let mut fleet = start(2, &format!("[track]\nuser = \"root\"\n{script}\n"));
     fleet.apply(&document("", "", CHECK, equal(2)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let (mut connections, servers) = open(&fleet, 60);
     let marker = fleet.network.lab.root().join("broken");
     std::fs::write(&marker, "").unwrap();
     serves_until_all_are_spare(&fleet);
     std::fs::remove_file(&marker).unwrap();
-    fleet.all_ready();
+    fleet.wait_until_ready();
 
     for number in 1..=3 {
-        fleet.agent(number).end(Signal::SIGKILL);
+        fleet.agent(number).stop_with(Signal::SIGKILL);
     }
     serves_until_all_are_spare(&fleet);
-    assert_eq!(connections.survivors(&servers), 60);
+    assert_eq!(connections.count_survivors(&servers), 60);
 }
 
 #[test]
@@ -269,17 +282,17 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
     let mut fleet = start(2, "");
     let disks = [1, 2, 3].map(|number| {
         let agent = fleet.agent(number);
-        agent.end(Signal::SIGTERM);
+        agent.stop_with(Signal::SIGTERM);
         // Too small for the space that the log preallocates.
-        let log = std::fs::metadata(agent.data().join("raft.redb")).unwrap().len();
-        let disk = Small::replace(&agent.data(), log / 1024 + 1024);
+        let log = std::fs::metadata(agent.data_directory().join("raft.redb")).unwrap().len();
+        let disk = SmallDisk::mount_over(&agent.data_directory(), log / 1024 + 1024);
         agent.start();
         disk
     });
     let plain = document("", "", CHECK, equal(2));
     fleet.apply(&plain);
-    fleet.all_ready();
-    disks.iter().for_each(Small::fill);
+    fleet.wait_until_ready();
+    disks.iter().for_each(SmallDisk::fill);
     // An unused pool makes the logs outgrow the space that their files have.
     let is_refused = |weight: u32| {
         let server =
@@ -291,12 +304,12 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
     assert!((1..=100).any(is_refused));
     serves_until_all_are_spare(&fleet);
 
-    fleet.network.lab.cut("rs-2");
+    fleet.network.lab.cut_off("rs-2");
     weighs(&fleet, &ALL, 2, 0);
     open(&fleet, 60);
-    fleet.network.lab.restore("rs-2");
+    fleet.network.lab.reconnect("rs-2");
     disks.iter().for_each(|disk| disk.resize(64 << 10));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     weighs(&fleet, &ALL, 2, 1);
 }
 
@@ -304,21 +317,21 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
 fn clients_are_served_through_restarts_of_each_agent_and_of_bird() {
     let mut fleet = start(2, "");
     fleet.apply(&document("", "", CHECK, equal(2)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let (mut connections, servers) = open(&fleet, 30);
     let mut served = |fleet: &RoutedFleet| {
-        assert_eq!(connections.survivors(&servers), 30);
+        assert_eq!(connections.count_survivors(&servers), 30);
         open(fleet, 10);
     };
     for (number, name) in (1..).zip(ALL) {
-        fleet.agent(number).end(Signal::SIGTERM);
+        fleet.agent(number).stop_with(Signal::SIGTERM);
         served(&fleet);
         fleet.agent(number).start();
         served(&fleet);
         fleet.network.stop_daemon(name);
         served(&fleet);
         fleet.network.start_daemon(name);
-        fleet.all_ready();
+        fleet.wait_until_ready();
         served(&fleet);
     }
 }
@@ -328,11 +341,11 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
     let fleet = start(1, "");
     let sync = ", ipvs: { sync: { interface: eth0, id: 7 }, sysctls: { profile: recommended } }";
     fleet.apply(&document(sync, "", "", equal(1)));
-    fleet.all_ready();
-    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(1).1));
+    fleet.wait_until_ready();
+    fleet.network.lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(1).1));
     let mut served = vec![open(&fleet, 1)];
     assert!(!lvsctl(&fleet, "probe http").contains("unknown"));
-    fleet.network.lab.on(
+    fleet.network.lab.run_on(
         "lvs-3",
         "nft 'table ip t { chain c { type filter hook input priority 0; tcp dport 80 drop; }; }'",
     );
@@ -349,26 +362,26 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
             lvsctl(&fleet, command).contains("via lvs-3, probes fail").then_some(())
         });
     }
-    fleet.network.lab.on("lvs-3", "grep -q 'ESTABLISHED SYNC' /proc/net/ip_vs_conn_sync");
-    fleet.all_ready();
+    fleet.network.lab.run_on("lvs-3", "grep -q 'ESTABLISHED SYNC' /proc/net/ip_vs_conn_sync");
+    fleet.wait_until_ready();
 }
 
 #[test]
 fn failing_clients_of_a_drained_director_are_reported() {
     let fleet = start(1, "");
     fleet.apply(&document("", "", "", equal(1)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     // Like a router that accepts no other route.
-    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
+    fleet.network.lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
     open(&fleet, 1);
     lvsctl(&fleet, "drain --director lvs-2");
-    fleet.network.lab.on(
+    fleet.network.lab.run_on(
         "rs-1",
         "nft 'table ip t { chain c { type filter hook input priority 0; tcp dport 80 drop; }; }'",
     );
     let status = eventually("status reports the clients", SOON, || {
         let connect = || TcpStream::connect_timeout(&SERVICE, Duration::from_millis(500));
-        assert!(fleet.network.client().namespace.inside(connect).is_err());
+        assert!(fleet.network.client().namespace.run_inside(connect).is_err());
         let status = fleet.ctl.run(&["status"]);
         status.out.contains("via lvs-2, new connections do not complete").then_some(status)
     });
@@ -383,11 +396,11 @@ fn steady_udp_flows_leave_a_dead_server() {
     );
     let sync = ", ipvs: { sync: { interface: eth0, id: 1 } }";
     fleet.apply(&(document(sync, ", routed: { warm_up: 1s }", CHECK, equal(2)) + &udp));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let bind =
         |_| UdpSocket::bind("0.0.0.0:0").inspect(|it| it.set_nonblocking(true).unwrap()).unwrap();
     let flows: [UdpSocket; 160] =
-        fleet.network.client().namespace.inside(|| std::array::from_fn(bind));
+        fleet.network.client().namespace.run_inside(|| std::array::from_fn(bind));
     let answers = || {
         flows.iter().for_each(|flow| _ = flow.send_to(b"?", SERVICE).unwrap());
         std::thread::sleep(Duration::from_secs(1));
@@ -401,7 +414,7 @@ fn steady_udp_flows_leave_a_dead_server() {
         Some(answers()).filter(|it| !it.contains(&0))
     });
     assert!(before.contains(&22));
-    fleet.network.lab.cut("rs-2");
+    fleet.network.lab.cut_off("rs-2");
     eventually("all flows use rs-1", SOON, || {
         let now = answers();
         assert!(before.iter().zip(now).all(|(before, now)| *before == 22 || now == 21), "{now:?}");

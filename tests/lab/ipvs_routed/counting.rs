@@ -23,11 +23,11 @@ fn drains_discovery_and_plans_count_connections_on_directors_that_do_not_lead() 
     let (head, rest) = listed.split_once("real_servers: [").unwrap();
     let tail = rest.split_once("}]").unwrap().1;
     fleet.apply(&format!("{head}discovery: {{ file: {{ path: {file:?} }} }}{tail}"));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     weighs(&fleet, &ALL, 2, 1);
     lvsctl(&fleet, "failover --to lvs-1");
     let through = |number: u8| {
-        lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(number).1));
+        lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(number).1));
         open(&fleet, 20)
     };
     let (second, third) = (through(2), through(3));
@@ -51,12 +51,12 @@ fn drains_discovery_and_plans_count_connections_on_directors_that_do_not_lead() 
 
     list(1);
     weighs(&fleet, &ALL, 2, 0);
-    let listed = || fleet.network.output("lvs-1", "ipvsadm -Sn").contains(&address);
-    pace::throughout("it stays for its connections", Duration::from_secs(8), || {
+    let listed = || fleet.network.shell_output("lvs-1", "ipvsadm -Sn").contains(&address);
+    pace::assert_no_fault_for("it stays for its connections", Duration::from_secs(8), || {
         (!listed()).then(|| "it was removed".to_owned())
     });
     drop(third);
-    lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
+    lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
     drop(second);
     eventually("it goes with its last connection", SOON, || (!listed()).then_some(()));
 }
@@ -65,19 +65,19 @@ fn drains_discovery_and_plans_count_connections_on_directors_that_do_not_lead() 
 fn a_drain_does_not_finish_because_an_agent_restarts() {
     let mut fleet = start(2, "");
     fleet.apply(&document("", "", "", equal(2)));
-    fleet.all_ready();
-    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(3).1));
+    fleet.wait_until_ready();
+    fleet.network.lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(3).1));
     let connections = open(&fleet, 30);
     let mut drain = fleet.ctl.start(&["drain", &real_server(2).1.to_string(), "--wait"]);
     eventually("it counts", SOON, || drain.output().contains(" on lvs-3").then_some(()));
-    fleet.agent(3).end(Signal::SIGKILL);
+    fleet.agent(3).stop_with(Signal::SIGKILL);
     // Its route expires meanwhile, but the connections are idle, so no other director learns of them.
-    pace::throughout("the drain waits", Duration::from_secs(12), || {
-        drain.ended().map(|_| drain.output())
+    pace::assert_no_fault_for("the drain waits", Duration::from_secs(12), || {
+        drain.try_wait().map(|_| drain.output())
     });
     fleet.agent(3).start();
-    fleet.all_ready();
-    assert!(drain.ended().is_none(), "{}", drain.output());
+    fleet.wait_until_ready();
+    assert!(drain.try_wait().is_none(), "{}", drain.output());
     drop(connections);
-    assert!(eventually("the drain ends", SOON, || drain.ended()).success());
+    assert!(eventually("the drain ends", SOON, || drain.try_wait()).success());
 }

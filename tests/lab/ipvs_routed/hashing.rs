@@ -17,7 +17,7 @@ fn fleet_with_history() -> RoutedFleet {
     fleet.apply(&document("", "", "", weighted(20)));
     lvsctl(&fleet, &format!("drain {}", real_server(5).1));
     weighs(&fleet, &ALL, 5, 0);
-    fleet.all_ready();
+    fleet.wait_until_ready();
     fleet
 }
 
@@ -27,23 +27,26 @@ fn connections_survive_a_death_and_a_return_without_sync() {
     let (mut connections, servers) = open(&fleet, 300);
     for name in ALL {
         eventually(&format!("{name} carries traffic"), SOON, || {
-            (fleet.network.packets(name, VIP) > 0).then_some(())
+            (fleet.network.forwarded_packets(name, VIP) > 0).then_some(())
         });
     }
 
     fleet.power_off(1);
-    fleet.network.routes_to(&[2, 3]);
-    assert_eq!(connections.survivors(&servers), 300, "after the death");
+    fleet.network.wait_for_next_hops(&[2, 3]);
+    assert_eq!(connections.count_survivors(&servers), 300, "after the death");
     fleet.power_on(1);
     eventually("it has a route, and had its table before", SOON, || {
-        let routed =
-            fleet.network.output("lvs-1", "ip address show up").matches(&VIP.to_string()).count()
-                > 1;
-        assert!(!routed || fleet.network.output("lvs-1", "ipvsadm -Sn").contains(" -r "));
+        let routed = fleet
+            .network
+            .shell_output("lvs-1", "ip address show up")
+            .matches(&VIP.to_string())
+            .count()
+            > 1;
+        assert!(!routed || fleet.network.shell_output("lvs-1", "ipvsadm -Sn").contains(" -r "));
         routed.then_some(())
     });
-    fleet.network.routes_to(&[1, 2, 3]);
-    assert_eq!(connections.survivors(&servers), 300, "after the return");
+    fleet.network.wait_for_next_hops(&[1, 2, 3]);
+    assert_eq!(connections.count_survivors(&servers), 300, "after the return");
 }
 
 #[test]
@@ -53,36 +56,36 @@ fn a_rebooted_director_is_not_followed_while_the_log_still_lists_it_as_ready() {
     for name in ["lvs-2", "lvs-3"] {
         lvsctl(&fleet, &format!("drain --director {name}"));
     }
-    fleet.network.routes_to(&[1]);
+    fleet.network.wait_for_next_hops(&[1]);
     for name in ["lvs-2", "lvs-3"] {
         lvsctl(&fleet, &format!("undrain --director {name}"));
     }
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let (mut connections, servers) = open(&fleet, 300);
     let order = |fleet: &RoutedFleet, name: &str| {
-        fleet.network.output(name, "awk '/Route/ { print $2 }' /proc/net/ip_vs")
+        fleet.network.shell_output(name, "awk '/Route/ { print $2 }' /proc/net/ip_vs")
     };
     let in_use = order(&fleet, "lvs-3");
 
     // lvs-1 answers calls but cannot make any, so there is no quorum and the log stays as it is.
     fleet.power_off(2);
     fleet.power_off(1);
-    fleet.network.lab.on(
+    fleet.network.lab.run_on(
         "lvs-1",
         "nft 'add table ip cut; add chain ip cut out { type filter hook output priority 0; }; add rule ip cut out tcp dport 7400 drop'",
     );
     fleet.power_on(1);
     weighs(&fleet, &["lvs-1"], 5, 0);
     assert_ne!(order(&fleet, "lvs-1"), in_use);
-    pace::throughout("lvs-3 keeps its order", Duration::from_secs(30), || {
+    pace::assert_no_fault_for("lvs-3 keeps its order", Duration::from_secs(30), || {
         Some(order(&fleet, "lvs-3")).filter(|now| *now != in_use)
     });
 
     // With the quorum back, none is ready at first.
     fleet.network.reconnect_agent("lvs-1");
     fleet.power_on(2);
-    fleet.all_ready();
-    assert_eq!(connections.survivors(&servers), 300);
+    fleet.wait_until_ready();
+    assert_eq!(connections.count_survivors(&servers), 300);
 }
 
 #[test]
@@ -91,12 +94,16 @@ fn with_sync_they_also_survive_a_pool_change() {
     let settings =
         ", ipvs: { sync: { interface: eth0, id: 7 }, sysctls: { profile: recommended } }";
     fleet.apply(&document(settings, "", "", equal(6)));
-    fleet.all_ready();
+    fleet.wait_until_ready();
     let (mut connections, servers) = open(&fleet, 300);
     // The kernel sends a sync message that is not full only after 2 to 3 s.
     eventually("every director knows every connection", SOON, || {
         let known = ALL.map(|name| {
-            fleet.network.output(name, "cat /proc/net/ip_vs_conn").matches("ESTABLISHED").count()
+            fleet
+                .network
+                .shell_output(name, "cat /proc/net/ip_vs_conn")
+                .matches("ESTABLISHED")
+                .count()
         });
         println!("connections on each director: {known:?}");
         (known == [300; 3]).then_some(())
@@ -107,7 +114,7 @@ fn with_sync_they_also_survive_a_pool_change() {
             let mut fewest = 300;
             while !over.load(Ordering::Relaxed) && fewest == 300 {
                 std::thread::sleep(Duration::from_secs(2));
-                fewest = connections.survivors(&servers);
+                fewest = connections.count_survivors(&servers);
             }
             fewest
         });
@@ -116,21 +123,24 @@ fn with_sync_they_also_survive_a_pool_change() {
             lvsctl(&fleet, &format!("drain {}", real_server(2).1));
             weighs(&fleet, &ALL, 2, 0);
             fleet.power_off(3);
-            fleet.network.routes_to(&[1, 2]);
+            fleet.network.wait_for_next_hops(&[1, 2]);
             fleet.power_on(3);
-            fleet.reports(&["ready", "ready", "spare"]);
-            fleet.all_ready();
+            fleet.wait_for_director_states(&["ready", "ready", "spare"]);
+            fleet.wait_until_ready();
         }));
         over.store(true, Ordering::Relaxed);
         steps.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         talk.join().unwrap()
     });
-    assert_eq!((fewest, connections.survivors(&servers)), (300, 300));
+    assert_eq!((fewest, connections.count_survivors(&servers)), (300, 300));
 }
 
 /// The real server of each of 3,000 flows through that director.
 fn choices(fleet: &RoutedFleet, number: u8) -> Vec<u8> {
-    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(number).1));
+    fleet
+        .network
+        .lab
+        .run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(number).1));
     let ask = |port: u16| -> std::io::Result<u8> {
         let (socket, mut name) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?, [0]);
         socket.set_read_timeout(Some(scaled(Duration::from_secs(1))))?;
@@ -142,7 +152,7 @@ fn choices(fleet: &RoutedFleet, number: u8) -> Vec<u8> {
         .network
         .client()
         .namespace
-        .inside(|| (20_000..23_000).map(ask).collect::<Result<_, _>>());
+        .run_inside(|| (20_000..23_000).map(ask).collect::<Result<_, _>>());
     all.expect("every datagram is answered")
 }
 
@@ -181,9 +191,9 @@ fn directors_choose_alike_after_random_changes_and_a_reboot() {
             lvsctl(&fleet, &format!("drain {}", real_server(drained).1));
         }
     }
-    fleet.all_ready();
+    fleet.wait_until_ready();
     // Slow starts end, and the last change may have reached the directors in different batches.
-    let agreed = pace::within(SOON, || {
+    let agreed = pace::poll_until(SOON, || {
         let first = choices(&fleet, 1);
         [2, 3].iter().all(|number| choices(&fleet, *number) == first).then_some(first)
     });

@@ -10,38 +10,41 @@ fn what_get_prints_apply_takes_and_nothing_changes() {
     let fleet = Fleet::start();
     fleet.apply(&Document::reference("50s"));
     let revision = fleet
-        .until("the first revision", Duration::from_secs(10), |status| status.revision > 0)
+        .wait_for_status("the first revision", Duration::from_secs(10), |status| {
+            status.revision > 0
+        })
         .revision;
-    let printed = fleet.ctl.run(&["get", "-o", "yaml"]).succeeded();
+    let printed = fleet.ctl.run(&["get", "-o", "yaml"]).expect_success();
     assert!(printed.contains("persistence: 50s"), "durations are text:\n{printed}");
     let again = fleet.ctl.apply(&printed, &[]);
     assert_eq!(again.code, 0, "{}{}", again.out, again.err);
-    let status = fleet.until("the status", Duration::from_secs(10), |_| true);
+    let status = fleet.wait_for_status("the status", Duration::from_secs(10), |_| true);
     assert_eq!(status.revision, revision, "the same document makes no revision");
 }
 
 #[test]
 fn a_wrong_document_is_refused_whole_with_a_path_for_each_fault() {
     let fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
+    fleet.apply(&Document::vip_only());
     let before = fleet
-        .until("the first revision", Duration::from_secs(10), |status| status.revision > 0)
+        .wait_for_status("the first revision", Duration::from_secs(10), |status| {
+            status.revision > 0
+        })
         .revision;
     let mut wrong = Document::reference("50s");
-    wrong.rest = wrong.rest.replace("scheduler: wlc", "scheduler: wlcc").replacen(
-        "port: 80",
-        "port: 80000",
-        1,
-    );
-    wrong.rest.push_str("colour: blue\n");
-    let run = fleet.ctl.apply(&wrong.yaml(), &[]);
+    wrong.pools_and_services = wrong
+        .pools_and_services
+        .replace("scheduler: wlc", "scheduler: wlcc")
+        .replacen("port: 80", "port: 80000", 1);
+    wrong.pools_and_services.push_str("colour: blue\n");
+    let run = fleet.ctl.apply(&wrong.to_yaml(), &[]);
     assert_ne!(run.code, 0);
     for expected in
         ["services[0].scheduler", "wlc", "pools[0].real_servers[0].port", "80000", "colour"]
     {
         assert!(run.err.contains(expected), "{expected} is missing in:\n{}", run.err);
     }
-    let after = fleet.until("the status", Duration::from_secs(10), |_| true);
+    let after = fleet.wait_for_status("the status", Duration::from_secs(10), |_| true);
     assert_eq!(after.revision, before, "nothing of it was taken");
     assert!(after.services.is_empty());
 }
@@ -49,25 +52,27 @@ fn a_wrong_document_is_refused_whole_with_a_path_for_each_fault() {
 #[test]
 fn an_apply_against_an_old_revision_is_refused_and_says_who_changed_what() {
     let fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
+    fleet.apply(&Document::vip_only());
     let seen = fleet
-        .until("the first revision", Duration::from_secs(10), |status| status.revision > 0)
+        .wait_for_status("the first revision", Duration::from_secs(10), |status| {
+            status.revision > 0
+        })
         .revision;
-    let mut other = Document::vip_alone();
+    let mut other = Document::vip_only();
     other.vrrp_version = 3;
-    let changed = fleet.ctl.apply(&other.yaml(), &["-m", "adverts of version 3"]);
+    let changed = fleet.ctl.apply(&other.to_yaml(), &["-m", "adverts of version 3"]);
     assert_eq!(changed.code, 0, "{}", changed.err);
 
     let late = fleet
         .ctl
-        .apply(&Document::reference("50s").yaml(), &["--expected-revision", &seen.to_string()]);
+        .apply(&Document::reference("50s").to_yaml(), &["--expected-revision", &seen.to_string()]);
     assert_eq!(late.code, 5, "a conflict has its own exit code\n{}{}", late.out, late.err);
     for expected in ["ops", "adverts of version 3", &(seen + 1).to_string()] {
         assert!(late.err.contains(expected), "{expected} is missing in:\n{}", late.err);
     }
-    let history = fleet.ctl.run(&["history"]).succeeded();
+    let history = fleet.ctl.run(&["history"]).expect_success();
     assert!(history.contains("adverts of version 3") && history.contains("ops"), "{history}");
-    let current = fleet.until("the status", Duration::from_secs(10), |_| true);
+    let current = fleet.wait_for_status("the status", Duration::from_secs(10), |_| true);
     assert_eq!(current.revision, seen + 1);
 }
 
@@ -76,9 +81,9 @@ fn any_agent_takes_a_write_and_the_author_is_the_operators_certificate() {
     let mut fleet = Fleet::start();
     // The witness is never asked first by the others' clients, and never leads here.
     fleet.ctl.endpoints = vec![format!("{}:7400", RS_1.1)];
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
-    let history = fleet.ctl.run(&["history", "-o", "json"]).succeeded();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    let history = fleet.ctl.run(&["history", "-o", "json"]).expect_success();
     let history: serde_json::Value = serde_json::from_str(&history).expect("-o json is JSON");
     assert!(history.to_string().contains("ops"), "{history}");
     assert!(!history.to_string().contains("unverified"), "{history}");
@@ -93,15 +98,17 @@ fn where_the_kernel_cannot_forward_the_missing_module_is_named() {
     );
     let fleet = Fleet::start();
     fleet.apply(&Document::reference("0s"));
-    let status = fleet.until("the directors complain", Duration::from_secs(20), |status| {
-        status.complaints().contains("IPVS") && status.vips.iter().all(|vip| vip.holder.is_empty())
-    });
+    let status =
+        fleet.wait_for_status("the directors complain", Duration::from_secs(20), |status| {
+            status.all_warnings().contains("IPVS")
+                && status.vips.iter().all(|vip| vip.holder.is_empty())
+        });
     assert!(
-        status.complaints().contains("ip_vs"),
+        status.all_warnings().contains("ip_vs"),
         "it names the module that is missing: {}",
-        status.complaints()
+        status.all_warnings()
     );
-    assert_eq!(fleet.attached(), Vec::<String>::new());
+    assert_eq!(fleet.nodes_with_vip(), Vec::<String>::new());
 }
 
 #[test]
@@ -109,6 +116,8 @@ fn a_new_fleet_gets_its_first_vip_without_a_document() {
     let fleet = Fleet::start();
     let command =
         "vip add web addresses=[192.168.3.100] interface=eth0 attach=address vrrp.vrid=51";
-    let _added = fleet.ctl.run(&command.split(' ').collect::<Vec<_>>()).succeeded();
-    fleet.until("it is held", Duration::from_secs(20), |_| fleet.attached().len() == 1);
+    let _added = fleet.ctl.run(&command.split(' ').collect::<Vec<_>>()).expect_success();
+    fleet.wait_for_status("it is held", Duration::from_secs(20), |_| {
+        fleet.nodes_with_vip().len() == 1
+    });
 }

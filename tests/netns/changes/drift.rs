@@ -7,9 +7,10 @@ use lvsmesh_tests::{Fleet, eventually, link, scaled};
 
 fn repaired(fleet: &Fleet, node: &str, interface: &str) {
     let namespace = &fleet.lab.node(node).namespace;
-    let before = fleet.until("the status counts drift", Duration::from_secs(10), |status| {
-        status.node(node).is_some()
-    });
+    let before =
+        fleet.wait_for_status("the status counts drift", Duration::from_secs(10), |status| {
+            status.node(node).is_some()
+        });
     let before = before.node(node).map_or(0, |node| node.drift_repaired);
     link::delete_address(namespace, interface, VIP);
     let deleted = Instant::now();
@@ -18,11 +19,12 @@ fn repaired(fleet: &Fleet, node: &str, interface: &str) {
     });
     let took = deleted.elapsed();
     assert!(took < scaled(Duration::from_secs(2)), "back after {took:?}");
-    let status = fleet.until("the drift is reported", Duration::from_secs(10), |status| {
-        status
-            .node(node)
-            .is_some_and(|node| node.drift_repaired > before && !node.last_drift.is_empty())
-    });
+    let status =
+        fleet.wait_for_status("the drift is reported", Duration::from_secs(10), |status| {
+            status
+                .node(node)
+                .is_some_and(|node| node.drift_repaired > before && !node.last_drift.is_empty())
+        });
     let drift = status.node(node).map(|node| node.last_drift.clone()).unwrap_or_default();
     assert!(drift.contains(&VIP.to_string()), "the report names the address: {drift}");
 }
@@ -30,8 +32,8 @@ fn repaired(fleet: &Fleet, node: &str, interface: &str) {
 #[test]
 fn a_vip_that_was_deleted_on_its_holder_is_back_within_two_seconds() {
     let fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
     repaired(&fleet, LVS_1.0, "eth0");
 }
 
@@ -58,7 +60,7 @@ fn an_address_that_an_operator_added_is_left_alone() {
     eventually("the realserver's side stands", Duration::from_secs(20), || {
         link::has_address(namespace, "lo", VIP).then_some(())
     });
-    fleet.apply(&Document::vip_alone());
+    fleet.apply(&Document::vip_only());
     eventually("the realserver's side is gone", Duration::from_secs(20), || {
         (!link::has_address(namespace, "lo", VIP)).then_some(())
     });
@@ -77,7 +79,7 @@ fn a_realserver_gets_its_sysctls_back_when_it_leaves() {
     let read = |name: &str| {
         let file = format!("/proc/sys/net/ipv4/conf/{name}");
         namespace
-            .inside(|| std::fs::read_to_string(&file))
+            .run_inside(|| std::fs::read_to_string(&file))
             .unwrap_or_else(|error| panic!("{file}: {error}"))
             .trim()
             .to_owned()
@@ -94,9 +96,9 @@ fn a_realserver_gets_its_sysctls_back_when_it_leaves() {
         "ARP is restrained before the address is there"
     );
 
-    let _removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).succeeded();
-    fleet.agent_mut(RS_1.0).end(nix::sys::signal::Signal::SIGTERM);
-    fleet.agent(RS_1.0).succeed(&["leave"]);
+    let _removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
+    fleet.agent_mut(RS_1.0).stop_with(nix::sys::signal::Signal::SIGTERM);
+    fleet.agent(RS_1.0).run_subcommand_ok(&["leave"]);
     assert!(!link::has_address(&namespace, "lo", VIP), "leaving takes the address away");
     let after: Vec<_> = names.iter().map(|name| read(name)).collect();
     assert_eq!(after, before, "each sysctl has the value that it had");

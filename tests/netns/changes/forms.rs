@@ -6,7 +6,7 @@ use std::process::Command;
 use lvsmesh_agent::config::Config;
 use lvsmesh_common::text;
 use lvsmesh_core::discovery::targets;
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 
 const DOCUMENT: &str = "\
 fleet:
@@ -84,7 +84,7 @@ struct Kind {
 /// What `lvsctl` prints of a file.
 fn lvsctl(arguments: &[&str], file: &Path) -> String {
     let home = file.parent().expect("it is in a directory");
-    let mut command = Command::new(program("lvsctl"));
+    let mut command = Command::new(binary_path("lvsctl"));
     command.args(arguments).env_clear().env("HOME", home);
     let output = command.output().expect("lvsctl can be started");
     let printed =

@@ -25,12 +25,12 @@ fn counted(answer: &Value, name: &str, count: &str) -> BTreeMap<String, u64> {
 #[test]
 fn each_kernel_is_changed_as_the_plan_has_said() {
     let fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
-    let _revision = fleet.converged();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    let _revision = fleet.wait_until_converged();
 
     let path = fleet.ctl.directory.join("next.yaml");
-    std::fs::write(&path, Document::reference("50s").yaml()).expect("a file is written");
+    std::fs::write(&path, Document::reference("50s").to_yaml()).expect("a file is written");
     let path = path.to_str().expect("its name is text");
     let plan = fleet.ctl.run(&["plan", "-f", path, "-o", "json"]);
     assert_eq!(plan.code, 3, "{}{}", plan.out, plan.err);
@@ -41,7 +41,7 @@ fn each_kernel_is_changed_as_the_plan_has_said() {
     let before = done(&fleet);
     let revision = plan["revision"].to_string();
     let apply = ["apply", "-f", path, "--expected-revision", &revision];
-    let _applied = fleet.ctl.run(&apply).succeeded();
+    let _applied = fleet.ctl.run(&apply).expect_success();
     let last = std::cell::RefCell::new(BTreeMap::new());
     let same = || {
         let after = done(&fleet);

@@ -9,14 +9,14 @@ use lvsmesh_tests::{Fleet, eventually, link};
 /// Restarts one agent and returns what else than the VIP's comings and goings was changed on its machine meanwhile.
 fn restart(name: &str) -> Vec<lvsmesh_tests::monitor::Event> {
     let mut fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
-    fleet.converged();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    fleet.wait_until_converged();
     let monitor = Monitor::start(&fleet.lab.node(name).namespace);
     fleet.agent_mut(name).restart();
-    fleet.converged();
-    fleet.holder();
-    let status = fleet.until(
+    fleet.wait_until_converged();
+    fleet.wait_for_holder();
+    let status = fleet.wait_for_status(
         "the restarted node counts its operations",
         Duration::from_secs(20),
         |status| status.node(name).is_some_and(|node| node.reachable && node.converged),
@@ -26,7 +26,7 @@ fn restart(name: &str) -> Vec<lvsmesh_tests::monitor::Event> {
         Some(0),
         "the agent performed nothing besides its lease"
     );
-    monitor.events_besides(VIP)
+    monitor.events_excluding(VIP)
 }
 
 #[test]
@@ -57,10 +57,10 @@ fn restarting_a_realserver_leaves_its_address_alone() {
             node.reachable && node.converged && node.revision == status.revision
         })
     };
-    fleet.until("the realserver has converged", Duration::from_secs(20), ready);
+    fleet.wait_for_status("the realserver has converged", Duration::from_secs(20), ready);
     let monitor = Monitor::start(&node);
     fleet.agent_mut(RS_1.0).restart();
-    let status = fleet.until("the realserver is back", Duration::from_secs(20), ready);
+    let status = fleet.wait_for_status("the realserver is back", Duration::from_secs(20), ready);
     assert_eq!(status.node(RS_1.0).map(|node| node.operations), Some(0));
     assert_eq!(monitor.events(), []);
 }

@@ -9,27 +9,28 @@ use lvsmesh_tests::eventually;
 
 #[test]
 fn a_plan_leads_with_its_outage_and_an_apply_says_what_it_confirms() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let ctl = cluster.ctl(LVS_1.0);
     let file = cluster.lab.root().join("next.yaml");
-    std::fs::write(&file, cluster.document().yaml().replace("eth2", "eth9"))
+    std::fs::write(&file, cluster.document().to_yaml().replace("eth2", "eth9"))
         .expect("the lab's directory is writable");
     let plan = ctl.run(&["plan", "-f", &file.display().to_string()]).out;
     assert!(plan.starts_with("OUTAGE after this change: VIP group second is down"), "{plan}");
 
     let rest = "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }] }]\n";
-    let document = Document { rest: rest.into(), ..cluster.document() }.yaml();
-    let _tried = ctl.apply(&document, &["--confirm-within", "5m"]).succeeded();
-    let again = ctl.apply(&document, &[]).succeeded();
+    let document = Document { pools_and_services: rest.into(), ..cluster.document() }.to_yaml();
+    let _tried = ctl.apply(&document, &["--confirm-within", "5m"]).expect_success();
+    let again = ctl.apply(&document, &[]).expect_success();
     assert!(again.contains("nothing changed") && again.contains("is now confirmed"), "{again}");
 }
 
 #[test]
 fn a_new_pool_and_its_real_servers_need_no_file_and_a_dead_one_stays_down_in_a_new_pool() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let ctl = cluster.ctl(LVS_1.0);
-    let run = |line: &str| ctl.run(&line.split('|').collect::<Vec<_>>()).succeeded();
-    let _open = cluster.lab.node(LVS_1.0).namespace.inside(|| TcpListener::bind((LVS_1.1, 8080)));
+    let run = |line: &str| ctl.run(&line.split('|').collect::<Vec<_>>()).expect_success();
+    let _open =
+        cluster.lab.node(LVS_1.0).namespace.run_inside(|| TcpListener::bind((LVS_1.1, 8080)));
     let check = "check={kind: tcp,interval: 500ms,delay_before_retry: 3s,fall: 3}";
     run(&format!("pool|add|api|{check}|real_servers=[{{address: {},port: 8080}}]", LVS_1.1));
     let added = run("realserver|add|192.168.3.4|--pool|api");
@@ -44,10 +45,10 @@ fn a_new_pool_and_its_real_servers_need_no_file_and_a_dead_one_stays_down_in_a_n
     };
     down("api");
     let renamed = run("get").replace("name: api", "name: renamed");
-    let _applied = ctl.apply(&renamed, &["--yes"]).succeeded();
+    let _applied = ctl.apply(&renamed, &["--yes"]).expect_success();
     down("renamed");
     let probes =
-        cluster.agents[LVS_1.0].logged().matches("real server is down pool=renamed").count();
+        cluster.agents[LVS_1.0].read_log().matches("real server is down pool=renamed").count();
     assert_eq!(probes, 0, "it did not have to fail its probes again");
     run("pool|remove|renamed|--yes");
     let hint = ctl.run(&["service", "list"]).err;
@@ -56,19 +57,19 @@ fn a_new_pool_and_its_real_servers_need_no_file_and_a_dead_one_stays_down_in_a_n
 
 #[test]
 fn whoever_rotates_the_ca_keeps_a_login_and_is_told_whose_end() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let (root, home) = (cluster.ctl(LVS_1.0), cluster.lab.directory("home"));
     let login = |name: &str| home.join(format!("{name}.login")).display().to_string();
     for name in ["ann", "bob"] {
         let _made = root
             .run(&["operator", "create", name, "--role", "admin", "-f", &login(name)])
-            .succeeded();
+            .expect_success();
     }
     let run = |arguments: &[&str]| {
-        let mut command = std::process::Command::new(lvsmesh_tests::process::program("lvsctl"));
+        let mut command = std::process::Command::new(lvsmesh_tests::process::binary_path("lvsctl"));
         command.args(arguments).env("HOME", &home);
         let output =
-            cluster.lab.node(LVS_1.0).namespace.inside(|| command.output()).expect("it runs");
+            cluster.lab.node(LVS_1.0).namespace.run_inside(|| command.output()).expect("it runs");
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(output.status.success(), "{arguments:?}: {said}");
         said
@@ -82,7 +83,7 @@ fn whoever_rotates_the_ca_keeps_a_login_and_is_told_whose_end() {
 
 #[test]
 fn a_rule_that_cuts_the_holder_off_is_reverted_and_rolled_back() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let ctl = cluster.ctl(LVS_1.0);
     let routes = "routes=[{to: 0.0.0.0/0, via: 10.0.0.2, table: 10}]";
     let rules = "rules=[{priority: 100, from: 10.0.0.0/24, table: 10}]";
@@ -91,10 +92,10 @@ fn a_rule_that_cuts_the_holder_off_is_reverted_and_rolled_back() {
         tried.code == 0 && format!("{tried:?}").contains("can cut the holder off"),
         "{tried:?}"
     );
-    cluster.until(LVS_1.0, "it is cut off", |status| !status.quorum);
-    cluster.until(LVS_1.0, "the log rolls back", |status| {
+    cluster.wait_for_status(LVS_1.0, "it is cut off", |status| !status.quorum);
+    cluster.wait_for_status(LVS_1.0, "the log rolls back", |status| {
         status.nodes.iter().all(|node| node.revision == 3)
     });
-    assert!(!ctl.run(&["get"]).succeeded().contains("rules"));
-    cluster.lab.on(LVS_1.0, "! ip rule | grep -q 'lookup 10'");
+    assert!(!ctl.run(&["get"]).expect_success().contains("rules"));
+    cluster.lab.run_on(LVS_1.0, "! ip rule | grep -q 'lookup 10'");
 }

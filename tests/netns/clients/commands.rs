@@ -8,9 +8,9 @@ use std::sync::LazyLock;
 
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
-use lvsmesh_tests::fleet::{Options, machines};
-use lvsmesh_tests::pace::note;
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::fleet::{Options, reference_lab};
+use lvsmesh_tests::pace::log_line;
+use lvsmesh_tests::process::binary_path;
 
 /// In this order. `!`: bad input, which changes nothing. `~`: of what it says the first line is enough, because the rest is never twice the same.
 const TRIED: &str = "
@@ -185,7 +185,7 @@ impl Shell<'_> {
         let arguments: Vec<&str> = line.split_whitespace().collect();
         let mut command = ctl.command(&arguments);
         command.current_dir(&ctl.directory).env("EDITOR", "true").env("COLUMNS", "150");
-        let output = ctl.namespace.inside(|| command.output()).expect("lvsctl can be started");
+        let output = ctl.namespace.run_inside(|| command.output()).expect("lvsctl can be started");
         let Output { status, stdout, stderr } = output;
         let [out, err] = [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
         // How far it is, which is told as often as there is time for.
@@ -240,25 +240,26 @@ fn still(text: &str) -> String {
 
 /// The commit in `lvsctl --version`.
 static COMMIT: LazyLock<String> = LazyLock::new(|| {
-    let output = Command::new(program("lvsctl")).arg("--version").output().expect("lvsctl starts");
+    let output =
+        Command::new(binary_path("lvsctl")).arg("--version").output().expect("lvsctl starts");
     let version = String::from_utf8_lossy(&output.stdout);
     version.split(['(', ')']).nth(1).expect("the version has a commit").to_owned()
 });
 
 #[test]
 fn every_command_does_what_its_help_says_and_refuses_bad_input() {
-    let fleet = Fleet::start_on(machines(), &Options::default());
+    let fleet = Fleet::start_on(reference_lab(), &Options::default());
     // No service, so that it works on any kernel.
-    let rest = format!(
+    let pools_and_services = format!(
         "pools:\n  - {{ name: web, real_servers: [{{ address: {}, port: 80 }}] }}\n",
         RS_1.1
     );
-    let document = Document { rest, ..Document::vip_alone() };
+    let document = Document { pools_and_services, ..Document::vip_only() };
     fleet.apply(&document);
-    fleet.held_by(LVS_1.0);
-    let _revision = fleet.converged();
+    fleet.wait_until_held_by(LVS_1.0);
+    let _revision = fleet.wait_until_converged();
     let directory = &fleet.ctl.directory;
-    let document = document.yaml();
+    let document = document.to_yaml();
     let files = [
         ("next.yaml", document.replace("port: 80", "port: 80, weight: 3")),
         ("wrong.yaml", document.replace("port: 80", "prot: 80")),
@@ -310,7 +311,7 @@ fn every_command_does_what_its_help_says_and_refuses_bad_input() {
     }
     let kept = std::fs::read_to_string(kept).unwrap_or_default();
     if said != kept {
-        note(&format!("--- said\n{said}--- end"));
+        log_line(&format!("--- said\n{said}--- end"));
         let differ = said.lines().zip(kept.lines()).find(|(is, was)| is != was);
         wrong.push(format!("lvsctl says something else than it did; first {differ:?}"));
     }

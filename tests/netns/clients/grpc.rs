@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::peers::{Answers, Grpcurl, ask_with_python};
+use lvsmesh_tests::peers::{Grpcurl, ResponseStream, call_with_python};
 use lvsmesh_tests::{Fleet, eventually};
 use serde_json::{Value, json};
 
@@ -38,8 +38,8 @@ fn document() -> Value {
 }
 
 /// Waits for an answer of which something holds.
-fn sees(answers: &Answers, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let found = || answers.all().into_iter().rev().find(&holds);
+fn sees(answers: &ResponseStream, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    let found = || answers.received().into_iter().rev().find(&holds);
     eventually(&format!("Watch says: {what}"), Duration::from_secs(30), found)
 }
 
@@ -55,7 +55,7 @@ fn server(status: &Value, address: &str) -> (String, u64) {
 fn grpcurl_takes_a_fleet_through_a_whole_deployment() {
     let fleet = Fleet::start();
     let directory = fleet.lab.directory("grpcurl");
-    let operator = fleet.authority.operator(&directory, "deployer");
+    let operator = fleet.ca.issue_operator(&directory, "deployer");
     let namespace = fleet.client().namespace.clone();
     // An agent that does not lead.
     let client = Grpcurl { namespace, operator, agent: format!("{}:7400", RS_1.1) };
@@ -136,7 +136,7 @@ fn grpcurl_takes_a_fleet_through_a_whole_deployment() {
         status["revision"] == "4" && status["services"] == json!([])
     });
 
-    let told = watch.all();
+    let told = watch.received();
     let revisions = told.iter().filter_map(|status| status["revisions"].as_array()).flatten();
     let seen: Vec<_> =
         revisions.map(|it| (it["revision"].as_str(), it["author"].as_str())).collect();
@@ -149,15 +149,15 @@ fn grpcurl_takes_a_fleet_through_a_whole_deployment() {
 fn python_learns_what_is_wrong_with_a_document_that_has_hundreds_of_faults() {
     let fleet = Fleet::start();
     let directory = fleet.lab.directory(CLIENT.0);
-    let operator = fleet.authority.operator(&directory, "program");
+    let operator = fleet.ca.issue_operator(&directory, "program");
     let pools: Vec<Value> =
         (0..300).map(|n| json!({ "name": format!("pool {n}"), "sorry": "nobody" })).collect();
     let message = json!({ "document": { "fleet": { "name": "lab" }, "pools": pools } });
     let agent = format!("{}:7400", LVS_2.1);
-    let answer = ask_with_python(fleet.client(), &operator, &agent, "Apply", &message);
+    let answer = call_with_python(fleet.client(), &operator, &agent, "Apply", &message);
     assert_eq!(answer["code"], "INVALID_ARGUMENT", "{answer}");
     assert_eq!(answer["reason"], "INVALID_DOCUMENT", "{answer}");
     assert_eq!(answer["fields"][0], "pools[0].name", "{answer}");
-    let version = ask_with_python(fleet.client(), &operator, &agent, "Version", &json!({}));
+    let version = call_with_python(fleet.client(), &operator, &agent, "Version", &json!({}));
     assert_eq!(version["answer"]["node"], LVS_2.0, "{version}");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lvsmesh_tests::cluster::{Cluster, RS_2};
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::pace;
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 
 const HASHED: &str = "
 pools: [{ name: web, real_servers: [{ address: 192.168.3.7, port: 80 }, { address: 192.168.3.8, port: 80 }] }]
@@ -18,7 +18,7 @@ services: [{ name: web, vip: web, port: 80, pool: web }]";
 
 #[test]
 fn errors_and_warnings_name_their_cause() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let (ctl, home) = (cluster.ctl(LVS_1.0), cluster.lab.directory("home"));
     let write = |name: &str, bytes: &[u8]| {
         std::fs::write(home.join(name), bytes).unwrap();
@@ -28,13 +28,14 @@ fn errors_and_warnings_name_their_cause() {
         let run = ctl.run(arguments);
         assert!(format!("{}{}", run.out, run.err).contains(what), "{arguments:?}: {run:?}");
     };
-    let document = |rest: &str| Document { rest: rest.into(), ..cluster.document() };
+    let document = |rest: &str| Document { pools_and_services: rest.into(), ..cluster.document() };
 
     says(&["operator", "create", "ann", "--role", "admin", "--for", "367d"], "--for");
-    let hashed = write("hashed.yaml", document(HASHED).yaml().as_bytes());
+    let hashed = write("hashed.yaml", document(HASHED).to_yaml().as_bytes());
     says(&["apply", "-f", &hashed, "--confirm-within", "169h"], "--confirm-within");
-    let found = Document { fleet: ", publish: [{ consul: {} }]".into(), ..document(FOUND) };
-    says(&["lint", "-f", &write("found.yaml", found.yaml().as_bytes())], "bypass the director");
+    let found =
+        Document { extra_fleet_keys: ", publish: [{ consul: {} }]".into(), ..document(FOUND) };
+    says(&["lint", "-f", &write("found.yaml", found.to_yaml().as_bytes())], "bypass the director");
     let header = format!("{{ name: a, value: {} }},", "x".repeat(1000)).repeat(16);
     let pool = |n| {
         format!(
@@ -44,14 +45,14 @@ fn errors_and_warnings_name_their_cause() {
     };
     let large = document(&format!("pools:\n{}", (0..530).map(pool).collect::<String>()));
     says(
-        &["lint", "-f", &write("large.yaml", large.yaml().as_bytes())],
+        &["lint", "-f", &write("large.yaml", large.to_yaml().as_bytes())],
         "agents accept up to 8 MiB",
     );
 
     let run = |name: &str, arguments: &[&str]| {
-        let mut command = Command::new(program(name));
+        let mut command = Command::new(binary_path(name));
         command.args(arguments).env("HOME", &home);
-        let output = cluster.lab.node(LVS_1.0).namespace.inside(|| command.output()).unwrap();
+        let output = cluster.lab.node(LVS_1.0).namespace.run_inside(|| command.output()).unwrap();
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     };
     let empty = write("empty.pem", b"");
@@ -74,7 +75,7 @@ fn errors_and_warnings_name_their_cause() {
     // A real server passes no change on.
     let login = home.join("ann").display().to_string();
     let _made =
-        ctl.run(&["operator", "create", "ann", "--role", "admin", "-f", &login]).succeeded();
+        ctl.run(&["operator", "create", "ann", "--role", "admin", "-f", &login]).expect_success();
     run("lvsctl", &["login", &login]);
     for (agent, answer) in [("10.0.0.101:7400", "yes"), ("10.0.0.3:7400", "no")] {
         let said = run("lvsctl", &["auth", "can-i", "apply", "--endpoint", agent]);
@@ -97,9 +98,9 @@ fn errors_and_warnings_name_their_cause() {
 
 #[test]
 fn a_node_that_has_not_started_yet_is_no_alarm() {
-    let mut cluster = Cluster::fleet("strict", true);
-    cluster.admit(RS_2.0);
-    pace::throughout("no event", Duration::from_secs(6), || {
+    let mut cluster = Cluster::start_fleet("strict", true);
+    cluster.run_join_command(RS_2.0);
+    pace::assert_no_fault_for("no event", Duration::from_secs(6), || {
         Some(cluster.ctl(LVS_1.0).run(&["events"]).out)
             .filter(|all| all.contains("rs-2 is unreachable"))
     });

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
 use lvsmesh_tests::document::{Document, LVS_2, RS_1};
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::{Fleet, eventually};
 
 /// A shell on a terminal of its own, which `script` makes.
@@ -24,7 +24,7 @@ impl Shell {
         let home = &fleet.ctl.directory;
         let screen = home.join(shell.split(' ').next().expect("it has a name"));
         let command = format!("stty rows 50 cols 200; exec {shell}");
-        let programs = program("lvsctl");
+        let programs = binary_path("lvsctl");
         let programs = programs.parent().expect("it is in a directory").display();
         let path = std::env::var("PATH").unwrap_or_default();
         let mut script = Command::new("script");
@@ -32,7 +32,8 @@ impl Shell {
         script.current_dir(home).env_clear().env("HOME", home).env("TERM", "xterm");
         script.env("PATH", format!("{programs}:{path}")).env("PS1", "> ").env("LANG", "C.UTF-8");
         script.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut child = fleet.ctl.namespace.start(&mut script).expect("script is installed");
+        let mut child =
+            fleet.ctl.namespace.spawn_process(&mut script).expect("script is installed");
         let keys = child.stdin.take().expect("it is piped");
         let mut shell = Self { child, keys, screen, seen: 0 };
         shell.press(&format!("{set_up}; echo set''up\n"));
@@ -67,7 +68,7 @@ impl Shell {
 
     fn shows(&mut self, words: &[&str]) {
         let found = || words.iter().all(|word| self.news().contains(word)).then_some(());
-        if lvsmesh_tests::pace::within(Duration::from_secs(20), found).is_none() {
+        if lvsmesh_tests::pace::poll_until(Duration::from_secs(20), found).is_none() {
             panic!("{words:?} are not all in {:?}", self.news());
         }
         self.seen = std::fs::read(&self.screen).map_or(0, |screen| screen.len());

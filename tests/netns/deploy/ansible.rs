@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use lvsmesh_tests::machine::package;
+use lvsmesh_tests::machine::package_path;
 use lvsmesh_tests::site::Site;
 use serde_json::json;
 
@@ -39,7 +39,7 @@ fn control_node(site: &Site, down: &str, command: &str, arguments: &[&str]) -> (
         .expect("the directory is writable");
     let machines = tempfile::tempdir().expect("/tmp is writable");
     for node in site.lab.nodes().iter().filter(|it| !["client", down].contains(&it.name.as_str())) {
-        let init = site.machine(&node.name).init().to_string();
+        let init = site.machine(&node.name).init_pid().to_string();
         fs::write(machines.path().join(node.address.to_string()), init).expect("/tmp is writable");
     }
     let variables = json!({
@@ -64,7 +64,7 @@ fn control_node(site: &Site, down: &str, command: &str, arguments: &[&str]) -> (
         .output()
         .expect("Ansible is installed");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    lvsmesh_tests::pace::note(&text);
+    lvsmesh_tests::pace::log_line(&text);
     let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '-');
     assert!(
         words.all(|word| lvsmesh_agent::pki::join_token::JoinToken::read(word).is_err()),
@@ -91,53 +91,59 @@ fn the_role_passes_ansible_lint() {
 
 #[test]
 fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers() {
-    let site = Site::of(&FIVE[..2]);
+    let site = Site::boot_nodes(&FIVE[..2]);
     prepare(&site, format!("{ROOT}/target/previous/lvsmesh.deb").as_ref(), "");
     assert_eq!(unchanged(&site, &["--check"]), 0);
-    site.machine(A).succeed("! command -v lvs-agent");
+    site.machine(A).run_ok("! command -v lvs-agent");
     assert!(matches!(play(&site, "", &["--limit", FIRST]), (false, it) if it.contains(REFUSED)));
     assert!(matches!(play(&site, B, &[]), (false, it) if it.contains(REFUSED)));
-    site.machine(A).succeed("! lvs-agent in-fleet");
+    site.machine(A).run_ok("! lvs-agent in-fleet");
     assert_eq!(unchanged(&site, &[]), 0);
     let traffic = Traffic::start(&site);
     traffic.served_by("lvs");
     assert_eq!(unchanged(&site, &["--check"]), 2);
 
-    prepare(&site, &package(), "");
+    prepare(&site, &package_path(), "");
     // The watchdog would restart the agent after 30 s, which a play can take on a busy machine.
-    site.machine(B).succeed("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
+    site.machine(B).run_ok("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
     let (succeeded, output) = play(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]);
     assert!(!succeeded && output.contains(&format!("because {FIRST} failed")));
-    site.machine(B).succeed("pkill -CONT --exact lvs-agent");
-    site.machine(A)
-        .eventually(&format!("lvs-agent --version | grep 0.3.0; lvsctl status; {}", converged(2)));
+    site.machine(B).run_ok("pkill -CONT --exact lvs-agent");
+    site.machine(A).retry_until_ok(&format!(
+        "lvs-agent --version | grep 0.3.0; lvsctl status; {}",
+        converged(2)
+    ));
     traffic.served_by("lvs");
 
     let before = traffic.client.requests().len();
     assert_eq!(unchanged(&site, &[]), 0);
-    site.machine(A).eventually(&format!(
+    site.machine(A).retry_until_ok(&format!(
         "[ $(lvsctl status | grep -c ' {} *converged') = 2 ]",
         env!("CARGO_PKG_VERSION")
     ));
     traffic.served_by("lvs");
     // Each of the two handovers may break the one request that is under way.
     let errors: Vec<String> =
-        traffic.client.requests().drain(before..).filter_map(|it| it.answer.err()).collect();
+        traffic.client.requests().drain(before..).filter_map(|it| it.result.err()).collect();
     assert!(errors.len() <= 2, "{errors:?}");
     assert_eq!(unchanged(&site, &[]), 2);
 }
 
 #[test]
 fn five_nodes_are_built_from_nothing_and_a_reimaged_first_director_rejoins() {
-    let mut site = Site::of(&FIVE);
+    let mut site = Site::boot_nodes(&FIVE);
     let [.., third, first, second] =
         FIVE.map(|(name, address)| format!("    {name}: {{ ansible_host: {address} }}\n"));
-    prepare(&site, &package(), &format!("{third}lvsmesh_realservers:\n  hosts:\n{first}{second}"));
+    prepare(
+        &site,
+        &package_path(),
+        &format!("{third}lvsmesh_realservers:\n  hosts:\n{first}{second}"),
+    );
     assert_eq!([unchanged(&site, &[]), unchanged(&site, &[])], [0, 5]);
-    site.machine(A).eventually(&converged(5));
+    site.machine(A).retry_until_ok(&converged(5));
     site.reimage(A);
     assert_eq!(unchanged(&site, &["--limit", FIRST]), 0);
-    site.machine(A).eventually(&converged(5));
+    site.machine(A).retry_until_ok(&converged(5));
     Traffic::start(&site).served_by("lvs");
 }
 
@@ -158,12 +164,12 @@ fn install_collection(site: &Site) -> String {
 
 #[test]
 fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet() {
-    let site = Site::of(&FIVE[..2]);
+    let site = Site::boot_nodes(&FIVE[..2]);
     for name in [A, B] {
         // As Debian's installer writes it.
-        site.machine(name).succeed(&format!("echo 127.0.1.1 {name}.example.org >>/etc/hosts"));
+        site.machine(name).run_ok(&format!("echo 127.0.1.1 {name}.example.org >>/etc/hosts"));
     }
-    prepare(&site, &package(), "");
+    prepare(&site, &package_path(), "");
     let playbook = install_collection(&site);
     let expect = |succeeds: bool, arguments: &[&str], parts: &[&str]| {
         let (succeeded, output) = control_node(&site, "", &playbook, arguments);
@@ -174,7 +180,7 @@ fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet
     };
     expect(false, &["-e", "lvsmesh_address=client.example.org"], &["invalid lvsmesh_address"]);
     expect(true, &[], &[]);
-    site.machine(B).succeed("grep 'addresses = .\"192.168.3.102\"' /etc/lvsmesh/agent.toml");
+    site.machine(B).run_ok("grep 'addresses = .\"192.168.3.102\"' /etc/lvsmesh/agent.toml");
     let traffic = Traffic::start(&site);
     traffic.served_by("lvs");
 
@@ -198,21 +204,21 @@ fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet
     expect(false, &["-e", "lvsmesh_verify_retries=5"], &["VIP group b is not served"]);
     document("vrid: 51", "vrid: 52");
     expect(true, &[], &[]);
-    site.machine(A).succeed("lvsctl get | grep 'vrid: 52'; ! lvsctl status | grep confirm");
+    site.machine(A).run_ok("lvsctl get | grep 'vrid: 52'; ! lvsctl status | grep confirm");
 
     // The first director, through which the others would otherwise join.
-    site.machine(B).eventually("lvsctl failover --to lvs-2; lvsctl node remove lvs-1 --yes");
+    site.machine(B).retry_until_ok("lvsctl failover --to lvs-2; lvsctl node remove lvs-1 --yes");
     expect(false, &[], &["lvs-1 is not a member, according to lvs-2"]);
-    site.machine(A).succeed("systemctl stop lvs-agent && lvs-agent leave");
+    site.machine(A).run_ok("systemctl stop lvs-agent && lvs-agent leave");
     expect(true, &[], &[]);
-    site.machine(A).eventually(&converged(2));
+    site.machine(A).retry_until_ok(&converged(2));
 }
 
 #[test]
 fn a_primary_with_mandatory_tracking_is_restarted_only_with_consent() {
-    let site = Site::of(&FIVE[..2]);
-    prepare(&site, &package(), "");
-    site.machine(A).succeed("touch /etc/primary");
+    let site = Site::boot_nodes(&FIVE[..2]);
+    prepare(&site, &package_path(), "");
+    site.machine(A).run_ok("touch /etc/primary");
     let run = |comment: &str, consent: bool| {
         let item =
             "[track.script.primary]\ncommand = ['test', '-e', '/etc/primary']\nmandatory = true";
@@ -228,15 +234,15 @@ fn a_primary_with_mandatory_tracking_is_restarted_only_with_consent() {
     );
 
     // The other checks still apply.
-    site.machine(B).succeed("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
+    site.machine(B).run_ok("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
     assert!(!run("second", true).0);
-    site.machine(B).succeed("pkill -CONT --exact lvs-agent");
-    site.machine(A).succeed("grep first /etc/lvsmesh/agent.toml");
-    site.machine(A).eventually("lvsctl status");
+    site.machine(B).run_ok("pkill -CONT --exact lvs-agent");
+    site.machine(A).run_ok("grep first /etc/lvsmesh/agent.toml");
+    site.machine(A).retry_until_ok("lvsctl status");
 
     assert!(run("second", true).0);
     for name in [A, B] {
-        site.machine(name).succeed("grep second /etc/lvsmesh/agent.toml");
+        site.machine(name).run_ok("grep second /etc/lvsmesh/agent.toml");
     }
     Traffic::start(&site).served_by(A);
 }

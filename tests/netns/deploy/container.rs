@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use lvsmesh_tests::machine::package;
+use lvsmesh_tests::machine::package_path;
 use lvsmesh_tests::site::Site;
 
 use super::{A, B, FIVE, ROOT, Traffic, block, first_token, timing};
@@ -10,19 +10,22 @@ use super::{A, B, FIVE, ROOT, Traffic, block, first_token, timing};
 /// Starts the guide's pair, with HAProxy on the hosts but without a VIP. `engine` is `podman` or `docker`, and `setup`
 /// calls a function of the file `nested`.
 fn start_pair(engine: &str, setup: &str) -> Site {
-    let site = Site::of(&FIVE[..2]);
+    let site = Site::boot_nodes(&FIVE[..2]);
     let start = block("containers", "sh", usize::from(engine == "docker"));
     for name in [A, B] {
         let machine = site.machine(name);
-        std::fs::copy(package().with_extension("oci.tar"), machine.file("/root/lvsmesh_0.oci.tar"))
-            .expect("the image was built");
+        std::fs::copy(
+            package_path().with_extension("oci.tar"),
+            machine.host_path("/root/lvsmesh_0.oci.tar"),
+        )
+        .expect("the image was built");
         // A machine does not see this tree if that is below /tmp.
         let mut copy = Command::new("cp");
         copy.arg("-a").arg(format!("{ROOT}/tests/netns/deploy/nested"));
         copy.args((engine == "docker").then(|| format!("{ROOT}/target/peers/docker")));
-        assert!(copy.arg(machine.file("/root")).status().expect("cp starts").success());
+        assert!(copy.arg(machine.host_path("/root")).status().expect("cp starts").success());
         let config = block("containers", "toml", 0) + &timing();
-        machine.succeed(&format!(
+        machine.run_ok(&format!(
             r#". ./nested; {setup}
             printf '#!/bin/sh\nexec {engine} exec -i lvsmesh lvsctl "$@"\n' | install /dev/stdin /usr/local/bin/lvsctl
             printf 'listen web\n mode http\n bind :80\n http-request return content-type a/b string {name}\n' \
@@ -32,10 +35,10 @@ fn start_pair(engine: &str, setup: &str) -> Site {
             {start}"#
         ));
     }
-    let tokens = site.machine(A).succeed(&block("containers", "sh", 2).replace("podman", engine));
-    site.machine(B).succeed(&format!("echo {} >/etc/lvsmesh/join-token", first_token(&tokens)));
+    let tokens = site.machine(A).run_ok(&block("containers", "sh", 2).replace("podman", engine));
+    site.machine(B).run_ok(&format!("echo {} >/etc/lvsmesh/join-token", first_token(&tokens)));
     for name in [A, B] {
-        site.machine(name).eventually("curl -f 127.0.0.1:7402/readyz");
+        site.machine(name).retry_until_ok("curl -f 127.0.0.1:7402/readyz");
     }
     site
 }
@@ -44,30 +47,30 @@ fn tracks_haproxy_and_survives_a_reboot(engine: &str, setup: &str, runtime: &str
     let mut site = start_pair(engine, setup);
     let a = site.machine(A);
     let field = if engine == "docker" { "HostConfig.Runtime" } else { "OCIRuntime" };
-    a.succeed(&format!("{engine} inspect -f '{{{{.{field}}}}}' lvsmesh | grep -x {runtime}"));
-    a.succeed(&block("containers", "sh", 3).replace("podman", engine));
+    a.run_ok(&format!("{engine} inspect -f '{{{{.{field}}}}}' lvsmesh | grep -x {runtime}"));
+    a.run_ok(&block("containers", "sh", 3).replace("podman", engine));
     // It fails the test if two machines answer one request.
     let _capture = site.lab.capture();
     let traffic = Traffic::to_port(&site, 80);
     let move_back = |site: &Site| {
-        site.machine(B).eventually("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+        site.machine(B).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
         traffic.served_by(A);
     };
     move_back(&site);
-    a.eventually(NO_FINDINGS);
-    a.succeed("systemctl stop haproxy");
+    a.retry_until_ok(NO_FINDINGS);
+    a.run_ok("systemctl stop haproxy");
     traffic.served_by(B);
-    a.succeed("systemctl start haproxy");
+    a.run_ok("systemctl start haproxy");
     move_back(&site);
 
     let before = traffic.client.requests().len();
     site.reboot(A, |_| traffic.served_by(B));
     let errors: Vec<String> =
-        traffic.client.requests().drain(before..).filter_map(|it| it.answer.err()).collect();
+        traffic.client.requests().drain(before..).filter_map(|it| it.result.err()).collect();
     // The one request that is under way cannot follow the VIP.
     assert!(errors.len() <= 1 && !errors.concat().contains("refused"), "{errors:?}");
     move_back(&site);
-    site.machine(A).succeed("journalctl -b -1 -u lvsmesh-handover | grep Stopped");
+    site.machine(A).run_ok("journalctl -b -1 -u lvsmesh-handover | grep Stopped");
 }
 
 #[test]
@@ -130,25 +133,25 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
     let site = start_pair("podman", "use_podman runc");
     let (a, b) = (site.machine(A), site.machine(B));
     for machine in [a, b] {
-        std::fs::write(machine.file("/etc/lvsmesh/keepalived.conf"), KEEPALIVED).unwrap();
-        machine.succeed(
+        std::fs::write(machine.host_path("/etc/lvsmesh/keepalived.conf"), KEEPALIVED).unwrap();
+        machine.run_ok(
             "lvsctl import keepalived --node $(hostname)=/etc/lvsmesh/keepalived.conf --fleet web \
                --out /var/lib/lvsmesh/i
              sed -n '/^\\[/,$p' /var/lib/lvsmesh/i/*/agent.toml >>/etc/lvsmesh/agent.toml
              systemctl reload lvsmesh",
         );
     }
-    a.succeed("lvsctl apply -f /var/lib/lvsmesh/i/*.yaml; lvsctl fleet set no_quorum=auto");
+    a.run_ok("lvsctl apply -f /var/lib/lvsmesh/i/*.yaml; lvsctl fleet set no_quorum=auto");
     // It fails the test if two machines answer one request.
     let _capture = site.lab.capture();
     let traffic = Traffic::start(&site);
     let restore = || {
-        b.eventually("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+        b.retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
         traffic.served_by(A);
-        a.eventually("ip route | grep 203.0.113");
+        a.retry_until_ok("ip route | grep 203.0.113");
     };
     restore();
-    a.eventually(NO_FINDINGS);
+    a.retry_until_ok(NO_FINDINGS);
     for (fault, repair) in [
         ("touch /etc/lvsmesh/hang", "rm -f /etc/lvsmesh/hang; ! pgrep --runstates Z sleep"),
         (
@@ -160,10 +163,10 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
         // The guard kills it first.
         ("pkill -STOP -f '^lvs-agent run'", "! ip route | grep 203.0.113"),
     ] {
-        a.succeed(fault);
+        a.run_ok(fault);
         traffic.served_by(B);
-        b.succeed("curl -f 127.0.0.1:7402/healthz");
-        a.eventually(repair);
+        b.run_ok("curl -f 127.0.0.1:7402/healthz");
+        a.retry_until_ok(repair);
         restore();
     }
 }

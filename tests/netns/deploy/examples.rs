@@ -9,9 +9,9 @@ use super::{A, FIVE, block};
 
 #[test]
 fn each_guide_shows_real_output() {
-    let site = Site::of(&FIVE[..2]);
-    site.run(&(block("floating-ip", "sh", 0) + &block("floating-ip", "sh", 1)));
-    site.machine(A).eventually("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+    let site = Site::boot_nodes(&FIVE[..2]);
+    site.run_commands(&(block("floating-ip", "sh", 0) + &block("floating-ip", "sh", 1)));
+    site.machine(A).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
     let letters = |text: &str| text.replace(|it: char| !it.is_alphabetic(), "");
     let mut wrong = Vec::new();
     for guide in [
@@ -26,8 +26,8 @@ fn each_guide_shows_real_output() {
         for step in block(guide, "text", 0).split("$ ").skip(1) {
             let (command, expected) = step.split_once('\n').unwrap();
             let mut outputs = Vec::new();
-            let shown = pace::within(Duration::from_secs(10), || {
-                outputs.push(site.machine(A).succeed(&format!("{command} 2>&1 || true")));
+            let shown = pace::poll_until(Duration::from_secs(10), || {
+                outputs.push(site.machine(A).run_ok(&format!("{command} 2>&1 || true")));
                 (letters(outputs.last()?) == letters(expected)).then_some(())
             });
             wrong.extend(shown.is_none().then(|| format!("$ {command}\n{}", outputs[0])));

@@ -5,32 +5,32 @@ use std::time::Duration;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::eventually;
 use lvsmesh_tests::peers::Kubernetes;
-use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::site::Site;
 
 use super::{A, B, Traffic, block};
 
 #[test]
 fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() {
-    let site = Site::of(&[LVS_1, LVS_2, RS_1]);
-    site.run(&block("floating-ip", "sh", 0));
+    let site = Site::boot_nodes(&[LVS_1, LVS_2, RS_1]);
+    site.run_commands(&block("floating-ip", "sh", 0));
     for name in [A, B] {
-        site.machine(name).succeed(&format!(
+        site.machine(name).run_ok(&format!(
             "echo '{}' >>/etc/lvsmesh/agent.toml",
             block("kubernetes", "toml", 0)
         ));
     }
-    site.run(&block("floating-ip", "sh", 1).replace("--wait ready", ""));
+    site.run_commands(&block("floating-ip", "sh", 1).replace("--wait ready", ""));
     let (lab, traffic) = (&site.lab, Traffic::start(&site));
     traffic.served_by("lvs");
 
-    let certificate = Authority::new("etcd").node(&lab.directory(A), "etcd");
+    let certificate = CertificateAuthority::new("etcd").issue_node(&lab.directory(A), "etcd");
     let mut cluster = Kubernetes::start(lab, lab.node(A), &certificate);
     traffic.served_by(A);
 
     let run = |name: &str, lines: &str| {
         eventually(lines, Duration::from_secs(60), || {
-            Kubernetes::shell(&lab.directory(A), lab.node(name), lines)
+            Kubernetes::run_as_admin(&lab.directory(A), lab.node(name), lines)
         })
     };
     run(
@@ -40,7 +40,7 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
     );
     // The controller manager exits unless an API server is healthy within 10 s.
     run(A, "kubectl get --raw /readyz");
-    let _controllers = cluster.controller_manager();
+    let _controllers = cluster.start_controller_manager();
     let join = run(A, "kubeadm token create --print-join-command")
         .replace(" join ", " join phase preflight --ignore-preflight-errors all ");
     assert!(join.contains(&VIP.to_string()), "{join}");
@@ -53,11 +53,11 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
         }
     };
     works_everywhere();
-    let _second = cluster.api_server(lab.node(B));
+    let _second = cluster.start_api_server(lab.node(B));
 
     for name in [A, B] {
-        site.machine(name).succeed("mkdir -p /etc/lvsmesh/secrets");
-        let secrets = site.machine(name).file("/etc/lvsmesh");
+        site.machine(name).run_ok("mkdir -p /etc/lvsmesh/secrets");
+        let secrets = site.machine(name).host_path("/etc/lvsmesh");
         let recipe = block("discovery", "sh", 1).replace("/etc/lvsmesh", secrets.to_str().unwrap());
         // The account exists the second time.
         run(A, &format!("set +e\n{recipe}"));
@@ -66,11 +66,11 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
     // The service would need IPVS.
     let document = block("kubernetes", "yaml", 0);
     site.machine(A)
-        .succeed(&format!("echo '{document}' | sed '/^services/,$d' | lvsctl apply -f - --yes"));
+        .run_ok(&format!("echo '{document}' | sed '/^services/,$d' | lvsctl apply -f - --yes"));
 
-    site.machine(A).eventually("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
-    cluster.crash();
+    site.machine(A).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+    cluster.kill();
     traffic.served_by(B);
     works_everywhere();
-    site.machine(B).eventually("lvsctl status | grep 'ingress *kubernetes *1 *synced'");
+    site.machine(B).retry_until_ok("lvsctl status | grep 'ingress *kubernetes *1 *synced'");
 }

@@ -8,21 +8,21 @@ use lvsmesh_tests::pace;
 
 fn survives(name: &str) {
     let accident = ACCIDENTS.iter().find(|accident| accident.name == name).expect("it is listed");
-    let policy = if accident.majority { "strict" } else { "vrrp-fallback" };
+    let policy = if accident.keeps_quorum { "strict" } else { "vrrp-fallback" };
     let mut cluster = Cluster::new(Software::Lvsmesh(policy), pace::profile(), false);
     let _capture = cluster.lab.capture();
-    let clients = accident.stage(&mut cluster);
-    (accident.happen)(&mut cluster);
-    clients.await_answer_of(accident.survivor);
+    let clients = accident.set_up(&mut cluster);
+    (accident.inject_fault)(&mut cluster);
+    clients.wait_until_served_by(accident.expected_server);
     // Longer than a lease, and than a move to a better director takes.
-    pace::throughout("the VIP stays", Duration::from_secs(4), || {
-        clients.served_by().filter(|by| by != accident.survivor)
+    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(4), || {
+        clients.served_by().filter(|by| by != accident.expected_server)
     });
-    clients.await_answer_of(accident.survivor);
-    assert_eq!(accident.contradiction(&cluster, &clients), None);
+    clients.wait_until_served_by(accident.expected_server);
+    assert_eq!(accident.status_mismatch(&cluster, &clients), None);
     if cluster.agents.len() > 2 {
         // A member's adverts come from an address that no configuration lists.
-        let logged = cluster.agents[accident.survivor].logged();
+        let logged = cluster.agents[accident.expected_server].read_log();
         assert!(!logged.contains("VRRP advert from outside the fleet"), "{logged}");
     }
 }

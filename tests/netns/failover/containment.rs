@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2};
-use lvsmesh_tests::disk::Small;
+use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, VIP};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::{link, pace};
@@ -14,7 +14,7 @@ use super::partial_faults::{HOLDER, STANDBY, await_metric, serving, stays_on};
 const OTHER: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 150);
 
 fn apply(cluster: &Cluster, document: &Document) {
-    let _applied = cluster.ctl(HOLDER).apply(&document.yaml(), &[]).succeeded();
+    let _applied = cluster.ctl(HOLDER).apply(&document.to_yaml(), &[]).expect_success();
 }
 
 #[test]
@@ -23,10 +23,10 @@ fn an_unrelated_router_with_the_same_vrid_is_only_a_warning() {
     // keepalived restarts its timer at each advert that it rejects, so it must be faster than the fleet.
     let instance = Instance { priority: 250, ..Instance::backup(3, "0.2", &[OTHER.into()]) };
     let _neighbour = Keepalived::start(&cluster.lab, cluster.lab.node(RS_2.0), &[instance]);
-    cluster.await_output(HOLDER, "status", 0, "shares the VRID but none of the addresses");
+    cluster.wait_for_output(HOLDER, "status", 0, "shares the VRID but none of the addresses");
     stays_on(&clients, HOLDER);
     cluster.power_off(HOLDER);
-    clients.await_answer_of(STANDBY);
+    clients.wait_until_served_by(STANDBY);
 }
 
 fn one_address_is_in_use(attach: &'static str, witness: bool) {
@@ -35,15 +35,15 @@ fn one_address_is_in_use(attach: &'static str, witness: bool) {
         &cluster,
         &Document { attach, addresses: format!("{VIP}, {OTHER}"), ..cluster.document() },
     );
-    cluster.settle();
-    cluster.lab.on(RS_2.0, &format!("ip address add {OTHER}/32 dev eth0"));
+    cluster.converge_on_first_director();
+    cluster.lab.run_on(RS_2.0, &format!("ip address add {OTHER}/32 dev eth0"));
     cluster.power_off(HOLDER);
-    clients.await_answer_of(STANDBY);
+    clients.wait_until_served_by(STANDBY);
     let warning = format!("another host answers ARP or NDP for {OTHER}");
-    cluster.until(STANDBY, &warning, |status| status.complaints().contains(&warning));
+    cluster.wait_for_status(STANDBY, &warning, |status| status.all_warnings().contains(&warning));
     assert!(!link::has_address(&cluster.lab.node(STANDBY).namespace, "eth0", OTHER));
-    cluster.lab.on(RS_2.0, &format!("ip address del {OTHER}/32 dev eth0"));
-    NewClients::start(cluster.lab.node(CLIENT.0), OTHER).await_answer_of(STANDBY);
+    cluster.lab.run_on(RS_2.0, &format!("ip address del {OTHER}/32 dev eth0"));
+    NewClients::start(cluster.lab.node(CLIENT.0), OTHER).wait_until_served_by(STANDBY);
 }
 
 #[test]
@@ -60,14 +60,14 @@ fn a_conflict_affects_one_address_without_a_lease() {
 fn a_kernel_without_ipv6_still_serves_ipv4() {
     let (cluster, clients) = serving("strict", true);
     let disable = |name: &str, value: u8| {
-        cluster.lab.on(name, &format!("echo {value} >/proc/sys/net/ipv6/conf/lo/disable_ipv6"));
+        cluster.lab.run_on(name, &format!("echo {value} >/proc/sys/net/ipv6/conf/lo/disable_ipv6"));
     };
     DIRECTORS.iter().for_each(|name| disable(name, 1));
     apply(
         &cluster,
         &Document { addresses: format!("{VIP}, '2001:db8::100'"), ..cluster.document() },
     );
-    cluster.await_output(
+    cluster.wait_for_output(
         HOLDER,
         "status",
         3,
@@ -75,24 +75,27 @@ fn a_kernel_without_ipv6_still_serves_ipv4() {
     );
     stays_on(&clients, HOLDER);
     disable(STANDBY, 0);
-    clients.await_answer_of(STANDBY);
+    clients.wait_until_served_by(STANDBY);
 }
 
 #[test]
 fn a_virtual_mac_survives_reflected_frames_and_strict_rp_filter() {
     let (mut cluster, clients) = serving("auto", false);
-    apply(&cluster, &Document { vrrp: ", virtual_mac: true".into(), ..cluster.document() });
-    cluster.settle();
-    cluster.lab.at_switch(
+    apply(
+        &cluster,
+        &Document { extra_vrrp_keys: ", virtual_mac: true".into(), ..cluster.document() },
+    );
+    cluster.converge_on_first_director();
+    cluster.lab.run_on_switch(
         "bridge link | cut -d: -f2 | cut -d@ -f1 | xargs -n1 bridge link set hairpin on dev",
     );
     cluster.power_off(HOLDER);
-    clients.await_answer_of(STANDBY);
+    clients.wait_until_served_by(STANDBY);
     cluster
         .lab
-        .on(STANDBY, "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 >$file; done");
+        .run_on(STANDBY, "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 >$file; done");
     stays_on(&clients, STANDBY);
-    assert!(!cluster.agents[STANDBY].logged().contains("released the VIPs"));
+    assert!(!cluster.agents[STANDBY].read_log().contains("released the VIPs"));
 }
 
 #[test]
@@ -100,22 +103,22 @@ fn a_director_serves_with_a_full_run_directory_and_a_taken_metrics_port() {
     let (mut cluster, clients) = serving("strict", true);
     cluster.stop(STANDBY);
     let directory = cluster.lab.run_directory(STANDBY);
-    cluster.lab.on(STANDBY, &format!("find {} -mindepth 1 -delete", directory.display()));
-    let run = Small::replace(&directory, 64);
+    cluster.lab.run_on(STANDBY, &format!("find {} -mindepth 1 -delete", directory.display()));
+    let run = SmallDisk::mount_over(&directory, 64);
     run.fill();
     let taken = cluster
         .lab
         .node(STANDBY)
         .namespace
-        .inside(|| TcpListener::bind("127.0.0.1:7402"))
+        .run_inside(|| TcpListener::bind("127.0.0.1:7402"))
         .expect("it is free");
     cluster.start(STANDBY);
-    cluster.await_output(HOLDER, "status", 0, "cannot listen on listen.metrics");
+    cluster.wait_for_output(HOLDER, "status", 0, "cannot listen on listen.metrics");
     cluster.power_off(HOLDER);
     stays_on(&clients, STANDBY);
     drop(taken);
     await_metric(&cluster, STANDBY, "lvsmesh_holding 1");
-    let logged = cluster.agents[STANDBY].logged();
+    let logged = cluster.agents[STANDBY].read_log();
     assert!(!logged.contains("ERROR"), "{logged}");
 }
 
@@ -123,7 +126,7 @@ fn a_director_serves_with_a_full_run_directory_and_a_taken_metrics_port() {
 fn a_holder_without_free_descriptors_keeps_serving() {
     let (mut cluster, clients) = serving("auto", false);
     cluster.power_off(STANDBY);
-    cluster.lab.on(
+    cluster.lab.run_on(
         HOLDER,
         &format!("prlimit --pid {} --nofile=20:", cluster.agents[HOLDER].process().pid()),
     );
@@ -138,10 +141,10 @@ fn a_slow_netlink_call_neither_stalls_the_lease_nor_expires_the_address() {
     let namespace = &cluster.lab.node(HOLDER).namespace;
     let _slow =
         cluster.agents[HOLDER].delay_system_calls("renewal", "sendto", Duration::from_secs(5));
-    pace::throughout("the address stays", Duration::from_secs(7), || {
+    pace::assert_no_fault_for("the address stays", Duration::from_secs(7), || {
         (!link::has_address(namespace, "eth0", VIP)).then(|| "it is gone".to_owned())
     });
-    clients.await_answer_of(HOLDER);
+    clients.wait_until_served_by(HOLDER);
     // Only the renewal thread sets a lifetime of more than two seconds.
-    cluster.lab.on(HOLDER, "ip address show dev eth0 | grep -Eq 'valid_lft ([3-9]|10)sec'");
+    cluster.lab.run_on(HOLDER, "ip address show dev eth0 | grep -Eq 'valid_lft ([3-9]|10)sec'");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Software};
 use lvsmesh_tests::ctl::Status;
-use lvsmesh_tests::disk::Small;
+use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::peers::MailServer;
 use lvsmesh_tests::{eventually, pace};
@@ -18,25 +18,27 @@ fn backend(cluster: &Cluster) -> TcpListener {
         .lab
         .node(RS_2.0)
         .namespace
-        .inside(|| TcpListener::bind(BACKEND))
+        .run_inside(|| TcpListener::bind(BACKEND))
         .expect("the port is free")
 }
 
 /// Adds a checked pool with [`BACKEND`], and mail to the client's machine.
 fn apply_pool(cluster: &Cluster) {
     let mut document = cluster.document();
-    document.fleet += &format!(
+    document.extra_fleet_keys += &format!(
         ", notifications: {{ mail: {{ to: [ops@lab.test], from: lvs@lab.test, server: '{}:25' }} }}",
         CLIENT.1
     );
     let check = "{ kind: tcp, interval: 500ms, timeout: 2s, retries: 0 }";
-    let rest = format!(
+    let pools_and_services = format!(
         "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}], check: {check} }}]\n",
         RS_2.1
     );
-    let _applied =
-        cluster.ctl(LVS_1.0).apply(&Document { rest, ..document }.yaml(), &[]).succeeded();
-    cluster.settle();
+    let _applied = cluster
+        .ctl(LVS_1.0)
+        .apply(&Document { pools_and_services, ..document }.to_yaml(), &[])
+        .expect_success();
+    cluster.converge_on_first_director();
 }
 
 fn warns(text: &str) -> impl Fn(&Status) -> bool {
@@ -51,7 +53,7 @@ fn happens(cluster: &Cluster, name: &str, what: &str) -> String {
 
 #[test]
 fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_later() {
-    let mut cluster = Cluster::fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", false);
     let listener = backend(&cluster);
     apply_pool(&cluster);
     let server = MailServer::start(&cluster.lab, cluster.lab.node(CLIENT.0), None);
@@ -60,9 +62,13 @@ fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_lat
         |text: &str| eventually(text, Duration::from_secs(90), || (mails(text) > 0).then_some(()));
 
     cluster.power_off(LVS_1.0);
-    cluster.until(LVS_2.0, "it serves without the log", warns("apply only on this node"));
+    cluster.wait_for_status(LVS_2.0, "it serves without the log", warns("apply only on this node"));
     drop(listener);
-    cluster.until(LVS_2.0, "its check counts", warns("192.168.3.4:80 of pool web is down"));
+    cluster.wait_for_status(
+        LVS_2.0,
+        "its check counts",
+        warns("192.168.3.4:80 of pool web is down"),
+    );
     let drained = cluster.ctl(LVS_2.0).run(&["drain", BACKEND, "-m", "repair"]);
     assert!(
         drained.code == 0 && drained.err.contains("applies only on the holder lvs-2"),
@@ -77,14 +83,16 @@ fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_lat
     let events = happens(&cluster, LVS_1.0, "is drained by local/lvs-2: repair");
     assert!(events.contains(moved) && events.matches(down).count() == 1, "{events}");
     assert!(!events.contains("of pool web is up"), "{events}");
-    cluster.until(LVS_1.0, "nothing is local", |status| status.quorum && !warns("local")(status));
+    cluster.wait_for_status(LVS_1.0, "nothing is local", |status| {
+        status.quorum && !warns("local")(status)
+    });
     mailed("lvs-1 is reachable again");
     assert_eq!((mails(moved), mails(down)), (1, 1));
 }
 
 #[test]
 fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
-    let mut cluster = Cluster::fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", true);
     let _capture = cluster.lab.capture();
     let listener = backend(&cluster);
     apply_pool(&cluster);
@@ -92,7 +100,7 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
     cluster.stop(RS_1.0);
     cluster.slow_disk(LVS_1.0, Duration::from_secs(600));
     drop(listener);
-    cluster.until(
+    cluster.wait_for_status(
         LVS_2.0,
         "the standby shows the holder's result",
         warns("192.168.3.4:80 of pool web is down"),
@@ -103,32 +111,32 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
         "{drained:?}"
     );
     // Long enough for the standby to find the backend down too, which the log does not say.
-    pace::throughout("the VIP stays", Duration::from_secs(12), || {
+    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(12), || {
         clients.served_by().filter(|by| by != LVS_1.0)
     });
     let status = cluster.ctl(LVS_2.0).run(&["status"]).out;
     assert!(!status.contains("does not reach"), "{status}");
-    clients.await_answer_of(LVS_1.0);
+    clients.wait_until_served_by(LVS_1.0);
 
     cluster.start(RS_1.0);
-    clients.await_answer_of(LVS_2.0);
+    clients.wait_until_served_by(LVS_2.0);
     happens(&cluster, LVS_2.0, "is drained by local/lvs-2");
-    cluster.thaw();
-    cluster.until(LVS_1.0, "the old holder has caught up", |status| {
+    cluster.clear_disk_delays();
+    cluster.wait_for_status(LVS_1.0, "the old holder has caught up", |status| {
         status.leader == LVS_2.0 && !warns("log")(status)
     });
 }
 
 #[test]
 fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
-    let mut cluster = Cluster::fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", true);
     // Too small for the reserve.
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
         cluster.fill_disk(name, 4 << 10);
     }
     cluster.disks.values().for_each(|disk| disk.resize(5 << 10));
-    cluster.settle();
-    let handovers = || cluster.agents[LVS_1.0].logged().matches("it was handed over").count();
+    cluster.converge_on_first_director();
+    let handovers = || cluster.agents[LVS_1.0].read_log().matches("it was handed over").count();
     let before = handovers();
     cluster.disks.values().for_each(|disk| disk.fill());
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
@@ -137,91 +145,94 @@ fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
     assert_ne!(refused.code, 0, "{refused:?}");
     let servers: Vec<String> =
         (1..=9000).map(|port| format!("{{ address: 10.9.0.1, port: {port} }}")).collect();
-    let rest = format!("pools: [{{ name: bulk, real_servers: [{}] }}]\n", servers.join(", "));
-    let bulky = Document { rest, ..cluster.document() }.yaml();
+    let pools_and_services =
+        format!("pools: [{{ name: bulk, real_servers: [{}] }}]\n", servers.join(", "));
+    let bulky = Document { pools_and_services, ..cluster.document() }.to_yaml();
     assert_ne!(cluster.ctl(LVS_1.0).apply(&bulky, &["--timeout", "3s"]).code, 0);
-    cluster.until(LVS_2.0, "the status says why", warns("No space left on device"));
-    pace::throughout("the holder keeps the VIP", Duration::from_secs(4), || {
+    cluster.wait_for_status(LVS_2.0, "the status says why", warns("No space left on device"));
+    pace::assert_no_fault_for("the holder keeps the VIP", Duration::from_secs(4), || {
         (handovers() != before).then(|| "it handed over".to_owned())
     });
     eventually("the VIP is served", Duration::from_secs(5), || clients.served_by());
 
     cluster.disks.values().for_each(|disk| disk.resize(64 << 10));
-    cluster.until(LVS_2.0, "all have recovered", |status| status.quorum && !warns("log")(status));
-    cluster.settle();
+    cluster.wait_for_status(LVS_2.0, "all have recovered", |status| {
+        status.quorum && !warns("log")(status)
+    });
+    cluster.converge_on_first_director();
     cluster.power_off(LVS_1.0);
-    clients.await_answer_of(LVS_2.0);
+    clients.wait_until_served_by(LVS_2.0);
 }
 
 #[test]
 fn a_director_that_is_cut_off_is_named_and_refused_and_a_dead_network_is_an_outage() {
-    let cluster = Cluster::fleet("strict", true);
-    cluster.lab.cut(LVS_2.0);
-    cluster.until(
+    let cluster = Cluster::start_fleet("strict", true);
+    cluster.lab.cut_off(LVS_2.0);
+    cluster.wait_for_status(
         LVS_1.0,
         "the order has a reason",
         warns("director lvs-2 ranks below lvs-1: vips/web: neither the gateway"),
     );
-    cluster.until(
+    cluster.wait_for_status(
         LVS_1.0,
         "the adverts are missed",
         warns("lvs-2 receives no VRRP adverts from lvs-1"),
     );
     let refused = cluster.ctl(LVS_1.0).run(&["failover", "--to", LVS_2.0]);
     assert!(refused.code != 0 && refused.err.contains("neither the gateway"), "{refused:?}");
-    cluster.lab.restore(LVS_2.0);
-    cluster.until(LVS_1.0, "all is well", |status| status.warnings.is_empty());
+    cluster.lab.reconnect(LVS_2.0);
+    cluster.wait_for_status(LVS_1.0, "all is well", |status| status.warnings.is_empty());
 
     // The group has no service whose verdict would show this.
-    DIRECTORS.iter().for_each(|name| cluster.lab.cut(name));
+    DIRECTORS.iter().for_each(|name| cluster.lab.cut_off(name));
     eventually("status fails", Duration::from_secs(20), || {
         let run = cluster.ctl(LVS_1.0).run(&["status"]);
         (run.code == 3 && run.err.contains("VIP group web may be down: its holder")).then_some(())
     });
-    DIRECTORS.iter().for_each(|name| cluster.lab.restore(name));
-    cluster.until(LVS_1.0, "all is well again", |status| status.warnings.is_empty());
-    cluster.settle();
+    DIRECTORS.iter().for_each(|name| cluster.lab.reconnect(name));
+    cluster.wait_for_status(LVS_1.0, "all is well again", |status| status.warnings.is_empty());
+    cluster.converge_on_first_director();
 
     let ports = |state: &str| {
-        DIRECTORS
-            .iter()
-            .for_each(|name| cluster.lab.at_switch(&format!("ip link set eth2-{name} {state}")));
+        DIRECTORS.iter().for_each(|name| {
+            cluster.lab.run_on_switch(&format!("ip link set eth2-{name} {state}"))
+        });
     };
     ports("down");
-    cluster.until(
+    cluster.wait_for_status(
         LVS_1.0,
         "the group is named",
         warns("VIP group second is not served by its holder lvs-1"),
     );
     assert_eq!(cluster.ctl(LVS_1.0).run(&["status"]).code, 3);
     ports("up");
-    cluster.until(LVS_1.0, "all has recovered", |status| status.warnings.is_empty());
+    cluster.wait_for_status(LVS_1.0, "all has recovered", |status| status.warnings.is_empty());
 }
 
 #[test]
 fn a_stopped_director_of_a_strict_pair_gets_its_vote_back() {
-    let mut cluster = Cluster::fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", false);
     cluster.stop(LVS_1.0);
-    let status = cluster.until(
+    let status = cluster.wait_for_status(
         LVS_2.0,
         "the status says so",
         warns("director lvs-1 gave up its Raft vote when"),
     );
     assert!(status.quorum);
     cluster.start(LVS_1.0);
-    cluster.settle();
+    cluster.converge_on_first_director();
 }
 
 /// Restores the standby's data directory from an image that lacks a change, and runs its agent until that notices.
 fn restore_an_older_image(cluster: &mut Cluster) {
-    let data = cluster.agents[LVS_2.0].data();
+    let data = cluster.agents[LVS_2.0].data_directory();
     let image = data.with_extension("image");
     cluster.kill(LVS_2.0);
     assert!(
         Command::new("cp").arg("-a").args([&data, &image]).status().expect("cp runs").success()
     );
     cluster.start(LVS_2.0);
-    cluster.settle();
+    cluster.converge_on_first_director();
     apply_pool(cluster);
     cluster.kill(LVS_2.0);
     std::fs::remove_dir_all(&data).expect("the directory exists");
@@ -229,7 +240,7 @@ fn restore_an_older_image(cluster: &mut Cluster) {
 }
 
 fn refuses_to_run(cluster: &Cluster, why: &str) {
-    let output = cluster.agents[LVS_2.0].once(&["run"]);
+    let output = cluster.agents[LVS_2.0].run_subcommand(&["run"]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("older disk image") && said.contains(why), "{said}");
     assert!(!output.status.success() && !said.contains("panicked"), "{said}");
@@ -237,7 +248,7 @@ fn refuses_to_run(cluster: &Cluster, why: &str) {
 
 fn id(cluster: &Cluster, name: &str) -> u64 {
     cluster
-        .until(name, "it knows itself", |status| status.node(name).is_some())
+        .wait_for_status(name, "it knows itself", |status| status.node(name).is_some())
         .node(name)
         .expect("it is a member")
         .id
@@ -245,7 +256,7 @@ fn id(cluster: &Cluster, name: &str) -> u64 {
 
 #[test]
 fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id() {
-    let mut cluster = Cluster::fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let old = id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
@@ -255,12 +266,12 @@ fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id()
     refuses_to_run(&cluster, "cannot rejoin under a new ID: lvs-1");
 
     cluster.start(LVS_1.0);
-    cluster.until(LVS_1.0, "there is a leader", |status| status.quorum);
+    cluster.wait_for_status(LVS_1.0, "there is a leader", |status| status.quorum);
     cluster.start(LVS_2.0);
-    cluster.settle();
+    cluster.converge_on_first_director();
     assert!(id(&cluster, LVS_2.0) > old);
     cluster.power_off(LVS_1.0);
-    clients.await_answer_of(LVS_2.0);
+    clients.wait_until_served_by(LVS_2.0);
 }
 
 #[test]
@@ -272,50 +283,58 @@ fn so_does_one_of_two_voters() {
     restore_an_older_image(&mut cluster);
     refuses_to_run(&cluster, "to rejoin under a new ID");
     cluster.start(LVS_2.0);
-    cluster.settle();
+    cluster.converge_on_first_director();
     assert!(id(&cluster, LVS_2.0) > old);
 }
 
 #[test]
 fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
-    let mut cluster = Cluster::fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", false);
     let _capture = cluster.lab.capture();
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.power_off(LVS_2.0);
-    cluster.until(LVS_1.0, "it holds without a quorum", warns("apply only on this node"));
+    cluster.wait_for_status(LVS_1.0, "it holds without a quorum", warns("apply only on this node"));
     let refused = cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes"]);
     assert!(refused.code == 6 && refused.err.contains("--force"), "{refused:?}");
 
     let _removed =
-        cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes", "--force"]).succeeded();
+        cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes", "--force"]).expect_success();
     cluster.power_on(LVS_2.0);
     cluster.start(LVS_2.0);
     eventually("the old director learns that it is out", Duration::from_secs(30), || {
-        cluster.agents[LVS_2.0].logged().contains("was removed").then_some(())
+        cluster.agents[LVS_2.0].read_log().contains("was removed").then_some(())
     });
     cluster.stop(LVS_2.0);
-    cluster.agents[LVS_2.0].succeed(&["leave"]);
+    cluster.agents[LVS_2.0].run_subcommand_ok(&["leave"]);
     cluster.join(LVS_2.0);
-    cluster.settle();
+    cluster.converge_on_first_director();
     // It went from lease to fallback and back without releasing anything.
-    let logged = cluster.agents[LVS_1.0].logged();
+    let logged = cluster.agents[LVS_1.0].read_log();
     assert!(!logged.contains("released the VIPs that were held"), "{logged}");
-    clients.await_answer_of(LVS_1.0);
+    clients.wait_until_served_by(LVS_1.0);
     cluster.power_off(LVS_1.0);
-    clients.await_answer_of(LVS_2.0);
+    clients.wait_until_served_by(LVS_2.0);
 }
 
 #[test]
 fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
-    let mut cluster = Cluster::fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", true);
     let agent = &cluster.agents[LVS_2.0];
-    let config = std::fs::read_to_string(agent.config()).unwrap();
-    std::fs::write(agent.config(), config.replace("\"director\"", "\"director\", \"realserver\""))
-        .unwrap();
+    let config = std::fs::read_to_string(agent.config_path()).unwrap();
+    std::fs::write(
+        agent.config_path(),
+        config.replace("\"director\"", "\"director\", \"realserver\""),
+    )
+    .unwrap();
     let join = |cluster: &Cluster, roles: &str| {
-        let token = cluster.token(roles);
-        let output =
-            cluster.agents[LVS_2.0].once(&["join", "10.0.0.101", "--replace", "--token", &token]);
+        let token = cluster.create_join_token(roles);
+        let output = cluster.agents[LVS_2.0].run_subcommand(&[
+            "join",
+            "10.0.0.101",
+            "--replace",
+            "--token",
+            &token,
+        ]);
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let (joined, said) = join(&cluster, "director,realserver");
@@ -323,7 +342,7 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
     cluster.stop(LVS_2.0);
     assert!(!join(&cluster, "realserver").0);
     cluster.start(LVS_2.0);
-    cluster.settle();
+    cluster.converge_on_first_director();
     let doctor = cluster.ctl(LVS_2.0).run(&["doctor"]);
     assert!(doctor.out.contains("--replace"), "{doctor:?}");
 
@@ -331,65 +350,73 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
     let (joined, said) = join(&cluster, "director,realserver");
     assert!(joined, "{said}");
     cluster.start(LVS_2.0);
-    cluster.settle();
-    let status = cluster.until(LVS_1.0, "all is well", |status| status.warnings.is_empty());
+    cluster.converge_on_first_director();
+    let status =
+        cluster.wait_for_status(LVS_1.0, "all is well", |status| status.warnings.is_empty());
     assert_eq!(status.node(LVS_2.0).unwrap().roles, ["director", "realserver"]);
 }
 
 #[test]
 fn join_apply_and_doctor_say_what_a_crash_does_to_a_strict_pair() {
     const WARNING: &str = "under `strict` the VIPs then go down";
-    let mut cluster = Cluster::fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", false);
     let changed = Document { attach: "address", ..cluster.document() };
-    let applied = cluster.ctl(LVS_1.0).apply(&changed.yaml(), &[]);
+    let applied = cluster.ctl(LVS_1.0).apply(&changed.to_yaml(), &[]);
     assert!(applied.out.contains(WARNING), "{applied:?}");
     let doctor = cluster.ctl(LVS_1.0).run(&["doctor"]);
     assert!(doctor.out.contains("two voters lose quorum"), "{doctor:?}");
     cluster.stop(LVS_2.0);
-    let token = cluster.token("director");
-    let joined =
-        cluster.agents[LVS_2.0].once(&["join", "10.0.0.101", "--replace", "--token", &token]);
+    let token = cluster.create_join_token("director");
+    let joined = cluster.agents[LVS_2.0].run_subcommand(&[
+        "join",
+        "10.0.0.101",
+        "--replace",
+        "--token",
+        &token,
+    ]);
     assert!(String::from_utf8_lossy(&joined.stderr).contains(WARNING), "{joined:?}");
 }
 
 #[test]
 fn a_holder_with_a_fault_stays_if_all_disks_are_frozen() {
-    let mut cluster = Cluster::fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
         cluster.slow_disk(name, Duration::from_secs(600));
     }
-    cluster.lab.at_switch("ip link set eth2-lvs-1 down");
+    cluster.lab.run_on_switch("ip link set eth2-lvs-1 down");
     eventually("the move is refused", Duration::from_secs(30), || {
-        cluster.agents[LVS_1.0].logged().contains("it cannot win an election").then_some(())
+        cluster.agents[LVS_1.0].read_log().contains("it cannot win an election").then_some(())
     });
-    clients.await_answer_of(LVS_1.0);
-    cluster.thaw();
-    clients.await_answer_of(LVS_2.0);
+    clients.wait_until_served_by(LVS_1.0);
+    cluster.clear_disk_delays();
+    clients.wait_until_served_by(LVS_2.0);
 }
 
 #[test]
 fn a_director_starts_and_serves_on_a_read_only_disk() {
-    let mut cluster = Cluster::fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", false);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.power_off(LVS_1.0);
     cluster.stop(LVS_2.0);
-    let disk = Small::replace(&cluster.agents[LVS_2.0].data(), 64 << 10);
+    let disk = SmallDisk::mount_over(&cluster.agents[LVS_2.0].data_directory(), 64 << 10);
     disk.set_read_only(true);
     cluster.start(LVS_2.0);
-    clients.await_answer_of(LVS_2.0);
+    clients.wait_until_served_by(LVS_2.0);
 
     cluster.power_on(LVS_1.0);
     cluster.start(LVS_1.0);
-    cluster.until(LVS_2.0, "the status says why", warns("Read-only file system"));
+    cluster.wait_for_status(LVS_2.0, "the status says why", warns("Read-only file system"));
     disk.set_read_only(false);
-    cluster.until(LVS_2.0, "it has recovered", |status| status.quorum && !warns("log")(status));
+    cluster.wait_for_status(LVS_2.0, "it has recovered", |status| {
+        status.quorum && !warns("log")(status)
+    });
 }
 
 #[test]
 fn doctor_names_an_address_that_the_node_has_lost() {
-    let cluster = Cluster::fleet("strict", true);
-    cluster.lab.on(LVS_2.0, "ip address flush dev eth1; ip address add 10.0.0.202/24 dev eth1");
+    let cluster = Cluster::start_fleet("strict", true);
+    cluster.lab.run_on(LVS_2.0, "ip address flush dev eth1; ip address add 10.0.0.202/24 dev eth1");
     let doctor = cluster.ctl(LVS_2.0).run(&["doctor"]);
     assert!(doctor.out.contains("is registered with address 10.0.0.102"), "{doctor:?}");
 }
@@ -397,13 +424,13 @@ fn doctor_names_an_address_that_the_node_has_lost() {
 /// The lease thread lists addresses each second, and thousands took longer than a lease.
 #[test]
 fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let add = "for n in $(seq 3000); do echo address add 10.77.$((n / 250)).$((n % 250))/32 dev eth1; done | ip -batch -";
-    cluster.lab.on(LVS_1.0, add);
+    cluster.lab.run_on(LVS_1.0, add);
     let agent = &cluster.agents[LVS_1.0];
     let mut strace = Command::new("timeout");
     strace.args(["3", "strace", "-e", "trace=recvmsg,recvfrom", "-e", "verbose=none", "-p"]);
-    let traced = strace.arg(agent.thread("lease").file_name().unwrap()).output().unwrap();
+    let traced = strace.arg(agent.thread_proc_path("lease").file_name().unwrap()).output().unwrap();
     let calls = String::from_utf8_lossy(&traced.stderr);
     let received: u64 =
         calls.lines().filter_map(|line| line.rsplit_once("= ")?.1.parse::<u64>().ok()).sum();
@@ -413,58 +440,63 @@ fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
 
 #[test]
 fn a_change_on_trial_that_takes_a_vip_group_down_is_rolled_back_early() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
-    let broken = cluster.document().yaml().replace("interface: eth0", "interface: eth9");
-    let _applied = cluster.ctl(LVS_1.0).apply(&broken, &["--confirm-within", "1h"]).succeeded();
+    let broken = cluster.document().to_yaml().replace("interface: eth0", "interface: eth9");
+    let _applied =
+        cluster.ctl(LVS_1.0).apply(&broken, &["--confirm-within", "1h"]).expect_success();
     happens(&cluster, LVS_1.0, "VIP group web is down");
-    clients.await_answer_of(LVS_1.0);
+    clients.wait_until_served_by(LVS_1.0);
 }
 
 #[test]
 fn an_unusable_telemetry_variable_does_not_stop_the_agent() {
-    let mut cluster = Cluster::fleet("strict", false);
-    cluster.restart_with(LVS_2.0, "export OTEL_METRICS_EXPORTER=prometheus");
-    cluster.settle();
-    assert!(cluster.agents[LVS_2.0].logged().contains("OTEL_METRICS_EXPORTER=prometheus"));
+    let mut cluster = Cluster::start_fleet("strict", false);
+    cluster.restart_with_prelude(LVS_2.0, "export OTEL_METRICS_EXPORTER=prometheus");
+    cluster.converge_on_first_director();
+    assert!(cluster.agents[LVS_2.0].read_log().contains("OTEL_METRICS_EXPORTER=prometheus"));
 }
 
 #[test]
 fn a_health_check_that_cannot_run_is_a_warning_until_it_is_gone() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let check = "{ kind: command, command: absent, interval: 500ms }";
-    let rest = format!(
+    let pools_and_services = format!(
         "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}], check: {check} }}]\n",
         RS_2.1
     );
     let _applied = cluster
         .ctl(LVS_1.0)
-        .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
-        .succeeded();
-    cluster.until(LVS_2.0, "the status says so", warns("the health check of pool web cannot run"));
+        .apply(&Document { pools_and_services, ..cluster.document() }.to_yaml(), &[])
+        .expect_success();
+    cluster.wait_for_status(
+        LVS_2.0,
+        "the status says so",
+        warns("the health check of pool web cannot run"),
+    );
     assert!(cluster.ctl(LVS_1.0).run(&["doctor"]).out.contains("absent"));
     let _listener = backend(&cluster);
     apply_pool(&cluster);
-    cluster.until(LVS_2.0, "the warning is gone", |status| !warns("cannot run")(status));
+    cluster.wait_for_status(LVS_2.0, "the warning is gone", |status| !warns("cannot run")(status));
 }
 
 #[test]
 fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
-    let mut cluster = Cluster::fleet("auto", true);
+    let mut cluster = Cluster::start_fleet("auto", true);
     let run = |cluster: &Cluster, name: &str, line: &str| {
         cluster.ctl(name).run(&line.split(' ').collect::<Vec<_>>())
     };
     let servers =
         [1, 2, 3].map(|last| format!("{{ address: 10.9.0.{last}, port: 80 }}")).join(", ");
-    let rest = format!("pools: [{{ name: web, real_servers: [{servers}] }}]\n");
+    let pools_and_services = format!("pools: [{{ name: web, real_servers: [{servers}] }}]\n");
     let _applied = cluster
         .ctl(LVS_1.0)
-        .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
-        .succeeded();
-    cluster.settle();
+        .apply(&Document { pools_and_services, ..cluster.document() }.to_yaml(), &[])
+        .expect_success();
+    cluster.converge_on_first_director();
     cluster.power_off(LVS_2.0);
     cluster.kill(RS_1.0);
-    cluster.until(LVS_1.0, "it serves without the log", warns("apply only on this node"));
+    cluster.wait_for_status(LVS_1.0, "it serves without the log", warns("apply only on this node"));
     for line in [
         "drain 10.9.0.1",
         "drain 10.9.0.2",
@@ -478,14 +510,14 @@ fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
             "{line}: {local:?}"
         );
     }
-    cluster.lab.at_switch("ip link set eth1-lvs-1 down; ip link set eth2-lvs-1 down");
+    cluster.lab.run_on_switch("ip link set eth1-lvs-1 down; ip link set eth2-lvs-1 down");
     cluster.lab.unplug(LVS_1.0);
     cluster.power_on(LVS_2.0);
     cluster.start(LVS_2.0);
     cluster.start(RS_1.0);
-    cluster.until(LVS_2.0, "the others have a quorum", |status| status.quorum);
+    cluster.wait_for_status(LVS_2.0, "the others have a quorum", |status| status.quorum);
     for line in ["undrain 10.9.0.1", "drain 10.9.0.2", "override 10.9.0.1 --clear"] {
-        let _committed = run(&cluster, LVS_2.0, line).succeeded();
+        let _committed = run(&cluster, LVS_2.0, line).expect_success();
     }
 
     cluster.power_on(LVS_1.0);
@@ -503,14 +535,14 @@ fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
 
 #[test]
 fn a_drain_that_waits_in_the_journal_says_that_it_is_not_committed() {
-    let mut cluster = Cluster::fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", false);
     let listener = backend(&cluster);
     apply_pool(&cluster);
     cluster.slow_disk(LVS_1.0, Duration::from_secs(600));
     drop(listener);
     // The result reaches the journal after 500 ms, and the log counts as stalled after 4 s.
     eventually("the health check fails", Duration::from_secs(30), || {
-        cluster.agents[LVS_1.0].logged().contains("real server is down").then_some(())
+        cluster.agents[LVS_1.0].read_log().contains("real server is down").then_some(())
     });
     std::thread::sleep(Duration::from_secs(1));
     let drained = cluster.ctl(LVS_1.0).run(&["drain", BACKEND]);

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::ctl::FailbackStatus;
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, VIP};
-use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::probe::{Echo, Prober};
 use lvsmesh_tests::{Fleet, eventually, pace};
 
@@ -12,15 +12,15 @@ use lvsmesh_tests::{Fleet, eventually, pace};
 fn start(policy: &str) -> (Fleet, Vec<Echo>) {
     // Who holds is to change by the policy alone, and not because a busy machine was late with a beat.
     let options = Options { profile: "relaxed".to_owned(), ..Options::default() };
-    let fleet = Fleet::start_on(machines(), &options);
+    let fleet = Fleet::start_on(reference_lab(), &options);
     fleet.apply(&Document {
         attach: "responder",
-        fleet: format!(", {policy}"),
-        ..Document::vip_alone()
+        extra_fleet_keys: format!(", {policy}"),
+        ..Document::vip_only()
     });
     held_by(&fleet, LVS_1.0);
-    fleet.converged();
-    let echoes = fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
+    fleet.wait_until_converged();
+    let echoes = fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
     (fleet, echoes)
 }
 
@@ -30,17 +30,21 @@ fn holder(fleet: &Fleet) -> Option<(String, u64)> {
 }
 
 fn held_by(fleet: &Fleet, name: &str) -> u64 {
-    let status = fleet.until(&format!("{name} holds"), Duration::from_secs(30), |status| {
-        status.vips.iter().any(|vip| vip.holder == name && vip.also_on.is_empty())
-    });
+    let status =
+        fleet.wait_for_status(&format!("{name} holds"), Duration::from_secs(30), |status| {
+            status.vips.iter().any(|vip| vip.holder == name && vip.also_on.is_empty())
+        });
     status.vips[0].epoch
 }
 
 fn waits(fleet: &Fleet, what: &str) -> FailbackStatus {
-    let status =
-        fleet.until(&format!("it waits for `{what}`"), Duration::from_secs(30), |status| {
+    let status = fleet.wait_for_status(
+        &format!("it waits for `{what}`"),
+        Duration::from_secs(30),
+        |status| {
             status.vips.iter().any(|vip| vip.failback.as_ref().is_some_and(|f| f.waits_for == what))
-        });
+        },
+    );
     status.vips[0].failback.clone().expect("it was just there")
 }
 
@@ -55,8 +59,8 @@ fn never_leaves_the_vip_where_it_is() {
     let (mut fleet, _echoes) = start("failback: never");
     let epoch = lose_the_preferred(&mut fleet);
     fleet.agent_mut(LVS_1.0).start();
-    fleet.converged();
-    pace::throughout("the holder stays", Duration::from_secs(5), || {
+    fleet.wait_until_converged();
+    pace::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
         let now = holder(&fleet)?;
         (now != (LVS_2.0.to_owned(), epoch)).then(|| format!("{now:?} holds"))
     });
@@ -68,11 +72,11 @@ fn immediate_moves_it_back_without_losing_a_datagram() {
     lose_the_preferred(&mut fleet);
     let waiting = waits(&fleet, "fit");
     assert_eq!(waiting.to, LVS_1.0);
-    let shown = fleet.ctl.run(&["vip", "status"]).succeeded();
+    let shown = fleet.ctl.run(&["vip", "status"]).expect_success();
     assert!(shown.contains("failback to lvs-1 when it is eligible"), "{shown}");
     let prober = Prober::start(fleet.client(), VIP);
     eventually("the holder answers", Duration::from_secs(10), || {
-        (prober.answering(Duration::from_millis(200))? == LVS_2.0).then_some(())
+        (prober.current_responder(Duration::from_millis(200))? == LVS_2.0).then_some(())
     });
     let prober = {
         drop(prober);
@@ -82,11 +86,11 @@ fn immediate_moves_it_back_without_losing_a_datagram() {
     fleet.agent_mut(LVS_1.0).start();
     held_by(&fleet, LVS_1.0);
     eventually("the preferred one answers", Duration::from_secs(10), || {
-        (prober.answering(Duration::from_millis(200))? == LVS_1.0).then_some(())
+        (prober.current_responder(Duration::from_millis(200))? == LVS_1.0).then_some(())
     });
-    let silence = prober.longest_silence(began).expect("there were answers throughout");
+    let silence = prober.longest_outage(began).expect("there were answers throughout");
     let (sent, lost) = prober.finish();
-    pace::note(&format!("{lost} of {sent} datagrams lost, dark for {:?}", silence.length));
+    pace::log_line(&format!("{lost} of {sent} datagrams lost, dark for {:?}", silence.duration));
     assert_eq!(lost, 0, "of {sent}; the longest silence: {silence:?}");
     let status = fleet.ctl.status().expect("the fleet answers");
     assert_eq!(status.vips[0].failback, None, "the VIP is where it is preferred");
@@ -100,7 +104,7 @@ fn delayed_waits_for_its_span_and_says_so() {
     fleet.agent_mut(LVS_1.0).start();
     let waiting = waits(&fleet, "time");
     assert!((1..=5000).contains(&waiting.remaining_ms), "{waiting:?}");
-    let shown = fleet.ctl.run(&["status"]).succeeded();
+    let shown = fleet.ctl.run(&["status"]).expect_success();
     assert!(shown.contains("failback to lvs-1 in "), "{shown}");
     held_by(&fleet, LVS_1.0);
     // It cannot have been fit before it was started.
@@ -110,10 +114,10 @@ fn delayed_waits_for_its_span_and_says_so() {
 #[test]
 fn what_an_operator_moved_stays_until_the_preferred_one_was_down() {
     let (mut fleet, _echoes) = start("failback: immediate");
-    let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).succeeded();
+    let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
     let epoch = held_by(&fleet, LVS_2.0);
     assert_eq!(waits(&fleet, "operator").to, LVS_1.0);
-    pace::throughout("the holder stays", Duration::from_secs(5), || {
+    pace::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
         let now = holder(&fleet)?;
         (now != (LVS_2.0.to_owned(), epoch)).then(|| format!("{now:?} holds"))
     });

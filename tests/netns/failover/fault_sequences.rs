@@ -88,7 +88,7 @@ impl Site {
         let lab = &self.cluster.lab;
         for link in ["eth1", "eth2"] {
             let state = if self.has_carrier(machine, link) { "up" } else { "down" };
-            lab.at_switch(&format!("ip link set {link}-{machine} {state}"));
+            lab.run_on_switch(&format!("ip link set {link}-{machine} {state}"));
         }
         lab.set_port(machine, self.has_carrier(machine, "eth0"), !self.has(machine, Fault::Cut));
     }
@@ -99,7 +99,7 @@ impl Site {
         if conflicts || !self.faults.insert((machine, fault)) {
             return;
         }
-        pace::note(&format!("{machine}: {fault:?}"));
+        pace::log_line(&format!("{machine}: {fault:?}"));
         let agent = &self.cluster.agents[machine];
         match fault {
             Fault::Stopped => self.cluster.stop(machine),
@@ -107,15 +107,15 @@ impl Site {
             Fault::PoweredOff => self.cluster.power_off(machine),
             Fault::Paused => agent.process().signal(Signal::SIGSTOP),
             Fault::FrozenDisk => {
-                self.frozen.insert(machine, disk::slow(agent, Duration::from_secs(600)));
+                self.frozen.insert(machine, disk::delay_syncs(agent, Duration::from_secs(600)));
             }
             Fault::Unplugged(_) | Fault::Cut => self.wire(machine),
-            Fault::AddressLost => self.cluster.lab.on(machine, "ip -4 address flush dev eth2"),
+            Fault::AddressLost => self.cluster.lab.run_on(machine, "ip -4 address flush dev eth2"),
         }
     }
 
     fn repair(&mut self, (machine, fault): (&'static str, Fault)) {
-        pace::note(&format!("{machine}: no longer {fault:?}"));
+        pace::log_line(&format!("{machine}: no longer {fault:?}"));
         self.faults.remove(&(machine, fault));
         self.wire(machine);
         match fault {
@@ -124,7 +124,9 @@ impl Site {
                 let agent = self.cluster.agents.get_mut(machine).expect("it is a member");
                 agent.process().signal(Signal::SIGCONT);
                 // The guard kills a paused holder, and systemd would restart it.
-                pace::within(Duration::from_secs(1), || agent.start_again_if_ended().then_some(()));
+                pace::poll_until(Duration::from_secs(1), || {
+                    agent.restart_if_exited().then_some(())
+                });
             }
             Fault::FrozenDisk => drop(self.frozen.remove(machine)),
             Fault::Unplugged(_) | Fault::Cut => {}
@@ -132,7 +134,7 @@ impl Site {
                 let last = self.cluster.lab.node(machine).address.octets()[3];
                 self.cluster
                     .lab
-                    .on(machine, &format!("ip address add 192.168.4.{last}/24 dev eth2"));
+                    .run_on(machine, &format!("ip address add 192.168.4.{last}/24 dev eth2"));
             }
         }
     }
@@ -141,8 +143,8 @@ impl Site {
     fn attach_by(&self, attach: &'static str) {
         let Some(director) = self.running_directors().pop() else { return };
         let document = Document { attach, ..self.cluster.document() };
-        let code = self.cluster.ctl(director).apply(&document.yaml(), &["--timeout", "3s"]).code;
-        pace::note(&format!("{director}: apply `attach: {attach}` exits with {code}"));
+        let code = self.cluster.ctl(director).apply(&document.to_yaml(), &["--timeout", "3s"]).code;
+        pace::log_line(&format!("{director}: apply `attach: {attach}` exits with {code}"));
     }
 
     /// The more is broken, the likelier is a repair.
@@ -159,7 +161,7 @@ impl Site {
 
     fn running_directors(&self) -> Vec<&'static str> {
         let runs = |name: &&'static str| {
-            self.cluster.agents[*name].runs() && !self.has(name, Fault::Paused)
+            self.cluster.agents[*name].is_running() && !self.has(name, Fault::Paused)
         };
         DIRECTORS.into_iter().filter(runs).collect()
     }
@@ -184,7 +186,7 @@ impl Site {
                 return Some(format!("{vip} is not served"));
             }
         }
-        if !capture.answered_twice(VIP).is_empty() {
+        if !capture.double_answers(VIP).is_empty() {
             return Some(format!("two directors answer for {VIP}"));
         }
         let (vip, _) = self.clients.iter().find(|(_, clients)| clients.served_by().is_none())?;
@@ -198,13 +200,16 @@ impl Site {
 
     fn check(&self, also: impl Fn() -> Option<String>) {
         let mut last = None;
-        let settled = pace::within(Duration::from_secs(40), || {
+        let settled = pace::poll_until(Duration::from_secs(40), || {
             last = self.violation().or_else(&also);
             last.is_none().then_some(())
         });
         if settled.is_none() {
             for name in self.running_directors() {
-                pace::note(&format!("on {name}:\n{}", self.cluster.ctl(name).run(&["status"]).out));
+                pace::log_line(&format!(
+                    "on {name}:\n{}",
+                    self.cluster.ctl(name).run(&["status"]).out
+                ));
             }
             panic!("{}, with {:?}", last.unwrap_or_default(), self.faults);
         }
@@ -220,7 +225,7 @@ fn survives(witness: bool, seed: u64) {
     for _ in 0..rounds * 3 {
         for _ in 0..=random.below(3) {
             site.step(&mut random, &machines);
-            sleep(random.up_to(Duration::from_secs(2)));
+            sleep(random.duration_below(Duration::from_secs(2)));
         }
         site.check(|| None);
     }

@@ -14,20 +14,20 @@ pub(super) const STANDBY: &str = LVS_2.0;
 /// A fleet whose directors track an application, and its clients.
 pub(super) fn serving(policy: &'static str, witness: bool) -> (Cluster, NewClients) {
     let mut cluster = Cluster::new(Software::Lvsmesh(policy), pace::profile(), false);
-    DIRECTORS.iter().for_each(|name| cluster.set_application(name, true));
+    DIRECTORS.iter().for_each(|name| cluster.set_tracked_app_health(name, true));
     cluster.boot(witness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
-    clients.await_answer_of(HOLDER);
+    clients.wait_until_served_by(HOLDER);
     (cluster, clients)
 }
 
 /// That director serves, and nobody else does for longer than any takeover takes.
 pub(super) fn stays_on(clients: &NewClients, name: &str) {
-    clients.await_answer_of(name);
-    pace::throughout("the VIP stays", Duration::from_secs(5), || {
+    clients.wait_until_served_by(name);
+    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(5), || {
         clients.served_by().filter(|by| by != name)
     });
-    clients.await_answer_of(name);
+    clients.wait_until_served_by(name);
 }
 
 pub(crate) fn await_metric(cluster: &Cluster, name: &str, sample: &str) {
@@ -36,7 +36,9 @@ pub(crate) fn await_metric(cluster: &Cluster, name: &str, sample: &str) {
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
         stream.read_to_string(&mut page).ok().filter(|_| page.contains(sample))
     };
-    eventually(sample, Duration::from_secs(20), || cluster.lab.node(name).namespace.inside(scrape));
+    eventually(sample, Duration::from_secs(20), || {
+        cluster.lab.node(name).namespace.run_inside(scrape)
+    });
 }
 
 #[test]
@@ -44,26 +46,26 @@ fn adverts_alone_move_the_vip_in_both_directions_and_the_firewall_is_named() {
     let (cluster, clients) = serving("auto", false);
     let _capture = cluster.lab.capture();
     for name in DIRECTORS {
-        cluster.firewall(name, "meta l4proto { tcp, udp } th dport { 7400, 7401 }");
+        cluster.drop_incoming(name, "meta l4proto { tcp, udp } th dport { 7400, 7401 }");
     }
-    cluster.await_output(
+    cluster.wait_for_output(
         STANDBY,
         "doctor --all",
         3,
         "its agent sends VRRP adverts, but its gRPC port",
     );
-    cluster.await_output(
+    cluster.wait_for_output(
         HOLDER,
         "doctor",
         3,
         "lvs-2 answers ping, but TCP 10.0.0.102:7400 is blocked",
     );
-    cluster.set_application(HOLDER, false);
-    clients.await_answer_of(STANDBY);
-    cluster.set_application(HOLDER, true);
+    cluster.set_tracked_app_health(HOLDER, false);
+    clients.wait_until_served_by(STANDBY);
+    cluster.set_tracked_app_health(HOLDER, true);
     stays_on(&clients, STANDBY);
-    cluster.set_application(STANDBY, false);
-    clients.await_answer_of(HOLDER);
+    cluster.set_tracked_app_health(STANDBY, false);
+    clients.wait_until_served_by(HOLDER);
 }
 
 #[test]
@@ -71,10 +73,10 @@ fn a_standby_with_a_frozen_disk_preempts_and_gets_the_lease_when_it_recovers() {
     let (mut cluster, clients) = serving("auto", false);
     let _capture = cluster.lab.capture();
     cluster.slow_disk(STANDBY, Duration::from_secs(600));
-    cluster.set_application(HOLDER, false);
+    cluster.set_tracked_app_health(HOLDER, false);
     stays_on(&clients, STANDBY);
-    cluster.thaw();
-    cluster.until(HOLDER, "it has the lease", |it| {
+    cluster.clear_disk_delays();
+    cluster.wait_for_status(HOLDER, "it has the lease", |it| {
         it.vips[0].holder == STANDBY && it.vips[0].authority == "lease"
     });
 }
@@ -82,14 +84,14 @@ fn a_standby_with_a_frozen_disk_preempts_and_gets_the_lease_when_it_recovers() {
 #[test]
 fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
     let (cluster, clients) = serving("auto", false);
-    cluster.firewall(STANDBY, "tcp dport 7400");
-    cluster.await_output(
+    cluster.drop_incoming(STANDBY, "tcp dport 7400");
+    cluster.wait_for_output(
         HOLDER,
         "doctor --all",
         3,
         "its agent sends lease datagrams, but its gRPC port",
     );
-    cluster.lab.cut(HOLDER);
+    cluster.lab.cut_off(HOLDER);
     stays_on(&clients, STANDBY);
 }
 
@@ -97,9 +99,9 @@ fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
 fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
     let (cluster, clients) = serving("strict", true);
     let _capture = cluster.lab.capture();
-    cluster.firewall(HOLDER, "ip saddr 10.0.0.102");
-    cluster.firewall(STANDBY, "ip saddr 10.0.0.101");
-    cluster.set_application(HOLDER, false);
+    cluster.drop_incoming(HOLDER, "ip saddr 10.0.0.102");
+    cluster.drop_incoming(STANDBY, "ip saddr 10.0.0.101");
+    cluster.set_tracked_app_health(HOLDER, false);
     stays_on(&clients, STANDBY);
 }
 
@@ -107,12 +109,12 @@ fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
 fn one_way_loss(faulty: &str, deaf: bool) {
     let (cluster, clients) = serving("auto", false);
     cluster.lab.unplug(GATEWAY.0);
-    cluster.lab.at_switch("ip link set br-eth1 down");
+    cluster.lab.run_on_switch("ip link set br-eth1 down");
     stays_on(&clients, HOLDER);
-    cluster.lab.half_cut(faulty, deaf);
+    cluster.lab.cut_one_way(faulty, deaf);
     stays_on(&clients, if faulty == HOLDER { STANDBY } else { HOLDER });
     assert_eq!(
-        cluster.agents[STANDBY].logged().contains("holding the VIPs without a quorum"),
+        cluster.agents[STANDBY].read_log().contains("holding the VIPs without a quorum"),
         faulty == HOLDER
     );
 }
@@ -141,12 +143,12 @@ fn without_a_gateway_a_standby_that_cannot_send_takes_nothing() {
 fn a_lost_default_route_moves_the_vip_and_one_in_a_policy_table_counts() {
     let (cluster, clients) = serving("strict", true);
     let policy = "ip route add default via 192.168.3.1 table 9; ip route add 192.168.3.0/24 dev eth0 table 9";
-    cluster.lab.on(
+    cluster.lab.run_on(
         STANDBY,
         &format!("{policy}; ip rule add from 192.168.3.0/24 table 9; ip route del default"),
     );
     stays_on(&clients, HOLDER);
-    cluster.lab.on(HOLDER, "ip route del default");
+    cluster.lab.run_on(HOLDER, "ip route del default");
     stays_on(&clients, STANDBY);
 }
 
@@ -154,24 +156,24 @@ fn a_lost_default_route_moves_the_vip_and_one_in_a_policy_table_counts() {
 fn a_failing_tracked_item_is_reported_everywhere_and_blocks_maintenance() {
     let (cluster, _clients) = serving("auto", false);
     await_metric(&cluster, HOLDER, r#"lvsmesh_vip_verdict{vip="web",verdict="serving"} 1"#);
-    cluster.set_application(STANDBY, false);
-    cluster.await_output(HOLDER, "node can-stop lvs-1", 3, "the standby is not ready");
-    cluster.await_output(
+    cluster.set_tracked_app_health(STANDBY, false);
+    cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 3, "the standby is not ready");
+    cluster.wait_for_output(
         STANDBY,
         "node remove lvs-1 --yes",
         1,
         "removing lvs-1 would cause an outage",
     );
-    cluster.await_output(HOLDER, "doctor lvs-2", 3, "[tracking]");
-    cluster.await_output(HOLDER, "events -o json", 0, "tracking-failed");
+    cluster.wait_for_output(HOLDER, "doctor lvs-2", 3, "[tracking]");
+    cluster.wait_for_output(HOLDER, "events -o json", 0, "tracking-failed");
     await_metric(&cluster, STANDBY, r#"lvsmesh_track_failing{item="app"} 1"#);
 
-    cluster.set_application(HOLDER, false);
-    cluster.await_output(STANDBY, "status", 3, "VIP group web may be down: on the holder");
+    cluster.set_tracked_app_health(HOLDER, false);
+    cluster.wait_for_output(STANDBY, "status", 3, "VIP group web may be down: on the holder");
     await_metric(&cluster, HOLDER, r#"lvsmesh_vip_verdict{vip="web",verdict="unknown"} 1"#);
-    DIRECTORS.iter().for_each(|name| cluster.set_application(name, true));
-    cluster.await_output(HOLDER, "events -o json", 0, "tracking-recovered");
-    cluster.await_output(HOLDER, "node can-stop lvs-1", 0, "can be stopped");
+    DIRECTORS.iter().for_each(|name| cluster.set_tracked_app_health(name, true));
+    cluster.wait_for_output(HOLDER, "events -o json", 0, "tracking-recovered");
+    cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 0, "can be stopped");
 }
 
 #[test]
@@ -179,36 +181,36 @@ fn an_idle_standby_notices_its_frozen_disk() {
     let (mut cluster, clients) = serving("strict", true);
     stays_on(&clients, HOLDER);
     cluster.slow_disk(STANDBY, Duration::from_secs(600));
-    cluster.await_output(HOLDER, "node can-stop lvs-1", 3, "no director would reach a majority");
+    cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 3, "no director would reach a majority");
 }
 
 #[test]
 fn a_drained_director_holds_only_while_no_other_can_serve() {
     let (mut cluster, clients) = serving("auto", false);
     let _capture = cluster.lab.capture();
-    cluster.await_output(HOLDER, "drain --director lvs-1 --wait", 0, "VIP group web, second");
+    cluster.wait_for_output(HOLDER, "drain --director lvs-1 --wait", 0, "VIP group web, second");
     DIRECTORS.iter().rev().for_each(|name| cluster.stop(name));
     cluster.start(HOLDER);
-    clients.await_answer_of(HOLDER);
+    clients.wait_until_served_by(HOLDER);
     cluster.start(STANDBY);
-    clients.await_answer_of(STANDBY);
-    cluster.await_output(HOLDER, "status", 0, "director lvs-1 ranks below lvs-2: it is drained");
-    cluster.await_output(HOLDER, "failover --to lvs-1", 1, "it is drained");
+    clients.wait_until_served_by(STANDBY);
+    cluster.wait_for_output(HOLDER, "status", 0, "director lvs-1 ranks below lvs-2: it is drained");
+    cluster.wait_for_output(HOLDER, "failover --to lvs-1", 1, "it is drained");
     for (works, holder) in [(false, HOLDER), (true, STANDBY)] {
-        cluster.set_application(STANDBY, works);
-        clients.await_answer_of(holder);
+        cluster.set_tracked_app_health(STANDBY, works);
+        clients.wait_until_served_by(holder);
     }
-    cluster.await_output(HOLDER, "undrain --director lvs-1", 0, "is not drained");
-    cluster.settle();
+    cluster.wait_for_output(HOLDER, "undrain --director lvs-1", 0, "is not drained");
+    cluster.converge_on_first_director();
 }
 
 #[test]
 fn the_standby_of_a_pair_does_not_wait_for_missed_adverts() {
     let (mut cluster, clients) = serving("auto", false);
-    let slow = Document { advert_interval: "200s", ..cluster.document() }.yaml();
-    let applied = cluster.ctl(HOLDER).apply(&slow, &[]).succeeded();
+    let slow = Document { advert_interval: "200s", ..cluster.document() }.to_yaml();
+    let applied = cluster.ctl(HOLDER).apply(&slow, &[]).expect_success();
     assert!(!applied.contains("no_quorum"), "{applied}");
     stays_on(&clients, HOLDER);
     cluster.power_off(HOLDER);
-    clients.await_answer_of(STANDBY);
+    clients.wait_until_served_by(STANDBY);
 }

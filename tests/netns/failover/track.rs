@@ -13,45 +13,50 @@ fn the_vips_leave_a_director_whose_program_fails_unless_it_fails_everywhere() {
     let passes = |name: &str| std::fs::remove_file(directory.join(name)).unwrap();
     for name in [LVS_2.0, LVS_1.0] {
         let file = directory.join(name);
-        fleet.agent(name).configure(&format!(
+        fleet.agent(name).append_config(&format!(
             "[track]\nuser = 'root'\ninterval = '500ms'\ncommands.uplink = ['/bin/sh', '-c', '! cat $0', {file:?}]\n"
         ));
         fleet.agent_mut(name).restart();
     }
-    fleet.apply(&Document { fleet: ", failback: immediate".into(), ..Document::vip_alone() });
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document {
+        extra_fleet_keys: ", failback: immediate".into(),
+        ..Document::vip_only()
+    });
+    fleet.wait_until_held_by(LVS_1.0);
     let why = "a tracked program fails: `uplink`: exit status: 1: no uplink";
 
     fails(LVS_2.0);
     fails(LVS_1.0);
-    fleet.until("both directors say why", Duration::from_secs(20), |status| {
+    fleet.wait_for_status("both directors say why", Duration::from_secs(20), |status| {
         [LVS_1.0, LVS_2.0]
             .iter()
-            .all(|name| status.complaints().contains(&format!("{name}: {why}")))
+            .all(|name| status.all_warnings().contains(&format!("{name}: {why}")))
     });
-    pace::throughout("the VIP stays", Duration::from_secs(3), || {
-        Some(fleet.attached()).filter(|on| *on != [LVS_1.0]).map(|on| format!("it is on {on:?}"))
+    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(3), || {
+        Some(fleet.nodes_with_vip())
+            .filter(|on| *on != [LVS_1.0])
+            .map(|on| format!("it is on {on:?}"))
     });
 
     passes(LVS_2.0);
-    fleet.held_by(LVS_2.0);
+    fleet.wait_until_held_by(LVS_2.0);
     pace::eventually("an event says why it moved", Duration::from_secs(20), || {
         fleet.ctl.run(&["events"]).out.contains(&format!("on lvs-1 {why}")).then_some(())
     });
     let refused = fleet.ctl.run(&["failover", "--to", LVS_1.0]);
     assert!(refused.code != 0 && refused.err.contains(why), "{}", refused.err);
-    fleet.until("the failback waits for it", Duration::from_secs(20), |status| {
+    fleet.wait_for_status("the failback waits for it", Duration::from_secs(20), |status| {
         status.vips.iter().filter_map(|vip| vip.failback.as_ref()).any(|it| it.reason.contains(why))
     });
 
     passes(LVS_1.0);
-    fleet.held_by(LVS_1.0);
+    fleet.wait_until_held_by(LVS_1.0);
 
     // Better a director whose program fails than none.
     fails(LVS_2.0);
-    fleet.until("it is noticed", Duration::from_secs(20), |status| {
-        status.complaints().contains(why)
+    fleet.wait_for_status("it is noticed", Duration::from_secs(20), |status| {
+        status.all_warnings().contains(why)
     });
     fleet.kill(LVS_1.0);
-    fleet.held_by(LVS_2.0);
+    fleet.wait_until_held_by(LVS_2.0);
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use lvsmesh_core::vrrp::no_quorum_fallback::MIN_QUORUM_TIMEOUT;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::fleet::{Fleet, Options, machines};
+use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
 use lvsmesh_tests::probe::Echo;
-use lvsmesh_tests::watcher::{Claim, Mark, Watcher, Way};
+use lvsmesh_tests::watcher::{Claim, ClaimKind, Mark, Watcher};
 use lvsmesh_tests::{eventually, scaled};
 
 /// Longer than it takes to take a VIP that nobody holds: VRRP's time with adverts once a second, twenty questions.
@@ -43,16 +43,20 @@ impl Site {
     }
 
     fn with(attach: &'static str, promise: Promise, two: bool, arbiter: Ipv4Addr) -> Self {
-        let fleet = Fleet::start_on(machines(), &Options { two, pure: true, ..Options::default() });
+        let fleet = Fleet::start_on(
+            reference_lab(),
+            &Options { without_witness: two, dedicated_directors: true, ..Options::default() },
+        );
         let document = Document {
             attach,
-            fleet: format!(", no_quorum: {}", promise.word),
-            vip: format!("\n    arbiters: [{arbiter}]"),
-            ..Document::vip_alone()
+            extra_fleet_keys: format!(", no_quorum: {}", promise.word),
+            extra_vip_keys: format!("\n    arbiters: [{arbiter}]"),
+            ..Document::vip_only()
         };
         fleet.apply(&document);
-        fleet.converged();
-        let echoes = fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
+        fleet.wait_until_converged();
+        let echoes =
+            fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let watcher = Watcher::start(&fleet.lab, fleet.client(), VIP);
         let begun = watcher.mark();
         let site = Self { watcher, _echoes: echoes, fleet, promise, begun };
@@ -75,7 +79,7 @@ impl Site {
         });
         let mark = self.watcher.mark();
         sleep(scaled(LONG_ENOUGH));
-        assert_eq!(self.watcher.since(mark).runs(), vec![], "{:?}", self.promise);
+        assert_eq!(self.watcher.since(mark).claim_runs(), vec![], "{:?}", self.promise);
     }
 
     /// A node goes on answering as if nothing had happened.
@@ -89,7 +93,7 @@ impl Site {
     /// What the last node that runs says of the VIP.
     fn held_by(&self, name: &str, authority: &str, quorum: bool) {
         let what = format!("{name} holds by {authority}");
-        self.fleet.until(&what, Duration::from_secs(40), |status| {
+        self.fleet.wait_for_status(&what, Duration::from_secs(40), |status| {
             let vip = status.vips.first();
             let held = vip.is_some_and(|vip| vip.holder == name && vip.authority == authority);
             let warned = status.warnings.iter().any(|line| line.starts_with("DEGRADED"));
@@ -110,8 +114,8 @@ impl Site {
 
     /// A change needs a majority under each policy.
     fn refuses_changes(&self) {
-        let document = Document { addresses: "192.168.3.99".into(), ..Document::vip_alone() };
-        let run = self.fleet.ctl.apply(&document.yaml(), &["-m", "without a majority"]);
+        let document = Document { addresses: "192.168.3.99".into(), ..Document::vip_only() };
+        let run = self.fleet.ctl.apply(&document.to_yaml(), &["-m", "without a majority"]);
         assert_eq!(run.code, 6, "{run:?}");
     }
 }
@@ -119,7 +123,7 @@ impl Site {
 /// Who answered ARP requests since then, each once for each unbroken run.
 fn answering(watcher: &Watcher, mark: Mark) -> Vec<String> {
     let claims: Vec<Claim> = watcher.since(mark).claims;
-    let answers = claims.into_iter().filter(|claim| matches!(claim.way, Way::Answer(_)));
+    let answers = claims.into_iter().filter(|claim| matches!(claim.way, ClaimKind::Answer(_)));
     let mut runs: Vec<String> = answers.map(|claim| claim.by).collect();
     runs.dedup();
     runs
@@ -145,13 +149,13 @@ fn lost_and_found(attach: &'static str, promise: Promise, two: bool) {
         site.told(&[LVS_1.0]);
     } else {
         // Either may lead first; the move is an operator's.
-        site.fleet.until("somebody holds", Duration::from_secs(40), |status| {
+        site.fleet.wait_for_status("somebody holds", Duration::from_secs(40), |status| {
             status.quorum && status.vips.first().is_some_and(|vip| !vip.holder.is_empty())
         });
-        let _moved = site.fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
+        let _moved = site.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
         site.held_by(LVS_1.0, "lease", true);
     }
-    site.fleet.until("all vote", Duration::from_secs(40), |status| {
+    site.fleet.wait_for_status("all vote", Duration::from_secs(40), |status| {
         status.nodes.iter().all(|node| node.reachable && node.raft != "learner")
     });
 
@@ -174,7 +178,7 @@ fn lost_and_found(attach: &'static str, promise: Promise, two: bool) {
     } else {
         site.dark();
         site.start_agents(lost);
-        site.fleet.until("somebody holds", Duration::from_secs(40), |status| {
+        site.fleet.wait_for_status("somebody holds", Duration::from_secs(40), |status| {
             status.quorum && status.vips.first().is_some_and(|vip| !vip.holder.is_empty())
         });
     }
@@ -240,12 +244,12 @@ fn two_directors_and_a_witness_with_an_address_strict() {
 #[test]
 fn a_split_of_the_control_plane_doubles_nobody() {
     let site = Site::start(FALLBACK, false, CLIENT.1);
-    site.fleet.lab.control_cut(LVS_1.0, CLIENT.1);
+    site.fleet.lab.cut_control_plane(LVS_1.0, CLIENT.1);
     // It goes on without a quorum until the new holder has told it, and not a moment longer.
     site.answered_by(LVS_2.0);
     site.goes_on(LVS_2.0);
     site.told(&[LVS_1.0, LVS_2.0]);
-    let logged = site.fleet.agent(LVS_1.0).logged();
+    let logged = site.fleet.agent(LVS_1.0).read_log();
     assert!(
         logged.contains("holding the VIPs without a quorum"),
         "it was sticky in between: {logged}"
@@ -254,8 +258,8 @@ fn a_split_of_the_control_plane_doubles_nobody() {
     // And it takes nothing, however long it hears of no majority: it hears the holder's adverts.
     sleep(scaled(MIN_QUORUM_TIMEOUT));
     site.goes_on(LVS_2.0);
-    site.fleet.lab.mend();
-    site.fleet.until("all three answer", Duration::from_secs(40), |status| {
+    site.fleet.lab.clear_switch_filter();
+    site.fleet.wait_for_status("all three answer", Duration::from_secs(40), |status| {
         status.quorum && status.nodes.iter().all(|node| node.reachable)
     });
     site.goes_on(LVS_2.0);
@@ -266,26 +270,27 @@ fn a_split_of_the_control_plane_doubles_nobody() {
 #[test]
 fn a_holder_that_is_cut_off_from_everybody_is_replaced_and_releases() {
     let site = Site::start(FALLBACK, true, CLIENT.1);
-    site.fleet.lab.cut(LVS_1.0);
+    site.fleet.lab.cut_off(LVS_1.0);
     site.answered_by(LVS_2.0);
     site.held_by(LVS_2.0, "vrrp-fallback", false);
     site.told(&[LVS_1.0, LVS_2.0]);
     eventually("lvs-1 has released", Duration::from_secs(5), || {
         site.fleet
             .agent(LVS_1.0)
-            .logged()
+            .read_log()
             .contains("released the VIPs that were held")
             .then_some(())
     });
-    site.fleet.lab.restore(LVS_1.0);
+    site.fleet.lab.reconnect(LVS_1.0);
     // lvs-1 may campaign before it has heard an advert of lvs-2, and then gets the VIP back.
-    let status = site.fleet.until("somebody holds by lease", Duration::from_secs(40), |status| {
-        status.quorum
-            && status
-                .vips
-                .first()
-                .is_some_and(|vip| vip.authority == "lease" && !vip.holder.is_empty())
-    });
+    let status =
+        site.fleet.wait_for_status("somebody holds by lease", Duration::from_secs(40), |status| {
+            status.quorum
+                && status
+                    .vips
+                    .first()
+                    .is_some_and(|vip| vip.authority == "lease" && !vip.holder.is_empty())
+        });
     let holder = status.vips[0].holder.as_str();
     site.held_by(holder, "lease", true);
     site.answered_by(holder);
@@ -302,12 +307,12 @@ fn who_hears_of_no_arbiter_takes_nothing_and_holds_nothing() {
     site.fleet.kill(LVS_2.0);
     site.dark();
     site.start_agents(&[LVS_2.0]);
-    site.fleet.until("somebody holds", Duration::from_secs(40), |status| {
+    site.fleet.wait_for_status("somebody holds", Duration::from_secs(40), |status| {
         status.quorum && status.vips.first().is_some_and(|vip| vip.authority == "lease")
     });
     site.fleet.kill(LVS_1.0);
     let waits = "no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is reachable";
-    site.fleet.until("it says what it waits for", Duration::from_secs(40), |status| {
+    site.fleet.wait_for_status("it says what it waits for", Duration::from_secs(40), |status| {
         status.warnings.iter().any(|line| line.contains(waits))
     });
     site.dark();

@@ -34,7 +34,9 @@ pub(super) fn kill_with_guard(fleet: &mut Fleet, name: &str) {
 fn resigned(watched: &Watched, since: Instant) -> bool {
     let resigned = Frame::Advert { version: 2, vrid: 51, priority: 0 };
     let frames = watched.capture.frames();
-    frames.iter().any(|seen| seen.at >= since && seen.from == LVS_1.0 && seen.frame == resigned)
+    frames
+        .iter()
+        .any(|seen| seen.captured_at >= since && seen.sender == LVS_1.0 && seen.frame == resigned)
 }
 
 /// What a voter logs when it is freed.
@@ -42,7 +44,7 @@ const FREED: &str = "the holder released its lease; an election can start";
 const BY_A_GUARD: &str = "by_its_guard=true";
 
 fn freed_by_a_guard(watched: &Watched, name: &str) -> bool {
-    let logged = watched.fleet.agent(name).logged();
+    let logged = watched.fleet.agent(name).read_log();
     logged.lines().any(|line| line.contains(FREED) && line.contains(BY_A_GUARD))
 }
 
@@ -60,7 +62,7 @@ fn the_guard_of_a_killed_holder_frees_the_voters_and_says_goodbye() {
             freed_by_a_guard(&watched, name).then_some(())
         });
     }
-    let logged = watched.fleet.agent(LVS_2.0).logged();
+    let logged = watched.fleet.agent(LVS_2.0).read_log();
     let (freed, won) = (logged.find(BY_A_GUARD), logged.find("lease acquired"));
     assert!(freed.is_some() && freed < won, "freed first, then elected:\n{logged}");
     eventually("the guard is done", Duration::from_secs(10), || {
@@ -69,9 +71,9 @@ fn the_guard_of_a_killed_holder_frees_the_voters_and_says_goodbye() {
 
     // What the guard said holds nobody back: the node's next agent holds when it is asked to.
     watched.fleet.agent_mut(LVS_1.0).start();
-    watched.fleet.converged();
+    watched.fleet.wait_until_converged();
     let at = Instant::now();
-    let _moved = watched.fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
+    let _moved = watched.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
     watched.answered_by(LVS_1.0, at);
 }
 
@@ -82,18 +84,18 @@ fn a_holder_that_stands_still_is_killed_by_its_guard_and_replaced() {
     watched.fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);
     let guarded = || guard_of(&watched.fleet, LVS_1.0).is_none().then_some(());
     eventually("the guard has done its work", Duration::from_secs(20), guarded);
-    let logged = watched.fleet.agent(LVS_1.0).logged();
+    let logged = watched.fleet.agent(LVS_1.0).read_log();
     let (killed, said) =
         (logged.find("killing the agent"), logged.find("released the lease of the crashed"));
     assert!(killed.is_some() && killed < said, "killed first, then relinquished:\n{logged}");
     // A stopped process ends of no other signal.
-    let status = watched.fleet.agent_mut(LVS_1.0).end(Signal::SIGCONT);
+    let status = watched.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGCONT);
     assert_eq!(
         std::os::unix::process::ExitStatusExt::signal(&status),
         Some(Signal::SIGKILL as i32)
     );
     watched.answered_by(LVS_2.0, at);
-    watched.fleet.held_by(LVS_2.0);
+    watched.fleet.wait_until_held_by(LVS_2.0);
     assert!(resigned(&watched, at));
 }
 
@@ -107,8 +109,8 @@ fn a_guard_that_dies_is_replaced_by_one_that_knows_as_much() {
     eventually("there is another", Duration::from_secs(10), || {
         guard_of(&watched.fleet, LVS_1.0).filter(|pid| *pid != first)
     });
-    pace::throughout("the holder stays", Duration::from_secs(2), || {
-        let attached = watched.fleet.attached();
+    pace::assert_no_fault_for("the holder stays", Duration::from_secs(2), || {
+        let attached = watched.fleet.nodes_with_vip();
         (attached != [LVS_1.0]).then(|| format!("{attached:?} have the VIP"))
     });
     assert_eq!(epoch(&watched), before, "one tenure");
@@ -124,9 +126,9 @@ fn a_guard_that_dies_is_replaced_by_one_that_knows_as_much() {
 fn the_guard_of_an_agent_that_stops_cleanly_says_nothing() {
     let mut watched = Watched::start();
     let at = Instant::now();
-    assert!(watched.fleet.agent_mut(LVS_1.0).end(Signal::SIGTERM).success());
+    assert!(watched.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM).success());
     watched.moved(at, Duration::from_secs(2));
-    assert!(!watched.fleet.agent(LVS_1.0).logged().contains("released the lease of the crashed"));
+    assert!(!watched.fleet.agent(LVS_1.0).read_log().contains("released the lease of the crashed"));
     assert!(!freed_by_a_guard(&watched, LVS_2.0));
     assert!(guard_of(&watched.fleet, LVS_1.0).is_none());
 }
@@ -137,7 +139,7 @@ fn the_guard_of_an_agent_that_stops_cleanly_says_nothing() {
 fn the_guard_of_a_killed_holder_with_many_groups_frees_the_voters_as_soon() {
     // Leases that other work on this machine does not cut short; closing all those sockets takes longer than even these promises.
     let options = Options { profile: "relaxed".to_owned(), ..Options::default() };
-    let mut fleet = Fleet::start_on(fleet::machines(), &options);
+    let mut fleet = Fleet::start_on(fleet::reference_lab(), &options);
     let group = |number: u8| {
         format!(
             "  - {{ name: more-{number}, addresses: [192.168.3.{number}], interface: eth0, preference: [{}, {}], \
@@ -145,16 +147,16 @@ fn the_guard_of_a_killed_holder_with_many_groups_frees_the_voters_as_soon() {
             LVS_1.0, LVS_2.0
         )
     };
-    let vips = (150..180).map(group).collect();
-    fleet.apply(&Document { attach: "responder", vips, ..Document::vip_alone() });
-    fleet.converged();
-    fleet.until("the first director holds", Duration::from_secs(20), |status| {
+    let extra_vip_groups = (150..180).map(group).collect();
+    fleet.apply(&Document { attach: "responder", extra_vip_groups, ..Document::vip_only() });
+    fleet.wait_until_converged();
+    fleet.wait_for_status("the first director holds", Duration::from_secs(20), |status| {
         status.vips.len() == 31 && status.vips.iter().all(|vip| vip.holder == LVS_1.0)
     });
-    let before = fleet.agent(LVS_2.0).logged().len();
+    let before = fleet.agent(LVS_2.0).read_log().len();
     fleet.kill(LVS_1.0);
     let logged = eventually("the second director holds", Duration::from_secs(20), || {
-        let logged = fleet.agent(LVS_2.0).logged().split_off(before);
+        let logged = fleet.agent(LVS_2.0).read_log().split_off(before);
         logged.contains("lease acquired").then_some(logged)
     });
     let (freed, won) = (logged.find(BY_A_GUARD), logged.find("lease acquired"));

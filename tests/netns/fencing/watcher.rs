@@ -26,11 +26,11 @@ use std::time::Duration;
 
 use lvsmesh_core::lease::Profile;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
-use lvsmesh_tests::fleet::{Fleet, Options, machines};
+use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::random::Random;
-use lvsmesh_tests::watcher::{Claim, Mark, Watcher, Way};
+use lvsmesh_tests::watcher::{Claim, ClaimKind, Mark, Watcher};
 use lvsmesh_tests::{Lab, eventually, link, pace, split_brain};
 use nix::sys::signal::{Signal, kill};
 
@@ -83,10 +83,14 @@ impl Site {
     }
 
     fn with(attach: &'static str, gate: bool) -> Self {
-        let fleet = Fleet::start_on(machines(), &Options { gate, ..Options::default() });
-        fleet.apply(&Document { attach, ..Document::vip_alone() });
-        fleet.converged();
-        let echoes = fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
+        let fleet = Fleet::start_on(
+            reference_lab(),
+            &Options { egress_filter: gate, ..Options::default() },
+        );
+        fleet.apply(&Document { attach, ..Document::vip_only() });
+        fleet.wait_until_converged();
+        let echoes =
+            fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let watcher = Watcher::start(&fleet.lab, fleet.client(), VIP);
         let profile = Profile::named(pace::profile()).expect("the lab's profile is one");
         let promise = profile.span().promise;
@@ -94,7 +98,7 @@ impl Site {
             watcher,
             _echoes: echoes,
             fleet,
-            random: Random::new(Random::any_seed()),
+            random: Random::new(Random::seed_from_clock()),
             promise,
             gate,
         }
@@ -103,8 +107,8 @@ impl Site {
     /// Every tenure in which the VIP was claimed, by the agents' logs: its number, which grows, and who held.
     fn tenures(&self) -> Vec<(u64, String)> {
         let mut tenures = Vec::new();
-        for name in self.fleet.names() {
-            let logged = self.fleet.agent(&name).logged();
+        for name in self.fleet.node_names() {
+            let logged = self.fleet.agent(&name).read_log();
             let epochs = logged.lines().filter_map(|line| {
                 line.split_once(" holding epoch=")?.1.split_whitespace().next()?.parse().ok()
             });
@@ -116,11 +120,11 @@ impl Site {
 
     /// Waits until every node is back and somebody answers whom the status names; starts agents that have ended.
     fn whole(&mut self, since: Mark) -> String {
-        let names = self.fleet.names();
+        let names = self.fleet.node_names();
         let gate = self.gate;
         eventually("the fleet is whole and its holder answers", Duration::from_secs(40), || {
             for name in &names {
-                self.fleet.agent_mut(name).start_again_if_ended();
+                self.fleet.agent_mut(name).restart_if_exited();
             }
             let answering = self.watcher.answered_by(since)?;
             let status = self.fleet.ctl.status()?;
@@ -142,10 +146,10 @@ impl Site {
             Fault::Killed => drop(self.fleet.kill(holder)),
             Fault::KilledWithGuard => kill_with_guard(&mut self.fleet, holder),
             Fault::Unplugged => lab.unplug(holder),
-            Fault::TakenDown => lab.set_interface(holder, false),
-            Fault::Cut => lab.cut(holder),
-            Fault::Deaf => lab.half_cut(holder, true),
-            Fault::Mute => lab.half_cut(holder, false),
+            Fault::TakenDown => lab.set_interface_up(holder, false),
+            Fault::Cut => lab.cut_off(holder),
+            Fault::Deaf => lab.cut_one_way(holder, true),
+            Fault::Mute => lab.cut_one_way(holder, false),
         }
     }
 
@@ -163,15 +167,15 @@ impl Site {
             }
             Fault::Killed | Fault::KilledWithGuard => self.fleet.agent_mut(holder).start(),
             Fault::Unplugged => lab.plug(holder),
-            Fault::TakenDown => lab.set_interface(holder, true),
-            Fault::Cut => lab.restore(holder),
-            Fault::Deaf | Fault::Mute => lab.mend(),
+            Fault::TakenDown => lab.set_interface_up(holder, true),
+            Fault::Cut => lab.reconnect(holder),
+            Fault::Deaf | Fault::Mute => lab.clear_switch_filter(),
         }
     }
 
     /// One fault; returns who held before it and who holds after it.
     fn round(&mut self, fault: Fault, span: Duration, holder: &str) -> String {
-        std::thread::sleep(self.random.up_to(self.promise));
+        std::thread::sleep(self.random.duration_below(self.promise));
         let held = self.tenures().last().map_or(0, |(epoch, _)| *epoch);
         let (mark, asking) = (self.watcher.mark(), std::time::Instant::now());
         self.begin(fault, holder);
@@ -186,22 +190,22 @@ impl Site {
         let story = self.watcher.since(mark);
         let tenures = self.tenures().into_iter().filter(|(epoch, _)| *epoch >= held);
         let holders: Vec<String> = tenures.map(|(_, name)| name).collect();
-        let (asked, datagrams) = self.watcher.asked_since(mark);
+        let (asked, datagrams) = self.watcher.sent_since(mark);
         let what = format!("{fault:?} on {holder} for {span:?}; holders {holders:?}");
-        pace::note(&format!(
+        pace::log_line(&format!(
             "{what}: {asked} asked by ARP and {datagrams} by datagram, claims {:?}",
-            story.runs()
+            story.claim_runs()
         ));
-        let late = story.claims_out_of_turn(&holders);
+        let late = story.out_of_order_claims(&holders);
         if !late.is_empty() && (self.gate || !under_way(fault, holder, &late, begun)) {
             split_brain::fail(&format!("{what}: claimed after a successor: {late:?}"));
         }
-        let strays = story.datagrams_out_of_turn(&holders);
+        let strays = story.out_of_order_replies(&holders);
         if !strays.is_empty() {
             split_brain::fail(&format!("{what}: answered after a successor: {strays:?}"));
         }
         let after = recovery.unwrap_or_else(|panic| resume_unwind(panic));
-        assert_eq!(self.watcher.lost(), 0, "{what}: the capture has lost frames");
+        assert_eq!(self.watcher.dropped_frames(), 0, "{what}: the capture has lost frames");
         // Who hardly asks sees nobody answer twice.
         let least = u64::try_from(asking.elapsed().as_millis() / 2).expect("a round is short");
         assert!(
@@ -217,13 +221,16 @@ impl Site {
         for &fault in faults {
             let mut moved = 0;
             for round in 0..rounds() {
-                let span =
-                    if round == 0 { self.promise * 6 } else { self.random.up_to(self.promise * 4) };
+                let span = if round == 0 {
+                    self.promise * 6
+                } else {
+                    self.random.duration_below(self.promise * 4)
+                };
                 let after = self.round(fault, span, &holder);
                 moved += u32::from(after != holder);
                 holder = after;
             }
-            pace::note(&format!("{fault:?}: the VIP moved in {moved} of {} rounds", rounds()));
+            pace::log_line(&format!("{fault:?}: the VIP moved in {moved} of {} rounds", rounds()));
             assert!(moved > 0, "{fault:?} never moved the VIP");
         }
     }
@@ -233,9 +240,10 @@ impl Site {
 fn under_way(fault: Fault, holder: &str, late: &[Claim], begun: Mark) -> bool {
     let stopped = matches!(fault, Fault::Stopped | Fault::Frozen);
     let [claim] = late else { return false };
-    let asked_before = matches!(claim.way, Way::Answer(question) if begun.follows(question));
+    let asked_before =
+        matches!(claim.way, ClaimKind::Answer(question) if begun.is_after_request(question));
     if stopped && asked_before && claim.by == holder {
-        pace::note(&format!("{fault:?}: one answer was under way: {claim:?}"));
+        pace::log_line(&format!("{fault:?}: one answer was under way: {claim:?}"));
     }
     stopped && asked_before && claim.by == holder
 }
@@ -304,7 +312,7 @@ fn an_address_without_a_gate_of_a_holder_that_is_killed_is_never_one_of_two() {
 fn keepalived_answers_twice(what: &str, mut fault: impl FnMut(&mut Option<Keepalived>)) {
     let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).tolerating(&[LVS_1.0, LVS_2.0]);
     let watcher = Watcher::start(&lab, lab.node(CLIENT.0), VIP);
-    let mut random = Random::new(Random::any_seed());
+    let mut random = Random::new(Random::seed_from_clock());
     for round in 1..=rounds() {
         let start = |(name, priority): (&str, u8)| {
             let instance = Instance { priority, ..Instance::backup(3, "0.1", &[VIP.into()]) };
@@ -312,31 +320,32 @@ fn keepalived_answers_twice(what: &str, mut fault: impl FnMut(&mut Option<Keepal
         };
         let mut master = Some(start((LVS_1.0, 150)));
         let backup = start((LVS_2.0, 100));
-        master.as_ref().expect("it runs").enters("MASTER", Duration::from_secs(20));
-        backup.enters("BACKUP", Duration::from_secs(20));
+        master.as_ref().expect("it runs").wait_for_state("MASTER", Duration::from_secs(20));
+        backup.wait_for_state("BACKUP", Duration::from_secs(20));
         let began = watcher.mark();
         eventually("the master alone answers", Duration::from_secs(20), || {
             let story = watcher.since(began);
             // What was asked before may still be on its way through the watcher.
-            let new = |claim: &&Claim| matches!(claim.way, Way::Answer(question) if !began.follows(question));
+            let new = |claim: &&Claim| matches!(claim.way, ClaimKind::Answer(question) if !began.is_after_request(question));
             let answers: Vec<_> = story.claims.iter().filter(new).collect();
             let alone = answers.iter().rev().take(100).all(|claim| claim.by == LVS_1.0);
             (answers.len() >= 100 && alone).then_some(())
         });
-        std::thread::sleep(random.up_to(Duration::from_millis(200)));
+        std::thread::sleep(random.duration_below(Duration::from_millis(200)));
         let mark = watcher.mark();
         fault(&mut master);
         eventually("both answer the same questions", Duration::from_secs(20), || {
-            (watcher.since(mark).twice().len() > 10).then_some(())
+            (watcher.since(mark).double_answers().len() > 10).then_some(())
         });
-        let (twice, asked) = (watcher.since(mark).twice().len(), watcher.asked_since(mark).0);
-        pace::note(&format!(
+        let (twice, asked) =
+            (watcher.since(mark).double_answers().len(), watcher.sent_since(mark).0);
+        pace::log_line(&format!(
             "{what}, round {round}: of {asked} questions {twice} were answered by two"
         ));
         drop((master, backup));
         for (name, _) in [LVS_1, LVS_2] {
             let node = lab.node(name);
-            node.namespace.clear();
+            node.namespace.kill_processes();
             if link::has_address(&node.namespace, "eth0", VIP) {
                 link::delete_address(&node.namespace, "eth0", VIP);
             }

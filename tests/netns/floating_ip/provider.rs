@@ -42,17 +42,17 @@ fn route_to(director: IpAddr) {
 fn document(more: &str) -> String {
     Document {
         addresses: FLOATING.to_string(),
-        vip: format!("\n    {more}"),
-        ..Document::vip_alone()
+        extra_vip_keys: format!("\n    {more}"),
+        ..Document::vip_only()
     }
-    .yaml()
+    .to_yaml()
 }
 
 fn serve(cluster: &Cluster) -> (Arc<Provider>, [Process; 2]) {
     let (provider, client) = (Arc::new(Provider::default()), &cluster.lab.node(CLIENT.0).namespace);
     let (api, listener) =
-        (Arc::clone(&provider), client.inside(|| TcpListener::bind((CLIENT.1, 8080))));
-    client.thread(move || {
+        (Arc::clone(&provider), client.run_inside(|| TcpListener::bind((CLIENT.1, 8080))));
+    client.spawn_thread(move || {
         let mut unanswered = Vec::new();
         for (mut call, from) in (0..1000).map_while(|_| listener.as_ref().ok()?.accept().ok()) {
             if api.delays.swap(false, SeqCst) {
@@ -72,9 +72,9 @@ fn serve(cluster: &Cluster) -> (Arc<Provider>, [Process; 2]) {
 
 #[test]
 fn a_stray_call_is_repaired_by_the_next_run_in_a_network_that_answers_all_arp() {
-    let cluster = Cluster::fleet("strict", true);
-    cluster.lab.on(GATEWAY.0, &format!("ip address add {FLOATING}/32 dev lo"));
-    let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).succeeded();
+    let cluster = Cluster::start_fleet("strict", true);
+    cluster.lab.run_on(GATEWAY.0, &format!("ip address add {FLOATING}/32 dev lo"));
+    let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).expect_success();
     let (provider, [runner, _other]) = serve(&cluster);
     let blocked = cluster.ctl(A).apply(&document(""), &["--yes", "--wait", "ready"]);
     assert!(
@@ -82,23 +82,24 @@ fn a_stray_call_is_repaired_by_the_next_run_in_a_network_that_answers_all_arp() 
         "{blocked:?}"
     );
     assert_eq!(provider.assignments.load(SeqCst), 0, "no MASTER without the VIP");
-    let _ready = cluster.ctl(A).apply(&document("probe: false"), &["--wait", "ready"]).succeeded();
+    let _ready =
+        cluster.ctl(A).apply(&document("probe: false"), &["--wait", "ready"]).expect_success();
     assert_ne!(provider.assignments.load(SeqCst), 0);
-    cluster.await_output(A, "fleet set no_quorum=auto", 1, "relies on the probe");
+    cluster.wait_for_output(A, "fleet set no_quorum=auto", 1, "relies on the probe");
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
-    clients.await_answer_of(A);
+    clients.wait_until_served_by(A);
 
     provider.delays.store(true, SeqCst);
     let stray =
         eventually("a call hangs", Duration::from_secs(20), || provider.delayed.get().copied());
-    cluster.await_output(A, "failover --to lvs-2", 0, "");
-    clients.await_answer_of(B);
+    cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
+    clients.wait_until_served_by(B);
     eventually("the old holder's script is killed", Duration::from_secs(20), || {
         std::fs::read(format!("/proc/{0}/task/{0}/children", runner.pid()))
             .ok()
             .filter(Vec::is_empty)
     });
-    cluster.lab.node(CLIENT.0).namespace.inside(|| route_to(stray));
+    cluster.lab.node(CLIENT.0).namespace.run_inside(|| route_to(stray));
     let calls = provider.assignments.load(SeqCst);
     eventually("the next run", Duration::from_secs(6), || {
         (provider.assignments.load(SeqCst) > calls).then_some(())
@@ -110,22 +111,28 @@ fn a_stray_call_is_repaired_by_the_next_run_in_a_network_that_answers_all_arp() 
 
 #[test]
 fn an_outage_of_the_provider_is_reported_and_causes_one_handover() {
-    let cluster = Cluster::fleet("strict", true);
-    let _applied = cluster.ctl(A).apply(&document(""), &["--yes"]).succeeded();
+    let cluster = Cluster::start_fleet("strict", true);
+    let _applied = cluster.ctl(A).apply(&document(""), &["--yes"]).expect_success();
     let (provider, _runners) = serve(&cluster);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
-    clients.await_answer_of(A);
+    clients.wait_until_served_by(A);
     provider.fails.store(true, SeqCst);
-    cluster.await_output(B, "status", 3, "may be down: on the holder, notify.script.assign failed");
+    cluster.wait_for_output(
+        B,
+        "status",
+        3,
+        "may be down: on the holder, notify.script.assign failed",
+    );
     let epoch =
-        cluster.until(A, "the VIP moves", |status| status.vips[0].holder == B).vips[0].epoch;
-    cluster.await_output(A, "status -o json", 3, "vip-unclaimed");
-    pace::throughout("it stays, and status fails", Duration::from_secs(15), || {
+        cluster.wait_for_status(A, "the VIP moves", |status| status.vips[0].holder == B).vips[0]
+            .epoch;
+    cluster.wait_for_output(A, "status -o json", 3, "vip-unclaimed");
+    pace::assert_no_fault_for("it stays, and status fails", Duration::from_secs(15), || {
         let (run, status) = (cluster.ctl(A).run(&["status"]), cluster.ctl(A).status()?);
         (run.code != 3 || status.vips[0].epoch != epoch).then_some(run.out)
     });
-    cluster.await_output(A, "events", 0, "the scripts of lvs-2 are failing");
+    cluster.wait_for_output(A, "events", 0, "the scripts of lvs-2 are failing");
     provider.fails.store(false, SeqCst);
-    clients.await_answer_of(B);
-    cluster.await_output(A, "status", 0, "");
+    clients.wait_until_served_by(B);
+    cluster.wait_for_output(A, "status", 0, "");
 }

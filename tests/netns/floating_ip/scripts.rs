@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::{A, B, reload_with, start_runner};
 use crate::failover::partial_faults::await_metric;
 
-/// A script that appends its state to a file with the group's name, and then runs `rest`.
+/// A script that appends its state to a file with the group's name, and then runs `pools_and_services`.
 fn recorder(group: &str, rest: &str) -> String {
     let command = format!("['sh', '-c', 'echo $0 >>DIR/{group}; {rest}', '{{state}}']");
     format!("[notify.script.{group}]\nvip = '{group}'\nuser = 'root'\ncommand = {command}\n")
@@ -20,27 +20,27 @@ fn recorder(group: &str, rest: &str) -> String {
 fn await_calls(cluster: &Cluster, name: &str, group: &str, expected: &str) {
     let path = cluster.lab.directory(name).join(group);
     let calls = || std::fs::read_to_string(&path).unwrap_or_default().trim().replace('\n', " ");
-    pace::within(Duration::from_secs(25), || (calls() == expected).then_some(()));
+    pace::poll_until(Duration::from_secs(25), || (calls() == expected).then_some(()));
     assert_eq!(calls(), expected, "on {name}");
 }
 
 #[test]
 fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
-    let cluster = Cluster::fleet("auto", false);
+    let cluster = Cluster::start_fleet("auto", false);
     let _runners = reload_with(
         &cluster,
         &(recorder("web", "sleep 300") + &recorder("second", "test $0 = BACKUP")),
     );
     await_calls(&cluster, B, "second", "BACKUP");
-    cluster.await_output(A, "failover --to lvs-2", 0, "");
+    cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
     await_calls(&cluster, B, "second", "BACKUP MASTER");
     await_calls(&cluster, B, "web", "BACKUP");
-    cluster.agents[B].configure("[notify]\nwait = '0s'\n");
-    cluster.agents[B].succeed(&["reload"]);
+    cluster.agents[B].append_config("[notify]\nwait = '0s'\n");
+    cluster.agents[B].run_subcommand_ok(&["reload"]);
     await_calls(&cluster, B, "web", "BACKUP MASTER");
 
     for (command, code) in [("status", 0), ("doctor lvs-2", 3), ("events", 0)] {
-        cluster.await_output(
+        cluster.wait_for_output(
             A,
             command,
             code,
@@ -54,65 +54,66 @@ fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
 
 #[test]
 fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_loss() {
-    let mut cluster = Cluster::fleet("strict", true);
+    let mut cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let item = "[track.script.a]\ncommand = ['sleep', '0.5']\ninterval = '100ms'\nfall = 1\nmandatory = true\n";
     let [mut runner, _other] = reload_with(&cluster, &(recorder("web", "") + item));
     await_calls(&cluster, A, "web", "MASTER");
-    cluster.agents[A].configure("timeout = '6s'\n");
-    cluster.await_output(B, "status", 0, "apply it with `systemctl reload lvs-agent`");
-    cluster.agents[A].succeed(&["reload"]);
-    runner.end(Signal::SIGKILL);
+    cluster.agents[A].append_config("timeout = '6s'\n");
+    cluster.wait_for_output(B, "status", 0, "apply it with `systemctl reload lvs-agent`");
+    cluster.agents[A].run_subcommand_ok(&["reload"]);
+    runner.stop_with(Signal::SIGKILL);
     std::thread::sleep(Duration::from_secs(1));
     runner = start_runner(&cluster, A);
-    pace::throughout("the VIP stays", Duration::from_secs(7), || {
+    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
         clients.served_by().filter(|by| by != A)
     });
     await_calls(&cluster, A, "web", "MASTER");
-    runner.end(Signal::SIGKILL);
-    clients.await_answer_of(B);
+    runner.stop_with(Signal::SIGKILL);
+    clients.wait_until_served_by(B);
 
     // Without a result, it does not take over even from nobody.
-    let config = cluster.agents[A].config();
+    let config = cluster.agents[A].config_path();
     std::fs::write(&config, std::fs::read_to_string(&config).unwrap().replace("'6s'", "'1h'"))
         .unwrap();
-    cluster.restart_with(A, "");
+    cluster.restart_with_prelude(A, "");
     cluster.stop(B);
-    cluster.await_output(A, "status", 3, "the mandatory tracked item `a` has not passed yet");
+    cluster.wait_for_output(A, "status", 3, "the mandatory tracked item `a` has not passed yet");
     eventually("nobody serves", Duration::from_secs(10), || {
         clients.served_by().is_none().then_some(())
     });
-    pace::throughout("nobody serves", Duration::from_secs(3), || clients.served_by());
+    pace::assert_no_fault_for("nobody serves", Duration::from_secs(3), || clients.served_by());
     let _runner = start_runner(&cluster, A);
-    clients.await_answer_of(A);
+    clients.wait_until_served_by(A);
 }
 
 #[test]
 fn a_reload_applies_checks_and_notify_command_and_names_what_it_cannot_apply() {
-    let cluster = Cluster::fleet("auto", false);
+    let cluster = Cluster::start_fleet("auto", false);
     let pool = "{ name: db, real_servers: [{ address: 10.9.0.1, port: 1 }], check: { kind: command, command: db, \
                 interval: 500ms, retries: 0 } }";
-    let document = Document { rest: format!("pools: [{pool}]"), ..cluster.document() };
-    let _applied = cluster.ctl(A).apply(&document.yaml(), &[]).succeeded();
+    let document =
+        Document { pools_and_services: format!("pools: [{pool}]"), ..cluster.document() };
+    let _applied = cluster.ctl(A).apply(&document.to_yaml(), &[]).expect_success();
     let added = "[checks.script.db]\ncommand = ['false']\n[notify]\ncommand = ['/bin/sh', '-c', 'echo $2 >>DIR/$1']\n";
     let _runners = reload_with(&cluster, added);
     await_calls(&cluster, A, "web", "MASTER");
-    cluster.await_output(A, "events", 0, "`db`: exit status: 1");
+    cluster.wait_for_output(A, "events", 0, "`db`: exit status: 1");
 
     let agent = &cluster.agents[A];
-    let valid = std::fs::read_to_string(agent.config()).unwrap();
+    let valid = std::fs::read_to_string(agent.config_path()).unwrap();
     for (line, error, is_valid) in [
         ("oops", "is not valid TOML", false),
         ("track.script.a.command = ['/missing']", "track.script.a", false),
         ("certificate_lifetime = '9h'", "restart the agent to apply certificate_lifetime", true),
     ] {
-        std::fs::write(agent.config(), format!("{line}\n{valid}")).unwrap();
-        let reload = agent.once(&["reload"]);
+        std::fs::write(agent.config_path(), format!("{line}\n{valid}")).unwrap();
+        let reload = agent.run_subcommand(&["reload"]);
         assert!(
             !reload.status.success() && String::from_utf8_lossy(&reload.stderr).contains(error),
             "{reload:?}"
         );
-        assert_eq!(agent.once(&["check-config"]).status.success(), is_valid, "{line}");
+        assert_eq!(agent.run_subcommand(&["check-config"]).status.success(), is_valid, "{line}");
     }
     await_calls(&cluster, A, "web", "MASTER");
 }
@@ -123,21 +124,21 @@ fn a_group_without_addresses_has_one_master_and_repeats_it_after_a_split_that_no
     cluster.boot(false);
     let _runners = reload_with(&cluster, &recorder("role", ""));
     let add = "vip add role addresses=[] interface=eth0 vrrp.vrid=60 --wait ready";
-    cluster.await_output(A, add, 0, "a split runs MASTER twice");
+    cluster.wait_for_output(A, add, 0, "a split runs MASTER twice");
     await_calls(&cluster, A, "role", "BACKUP MASTER");
-    cluster.await_output(B, "status", 0, "role");
+    cluster.wait_for_output(B, "status", 0, "role");
 
-    cluster.lab.at_switch("ip link set eth1-lvs-2 down");
+    cluster.lab.run_on_switch("ip link set eth1-lvs-2 down");
     std::thread::sleep(Duration::from_secs(6));
     await_calls(&cluster, B, "role", "BACKUP");
-    DIRECTORS.iter().for_each(|name| cluster.firewall(name, "ip protocol 112"));
+    DIRECTORS.iter().for_each(|name| cluster.drop_incoming(name, "ip protocol 112"));
     await_calls(&cluster, B, "role", "BACKUP MASTER");
-    cluster.lab.at_switch("ip link set eth1-lvs-2 up");
-    let leased =
-        cluster.until(A, "one has the lease", |status| status.vips[0].authority == "lease");
+    cluster.lab.run_on_switch("ip link set eth1-lvs-2 up");
+    let leased = cluster
+        .wait_for_status(A, "one has the lease", |status| status.vips[0].authority == "lease");
     let (winner, loser) = if leased.vips[0].holder == A { (A, B) } else { (B, A) };
     await_calls(&cluster, loser, "role", "BACKUP MASTER BACKUP");
     await_calls(&cluster, winner, "role", "BACKUP MASTER MASTER");
-    cluster.await_output(A, "vip remove role --yes", 0, "");
+    cluster.wait_for_output(A, "vip remove role --yes", 0, "");
     await_calls(&cluster, winner, "role", "BACKUP MASTER MASTER DELETED");
 }

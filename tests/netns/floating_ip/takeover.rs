@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::differential::{Bench, Setup};
+use lvsmesh_tests::differential::{Scenario, Testbed};
 use lvsmesh_tests::document::{CLIENT, VIP};
 use lvsmesh_tests::pace;
-use lvsmesh_tests::probe::ask;
+use lvsmesh_tests::probe::probe_once;
 
 use super::{A, B};
 use crate::releases::readme::markdown::{blocks, section};
 
-const PAIR: Setup = Setup {
+const PAIR: Scenario = Scenario {
     config: r"
 vrrp_instance web {
     interface eth0
@@ -37,15 +37,15 @@ vrrp_instance six {
     prepare: "",
     real_servers: 0,
     events: &[],
-    difference: None,
+    expected_difference: None,
 };
 
 /// Both programs run, and keepalived is master.
-fn side_by_side(setup: &Setup) -> Bench {
-    let bench = Bench::boot(2);
+fn side_by_side(setup: &Scenario) -> Testbed {
+    let bench = Testbed::boot(2);
     for name in [A, B] {
         let enable = "sysctl -q net.ipv6.conf.eth0.disable_ipv6=0";
-        bench.lab.on(
+        bench.lab.run_on(
             name,
             &format!(
                 "{enable}; ip address add fd00::{}/64 dev eth0 nodad",
@@ -55,20 +55,20 @@ fn side_by_side(setup: &Setup) -> Bench {
     }
     bench.start_keepalived(setup);
     bench.start_lvsmesh(setup);
-    bench.machines[A].eventually("test $(lvsctl status | grep -c 'yielding to it') = 2");
-    bench.machines[A].succeed(
+    bench.machines[A].retry_until_ok("test $(lvsctl status | grep -c 'yielding to it') = 2");
+    bench.machines[A].run_ok(
         "lvsctl apply -f out/web.yaml --wait ready; ! lvsctl status | grep -E 'TTL|no recipient'",
     );
     bench
 }
 
-fn ends_as_master(bench: &Bench, holder: &str) {
-    bench.held_by(holder);
-    pace::throughout("the VIP stays", Duration::from_secs(8), || {
-        ask(bench.lab.node(CLIENT.0), VIP).filter(|by| by != holder)
+fn ends_as_master(bench: &Testbed, holder: &str) {
+    bench.wait_until_held_by(holder);
+    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(8), || {
+        probe_once(bench.lab.node(CLIENT.0), VIP).filter(|by| by != holder)
     });
     for (name, machine) in &bench.machines {
-        let calls = machine.succeed("cat /run/calls");
+        let calls = machine.run_ok("cat /run/calls");
         let has_vip = |call: &str| call.contains("192.168.3.100");
         assert!(
             calls.lines().filter(|call| call.contains("MASTER")).all(has_vip),
@@ -85,29 +85,29 @@ fn ends_as_master(bench: &Bench, holder: &str) {
 #[test]
 fn the_vip_does_not_fail_back_until_keepalived_has_stopped() {
     let bench = side_by_side(&PAIR);
-    bench.machines[B].succeed("! grep MASTER /run/calls");
+    bench.machines[B].run_ok("! grep MASTER /run/calls");
     let steps = section(include_str!("../../../docs/migrate.md"), "### Take over the VIP").unwrap();
     for (block, holder) in blocks(steps, Some("sh")).iter().zip([B, A]) {
         for (command, name) in block.lines().map(|line| line.split_once("# on ").unwrap()) {
             bench.machines[name]
-                .succeed(&command.replace("take web", "take web; lvsctl vip take six"));
+                .run_ok(&command.replace("take web", "take web; lvsctl vip take six"));
         }
         ends_as_master(&bench, holder);
-        bench.machines[holder].succeed("ip address show dev eth0 | grep fd00::100/");
+        bench.machines[holder].run_ok("ip address show dev eth0 | grep fd00::100/");
     }
-    bench.machines[B].succeed("lvsctl status; ! lvsctl status | grep external");
+    bench.machines[B].run_ok("lvsctl status; ! lvsctl status | grep external");
 }
 
 #[test]
 fn an_address_owner_is_taken_over_by_stopping_it() {
-    let bench = side_by_side(&Setup {
+    let bench = side_by_side(&Scenario {
         priorities: &[255, 254],
-        difference: Some("cannot be preempted"),
+        expected_difference: Some("cannot be preempted"),
         ..PAIR
     });
     bench.machines[B]
-        .succeed("systemctl stop keepalived; lvsctl vip take web 2>&1 | grep 'which has 255'");
-    bench.machines[A].succeed("systemctl stop keepalived");
-    bench.machines[A].eventually("tail -1 /run/calls | grep MASTER");
+        .run_ok("systemctl stop keepalived; lvsctl vip take web 2>&1 | grep 'which has 255'");
+    bench.machines[A].run_ok("systemctl stop keepalived");
+    bench.machines[A].retry_until_ok("tail -1 /run/calls | grep MASTER");
     ends_as_master(&bench, A);
 }

@@ -34,18 +34,21 @@ fn the_installer_waits_for_apt_and_leaves_no_service_enabled() {
     let download = tempfile::tempdir().expect("a temporary directory");
     let mut fetch = Command::new("sh");
     fetch.args(["-ec", r#"apt-get download bird2; cp *.deb "$0/install" "$0/steps" "$1""#]);
-    fetch.arg(env!("CARGO_MANIFEST_DIR")).arg(machine.file("/srv")).current_dir(download.path());
+    fetch
+        .arg(env!("CARGO_MANIFEST_DIR"))
+        .arg(machine.host_path("/srv"))
+        .current_dir(download.path());
     let fetched = fetch.output().expect("the shell starts");
     assert!(fetched.status.success(), "{fetched:?}");
-    machine.succeed(PREPARE);
+    machine.run_ok(PREPARE);
 
     let refused = machine.run("setpriv --reuid nobody /srv/install routing");
     assert_eq!(refused.status.code(), Some(3), "{refused:?}");
     assert_eq!(String::from_utf8_lossy(&refused.stderr), "root is needed to install bird2\n");
 
-    machine.succeed(INSTALL_WHILE_LOCKED);
+    machine.run_ok(INSTALL_WHILE_LOCKED);
     let state =
-        machine.succeed("systemctl is-enabled bird || true; systemctl is-active bird || true");
+        machine.run_ok("systemctl is-enabled bird || true; systemctl is-active bird || true");
     assert_eq!(state, "disabled\ninactive\n");
-    assert!(!machine.file("/usr/sbin/policy-rc.d").exists());
+    assert!(!machine.host_path("/usr/sbin/policy-rc.d").exists());
 }

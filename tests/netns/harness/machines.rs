@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_tests::capture::Frame;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::monitor::{Event, Monitor};
-use lvsmesh_tests::pages::{Client, Pages, fetch};
+use lvsmesh_tests::pages::{HttpClient, WebServer, fetch};
 use lvsmesh_tests::peers::{Keepalived, NameServer};
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Lab, eventually, link};
@@ -17,20 +17,20 @@ fn a_cut_link_silences_a_machine_and_a_restored_one_brings_it_back() {
     let _echo = Echo::start(lab.node(LVS_1.0));
     let prober = Prober::start(lab.node(CLIENT.0), LVS_1.1);
     let fresh = Duration::from_millis(100);
-    let answers = || prober.answering(fresh).filter(|name| name == LVS_1.0);
+    let answers = || prober.current_responder(fresh).filter(|name| name == LVS_1.0);
     eventually("the machine answers", Duration::from_secs(5), answers);
 
     let cut = Instant::now();
-    lab.cut(LVS_1.0);
+    lab.cut_off(LVS_1.0);
     eventually("the machine is silent", Duration::from_secs(5), || {
         answers().is_none().then_some(())
     });
-    lab.restore(LVS_1.0);
+    lab.reconnect(LVS_1.0);
     eventually("the machine answers again", Duration::from_secs(5), answers);
 
-    let silence = prober.longest_silence(cut).expect("there were answers before and after");
+    let silence = prober.longest_outage(cut).expect("there were answers before and after");
     assert!(
-        silence.length >= fresh,
+        silence.duration >= fresh,
         "the silence of {silence:?} lasted at least as long as it took to see it"
     );
 }
@@ -43,16 +43,16 @@ fn two_machines_with_one_address_are_caught_answering_twice() {
     let _prober = ArpProber::start(lab.node(CLIENT.0), VIP, Duration::from_millis(10));
     eventually("the first machine answers", Duration::from_secs(5), || {
         capture
-            .answering(VIP)
+            .responder_runs(VIP)
             .iter()
             .any(|(node, count)| node == LVS_1.0 && *count > 5)
             .then_some(())
     });
-    assert_eq!(capture.answered_twice(VIP), [], "one machine alone has the address");
+    assert_eq!(capture.double_answers(VIP), [], "one machine alone has the address");
 
     link::add_address(&lab.node(LVS_2.0).namespace, "eth0", VIP);
     let twice = eventually("both are caught", Duration::from_secs(5), || {
-        capture.answered_twice(VIP).into_iter().next()
+        capture.double_answers(VIP).into_iter().next()
     });
     assert!(
         twice.1.contains(&LVS_1.0.to_owned()) && twice.1.contains(&LVS_2.0.to_owned()),
@@ -71,10 +71,10 @@ fn the_monitor_tells_a_machines_address_from_everything_else() {
         let events = monitor.events();
         (events.contains(&Event::Added(VIP)) && events.contains(&Event::Removed(VIP))).then_some(())
     });
-    assert_eq!(monitor.events_besides(VIP), []);
+    assert_eq!(monitor.events_excluding(VIP), []);
     link::add_address(node, "lo", LVS_2.1);
     eventually("a change that is none of the address's", Duration::from_secs(5), || {
-        (!monitor.events_besides(VIP).is_empty()).then_some(())
+        (!monitor.events_excluding(VIP).is_empty()).then_some(())
     });
 }
 
@@ -82,18 +82,18 @@ fn the_monitor_tells_a_machines_address_from_everything_else() {
 fn a_page_names_the_machine_that_served_it() {
     let lab = Lab::new(&[LVS_1, CLIENT]);
     let page = SocketAddr::from((LVS_1.1, 80));
-    let server = Pages::serve(lab.node(LVS_1.0), 80);
+    let server = WebServer::start(lab.node(LVS_1.0), 80);
     let patience = Duration::from_secs(2);
-    let answer = lab.node(CLIENT.0).namespace.inside(|| fetch(page, patience));
+    let answer = lab.node(CLIENT.0).namespace.run_inside(|| fetch(page, patience));
     assert_eq!(answer.expect("the page is served"), LVS_1.0);
 
-    let client = Client::start(lab.node(CLIENT.0), page, Duration::from_millis(5), patience);
+    let client = HttpClient::start(lab.node(CLIENT.0), page, Duration::from_millis(5), patience);
     eventually("requests are answered", Duration::from_secs(5), || {
         (client.requests().len() > 10).then_some(())
     });
     drop(server);
     eventually("requests are refused", Duration::from_secs(5), || {
-        client.requests().last().is_some_and(|request| request.answer.is_err()).then_some(())
+        client.requests().last().is_some_and(|request| request.result.is_err()).then_some(())
     });
 }
 
@@ -101,12 +101,12 @@ fn a_page_names_the_machine_that_served_it() {
 fn a_lone_keepalived_becomes_master_and_its_adverts_are_seen() {
     let lab = Lab::new(&[LVS_1]);
     let capture = lab.capture();
-    let keepalived = Keepalived::backup(&lab, lab.node(LVS_1.0), 3, "0.1", &[VIP.into()]);
-    keepalived.enters("MASTER", Duration::from_secs(20));
+    let keepalived = Keepalived::start_backup(&lab, lab.node(LVS_1.0), 3, "0.1", &[VIP.into()]);
+    keepalived.wait_for_state("MASTER", Duration::from_secs(20));
     eventually("an advert is seen", Duration::from_secs(5), || {
         let expected = Frame::Advert { version: 3, vrid: 51, priority: 100 };
         capture
-            .adverts(Duration::from_secs(5))
+            .recent_adverts(Duration::from_secs(5))
             .iter()
             .any(|seen| seen.frame == expected)
             .then_some(())
@@ -118,6 +118,6 @@ fn a_name_server_publishes_what_it_is_told() {
     let lab = Lab::new(&[CLIENT]);
     let mut server = NameServer::start(&lab, lab.node(CLIENT.0), "web IN A 192.168.3.3");
     server.publish("web IN A 192.168.3.4");
-    server.crash();
-    server.resume(lab.node(CLIENT.0));
+    server.kill();
+    server.start_again(lab.node(CLIENT.0));
 }

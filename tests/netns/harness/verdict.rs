@@ -37,7 +37,7 @@ fn one_machine_answers_for_its_address() {
     let answers = |name: &str| {
         link::add_address(&lab.node(name).namespace, "eth0", VIP);
         eventually(&format!("{name} answers"), Duration::from_secs(20), || {
-            let runs = capture.answering(VIP).into_iter().filter(|(node, _)| node == name);
+            let runs = capture.responder_runs(VIP).into_iter().filter(|(node, _)| node == name);
             (runs.map(|(_, count)| count).sum::<usize>() > 5).then_some(())
         });
     };

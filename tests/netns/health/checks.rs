@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use lvsmesh_tests::ctl::Status;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, RS_1, VIP};
-use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::peers::{HealthServer, MailServer, NameServer, Nginx};
-use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::{Fleet, eventually, link, pace};
 
 /// Programs that checks may run.
@@ -78,15 +78,16 @@ const CHECKS: [(u16, &str, &str); 41] = [
 
 #[test]
 fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
-    let options = Options { trusting: true, more: COMMANDS.to_owned(), ..Options::default() };
-    let fleet = Fleet::start_on(machines(), &options);
+    let options =
+        Options { trust_fleet_ca: true, extra_config: COMMANDS.to_owned(), ..Options::default() };
+    let fleet = Fleet::start_on(reference_lab(), &options);
     let client = fleet.client();
     let directory = fleet.lab.directory(&client.name);
-    let certificate = fleet.authority.node(&directory, "web-server");
-    let expired = fleet.authority.node_for(&directory, "old-server", Duration::ZERO);
-    let foreign = Authority::new("elsewhere").node(&directory, "foreign-server");
+    let certificate = fleet.ca.issue_node(&directory, "web-server");
+    let expired = fleet.ca.issue_node_with_lifetime(&directory, "old-server", Duration::ZERO);
+    let foreign = CertificateAuthority::new("elsewhere").issue_node(&directory, "foreign-server");
     let others = [(444, &expired), (445, &foreign)];
-    let _nginx = Nginx::with_others(&fleet.lab, client, &certificate, &others);
+    let _nginx = Nginx::start_with_tls_ports(&fleet.lab, client, &certificate, &others);
     let _bind = NameServer::start(&fleet.lab, client, "www IN A 192.0.2.1");
     let _grpc = HealthServer::start(&fleet.lab, client, &certificate);
     let _mail = MailServer::start(&fleet.lab, client, None);
@@ -97,36 +98,36 @@ fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
     }
 
     // Its own kernel takes what comes for the VIP, and says nothing of it.
-    client.namespace.inside(|| {
+    client.namespace.run_inside(|| {
         for (name, value) in [("arp_ignore", "1"), ("arp_announce", "2")] {
             std::fs::write(format!("/proc/sys/net/ipv4/conf/all/{name}"), value).unwrap();
         }
     });
     link::add_address(&client.namespace, "lo", VIP);
 
-    let mut rest = String::from("pools:\n");
+    let mut pools_and_services = String::from("pools:\n");
     for (number, (port, check, _)) in CHECKS.iter().enumerate() {
         let check = check.replace(" }", ", interval: 500ms, retries: 0 }");
         let check = check.replace("FILES", &files.display().to_string());
-        rest += &format!(
+        pools_and_services += &format!(
             "  - {{ name: p{number}, new_servers: down, real_servers: [{{ address: {}, port: {port} }}], check: {check} }}\n",
             CLIENT.1
         );
     }
-    rest += "services:\n";
+    pools_and_services += "services:\n";
     for (number, (port, check, _)) in CHECKS.iter().enumerate() {
         let (port, forwarding) = match check.contains("through") {
             true => (usize::from(*port), "dr"),
             false => (8000 + number, "nat"),
         };
-        rest += &format!(
+        pools_and_services += &format!(
             "  - {{ name: s{number}, vip: web, port: {port}, forwarding: {forwarding}, pool: p{number} }}\n"
         );
     }
-    fleet.apply(&Document { rest, ..Document::vip_alone() });
+    fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
 
     let mut wrong = vec!["no status".to_owned()];
-    let agreed = pace::within(Duration::from_secs(30), || {
+    let agreed = pace::poll_until(Duration::from_secs(30), || {
         wrong = mismatches(&fleet.ctl.status()?);
         wrong.is_empty().then_some(())
     });
@@ -175,26 +176,26 @@ fn a_real_server_is_up_if_those_say_so_whose_word_counts() {
     let fleet = Fleet::start();
     for (port, to_itself) in [(81, true), (82, false)] {
         let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
-        let listener = fleet.lab.node(RS_1.0).namespace.inside(listen).unwrap();
+        let listener = fleet.lab.node(RS_1.0).namespace.run_inside(listen).unwrap();
         std::thread::spawn(move || show(&listener, to_itself));
     }
 
     // Where the kernel has no IPVS, a service would have the real server's own machine lead.
-    let mut rest = String::from("pools:\n");
+    let mut pools_and_services = String::from("pools:\n");
     let mut expected = Vec::new();
     for (by, hears_itself, hears_others) in WORDS {
         for (port, fault) in [(81, hears_itself), (82, hears_others)] {
             let name = format!("{by}-{port}");
             let at = format!("{}:{}", RS_1.1, 8000 + expected.len());
             let (address, own) = at.split_once(':').unwrap();
-            rest += &format!(
+            pools_and_services += &format!(
                 "  - {{ name: {name}, new_servers: down, real_servers: [{{ address: {address}, port: {own} }}], check: {{ kind: http, port: {port}, by: {by}, interval: 500ms, retries: 0, timeout: 5s }} }}\n",
             );
             expected.push((name, at, fault));
         }
     }
-    fleet.apply(&Document { rest, ..Document::vip_alone() });
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
+    fleet.wait_until_held_by(LVS_1.0);
     let is_up = |name: &str, at: &str| {
         let page = fleet.metrics(LVS_1.0);
         let series = format!("lvsmesh_real_server_up{{pool=\"{name}\",real_server=\"{at}\"}}");
@@ -214,7 +215,7 @@ fn a_real_server_is_up_if_those_say_so_whose_word_counts() {
     });
 
     // A dead machine says nothing for itself.
-    fleet.lab.cut(RS_1.0);
+    fleet.lab.cut_off(RS_1.0);
     eventually("it is down for all", Duration::from_secs(60), || {
         let none = expected.iter().all(|(name, at, _)| !is_up(name, at));
         let (name, at, _) = &expected[2];

@@ -9,7 +9,7 @@ use std::time::Duration;
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::FLEET;
-use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::{Lab, pace};
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
@@ -26,15 +26,15 @@ const BOUND: Duration = Duration::from_millis(7200);
 
 /// A fleet of one director, which was not started yet, and lvsctl on the same machine.
 pub(super) fn director(lab: &Lab) -> (Agent, Lvsctl) {
-    let authority = Authority::new(FLEET);
+    let authority = CertificateAuthority::new(FLEET);
     let node = lab.node(DIRECTOR.0);
     let settings = Settings {
         roles: vec!["director"],
-        tls: Some(authority.node(&lab.directory(DIRECTOR.0), DIRECTOR.0)),
+        tls: Some(authority.issue_node(&lab.directory(DIRECTOR.0), DIRECTOR.0)),
         profile: pace::profile().to_owned(),
         realtime: false,
-        gate: false,
-        otlp: None,
+        egress_filter: false,
+        otlp_endpoint: None,
     };
     let agent = Agent::new(lab, node, &settings);
     agent.init(FLEET);
@@ -42,10 +42,10 @@ pub(super) fn director(lab: &Lab) -> (Agent, Lvsctl) {
     let ctl = Lvsctl {
         namespace: node.namespace.clone(),
         endpoints: vec![format!("{}:7400", node.address)],
-        identity: Some(authority.operator(&directory, "ops")),
+        identity: Some(authority.issue_operator(&directory, "ops")),
         directory,
-        otlp: None,
-        release: None,
+        otlp_endpoint: None,
+        release_directory: None,
     };
     (agent, ctl)
 }
@@ -56,20 +56,20 @@ fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
     let route = |machine: &str, words: &str| {
         let mut ip = Command::new("ip");
         ip.arg("route").args(words.split(' '));
-        let ended = lab.node(machine).namespace.start(&mut ip).and_then(|mut it| it.wait());
+        let ended = lab.node(machine).namespace.spawn_process(&mut ip).and_then(|mut it| it.wait());
         assert!(ended.is_ok_and(|status| status.success()), "ip route {words}");
     };
     route(DIRECTOR.0, &format!("add 10.0.0.0/8 via {}", SERVERS.1));
     route(SERVERS.0, "add local 10.0.0.0/8 dev lo");
     let servers = &lab.node(SERVERS.0).namespace;
-    let healthy = servers.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80))).unwrap();
+    let healthy = servers.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80))).unwrap();
     let (probe, probes) = mpsc::channel();
     // Ends with the program.
     std::thread::spawn(move || {
         healthy.incoming().try_for_each(|taken| probe.send(taken.ok()?.local_addr().ok()?).ok())
     });
     // Nobody takes its connections, and there is room for one that waits: others get no answer.
-    let _silent = servers.inside(|| {
+    let _silent = servers.run_inside(|| {
         let silent = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         silent.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 81)).into()).unwrap();
         silent.listen(0).unwrap();
@@ -77,7 +77,7 @@ fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
     });
 
     let (mut agent, ctl) = director(&lab);
-    agent.limit_files(FILES);
+    agent.limit_open_files(FILES);
     agent.start();
     let document = document();
     pace::eventually("the document is taken", Duration::from_secs(60), || {
@@ -85,7 +85,7 @@ fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
     });
 
     let down = |pool: &str| {
-        let log = agent.logged();
+        let log = agent.read_log();
         let lines = log.lines().filter(|line| line.contains("real server is down"));
         lines.filter(|line| line.contains(pool)).map(str::to_owned).collect::<Vec<_>>()
     };
@@ -103,7 +103,7 @@ fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
     });
     let found = down("pool=well");
     assert!(found.len() == 1 && found[0].contains(&VICTIM.to_string()), "{found:?}");
-    agent.end(Signal::SIGTERM);
+    agent.stop_with(Signal::SIGTERM);
 }
 
 fn document() -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::ctl::{Lvsctl, RealServerStatus};
 use lvsmesh_tests::document::FLEET;
-use lvsmesh_tests::pages::Pages;
+use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::{Lab, pace};
 use nix::sys::signal::{Signal, kill};
 
@@ -76,12 +76,12 @@ fn floor_and_quorum_hold_while_real_servers_flap_and_a_stopped_director_blames_n
     let (mut agent, ctl) = director(&lab);
     agent.start();
     let machine = lab.node(SERVERS.0);
-    let _sorry = Pages::serve(machine, SORRY);
-    let slow = machine.namespace.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, SLOW)));
+    let _sorry = WebServer::start(machine, SORRY);
+    let slow = machine.namespace.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, SLOW)));
     let slow = slow.expect("the port is free");
     std::thread::spawn(move || greet(&slow));
-    let serve = |ports: &BTreeSet<u16>| -> Vec<Pages> {
-        ports.iter().map(|port| Pages::serve(machine, *port)).collect()
+    let serve = |ports: &BTreeSet<u16>| -> Vec<WebServer> {
+        ports.iter().map(|port| WebServer::start(machine, *port)).collect()
     };
     let all: BTreeSet<u16> = OWN.collect();
     let mut pages = serve(&all);
@@ -116,7 +116,7 @@ fn floor_and_quorum_hold_while_real_servers_flap_and_a_stopped_director_blames_n
     well();
 
     // For more than twice as long as a probe may take, often in the middle of one; and with its guard, which would end it.
-    let downs = || agent.logged().matches("real server is down").count();
+    let downs = || agent.read_log().matches("real server is down").count();
     let before = downs();
     for _ in 0..4 {
         let processes = lab.node(DIRECTOR.0).namespace.processes();
@@ -125,8 +125,8 @@ fn floor_and_quorum_hold_while_real_servers_flap_and_a_stopped_director_blames_n
             std::thread::sleep(Duration::from_millis(ms));
         }
     }
-    assert_eq!(downs(), before, "{}", agent.logged());
+    assert_eq!(downs(), before, "{}", agent.read_log());
     well();
     drop(pages);
-    agent.end(Signal::SIGTERM);
+    agent.stop_with(Signal::SIGTERM);
 }

@@ -1,13 +1,13 @@
 //! Setups without IPVS behave under lvsmesh as under keepalived. Those with it are in `lab/ipvs_differential.rs`.
 
 use lvsmesh_tests::differential::Event::{Dies, On, Returns, Switch};
-use lvsmesh_tests::differential::{Bench, Setup};
+use lvsmesh_tests::differential::{Scenario, Testbed};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
 
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
 
-const HAPROXY: Setup = Setup {
+const HAPROXY: Scenario = Scenario {
     config: r#"
 global_defs {
     script_user root
@@ -44,10 +44,10 @@ vrrp_instance VI_1 {
         (Dies(A), B, 0),
         (Returns(A), A, 0),
     ],
-    difference: None,
+    expected_difference: None,
 };
 
-const STANDBY_FAULTS: Setup = Setup {
+const STANDBY_FAULTS: Scenario = Scenario {
     config: r#"
 vrrp_instance VI_1 {
     interface eth0
@@ -80,7 +80,7 @@ vrrp_instance VI_1 {
     ..HAPROXY
 };
 
-const GATEWAY: Setup = Setup {
+const GATEWAY: Scenario = Scenario {
     config: r#"
 vrrp_sync_group GATE {
     group {
@@ -126,10 +126,10 @@ vrrp_instance INSIDE {
         (Dies(A), B, 0),
         (Returns(A), A, 0),
     ],
-    difference: None,
+    expected_difference: None,
 };
 
-const KUBERNETES: Setup = Setup {
+const KUBERNETES: Scenario = Scenario {
     config: r#"
 vrrp_script check_apiserver {
     script "/usr/bin/test -e /run/apiserver"
@@ -175,10 +175,10 @@ vrrp_instance VI_1 {
         (Dies(A), "lvs-3", 0),
         (Returns(A), A, 0),
     ],
-    difference: None,
+    expected_difference: None,
 };
 
-const VIRTUAL_MAC: Setup = Setup {
+const VIRTUAL_MAC: Scenario = Scenario {
     config: r"
 vrrp_instance VI_1 {
     interface eth0
@@ -198,34 +198,34 @@ vrrp_instance VI_1 {
         (On(A, "systemctl stop DAEMON"), B, 0),
         (Returns(A), A, 0),
     ],
-    difference: None,
+    expected_difference: None,
 };
 
 #[test]
 fn a_haproxy_pair() {
-    Bench::boot(2).compare(&HAPROXY);
+    Testbed::boot(2).compare(&HAPROXY);
 }
 
 #[test]
 fn restarts_of_the_standby_and_a_healed_split() {
-    Bench::boot(2).compare(&STANDBY_FAULTS);
+    Testbed::boot(2).compare(&STANDBY_FAULTS);
 }
 
 #[test]
 fn a_nat_gateway_with_routes() {
-    Bench::boot(2).compare(&GATEWAY);
+    Testbed::boot(2).compare(&GATEWAY);
 }
 
 #[test]
 fn three_kubernetes_api_nodes() {
-    Bench::boot(3).compare(&KUBERNETES);
+    Testbed::boot(3).compare(&KUBERNETES);
 }
 
 /// The client ignores ARP: its entry for the VIP is permanent.
 #[test]
 fn a_virtual_mac_also_through_a_takeover_from_keepalived() {
-    let bench = Bench::boot(2);
-    bench.lab.on(
+    let bench = Testbed::boot(2);
+    bench.lab.run_on(
         CLIENT.0,
         &format!("ip neighbour replace {VIP} lladdr 00:00:5e:00:01:33 dev eth0 nud permanent"),
     );
@@ -234,11 +234,11 @@ fn a_virtual_mac_also_through_a_takeover_from_keepalived() {
     bench.start_keepalived(&VIRTUAL_MAC);
     bench.start_lvsmesh(&VIRTUAL_MAC);
     for name in [B, A] {
-        bench.held_by(A);
-        bench.machines[name].succeed("systemctl stop keepalived");
+        bench.wait_until_held_by(A);
+        bench.machines[name].run_ok("systemctl stop keepalived");
     }
-    bench.held_by(A);
-    bench.machines[A].succeed("ip -o link show up | grep -q lvsvr");
+    bench.wait_until_held_by(A);
+    bench.machines[A].run_ok("ip -o link show up | grep -q lvsvr");
 }
 
 /// What a sandbox would forbid or change.
@@ -255,7 +255,7 @@ nginx -c /run/nginx.conf
 touch /run/done
 "#;
 
-const SCRIPTS: Setup = Setup {
+const SCRIPTS: Scenario = Scenario {
     config: r#"
 vrrp_script uplink {
     script "ip link show eth0"
@@ -279,23 +279,25 @@ vrrp_instance VI_1 {
 
 #[test]
 fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
-    let bench = Bench::boot(1);
+    let bench = Testbed::boot(1);
     let machine = &bench.machines[A];
-    std::fs::write(machine.file("/usr/local/bin/promote"), SCRIPT).unwrap();
+    std::fs::write(machine.host_path("/usr/local/bin/promote"), SCRIPT).unwrap();
     bench.start_lvsmesh(&SCRIPTS);
-    machine.eventually("test -e /run/done; lvsctl status");
-    assert_eq!(machine.succeed("cat /tmp/state; stat -c %a /run/state"), "master\n644\n");
+    machine.retry_until_ok("test -e /run/done; lvsctl status");
+    assert_eq!(machine.run_ok("cat /tmp/state; stat -c %a /run/state"), "master\n644\n");
 
-    machine.succeed(
+    machine.run_ok(
         r#"printf '[track.commands]\nping = ["/usr/bin/ping", "-c1", "192.168.3.3"]\netc = ["/usr/bin/touch", "/etc/x"]\n' >>/etc/lvsmesh/agent.toml
         sed -i '0,/^\[track\]/s//[track]\nuser = "root"/' /etc/lvsmesh/agent.toml
         chmod 777 /usr/local/bin/promote; systemctl restart lvs-scripts lvs-agent"#,
     );
-    machine.eventually("lvsctl status | grep -q 'other users can write /usr/local/bin/promote'");
-    machine.eventually("lvsctl status | grep -q '`etc`: exit status: 1: .*Read-only file system'");
-    machine.succeed("! lvsctl status | grep '`ping`'");
+    machine
+        .retry_until_ok("lvsctl status | grep -q 'other users can write /usr/local/bin/promote'");
+    machine
+        .retry_until_ok("lvsctl status | grep -q '`etc`: exit status: 1: .*Read-only file system'");
+    machine.run_ok("! lvsctl status | grep '`ping`'");
     assert_eq!(
-        machine.succeed("curl -s --noproxy '*' 127.0.0.1:81"),
+        machine.run_ok("curl -s --noproxy '*' 127.0.0.1:81"),
         "up",
         "the daemon outlives both units"
     );

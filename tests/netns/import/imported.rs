@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
-use lvsmesh_tests::lab::v6;
-use lvsmesh_tests::peers::awkward_servers;
-use lvsmesh_tests::probe::{Echo, ask};
+use lvsmesh_tests::lab::ipv6_address;
+use lvsmesh_tests::peers::start_nonconforming_servers;
+use lvsmesh_tests::probe::{Echo, probe_once};
 use lvsmesh_tests::{Fleet, Lab, eventually, pace};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn output(fleet: &Fleet, name: &str, lines: &str) -> String {
     let run = || Command::new("sh").args(["-c", lines]).output().expect("there is a shell");
-    String::from_utf8_lossy(&fleet.lab.node(name).namespace.inside(run).stdout).into_owned()
+    String::from_utf8_lossy(&fleet.lab.node(name).namespace.run_inside(run).stdout).into_owned()
 }
 
 #[test]
 fn awkward_real_servers_are_up_but_for_the_named_cipher_suites() {
     let fleet = Fleet::start();
-    let _servers = awkward_servers(&fleet.lab, fleet.lab.node(CLIENT.0));
+    let _servers = start_nonconforming_servers(&fleet.lab, fleet.lab.node(CLIENT.0));
     let refused = [8021, 8022].map(|port| {
         format!("real_server 192.168.3.3 {port} {{\n SSL_GET {{\n url {{\n path /\n }}\n }}\n }}\n")
     });
@@ -43,11 +43,11 @@ fn awkward_real_servers_are_up_but_for_the_named_cipher_suites() {
     assert!(import.err.contains("only CBC, RSA or DHE suites"), "{}", import.err);
     let _applied = fleet
         .ctl
-        .apply(&import.succeeded().replace("interval: 2s", "interval: 100ms"), &[])
-        .succeeded();
-    fleet.until("eleven are up, and two say why not", PATIENCE, |status| {
+        .apply(&import.expect_success().replace("interval: 2s", "interval: 100ms"), &[])
+        .expect_success();
+    fleet.wait_for_status("eleven are up, and two say why not", PATIENCE, |status| {
         let said = |port: &&str| {
-            status.complaints().lines().any(|it| {
+            status.all_warnings().lines().any(|it| {
                 it.contains(*port) && it.contains("use a check of kind `tcp` or `command`")
             })
         };
@@ -56,7 +56,8 @@ fn awkward_real_servers_are_up_but_for_the_named_cipher_suites() {
     });
     // An early answer is a race.
     std::thread::sleep(Duration::from_secs(3));
-    let log = fleet.names().iter().map(|name| fleet.agent(name).logged()).collect::<String>();
+    let log =
+        fleet.node_names().iter().map(|name| fleet.agent(name).read_log()).collect::<String>();
     assert!(
         !log.lines().any(|it| it.contains("real server is down") && it.contains(":8014")),
         "{log}"
@@ -70,8 +71,8 @@ const ROUTED: &str = "
 fn routed() -> Document {
     Document {
         addresses: format!("{VIP}/24, 198.51.100.1/24"),
-        vip: ROUTED.into(),
-        ..Document::vip_alone()
+        extra_vip_keys: ROUTED.into(),
+        ..Document::vip_only()
     }
 }
 
@@ -79,7 +80,7 @@ fn routed() -> Document {
 fn routes_and_rules_follow_the_holder_are_repaired_and_go_with_a_killed_agent() {
     let mut fleet = Fleet::start();
     fleet.apply(&routed());
-    fleet.held_by(LVS_1.0);
+    fleet.wait_until_held_by(LVS_1.0);
     let has = |fleet: &Fleet, name: &str, count: usize| {
         eventually(&format!("{name} has {count} routes and rules"), PATIENCE, || {
             (output(fleet, name, "ip route show table all; ip rule").matches("proto 77").count()
@@ -90,18 +91,21 @@ fn routes_and_rules_follow_the_holder_are_repaired_and_go_with_a_killed_agent() 
     // The first VIP's network has a route already.
     has(&fleet, LVS_1.0, 4);
     has(&fleet, LVS_2.0, 0);
-    fleet.lab.on(LVS_1.0, "ip route flush table 10");
+    fleet.lab.run_on(LVS_1.0, "ip route flush table 10");
     has(&fleet, LVS_1.0, 4);
     fleet.kill(LVS_1.0);
     has(&fleet, LVS_1.0, 0);
     has(&fleet, LVS_2.0, 4);
 
-    fleet.apply(&Document { vip: ROUTED.replace("198.51.100.9", "203.0.113.9"), ..routed() });
-    fleet.until("the refusal is shown", PATIENCE, |status| {
-        status.complaints().contains("172.16.0.0/16 via 203.0.113.9")
+    fleet.apply(&Document {
+        extra_vip_keys: ROUTED.replace("198.51.100.9", "203.0.113.9"),
+        ..routed()
+    });
+    fleet.wait_for_status("the refusal is shown", PATIENCE, |status| {
+        status.all_warnings().contains("172.16.0.0/16 via 203.0.113.9")
     });
     has(&fleet, LVS_2.0, 3);
-    fleet.apply(&Document::vip_alone());
+    fleet.apply(&Document::vip_only());
     has(&fleet, LVS_2.0, 0);
 }
 
@@ -112,24 +116,25 @@ fn a_virtual_mac_moves_with_the_holder_and_no_standby_sends_from_it() {
     let mac = "00:00:5e:00:01:33";
     let counters = [LVS_1.0, LVS_2.0].map(|name| {
         let filter = format!("add table netdev t; add chain netdev t c {{ type filter hook egress device eth0 priority 0; }}; add rule netdev t c ether saddr {mac} counter");
-        fleet.lab.on(name, &format!("nft '{filter}'; echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter"));
+        fleet.lab.run_on(name, &format!("nft '{filter}'; echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter"));
         name
     });
     let sent =
         |name: &str| output(&fleet, name, "nft list table netdev t | grep -o 'packets [0-9]*'");
     fleet.apply(&Document {
         attach: "responder",
-        vrrp: ", virtual_mac: true".into(),
-        ..Document::vip_alone()
+        extra_vrrp_keys: ", virtual_mac: true".into(),
+        ..Document::vip_only()
     });
     let answers = |name: &str, vip: Ipv4Addr| {
-        eventually(name, PATIENCE, || (ask(fleet.client(), vip)? == name).then_some(()));
+        eventually(name, PATIENCE, || (probe_once(fleet.client(), vip)? == name).then_some(()));
     };
     answers(LVS_1.0, VIP);
     assert!(output(&fleet, CLIENT.0, "ip neighbour").contains(mac));
-    fleet
-        .lab
-        .on(CLIENT.0, &format!("ip neighbour replace {VIP} lladdr {mac} dev eth0 nud permanent"));
+    fleet.lab.run_on(
+        CLIENT.0,
+        &format!("ip neighbour replace {VIP} lladdr {mac} dev eth0 nud permanent"),
+    );
     for [standby, holder] in [counters, [LVS_2.0, LVS_1.0]] {
         eventually("the VIP moves", PATIENCE, || {
             (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
@@ -137,16 +142,18 @@ fn a_virtual_mac_moves_with_the_holder_and_no_standby_sends_from_it() {
         answers(holder, VIP);
         let before = (sent(standby), sent(holder));
         // Not even a device that somebody sets up and uses.
-        fleet.lab.on(standby, "d=$(ip -o link | grep -o 'lvsvr[^@]*'); ip link set $d up; ping -c1 -w1 -I $d 192.168.3.3 || true");
-        fleet.lab.on(RS_1.0, &format!("ip neighbour flush all; ping -c1 -w1 {VIP} || true"));
-        pace::throughout("the holder answers", Duration::from_secs(2), || {
-            ask(fleet.client(), VIP).filter(|name| name != holder)
+        fleet.lab.run_on(standby, "d=$(ip -o link | grep -o 'lvsvr[^@]*'); ip link set $d up; ping -c1 -w1 -I $d 192.168.3.3 || true");
+        fleet.lab.run_on(RS_1.0, &format!("ip neighbour flush all; ping -c1 -w1 {VIP} || true"));
+        pace::assert_no_fault_for("the holder answers", Duration::from_secs(2), || {
+            probe_once(fleet.client(), VIP).filter(|name| name != holder)
         });
         assert_eq!(sent(standby), before.0);
         assert_ne!(sent(holder), before.1);
     }
-    fleet.until("nothing is wrong", PATIENCE, |status| !status.complaints().contains("vips/"));
-    fleet.apply(&Document::vip_alone());
+    fleet.wait_for_status("nothing is wrong", PATIENCE, |status| {
+        !status.all_warnings().contains("vips/")
+    });
+    fleet.apply(&Document::vip_only());
     eventually("the devices are gone", PATIENCE, || {
         (!output(&fleet, LVS_2.0, "ip link").contains("lvsvr")).then_some(())
     });
@@ -182,24 +189,27 @@ services: [{ name: web, vip: web, port: 80, pool: web }]";
     let (agent, file) =
         (fleet.lab.root().join("agent.toml"), fleet.lab.root().join("keepalived.conf"));
     std::fs::write(&agent, AGENT).unwrap();
-    let unicast = Document { vrrp: ", peers: unicast".into(), ..routed() };
+    let unicast = Document { extra_vrrp_keys: ", peers: unicast".into(), ..routed() };
     let vmac = Document {
         attach: "responder",
-        vrrp: ", peers: unicast, virtual_mac: true".into(),
-        ..Document::vip_alone()
+        extra_vrrp_keys: ", peers: unicast, virtual_mac: true".into(),
+        ..Document::vip_only()
     };
-    let dual = Document { addresses: format!("{VIP}, 'fd00::100/64'"), ..Document::vip_alone() };
+    let dual = Document { addresses: format!("{VIP}, 'fd00::100/64'"), ..Document::vip_only() };
     for (document, has) in [
         (unicast, "unicast_peer {\n        192.168.3.102\n    }"),
         (vmac, "use_vmac"),
         (dual, "fd00::100/64"),
-        (Document { rest: rest.into(), ..routed() }, "misc_path \"/bin/echo -h192.168.3.4 'a b'\""),
+        (
+            Document { pools_and_services: rest.into(), ..routed() },
+            "misc_path \"/bin/echo -h192.168.3.4 'a b'\"",
+        ),
     ] {
         fleet.apply(&document);
         let exported = fleet
             .ctl
             .run(&["export", "keepalived", "--agent-config", agent.to_str().unwrap()])
-            .succeeded();
+            .expect_success();
         assert!(exported.contains(has), "{exported}");
         std::fs::write(&file, &exported).unwrap();
         let said = output(
@@ -216,24 +226,24 @@ fn a_virtual_mac_works_over_ipv6() {
     let fleet =
         Fleet::start_on(Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT]), &Options::default());
     let _echoes = [LVS_1, LVS_2].map(|(name, _)| Echo::dual_stack(fleet.lab.node(name)));
-    let (vip, vrrp) = (v6(VIP), ", virtual_mac: true".to_owned());
+    let (vip, extra_vrrp_keys) = (ipv6_address(VIP), ", virtual_mac: true".to_owned());
     let capture = fleet.lab.capture();
     fleet.apply(&Document {
         addresses: format!("'{vip}'"),
         vrrp_version: 3,
         attach: "responder",
-        vrrp,
-        ..Document::vip_alone()
+        extra_vrrp_keys,
+        ..Document::vip_only()
     });
     for holder in [LVS_1.0, LVS_2.0] {
         eventually("the VIP moves", PATIENCE, || {
             (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
         });
-        eventually(holder, PATIENCE, || (ask(fleet.client(), vip)? == holder).then_some(()));
+        eventually(holder, PATIENCE, || (probe_once(fleet.client(), vip)? == holder).then_some(()));
     }
     assert!(output(&fleet, CLIENT.0, "ip neighbour").contains("00:00:5e:00:02:33"));
-    assert!(!capture.adverts(Duration::from_secs(4)).is_empty());
-    fleet.until("the standby hears the adverts", PATIENCE, |status| {
-        !status.complaints().contains("advert")
+    assert!(!capture.recent_adverts(Duration::from_secs(4)).is_empty());
+    fleet.wait_for_status("the standby hears the adverts", PATIENCE, |status| {
+        !status.all_warnings().contains("advert")
     });
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use lvsmesh_tests::Lab;
 use lvsmesh_tests::document::LVS_2;
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 use serde::Deserialize;
 
 const SAMPLES: &str = "/usr/share/doc/keepalived/samples";
@@ -24,7 +24,8 @@ struct Line {
 }
 
 fn lvsctl(arguments: &[&str]) -> (String, String) {
-    let output = Command::new(program("lvsctl")).args(arguments).output().expect("lvsctl starts");
+    let output =
+        Command::new(binary_path("lvsctl")).args(arguments).output().expect("lvsctl starts");
     let Output { status, stdout, stderr } = output;
     let (out, err) = (
         String::from_utf8_lossy(&stdout).into_owned(),
@@ -40,7 +41,8 @@ fn import(file: &Path, directory: &Path, more: &[&str]) -> (Option<PathBuf>, Rep
     let (file, to) = (file.to_string_lossy(), report.to_string_lossy());
     let mut arguments = vec!["import", "keepalived", &file, "--report", &to];
     arguments.extend(more);
-    let output = Command::new(program("lvsctl")).args(&arguments).output().expect("lvsctl starts");
+    let output =
+        Command::new(binary_path("lvsctl")).args(&arguments).output().expect("lvsctl starts");
     let Output { status, stdout, stderr } = output;
     let made = status.success();
     assert!(made || status.code() == Some(1), "{file}: {status}");
@@ -189,7 +191,7 @@ fn the_reference_deployment_goes_to_lvsmesh_and_back_to_keepalived() {
     std::fs::write(&file, back).expect("the directory is writable");
     // Where there is an `eth0`.
     let lab = Lab::new(&[LVS_2]);
-    let said = lab.node(LVS_2.0).namespace.inside(|| keepalived(&file));
+    let said = lab.node(LVS_2.0).namespace.run_inside(|| keepalived(&file));
     assert_eq!(said, "", "keepalived takes the configuration without a word");
     let (file, vip) = (file.to_string_lossy().into_owned(), "192.168.3.100");
     let (again, _) = lvsctl(&["import", "keepalived", &file]);

@@ -49,7 +49,7 @@ impl Site {
             .map(|((name, priority), state)| {
                 let instance = Instance { priority, ..Instance::backup(2, "1", &[VIP.into()]) };
                 let started = Keepalived::start(&fleet.lab, fleet.lab.node(name), &[instance]);
-                started.enters(state, Duration::from_secs(20));
+                started.wait_for_state(state, Duration::from_secs(20));
                 started
             })
             .collect();
@@ -64,19 +64,19 @@ impl Site {
 
     fn answered_by(&self, name: &str, since: Instant) {
         eventually(&format!("{name} answers for the VIP"), Duration::from_secs(20), || {
-            let last = self.prober.answers().pop()?;
-            let arp = self.capture.answering(VIP).pop()?;
+            let last = self.prober.replies().pop()?;
+            let arp = self.capture.responder_runs(VIP).pop()?;
             (last.by == name && last.at >= since && arp.0 == name && arp.1 > 3).then_some(())
         });
     }
 
     fn now(&self) -> Moment {
-        Moment { at: Instant::now(), asked: self.prober.asked() }
+        Moment { at: Instant::now(), asked: self.prober.sent_count() }
     }
 
     /// How many of the datagrams since then were not answered, but for those that are under way.
     fn lost(&self, since: Moment) -> usize {
-        let answers = self.prober.answers_after(since.asked);
+        let answers = self.prober.replies_after(since.asked);
         let newest = answers.iter().map(|answer| answer.question).max().unwrap_or(since.asked);
         usize::try_from(newest - since.asked).expect("a test asks less often") - answers.len()
     }
@@ -86,44 +86,52 @@ impl Site {
         self.answered_by(name, since.at);
         let lost = self.lost(since);
         let since = since.at;
-        let silence = self.prober.longest_silence(since).expect("there were answers before");
-        pace::note(&format!("{step}: dark for {:?}, {lost} datagrams lost", silence.length));
+        let silence = self.prober.longest_outage(since).expect("there were answers before");
+        pace::log_line(&format!("{step}: dark for {:?}, {lost} datagrams lost", silence.duration));
         // Three adverts and the skew of priority 100; the kernel and this machine need their time, too.
         let most = scaled(Duration::from_millis(3610 + 1000));
-        assert!(silence.length <= most, "{step}: dark for {silence:?}");
+        assert!(silence.duration <= most, "{step}: dark for {silence:?}");
     }
 
     /// The first step: a fleet that holds its lease and says nothing.
     fn beside(&self) {
-        let vrrp = ", coexist: yield".to_owned();
-        self.fleet.apply(&Document { vrrp, ..Document::vip_alone() });
+        let extra_vrrp_keys = ", coexist: yield".to_owned();
+        self.fleet.apply(&Document { extra_vrrp_keys, ..Document::vip_only() });
         let said = |status: &lvsmesh_tests::ctl::Status| {
-            status.complaints().contains("192.168.3.104 with priority 150; yielding to it")
+            status.all_warnings().contains("192.168.3.104 with priority 150; yielding to it")
         };
-        self.fleet.until("the status names the pair", Duration::from_secs(20), said);
-        assert_eq!(self.fleet.attached(), Vec::<String>::new());
+        self.fleet.wait_for_status("the status names the pair", Duration::from_secs(20), said);
+        assert_eq!(self.fleet.nodes_with_vip(), Vec::<String>::new());
         assert!(
             !self
                 .capture
-                .adverts(Duration::from_secs(60))
+                .recent_adverts(Duration::from_secs(60))
                 .iter()
-                .any(|seen| { seen.from == LVS_1.0 || seen.from == LVS_2.0 })
+                .any(|seen| { seen.sender == LVS_1.0 || seen.sender == LVS_2.0 })
         );
     }
 
     /// Another answers for the VIP and does not advertise it: the fleet says so, and is silent for so many seconds.
     fn claims_nothing(&self, seconds: u64) {
         let attached = || {
-            let attached = self.fleet.attached();
+            let attached = self.fleet.nodes_with_vip();
             (!attached.is_empty()).then(|| format!("{attached:?}"))
         };
-        self.fleet.until("the status says who has it", Duration::from_secs(30), |status| {
-            assert_eq!(attached(), None);
-            status
-                .complaints()
-                .contains("answers ARP or NDP for 192.168.3.100 but sends no VRRP adverts")
-        });
-        pace::throughout("the fleet claims nothing", Duration::from_secs(seconds), attached);
+        self.fleet.wait_for_status(
+            "the status says who has it",
+            Duration::from_secs(30),
+            |status| {
+                assert_eq!(attached(), None);
+                status
+                    .all_warnings()
+                    .contains("answers ARP or NDP for 192.168.3.100 but sends no VRRP adverts")
+            },
+        );
+        pace::assert_no_fault_for(
+            "the fleet claims nothing",
+            Duration::from_secs(seconds),
+            attached,
+        );
         let run = self.fleet.ctl.run(&["status"]);
         assert_eq!(run.code, 3, "{}{}", run.out, run.err);
         assert!(
@@ -136,7 +144,7 @@ impl Site {
 
     fn command(&self, arguments: &[&str]) -> Moment {
         let at = self.now();
-        let _printed = self.fleet.ctl.run(arguments).succeeded();
+        let _printed = self.fleet.ctl.run(arguments).expect_success();
         at
     }
 }
@@ -146,17 +154,20 @@ fn a_fleet_takes_the_place_of_a_running_pair_and_a_datagram_a_millisecond_counts
     let mut site = Site::start();
     let began = site.now();
     site.beside();
-    let silence = site.prober.longest_silence(began.at).expect("it answers");
+    let silence = site.prober.longest_outage(began.at).expect("it answers");
     let lost = site.lost(began);
-    pace::note(&format!("a fleet beside the pair: dark for {:?}, {lost} lost", silence.length));
+    pace::log_line(&format!(
+        "a fleet beside the pair: dark for {:?}, {lost} lost",
+        silence.duration
+    ));
     site.answered_by(OLD_1.0, Instant::now());
 
     let at = site.command(&["vip", "take", "web"]);
     site.moved("taken", LVS_1.0, at);
     for old in &site.old {
-        old.enters("BACKUP", Duration::from_secs(10));
+        old.wait_for_state("BACKUP", Duration::from_secs(10));
     }
-    assert_eq!(site.fleet.attached(), [LVS_1.0]);
+    assert_eq!(site.fleet.nodes_with_vip(), [LVS_1.0]);
 
     // One after the other goes, and nobody notices.
     let at = site.now();
@@ -167,7 +178,8 @@ fn a_fleet_takes_the_place_of_a_running_pair_and_a_datagram_a_millisecond_counts
     let at = site.now();
     site.fleet.kill(LVS_1.0);
     site.moved("the first holder killed", LVS_2.0, at);
-    let answering: Vec<_> = site.capture.answering(VIP).into_iter().map(|(node, _)| node).collect();
+    let answering: Vec<_> =
+        site.capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [OLD_1.0, LVS_1.0, LVS_2.0], "who answers ARP changes twice");
 }
 
@@ -176,30 +188,30 @@ fn a_frozen_keepalived_keeps_its_vip_for_as_long_as_its_kernel_answers() {
     let mut site = Site::start();
     site.old[0].freeze();
     // Its backup takes over, and both kernels answer: that is keepalived's own doing, and what the fleet does not join in.
-    site.old[1].enters("MASTER", Duration::from_secs(20));
+    site.old[1].wait_for_state("MASTER", Duration::from_secs(20));
     eventually("the backup has the VIP, too", Duration::from_secs(10), || {
         let node = &site.fleet.lab.node(OLD_2.0).namespace;
         link::has_address(node, "eth0", VIP).then_some(())
     });
     site.old[1].freeze();
-    let vrrp = ", coexist: contest".to_owned();
-    let mut document = Document { vrrp, ..Document::vip_alone() };
+    let extra_vrrp_keys = ", coexist: contest".to_owned();
+    let mut document = Document { extra_vrrp_keys, ..Document::vip_only() };
     site.fleet.apply(&document);
     site.claims_nothing(5);
     // Neither under another configuration, nor when another node has the lease.
     document.advert_interval = "2s";
     site.fleet.apply(&document);
     site.claims_nothing(3);
-    let leader = site.fleet.until("somebody leads", Duration::from_secs(10), |status| {
+    let leader = site.fleet.wait_for_status("somebody leads", Duration::from_secs(10), |status| {
         [LVS_1.0, LVS_2.0].contains(&status.leader.as_str())
     });
     site.fleet.kill(&leader.leader);
     site.claims_nothing(5);
     for (name, _) in [OLD_1, OLD_2] {
-        assert!(site.fleet.attached().is_empty());
+        assert!(site.fleet.nodes_with_vip().is_empty());
         link::delete_address(&site.fleet.lab.node(name).namespace, "eth0", VIP);
     }
-    site.answered_by(&site.fleet.holder(), Instant::now());
+    site.answered_by(&site.fleet.wait_for_holder(), Instant::now());
 }
 
 #[test]
@@ -210,9 +222,10 @@ fn a_pair_gets_its_vip_back() {
     site.moved("taken", LVS_1.0, at);
     let at = site.command(&["vip", "yield", "web"]);
     site.moved("given back", OLD_1.0, at);
-    site.old[0].enters("MASTER", Duration::from_secs(10));
-    assert_eq!(site.fleet.attached(), Vec::<String>::new());
-    let answering: Vec<_> = site.capture.answering(VIP).into_iter().map(|(node, _)| node).collect();
+    site.old[0].wait_for_state("MASTER", Duration::from_secs(10));
+    assert_eq!(site.fleet.nodes_with_vip(), Vec::<String>::new());
+    let answering: Vec<_> =
+        site.capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [OLD_1.0, LVS_1.0, OLD_1.0]);
 }
 
@@ -222,18 +235,21 @@ fn a_pair_on_the_directors_themselves_is_replaced_one_machine_at_a_time() {
     // The fleet's is 200, and an import gives it the master's own.
     for priority in [150, 200] {
         let mut site = Site::start_with([(LVS_1.0, priority), (LVS_2.0, 100)]);
-        site.fleet.apply(&Document { attach: "responder", ..Document::vip_alone() });
-        let status =
-            site.fleet.until("the status names the master", Duration::from_secs(20), |status| {
-                let complaints = status.complaints();
+        site.fleet.apply(&Document { attach: "responder", ..Document::vip_only() });
+        let status = site.fleet.wait_for_status(
+            "the status names the master",
+            Duration::from_secs(20),
+            |status| {
+                let complaints = status.all_warnings();
                 complaints
                     .contains(&format!("192.168.3.101 with priority {priority}; yielding to it"))
                     && complaints
                         .contains("another program on this machine has 192.168.3.100 on eth0")
-            });
+            },
+        );
         assert_eq!(status.leader, LVS_2.0, "where nobody else has the VIP");
-        pace::throughout("nothing changes", Duration::from_secs(5), || {
-            let last = site.prober.answers().pop()?;
+        pace::assert_no_fault_for("nothing changes", Duration::from_secs(5), || {
+            let last = site.prober.replies().pop()?;
             (last.by != LVS_1.0).then(|| format!("{last:?}"))
         });
 
@@ -241,14 +257,14 @@ fn a_pair_on_the_directors_themselves_is_replaced_one_machine_at_a_time() {
         site.old.pop().expect("the backup").stop();
         let at = site.command(&["vip", "take", "web"]);
         site.moved("taken from another director's keepalived", LVS_2.0, at);
-        site.old[0].enters("BACKUP", Duration::from_secs(10));
+        site.old[0].wait_for_state("BACKUP", Duration::from_secs(10));
         let at = site.now();
         site.old.pop().expect("the master of before").stop();
         site.moved("the pair stopped", LVS_2.0, at);
         let at = site.command(&["failover", "--to", LVS_1.0]);
         site.moved("moved back", LVS_1.0, at);
         let answering: Vec<_> =
-            site.capture.answering(VIP).into_iter().map(|(node, _)| node).collect();
+            site.capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
         assert_eq!(answering, [LVS_1.0, LVS_2.0, LVS_1.0], "who answers ARP changes twice");
     }
 }

@@ -33,7 +33,7 @@ fn start(node: &Node, directory: &Path, line: &str) -> Process {
 fn run(node: &Node, directory: &Path, script: &str) -> Option<String> {
     let mut command = Command::new("sh");
     command.args(["-ec", script]).current_dir(directory);
-    let output = node.namespace.inside(|| command.output()).ok()?;
+    let output = node.namespace.run_inside(|| command.output()).ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
@@ -75,13 +75,15 @@ fn an_etcd_that_requires_client_certificates_fills_a_pool() {
         let source = format!(
             "etcd: {{ prefix: /web/, endpoints: ['{url}'], ca_file: {files}/ca.pem{keys} }}"
         );
-        let rest = format!("pools: [{{ name: web, discovery: {{ {source} }} }}]\n");
-        fleet.apply(&Document { rest, ..Document::vip_alone() });
+        let pools_and_services = format!("pools: [{{ name: web, discovery: {{ {source} }} }}]\n");
+        fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
     };
     apply("");
     happens(&fleet, "discovery for pool web is failing");
     apply(&format!(", cert_file: {files}/own.pem, key_file: {files}/own.key"));
-    fleet.until("the pool is filled", PATIENCE, |status| status.pools[0].real_servers == 1);
+    fleet.wait_for_status("the pool is filled", PATIENCE, |status| {
+        status.pools[0].real_servers == 1
+    });
     happens(&fleet, "discovery for pool web has recovered");
 }
 
@@ -91,11 +93,11 @@ fn alertmanager_has_the_active_alerts_also_after_its_restart() {
     let (node, directory, at) = (&fleet.client().clone(), fleet.lab.directory(CLIENT.0), CLIENT.1);
     let url = format!("http://{at}:9093/api/v2/alerts");
     fleet.apply(&Document {
-        fleet: format!(", notifications: {{ webhooks: [{{ url: '{url}', format: alertmanager }}] }}"),
-        rest: "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }, { address: 10.9.0.2, port: 80 }] }]\n".into(),
-        ..Document::vip_alone()
+        extra_fleet_keys: format!(", notifications: {{ webhooks: [{{ url: '{url}', format: alertmanager }}] }}"),
+        pools_and_services: "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }, { address: 10.9.0.2, port: 80 }] }]\n".into(),
+        ..Document::vip_only()
     });
-    let _drained = fleet.ctl.run(&["drain", "10.9.0.1"]).succeeded();
+    let _drained = fleet.ctl.run(&["drain", "10.9.0.1"]).expect_success();
     happens(&fleet, &format!("notifications to http://{at}:9093 are failing"));
 
     std::fs::write(
@@ -120,15 +122,15 @@ fn alertmanager_has_the_active_alerts_also_after_its_restart() {
     let _restarted = start(node, &directory, line);
     firing(drained, true);
     firing("node-lost", true);
-    let _removed = fleet.ctl.run(&["node", "remove", "rs-1", "--force", "--yes"]).succeeded();
-    let _undrained = fleet.ctl.run(&["undrain", "10.9.0.1"]).succeeded();
+    let _removed = fleet.ctl.run(&["node", "remove", "rs-1", "--force", "--yes"]).expect_success();
+    let _undrained = fleet.ctl.run(&["undrain", "10.9.0.1"]).expect_success();
     firing(drained, false);
     firing("node-lost", false);
 }
 
 #[test]
 fn a_reload_trusts_a_new_system_ca_and_a_ca_as_server_is_explained() {
-    let mut cluster = Cluster::fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", false);
     let (node, files, at) =
         (cluster.lab.node(CLIENT.0).clone(), cluster.lab.directory(CLIENT.0), CLIENT.1);
     let new = format!(
@@ -147,28 +149,32 @@ fn a_reload_trusts_a_new_system_ca_and_a_ca_as_server_is_explained() {
             &format!("openssl s_server -HTTP -port 844{n} -cert {n}.pem -key {n}.key"),
         )
     });
-    cluster.restart_with(LVS_1.0, &format!("export SSL_CERT_FILE={}/system.pem", files.display()));
-    cluster.settle();
+    cluster.restart_with_prelude(
+        LVS_1.0,
+        &format!("export SSL_CERT_FILE={}/system.pem", files.display()),
+    );
+    cluster.converge_on_first_director();
     for (n, error) in [(1, "basicConstraints=CA:FALSE"), (2, "not signed by a trusted CA")] {
         let add = format!(
             "pool add p{n} discovery.http.url=https://{at}:844{n}/sd discovery.http.interval=1s"
         );
-        cluster.await_output(LVS_1.0, &add, 0, "");
-        cluster.until(LVS_1.0, error, |status| format!("{status:?}").contains(error));
+        cluster.wait_for_output(LVS_1.0, &add, 0, "");
+        cluster.wait_for_status(LVS_1.0, error, |status| format!("{status:?}").contains(error));
     }
     run(&node, &files, "cat 2.pem >>system.pem").unwrap();
-    cluster.agents[LVS_1.0].succeed(&["reload"]);
-    cluster.until(LVS_1.0, "the pool is filled", |status| status.pools[1].real_servers == 1);
+    cluster.agents[LVS_1.0].run_subcommand_ok(&["reload"]);
+    cluster
+        .wait_for_status(LVS_1.0, "the pool is filled", |status| status.pools[1].real_servers == 1);
 }
 
 #[test]
 fn a_source_is_asked_through_the_proxy_of_the_environment() {
-    let mut cluster = Cluster::fleet("strict", false);
+    let mut cluster = Cluster::start_fleet("strict", false);
     let proxy = cluster
         .lab
         .node(CLIENT.0)
         .namespace
-        .inside(|| TcpListener::bind((CLIENT.1, 3128)))
+        .run_inside(|| TcpListener::bind((CLIENT.1, 3128)))
         .expect("the port is free");
     std::thread::spawn(move || {
         for mut connection in proxy.incoming().flatten().take(1000) {
@@ -189,15 +195,15 @@ fn a_source_is_asked_through_the_proxy_of_the_environment() {
     });
     let rest = "pools: [{ name: web, discovery: { http: { url: 'http://sd.lab.test/web', interval: 500ms } } }]\n";
     for name in cluster.agents.keys().cloned().collect::<Vec<_>>() {
-        cluster.restart_with(&name, &format!("export HTTP_PROXY=http://{}:3128", CLIENT.1));
-        cluster.settle();
+        cluster.restart_with_prelude(&name, &format!("export HTTP_PROXY=http://{}:3128", CLIENT.1));
+        cluster.converge_on_first_director();
     }
     let _applied = cluster
         .ctl(LVS_1.0)
-        .apply(&Document { rest: rest.into(), ..cluster.document() }.yaml(), &[])
-        .succeeded();
-    cluster.until(LVS_1.0, "the address is taken and the name passed over", |status| {
+        .apply(&Document { pools_and_services: rest.into(), ..cluster.document() }.to_yaml(), &[])
+        .expect_success();
+    cluster.wait_for_status(LVS_1.0, "the address is taken and the name passed over", |status| {
         status.pools.first().is_some_and(|pool| pool.real_servers == 1)
-            && status.complaints().contains("is a host name")
+            && status.all_warnings().contains("is a host name")
     });
 }

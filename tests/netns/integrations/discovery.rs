@@ -13,10 +13,10 @@ use registries::{Catalogue, Dns, File, Http, Instances, Keys, Push, Registry, Sl
 
 /// A document whose only pool comes from `source`, YAML of one line.
 fn found_by(source: &str) -> Document {
-    let rest = format!(
+    let pools_and_services = format!(
         "pools:\n  - name: web\n    discovery: {source}\nservices:\n  - {{ name: web, vip: web, port: 80, protocol: tcp, pool: web }}\n"
     );
-    Document { rest, ..Document::vip_alone() }
+    Document { pools_and_services, ..Document::vip_only() }
 }
 
 /// Real servers of the only service with their weights, as the status has them.
@@ -39,13 +39,14 @@ fn becomes(fleet: &Fleet, what: &str, expected: &[(&str, u32)]) {
 
 /// For a while nothing is removed, and the status says what is wrong, which is something else than `before`.
 fn keeps(fleet: &Fleet, what: &str, expected: &[(&str, u32)], before: &str) -> String {
-    let status = fleet.until(&format!("{what} is reported"), Duration::from_secs(20), |status| {
-        let news = |reason: &str| !reason.is_empty() && reason != before;
-        status.pools.iter().any(|pool| pool.state == "stale" && news(&pool.reason))
-    });
-    pace::note(&format!("{what}: {:?}", status.pools));
+    let status =
+        fleet.wait_for_status(&format!("{what} is reported"), Duration::from_secs(20), |status| {
+            let news = |reason: &str| !reason.is_empty() && reason != before;
+            status.pools.iter().any(|pool| pool.state == "stale" && news(&pool.reason))
+        });
+    pace::log_line(&format!("{what}: {:?}", status.pools));
     let expected = weighed(expected);
-    pace::throughout(what, Duration::from_millis(2500), || {
+    pace::assert_no_fault_for(what, Duration::from_millis(2500), || {
         let found = real_servers(fleet);
         (found != expected).then(|| format!("{found:?} instead of {expected:?}"))
     });

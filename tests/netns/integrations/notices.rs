@@ -17,8 +17,8 @@ use nix::sys::signal::Signal;
 fn listen(fleet: &mut Fleet, name: &str, more: &str) -> PathBuf {
     let heard = fleet.agent(name).directory().join("heard");
     let script = format!("sleep 0.2; echo \"$*\" >>'{}'", heard.display());
-    fleet.agent_mut(name).end(Signal::SIGTERM);
-    let file = OpenOptions::new().append(true).open(fleet.agent(name).config());
+    fleet.agent_mut(name).stop_with(Signal::SIGTERM);
+    let file = OpenOptions::new().append(true).open(fleet.agent(name).config_path());
     let section =
         format!("\n[notify]\ncommand = [\"/bin/sh\", \"-c\", {script:?}, \"script\"]\n{more}");
     file.and_then(|mut file| file.write_all(section.as_bytes())).expect("the file can be written");
@@ -44,8 +44,8 @@ fn says(file: &Path, word: &str, expected: &[String]) {
 #[test]
 fn a_script_is_told_of_each_change_in_its_order() {
     let mut fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
     let second = listen(&mut fleet, LVS_2.0, "");
     hears(&second, &["BACKUP"]);
     eventually("the standby can take over", Duration::from_secs(20), || {
@@ -54,10 +54,10 @@ fn a_script_is_told_of_each_change_in_its_order() {
     let first = listen(&mut fleet, LVS_1.0, "");
     hears(&second, &["BACKUP", "MASTER"]);
     hears(&first, &["BACKUP"]);
-    let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
+    let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
     hears(&first, &["BACKUP", "MASTER"]);
     hears(&second, &["BACKUP", "MASTER", "BACKUP"]);
-    fleet.agent_mut(LVS_1.0).end(Signal::SIGTERM);
+    fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
     let heard = std::fs::read_to_string(&first).unwrap();
     assert_eq!(
         heard.lines().last(),
@@ -78,18 +78,18 @@ fn waiting(pipe: &Path) -> String {
 #[test]
 fn a_script_that_asks_for_it_hears_of_pools_and_real_servers_and_a_fifo_has_it_all() {
     let mut fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
     let fifo = fleet.agent(LVS_2.0).directory().join("fifo");
     let more = format!("pools = true\nreal_servers = true\nfifo = {fifo:?}\n");
     let heard = listen(&mut fleet, LVS_2.0, &more);
     // Nobody listens there.
     let behind = |check: &str| {
-        let rest = format!(
+        let pools_and_services = format!(
             "pools: [{{ name: web, real_servers: [{{ address: 192.168.3.10, port: 81 }}]{check} }}]\n\
              services: [{{ name: web, vip: web, port: 80, forwarding: nat, pool: web }}]\n"
         );
-        Document { rest, ..Document::vip_alone() }
+        Document { pools_and_services, ..Document::vip_only() }
     };
     // Where the kernel forwards nothing, this machine could not hold the VIPs any more, which the script hears as well.
     let hears = |states: &[&str]| {
@@ -105,7 +105,7 @@ fn a_script_that_asks_for_it_hears_of_pools_and_real_servers_and_a_fifo_has_it_a
     fleet.apply(&behind(""));
     hears(&["UP", "DOWN", "UP"]);
     says(&heard, "RS", &["DOWN", "UP"].map(real_server));
-    fleet.apply(&Document::vip_alone());
+    fleet.apply(&Document::vip_only());
     hears(&["UP", "DOWN", "UP", "DOWN"]);
     let mut lines = String::new();
     eventually("the pipe has the same", Duration::from_secs(20), || {
@@ -123,13 +123,13 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
     let mut cluster = Cluster::new(Software::Lvsmesh("auto"), pace::profile(), true);
     cluster.boot(false);
     let routes = "\n    routes: [{ to: 198.18.0.0/24, via: 192.168.3.1 }]".to_owned();
-    let document = Document { attach: "address", vip: routes, ..cluster.document() };
-    let _applied = cluster.ctl(LVS_1.0).apply(&document.yaml(), &[]).succeeded();
+    let document = Document { attach: "address", extra_vip_keys: routes, ..cluster.document() };
+    let _applied = cluster.ctl(LVS_1.0).apply(&document.to_yaml(), &[]).expect_success();
     let calls = cluster.lab.directory(LVS_1.0).join("calls");
     let present = "$( (ip route; ip address) | grep -c -e 198.18.0 -e 192.168.3.100/)";
     let script = format!("echo $2 $3 {present} >>{}", calls.display());
     cluster.agents[LVS_1.0]
-        .configure(&format!("[notify]\ncommand = ['/bin/sh', '-c', {script:?}, 'script']\n"));
+        .append_config(&format!("[notify]\ncommand = ['/bin/sh', '-c', {script:?}, 'script']\n"));
     let expect = |count: usize| {
         says(
             &calls,
@@ -138,16 +138,19 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
                 [..count],
         );
     };
-    cluster.restart_with(LVS_1.0, "");
+    cluster.restart_with_prelude(LVS_1.0, "");
     expect(1);
-    cluster.settle();
+    cluster.converge_on_first_director();
     expect(2);
     for _ in 0..3 {
         cluster.stop(LVS_2.0);
-        cluster
-            .until(LVS_1.0, "the lease has expired", |status| status.vips[0].authority == "sticky");
+        cluster.wait_for_status(LVS_1.0, "the lease has expired", |status| {
+            status.vips[0].authority == "sticky"
+        });
         cluster.start(LVS_2.0);
-        cluster.until(LVS_1.0, "the lease is back", |status| status.vips[0].authority == "lease");
+        cluster.wait_for_status(LVS_1.0, "the lease is back", |status| {
+            status.vips[0].authority == "lease"
+        });
     }
     expect(2);
 
@@ -157,13 +160,13 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
     let chain = format!(
         "chain forward {{ type filter hook forward priority 0; iif {ports} oif {ports} drop; }}"
     );
-    cluster.lab.at_switch(&format!(
+    cluster.lab.run_on_switch(&format!(
         "ip link set br-eth1 down; echo 'table bridge split {{ {chain}; }}' | nft -f -"
     ));
-    cluster.until(LVS_2.0, "both hold", |status| status.vips[0].holder == LVS_2.0);
-    cluster.lab.at_switch("nft delete table bridge split");
+    cluster.wait_for_status(LVS_2.0, "both hold", |status| status.vips[0].holder == LVS_2.0);
+    cluster.lab.run_on_switch("nft delete table bridge split");
     expect(3);
-    cluster.lab.at_switch("ip link set br-eth1 up");
-    cluster.await_output(LVS_1.0, "failover --to lvs-2", 0, "");
+    cluster.lab.run_on_switch("ip link set br-eth1 up");
+    cluster.wait_for_output(LVS_1.0, "failover --to lvs-2", 0, "");
     expect(4);
 }

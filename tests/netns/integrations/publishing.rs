@@ -21,7 +21,11 @@ fn document(services: &[(&str, u16, u32)], registry: Option<&str>) -> Document {
         list += &format!("  - {{ name: {name}, vip: web, port: {port}, pool: {name} }}\n");
     }
     let publish = registry.map(|registry| format!(", publish: [{{ {registry}, ttl: 10s }}]"));
-    Document { fleet: publish.unwrap_or_default(), rest: pools + &list, ..Document::vip_alone() }
+    Document {
+        extra_fleet_keys: publish.unwrap_or_default(),
+        pools_and_services: pools + &list,
+        ..Document::vip_only()
+    }
 }
 
 const WEB: (&str, u16, u32) = ("web", 80, 1);
@@ -56,11 +60,11 @@ fn others_find<R: Registry>() {
     becomes(&registry, "published", WEB, true);
 
     // Nobody misses it while another leader takes over, and that one goes on with it.
-    let leader =
-        fleet.until("there is a leader", Duration::from_secs(20), |it| !it.leader.is_empty());
+    let leader = fleet
+        .wait_for_status("there is a leader", Duration::from_secs(20), |it| !it.leader.is_empty());
     fleet.kill(&leader.leader);
     let lasts = TTL + Duration::from_secs(4);
-    pace::throughout("after the leader's end", lasts, || wrong(&registry, WEB, true));
+    pace::assert_no_fault_for("after the leader's end", lasts, || wrong(&registry, WEB, true));
     fleet.apply(&document(&[WEB, MAIL], Some(&target)));
     becomes(&registry, "by another leader", MAIL, true);
     fleet.agent_mut(&leader.leader).start();
@@ -69,19 +73,21 @@ fn others_find<R: Registry>() {
     if R::FORGETS {
         becomes(&registry, "nobody would answer", MAIL, false);
     } else {
-        pace::throughout("a name keeps its last address", TTL / 2, || wrong(&registry, MAIL, true));
+        pace::assert_no_fault_for("a name keeps its last address", TTL / 2, || {
+            wrong(&registry, MAIL, true)
+        });
     }
 
     registry.crash();
-    fleet.until("the registry's end is reported", Duration::from_secs(40), |status| {
-        status.complaints().contains("`fleet.publish`: cannot publish all services")
+    fleet.wait_for_status("the registry's end is reported", Duration::from_secs(40), |status| {
+        status.all_warnings().contains("`fleet.publish`: cannot publish all services")
     });
     fleet.apply(&document(&[WEB, MAIL], Some(&target)));
     registry.resume(&fleet);
     becomes(&registry, "the registry is back", WEB, true);
     becomes(&registry, "the registry is back", MAIL, true);
 
-    let _said = fleet.ctl.run(&["service", "remove", "web"]).succeeded();
+    let _said = fleet.ctl.run(&["service", "remove", "web"]).expect_success();
     becomes(&registry, "deleted", WEB, false);
     assert_eq!(wrong(&registry, MAIL, true), None, "the other one stays");
     fleet.apply(&document(&[WEB], None));
@@ -90,7 +96,7 @@ fn others_find<R: Registry>() {
     if R::FORGETS {
         fleet.apply(&document(&[WEB], Some(&target)));
         becomes(&registry, "published again", WEB, true);
-        for name in fleet.names() {
+        for name in fleet.node_names() {
             fleet.kill(&name);
         }
         becomes(&registry, "the fleet has ended", WEB, false);
@@ -119,13 +125,13 @@ fn ipvs_others_find_services_in_etcd() {
 fn consul_is_told_that_a_service_is_down_while_nobody_can_serve_its_vip() {
     let fleet = Fleet::start();
     let registry = Catalogue::start(&fleet);
-    let document = document(&[WEB], Some(&registry.target())).yaml().replace("eth0", "eth9");
-    let _applied = fleet.ctl.apply(&document, &[]).succeeded();
+    let document = document(&[WEB], Some(&registry.target())).to_yaml().replace("eth0", "eth9");
+    let _applied = fleet.ctl.apply(&document, &[]).expect_success();
     eventually("its check is critical", Duration::from_secs(60), || {
         let checks = registry.checks("web");
         (checks.contains("critical") && registry.find("web").is_empty()).then_some(())
     });
-    pace::throughout("and stays so", TTL / 2, || wrong(&registry, WEB, false));
+    pace::assert_no_fault_for("and stays so", TTL / 2, || wrong(&registry, WEB, false));
 }
 
 #[test]
@@ -136,5 +142,5 @@ fn a_record_that_was_in_the_zone_before_stays_when_publishing_ends() {
     becomes(&zone, "published", MAIL, true);
     fleet.apply(&document(&[WEB, MAIL], None));
     becomes(&zone, "published no more", MAIL, false);
-    pace::throughout("the zone's own records stay", TTL / 2, || wrong(&zone, WEB, true));
+    pace::assert_no_fault_for("the zone's own records stay", TTL / 2, || wrong(&zone, WEB, true));
 }

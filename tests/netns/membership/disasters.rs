@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients};
-use lvsmesh_tests::disk::Small;
+use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{Fleet, eventually, link, pace};
 use nix::sys::signal::Signal;
@@ -11,8 +11,8 @@ use nix::sys::signal::Signal;
 #[test]
 fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
     let mut fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
     fleet.kill(LVS_1.0);
     fleet.kill(RS_1.0);
     fleet.ctl.endpoints = vec![format!("{}:7400", LVS_2.1)];
@@ -21,25 +21,26 @@ fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
     });
     // A guard is quick: the one that is left may have won a lease before the third was killed.
     eventually("nobody has the VIP", Duration::from_secs(20), || {
-        fleet.attached().is_empty().then_some(())
+        fleet.nodes_with_vip().is_empty().then_some(())
     });
 
-    fleet.agent_mut(LVS_2.0).end(Signal::SIGTERM);
-    let shown = fleet.agent(LVS_2.0).once(&["recover", "inspect"]);
+    fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGTERM);
+    let shown = fleet.agent(LVS_2.0).run_subcommand(&["recover", "inspect"]);
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert!(shown.contains("fleet      lab, epoch 0"), "{shown}");
     let force = ["recover", "force-new-fleet", "--fleet", FLEET, "--survivor", LVS_2.0];
-    fleet.agent(LVS_2.0).succeed(&force);
+    fleet.agent(LVS_2.0).run_subcommand_ok(&force);
     fleet.agent_mut(LVS_2.0).start();
-    fleet.held_by(LVS_2.0);
-    let status = fleet.until("one node", Duration::from_secs(10), |status| status.nodes.len() == 1);
+    fleet.wait_until_held_by(LVS_2.0);
+    let status = fleet
+        .wait_for_status("one node", Duration::from_secs(10), |status| status.nodes.len() == 1);
     assert!(status.quorum, "{:?}", status.warnings);
 
     // Both others come back, disks and all: a majority of the old epoch.
     fleet.agent_mut(LVS_1.0).start();
     fleet.agent_mut(RS_1.0).start();
-    pace::throughout("the survivor alone has the VIP", Duration::from_secs(6), || {
-        let attached = fleet.attached();
+    pace::assert_no_fault_for("the survivor alone has the VIP", Duration::from_secs(6), || {
+        let attached = fleet.nodes_with_vip();
         (attached != [LVS_2.0]).then(|| format!("{attached:?} have the VIP"))
     });
     let mut there = fleet.ctl.clone();
@@ -50,15 +51,15 @@ fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
         });
     }
     // Wiped, one of them joins and gets the VIP back.
-    fleet.agent_mut(LVS_1.0).end(Signal::SIGTERM);
-    fleet.agent(LVS_1.0).succeed(&["leave"]);
+    fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
+    fleet.agent(LVS_1.0).run_subcommand_ok(&["leave"]);
     fleet.agent(LVS_1.0).join(&format!("{}:7400", LVS_2.1));
     fleet.agent_mut(LVS_1.0).start();
-    fleet.until("two voters", Duration::from_secs(30), |status| {
+    fleet.wait_for_status("two voters", Duration::from_secs(30), |status| {
         status.node(LVS_1.0).is_some_and(|node| node.id == 4 && node.raft == "voter")
     });
-    let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
-    fleet.held_by(LVS_1.0);
+    let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
+    fleet.wait_until_held_by(LVS_1.0);
 }
 
 /// The reference deployment and a pool that no service uses, of many real servers of that weight.
@@ -69,7 +70,8 @@ fn bulky(weight: u32) -> Document {
         let (high, low) = (number / 250, number % 250 + 1);
         pool += &format!("      - {{ address: 10.1.{high}.{low}, port: 80, weight: {weight} }}\n");
     }
-    document.rest = document.rest.replace("services:\n", &format!("{pool}services:\n"));
+    document.pools_and_services =
+        document.pools_and_services.replace("services:\n", &format!("{pool}services:\n"));
     document
 }
 
@@ -81,10 +83,10 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
     let carries = || link::has_address(&namespace, "lo", VIP);
     eventually("the realserver's side stands", Duration::from_secs(20), || carries().then_some(()));
 
-    fleet.agent_mut(RS_1.0).end(Signal::SIGTERM);
-    let data = fleet.agent(RS_1.0).data();
+    fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
+    let data = fleet.agent(RS_1.0).data_directory();
     let log = std::fs::metadata(data.join("raft.redb")).map_or(0, |file| file.len());
-    let small = Small::replace(&data, log / 1024 + 128);
+    let small = SmallDisk::mount_over(&data, log / 1024 + 128);
     fleet.agent_mut(RS_1.0).start();
 
     let mut weight = 1;
@@ -100,7 +102,7 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
             .then_some(status)
     });
     assert!(status.quorum, "{:?}", status.warnings);
-    let complaint = status.complaints();
+    let complaint = status.all_warnings();
     assert!(complaint.contains("No space left on device"), "{complaint}");
     assert!(complaint.contains("neither votes nor acknowledges"), "{complaint}");
     let examined = fleet.ctl.run(&["doctor", RS_1.0]);
@@ -112,35 +114,35 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
     // A write that is asked of it goes to nobody, and says so.
     let mut there = fleet.ctl.clone();
     there.endpoints = vec![format!("{}:7400", RS_1.1)];
-    let refused = there.apply(&Document::vip_alone().yaml(), &[]);
+    let refused = there.apply(&Document::vip_only().to_yaml(), &[]);
     assert_eq!(refused.code, 1, "{}{}", refused.out, refused.err);
     assert!(refused.err.contains("is not taking part in the fleet"), "{}", refused.err);
 
     // With room it catches up, without a restart.
     small.resize(256 * 1024);
     let revision = fleet.ctl.status().map_or(0, |status| status.revision);
-    fleet.until("it has caught up", Duration::from_secs(40), |status| {
+    fleet.wait_for_status("it has caught up", Duration::from_secs(40), |status| {
         let node = status.node(RS_1.0);
         let failed = |line: &String| line.contains("its Raft log cannot be written");
         node.is_some_and(|node| node.revision >= revision && !node.warnings.iter().any(failed))
     });
     assert!(carries());
-    fleet.agent_mut(RS_1.0).end(Signal::SIGTERM);
+    fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
     drop(small);
 }
 
 /// The run directory survives, with the index of the old fleet's last log entry.
 #[test]
 fn a_fleet_that_is_created_again_without_a_reboot_serves() {
-    let mut cluster = Cluster::fleet("auto", false);
+    let mut cluster = Cluster::start_fleet("auto", false);
     // The old log must be longer than the new one.
     for _ in 0..20 {
-        let _token = cluster.token("director");
+        let _token = cluster.create_join_token("director");
     }
     for name in DIRECTORS {
         cluster.stop(name);
-        std::fs::remove_dir_all(cluster.agents[name].data()).unwrap();
+        std::fs::remove_dir_all(cluster.agents[name].data_directory()).unwrap();
     }
     cluster.boot(false);
-    NewClients::start(cluster.lab.node(CLIENT.0), VIP).await_answer_of(LVS_1.0);
+    NewClients::start(cluster.lab.node(CLIENT.0), VIP).wait_until_served_by(LVS_1.0);
 }

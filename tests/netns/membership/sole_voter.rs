@@ -11,9 +11,9 @@ const D1: &str = LVS_1.0;
 const D2: &str = LVS_2.0;
 
 fn pair() -> (Cluster, NewClients) {
-    let cluster = Cluster::fleet("strict", false);
+    let cluster = Cluster::start_fleet("strict", false);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
-    clients.await_answer_of(D1);
+    clients.wait_until_served_by(D1);
     (cluster, clients)
 }
 
@@ -24,7 +24,7 @@ fn shut_down(cluster: &mut Cluster, name: &str) {
 }
 
 fn take_image(cluster: &Cluster) {
-    let data = cluster.agents[D1].data();
+    let data = cluster.agents[D1].data_directory();
     assert!(
         Command::new("cp")
             .arg("-a")
@@ -37,7 +37,7 @@ fn take_image(cluster: &Cluster) {
 }
 
 fn restore_image(cluster: &Cluster) {
-    let data = cluster.agents[D1].data();
+    let data = cluster.agents[D1].data_directory();
     std::fs::remove_dir_all(&data).expect("the directory exists");
     std::fs::rename(data.with_extension("image"), data).expect("the image exists");
 }
@@ -53,9 +53,9 @@ fn image_and_change(cluster: &mut Cluster) {
 }
 
 fn change(cluster: &Cluster) {
-    cluster.settle();
-    let _changed = cluster.ctl(D1).run(&["vip", "set", "second", "vrrp.vrid=53"]).succeeded();
-    cluster.settle();
+    cluster.converge_on_first_director();
+    let _changed = cluster.ctl(D1).run(&["vip", "set", "second", "vrrp.vrid=53"]).expect_success();
+    cluster.converge_on_first_director();
 }
 
 /// Waits until `status` fails with that text.
@@ -67,20 +67,21 @@ fn fails_with(cluster: &Cluster, name: &str, text: &str) {
 }
 
 fn serves(cluster: &Cluster, clients: &NewClients, name: &str) -> u64 {
-    let status =
-        cluster.until(name, "it holds", |status| status.quorum && status.vips[0].holder == name);
-    clients.await_answer_of(name);
+    let status = cluster
+        .wait_for_status(name, "it holds", |status| status.quorum && status.vips[0].holder == name);
+    clients.wait_until_served_by(name);
     status.revision
 }
 
 fn stays_down(cluster: &Cluster, name: &str) {
-    pace::throughout("it does not lead", Duration::from_secs(4), || {
+    pace::assert_no_fault_for("it does not lead", Duration::from_secs(4), || {
         cluster.ctl(name).status().map(|status| status.leader).filter(|leader| leader == name)
     });
 }
 
 fn force_removal(cluster: &Cluster, on: &str, of: &str) {
-    let _removed = cluster.ctl(on).run(&["node", "remove", of, "--force", "--yes"]).succeeded();
+    let _removed =
+        cluster.ctl(on).run(&["node", "remove", of, "--force", "--yes"]).expect_success();
 }
 
 #[test]
@@ -112,12 +113,12 @@ fn a_survivor_leads_after_a_restart_but_after_a_reboot_only_on_an_admins_command
 fn serving_without_a_lease_needs_no_consent() {
     let (mut cluster, clients) = pair();
     shut_down(&mut cluster, D2);
-    let auto = cluster.document().yaml().replace("strict", "auto");
-    let _applied = cluster.ctl(D1).apply(&auto, &[]).succeeded();
+    let auto = cluster.document().to_yaml().replace("strict", "auto");
+    let _applied = cluster.ctl(D1).apply(&auto, &[]).expect_success();
     shut_down(&mut cluster, D1);
     cluster.start(D1);
-    cluster.until(D1, "it holds", |status| status.vips[0].authority == "vrrp-fallback");
-    clients.await_answer_of(D1);
+    cluster.wait_for_status(D1, "it holds", |status| status.vips[0].authority == "vrrp-fallback");
+    clients.wait_until_served_by(D1);
 }
 
 #[test]
@@ -128,12 +129,12 @@ fn a_restored_sole_voter_does_not_hold_beside_the_holder() {
     // Without a reboot, so a record that had outlived the promotion would count.
     cluster.stop(D1);
     restore_image(&cluster);
-    cluster.lab.at_switch("ip link set eth1-lvs-1 down");
+    cluster.lab.run_on_switch("ip link set eth1-lvs-1 down");
     cluster.start(D1);
     stays_down(&cluster, D1);
     cluster.power_on(D1);
     eventually("it rejoins", Duration::from_secs(60), || {
-        cluster.agents.get_mut(D1)?.start_again_if_ended();
+        cluster.agents.get_mut(D1)?.restart_if_exited();
         cluster
             .ctl(D2)
             .status()
@@ -186,9 +187,9 @@ fn a_demoted_director_replaces_the_dead_survivor() {
     force_removal(&cluster, D1, D2);
     serves(&cluster, &clients, D1);
     cluster.power_on(D2);
-    cluster.agents[D2].lose_disk();
+    cluster.agents[D2].wipe_disk();
     cluster.join(D2);
-    cluster.settle();
+    cluster.converge_on_first_director();
 }
 
 #[test]

@@ -13,18 +13,18 @@ const PLANTED: &str = "pl4nt";
 
 /// Of the first revision, which only the history has, and of the second.
 fn document(which: u8) -> Document {
-    let fleet = format!(
+    let extra_fleet_keys = format!(
         ", notifications: {{ mail: {{ to: [pl4nt-{which}@example.org], from: pl4nt@example.org, server: 192.168.3.10, tls: starttls, user: pl4nt-user, password_file: SECRETS/mail }}, \
          webhooks: [{{ url: 'http://192.168.3.10:81/services/pl4nt-{which}?key=pl4nt' }}] }}"
     );
-    let rest = format!(
+    let pools_and_services = format!(
         "pools:\n\
          - {{ name: web, real_servers: [{{ address: {rs}, port: 80 }}], check: {{ kind: http, path: '/up?key=pl4nt-{which}', interval: 500ms, retries: 0, headers: [{{ name: X-Key, value: pl4nt-header-{which} }}] }} }}\n\
          - {{ name: dns, real_servers: [{{ address: {rs}, port: 53 }}], check: {{ kind: udp, interval: 500ms, payload: 'pl4nt-{which}', reply: 'pl4nt-answer' }} }}\n\
          - {{ name: found, discovery: {{ http: {{ url: 'http://192.168.3.10:81/list/pl4nt-{which}?key=pl4nt' }} }} }}\n",
         rs = RS_1.1
     );
-    Document { fleet, rest, ..Document::vip_alone() }
+    Document { extra_fleet_keys, pools_and_services, ..Document::vip_only() }
 }
 
 #[test]
@@ -33,30 +33,30 @@ fn no_secret_that_somebody_has_written_is_in_a_bundle() {
     let secrets = fleet.lab.directory("secrets");
     std::fs::write(secrets.join("mail"), "pl4nt-password\n").expect("the lab is writable");
     let agent = fleet.agent_mut(LVS_1.0);
-    let config = std::fs::read_to_string(agent.config()).expect("it has a configuration");
+    let config = std::fs::read_to_string(agent.config_path()).expect("it has a configuration");
     let programs = "\n[notify]\ncommand = [\"/bin/false\", \"--password=pl4nt-notify\"]\npools = true\n\n\
          [checks.commands]\nprobe = [\"/bin/false\", \"--token\", \"pl4nt-check\"]\n";
-    std::fs::write(agent.config(), config + programs).expect("the lab is writable");
-    agent.end(Signal::SIGTERM);
+    std::fs::write(agent.config_path(), config + programs).expect("the lab is writable");
+    agent.stop_with(Signal::SIGTERM);
     agent.start();
 
     for which in [1, 2] {
-        let text = document(which).yaml().replace("SECRETS", &secrets.display().to_string());
+        let text = document(which).to_yaml().replace("SECRETS", &secrets.display().to_string());
         let text = text.replace("\"1111\"", &format!("pl4nt-v{which}"));
         let reason = format!("because pl4nt-{which}");
-        let _applied = fleet.ctl.apply(&text, &["--yes", "-m", &reason]).succeeded();
+        let _applied = fleet.ctl.apply(&text, &["--yes", "-m", &reason]).expect_success();
     }
     let drain = ["drain", RS_1.0, "-m", "they \"pay\" for pl4nt"];
-    let _drained = fleet.ctl.run(&drain).succeeded();
+    let _drained = fleet.ctl.run(&drain).expect_success();
     let said = ["override", RS_1.0, "--down", "-m", "pl4nt\nand more pl4nt"];
-    let _said = fleet.ctl.run(&said).succeeded();
+    let _said = fleet.ctl.run(&said).expect_success();
     // What fails tells what it has tried.
     eventually("sources and checks have failed", Duration::from_secs(30), || {
         let status = fleet.ctl.status()?;
         status.pools.iter().any(|pool| !pool.reason.is_empty()).then_some(())
     });
     fleet.kill(RS_1.0);
-    fleet.until("the node is missed", Duration::from_secs(30), |status| {
+    fleet.wait_for_status("the node is missed", Duration::from_secs(30), |status| {
         status.node(RS_1.0).is_some_and(|node| !node.reachable)
     });
 

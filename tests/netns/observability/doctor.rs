@@ -9,12 +9,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_tests::agent::{Agent, Settings};
-use lvsmesh_tests::ctl::Run;
+use lvsmesh_tests::ctl::CtlOutput;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::netns::Namespace;
 use lvsmesh_tests::peers::{Instance, Keepalived};
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::{Lab, eventually, link};
 use nix::sys::signal::Signal;
 use serde::Deserialize;
@@ -40,7 +40,7 @@ struct Finding {
 }
 
 /// `NODE NAME` of each finding, but for what the machine under the tests has of its own: a busy disk.
-fn found(run: &Run) -> BTreeSet<String> {
+fn found(run: &CtlOutput) -> BTreeSet<String> {
     let answer: Answer = serde_json::from_str(&run.out)
         .unwrap_or_else(|error| panic!("{error}: {}{}", run.out, run.err));
     let mut found = BTreeSet::new();
@@ -62,7 +62,7 @@ fn set(lines: &[String]) -> BTreeSet<String> {
 /// Waits until every node of the fleet together finds just that.
 fn finds(fleet: &Fleet, what: &str, expected: &BTreeSet<String>) {
     let mut last = BTreeSet::new();
-    let same = lvsmesh_tests::pace::within(Duration::from_secs(30), || {
+    let same = lvsmesh_tests::pace::poll_until(Duration::from_secs(30), || {
         last = found(&fleet.ctl.run(&["doctor", "--all", "-o", "json"]));
         (last == *expected).then_some(())
     });
@@ -70,7 +70,7 @@ fn finds(fleet: &Fleet, what: &str, expected: &BTreeSet<String>) {
 }
 
 fn shell(namespace: &Namespace, lines: &str) {
-    let output = namespace.inside(|| Command::new("sh").args(["-euc", lines]).output());
+    let output = namespace.run_inside(|| Command::new("sh").args(["-euc", lines]).output());
     let output = output.expect("there is a shell");
     assert!(output.status.success(), "{lines}: {}", String::from_utf8_lossy(&output.stderr));
 }
@@ -79,9 +79,9 @@ fn shell(namespace: &Namespace, lines: &str) {
 fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
     let mut fleet = Fleet::start_on(lab, &Options::default());
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
-    let _revision = fleet.converged();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    let _revision = fleet.wait_until_converged();
     finds(&fleet, "a healthy fleet", &BTreeSet::new());
     let unknown = fleet.ctl.run(&["doctor", "lvs-9"]);
     assert_eq!(unknown.code, 4, "{}", unknown.err);
@@ -96,8 +96,11 @@ fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
     let cluster = Instance::backup(3, "0.6", &[elsewhere]);
     let neighbour = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[cluster]);
     // A certificate that was not renewed.
-    let _soon =
-        fleet.authority.node_for(&fleet.lab.directory(RS_1.0), RS_1.0, Duration::from_secs(90_000));
+    let _soon = fleet.ca.issue_node_with_lifetime(
+        &fleet.lab.directory(RS_1.0),
+        RS_1.0,
+        Duration::from_secs(90_000),
+    );
     fleet.agent(RS_1.0).process().signal(Signal::SIGHUP);
     let mut expected = set(&[
         format!("{} vip", LVS_2.0),
@@ -139,7 +142,7 @@ fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
     }
     finds(&fleet, "what a service needs", &expected);
 
-    fleet.agent_mut(RS_1.0).end(Signal::SIGTERM);
+    fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
     expected.retain(|line| !line.starts_with(RS_1.0));
     expected.insert(format!("{} unreachable", RS_1.0));
     expected.extend(Lab::has_ipvs().then(|| format!("{} redundancy", LVS_1.0)));
@@ -147,12 +150,12 @@ fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
 }
 
 /// Runs lines of a shell where mounts are its own; `$LVSCTL` examines the machine.
-fn locally(namespace: &Namespace, config: &Path, lines: &str) -> Run {
+fn locally(namespace: &Namespace, config: &Path, lines: &str) -> CtlOutput {
     let mut command = Command::new("unshare");
     command.args(["--mount", "--propagation", "private", "sh", "-euc", lines]);
-    command.env("CONFIG", config).env("LVSCTL", program("lvsctl"));
-    let output = namespace.inside(|| command.output()).expect("util-linux is there");
-    Run {
+    command.env("CONFIG", config).env("LVSCTL", binary_path("lvsctl"));
+    let output = namespace.run_inside(|| command.output()).expect("util-linux is there");
+    CtlOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -170,23 +173,23 @@ fn a_machine_is_examined_without_an_agent_or_a_fleet() {
         tls: None,
         profile: "default".to_owned(),
         realtime: false,
-        gate: true,
-        otlp: None,
+        egress_filter: true,
+        otlp_endpoint: None,
     };
     let agent = Agent::new(&lab, node, &settings);
-    let config = agent.config();
+    let config = agent.config_path();
     let name = |check: &str| format!("{} {check}", RS_1.0);
     let healthy = locally(&node.namespace, &config, PLAIN);
     assert_eq!(found(&healthy), BTreeSet::new(), "{}", healthy.err);
 
-    let taken = node.namespace.inside(|| TcpListener::bind("0.0.0.0:7400")).unwrap();
+    let taken = node.namespace.run_inside(|| TcpListener::bind("0.0.0.0:7400")).unwrap();
     let broken = format!(
         "mkdir -p {data}; mount -t tmpfs -o size=16m tmpfs {data}
          mount -t tmpfs tmpfs /etc/sysctl.d
          echo 'net.ipv4.conf.all.arp_ignore = 0' >/etc/sysctl.d/60-other.conf
          ulimit -n 512
          exec setpriv --bounding-set -net_admin,-sys_nice $LVSCTL doctor --local --config $CONFIG",
-        data = agent.data().display()
+        data = agent.data_directory().display()
     );
     let run = locally(&node.namespace, &config, &format!("{broken} -o json"));
     let checks = ["capabilities", "port", "sysctl", "space", "open-files", "priority"];
@@ -203,7 +206,7 @@ fn a_machine_is_examined_without_an_agent_or_a_fleet() {
     std::fs::write(&config, text.replace("[beat]", "[beet]")).unwrap();
     let run = locally(&node.namespace, &config, PLAIN);
     assert!(found(&run).contains("this configuration"), "{}", run.out);
-    let refused = String::from_utf8(agent.once(&["run"]).stderr).unwrap();
+    let refused = String::from_utf8(agent.run_subcommand(&["run"]).stderr).unwrap();
     let hint = refused.split("hint: ").nth(1).unwrap_or_default().trim().to_owned();
     assert!(!hint.is_empty() && run.out.contains(&hint), "{refused}\n{}", run.out);
 
@@ -220,20 +223,20 @@ fn a_wrong_clock_a_slow_disk_and_a_director_without_rights_are_found() {
     const LOCAL: &str = "$LVSCTL doctor --local --config $CONFIG || true";
     let mut fleet = Fleet::start();
     // Without a document directors are expected to have IPVS.
-    fleet.apply(&Document::vip_alone());
+    fleet.apply(&Document::vip_only());
     // Ten minutes ahead, and without the right to load a program into the packet path.
     let directory = fleet.lab.directory("ahead");
     let wrapper = directory.join("lvs-agent");
     let script = format!(
         "#!/bin/sh\nexport LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=+600 FAKETIME_DONT_FAKE_MONOTONIC=1\n\
          exec setpriv --bounding-set -bpf,-sys_admin {} \"$@\"\n",
-        program("lvs-agent").display()
+        binary_path("lvs-agent").display()
     );
     std::fs::write(&wrapper, script).unwrap();
     std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).unwrap();
     let agent = fleet.agent_mut(LVS_2.0);
-    agent.end(Signal::SIGTERM);
-    agent.install(Some(&directory));
+    agent.stop_with(Signal::SIGTERM);
+    agent.set_release(Some(&directory));
     agent.start();
     let ahead = ["clock", "gate"].map(|check| format!("{} {check}", LVS_2.0));
     finds(&fleet, "a clock that is ahead, and no gate", &set(&ahead));
@@ -244,14 +247,14 @@ fn a_wrong_clock_a_slow_disk_and_a_director_without_rights_are_found() {
         shell(namespace, &format!("{link}; ip address add 10.8.0.{host}/24 dev spare"));
     }
     let vips = "  - { name: more, addresses: [10.8.0.1], interface: spare, vrrp: { vrid: 77 } }\n";
-    fleet.apply(&Document { vips: vips.to_owned(), ..Document::vip_alone() });
-    let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).succeeded();
+    fleet.apply(&Document { extra_vip_groups: vips.to_owned(), ..Document::vip_only() });
+    let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
     shell(&namespaces[0], "ip link set other down");
     let expected = [(LVS_1, "interface"), (LVS_2, "clock"), (LVS_2, "gate"), (LVS_2, "redundancy")]
         .map(|((name, _), check)| format!("{name} {check}"));
     finds(&fleet, "a link without a carrier", &set(&expected));
 
-    let config = fleet.agent(LVS_1.0).config();
+    let config = fleet.agent(LVS_1.0).config_path();
     let slow = "strace -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=300000";
     let run = locally(&namespaces[0], &config, &format!("{slow} {LOCAL}"));
     let line = run.out.lines().find(|line| line.contains("[fsync]"));

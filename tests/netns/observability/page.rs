@@ -11,19 +11,19 @@ use serde_json::Value;
 fn fleet() -> Fleet {
     let mut fleet = Fleet::start();
     for name in [LVS_2.0, RS_1.0] {
-        fleet.agent_mut(name).serve_page();
+        fleet.agent_mut(name).enable_web_ui();
     }
     let server = |port| format!("{{ address: {}, port: {port} }}", RS_1.1);
-    let rest =
+    let pools_and_services =
         format!("pools: [{{ name: rack, real_servers: [{}, {}] }}]\n", server(81), server(82));
-    fleet.apply(&Document { rest, ..Document::vip_alone() });
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
+    fleet.wait_until_held_by(LVS_1.0);
     fleet
 }
 
 /// `lvsctl open`, with the node named.
 fn link(fleet: &Fleet, node: &str) -> Value {
-    let run = fleet.ctl.run(&["open", "--node", node, "-o", "json"]).succeeded();
+    let run = fleet.ctl.run(&["open", "--node", node, "-o", "json"]).expect_success();
     serde_json::from_str(&run).expect("the answer is JSON")
 }
 
@@ -37,40 +37,45 @@ fn a_browser_follows_a_failover_and_a_drain_and_finds_back() {
     browser.resize(1280, 900);
 
     browser.open(&there);
-    browser.says("This browser is not logged in");
+    browser.wait_for_text("This browser is not logged in");
     assert!(!browser.text().contains("lvs-1"), "{}", browser.text());
     browser.open("about:blank");
     browser.open(found["link"].as_str().expect("there is a link"));
-    browser.says(&VIP.to_string());
-    assert_eq!(browser.run("return location.href"), there, "the token is gone from the address");
+    browser.wait_for_text(&VIP.to_string());
+    assert_eq!(
+        browser.run_script("return location.href"),
+        there,
+        "the token is gone from the address"
+    );
     // It stays logged in, and the link does not work again.
     browser.open("about:blank");
     browser.open(&there);
-    browser.says(&VIP.to_string());
+    browser.wait_for_text(&VIP.to_string());
     let again =
         "return fetch('/login', { method: 'POST', body: arguments[0] }).then((it) => it.status)";
     let token = found["link"].as_str().and_then(|link| link.split_once('#')).expect("a token").1;
-    assert_eq!(browser.run(&again.replace("arguments[0]", &format!("'{token}'"))), 403);
+    assert_eq!(browser.run_script(&again.replace("arguments[0]", &format!("'{token}'"))), 403);
 
     // What people write stays text.
     let markup = "<img src=x onerror=document.title='taken'><b>new</b> kernel";
-    let _drained = fleet.ctl.run(&["drain", &format!("{}:81", RS_1.1), "-m", markup]).succeeded();
-    browser.says(&format!("is drained by operator/ops: {markup}"));
-    assert_eq!(browser.run("return document.querySelectorAll('img, li b').length"), 0);
-    browser.picture("drain-1280");
+    let _drained =
+        fleet.ctl.run(&["drain", &format!("{}:81", RS_1.1), "-m", markup]).expect_success();
+    browser.wait_for_text(&format!("is drained by operator/ops: {markup}"));
+    assert_eq!(browser.run_script("return document.querySelectorAll('img, li b').length"), 0);
+    browser.save_screenshot("drain-1280");
 
-    let before = browser.run("return Date.now()").as_u64().expect("a number");
+    let before = browser.run_script("return Date.now()").as_u64().expect("a number");
     fleet.kill(LVS_1.0);
-    fleet.held_by(LVS_2.0);
-    browser.says("the VIPs moved from lvs-1 to lvs-2");
-    browser.says("warning");
+    fleet.wait_until_held_by(LVS_2.0);
+    browser.wait_for_text("the VIPs moved from lvs-1 to lvs-2");
+    browser.wait_for_text("warning");
     let holder = "return document.querySelector('.holds h3')?.textContent";
     eventually("the page shows the new holder", Duration::from_secs(10), || {
-        (browser.run(holder) == LVS_2.0).then_some(())
+        (browser.run_script(holder) == LVS_2.0).then_some(())
     });
-    browser.says("lvsctl doctor --local");
-    browser.picture("failover-1280");
-    assert_eq!(browser.complaints(), [""; 0]);
+    browser.wait_for_text("lvsctl doctor --local");
+    browser.save_screenshot("failover-1280");
+    assert_eq!(browser.accessibility_violations(), [""; 0]);
 
     // The slider goes back to before the failover, and escape to now.
     let back = format!(
@@ -78,21 +83,21 @@ fn a_browser_follows_a_failover_and_a_drain_and_finds_back() {
     );
     // Its end follows the clock in steps.
     eventually("the slider reaches that moment", Duration::from_secs(30), || {
-        (browser.run(&back) != "now").then_some(())
+        (browser.run_script(&back) != "now").then_some(())
     });
-    browser.says("This was the fleet at");
+    browser.wait_for_text("This was the fleet at");
     eventually("the page shows the holder of then", Duration::from_secs(10), || {
-        (browser.run(holder) == LVS_1.0).then_some(())
+        (browser.run_script(holder) == LVS_1.0).then_some(())
     });
-    assert_eq!(browser.complaints(), [""; 0]);
-    drop(browser.run("dispatchEvent(new KeyboardEvent('keydown', { key: 'Escape' }))"));
+    assert_eq!(browser.accessibility_violations(), [""; 0]);
+    drop(browser.run_script("dispatchEvent(new KeyboardEvent('keydown', { key: 'Escape' }))"));
     eventually("the page is back", Duration::from_secs(10), || {
-        (browser.run(holder) == LVS_2.0).then_some(())
+        (browser.run_script(holder) == LVS_2.0).then_some(())
     });
 
     browser.resize(390, 844);
-    let wide = browser.run("return document.documentElement.scrollWidth");
+    let wide = browser.run_script("return document.documentElement.scrollWidth");
     assert_eq!(wide, 390, "nothing has to be pushed aside on a telephone");
-    browser.picture("failover-390");
-    assert_eq!(browser.complaints(), [""; 0]);
+    browser.save_screenshot("failover-390");
+    assert_eq!(browser.accessibility_violations(), [""; 0]);
 }

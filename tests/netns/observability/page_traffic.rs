@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use lvsmesh_tests::browser::Browser;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1};
-use lvsmesh_tests::process::{Process, program};
+use lvsmesh_tests::process::{Process, binary_path};
 use lvsmesh_tests::{Lab, eventually};
 use nix::sys::signal::Signal;
 
 /// Whether that card of the page shows new connections.
 fn is_busy(browser: &Browser, card: &str) -> bool {
-    let text =
-        browser.run(&format!("return document.querySelector(\"{card} .load\")?.textContent"));
+    let text = browser
+        .run_script(&format!("return document.querySelector(\"{card} .load\")?.textContent"));
     let rate = text.as_str().and_then(|text| text.split_whitespace().next()?.parse::<f64>().ok());
     rate.is_some_and(|rate| rate > 0.0)
 }
@@ -26,15 +26,15 @@ fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
     let boot = || Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
     assert!(boot().arg("--fetch").status().is_ok_and(|status| status.success()), "no kernel");
     let mut command = boot();
-    command.args(["--forward", "7400", "--forward", "7403"]).arg(program("stage"));
+    command.args(["--forward", "7400", "--forward", "7403"]).arg(binary_path("stage"));
     let log = lab.directory(CLIENT.0).join("machine.log");
     let mut machine = Process::start(&here.namespace, "the machine", &mut command, &log).unwrap();
     eventually("the fleet serves", Duration::from_secs(300), || {
-        assert_eq!(machine.ended(), None, "{}", machine.output());
+        assert_eq!(machine.try_wait(), None, "{}", machine.output());
         machine.output().contains("the fleet serves").then_some(())
     });
     let lvsctl = |arguments: &str| {
-        let mut stage = here.namespace.inside(|| TcpStream::connect("127.0.0.1:7400")).unwrap();
+        let mut stage = here.namespace.run_inside(|| TcpStream::connect("127.0.0.1:7400")).unwrap();
         writeln!(stage, "--timeout 60s {arguments}").unwrap();
         let mut printed = String::new();
         stage.read_to_string(&mut printed).unwrap();
@@ -55,15 +55,19 @@ fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
         });
         for (width, height) in [(390, 844), (1280, 900)] {
             browser.resize(width, height);
-            assert_eq!(browser.run("return document.documentElement.scrollWidth"), width, "{step}");
-            browser.picture(&format!("traffic-{step}-{width}"));
-            assert_eq!(browser.complaints(), [""; 0], "{step}, {width}");
+            assert_eq!(
+                browser.run_script("return document.documentElement.scrollWidth"),
+                width,
+                "{step}"
+            );
+            browser.save_screenshot(&format!("traffic-{step}-{width}"));
+            assert_eq!(browser.accessibility_violations(), [""; 0], "{step}, {width}");
         }
     };
     shows("start", [true, false, true, true]);
 
     lvsctl("drain rs-1 -m <b>kernel</b>");
-    browser.says("is drained by operator/ops: <b>kernel</b>");
+    browser.wait_for_text("is drained by operator/ops: <b>kernel</b>");
     shows("drain", [true, false, false, true]);
     assert!(
         !browser.text().contains("still open"),
@@ -72,7 +76,7 @@ fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
     );
 
     lvsctl("failover --to lvs-2");
-    browser.says("the VIPs moved from lvs-1 to lvs-2");
+    browser.wait_for_text("the VIPs moved from lvs-1 to lvs-2");
     shows("failover", [false, true, false, true]);
-    machine.end(Signal::SIGTERM);
+    machine.stop_with(Signal::SIGTERM);
 }

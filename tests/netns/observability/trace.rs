@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::fleet::{Fleet, Options, machines};
-use lvsmesh_tests::peers::{Nginx, Receiver, Span};
+use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
+use lvsmesh_tests::peers::{Nginx, OtlpReceiver, Span};
 use lvsmesh_tests::{Lab, eventually, link, pace};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -21,19 +21,20 @@ fn node(span: &Span) -> Option<String> {
 fn one_apply_is_one_trace_with_spans_from_every_node() {
     let more = [("rs-2", Ipv4Addr::new(192, 168, 3, 4)), ("rs-3", Ipv4Addr::new(192, 168, 3, 5))];
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, more[0], more[1], CLIENT]);
-    let receiver = Receiver::start(&lab, lab.node(CLIENT.0));
+    let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
     let options = Options {
-        otlp: Some(receiver.endpoint.clone()),
-        real_servers: &["rs-2", "rs-3"],
+        otlp_endpoint: Some(receiver.grpc_endpoint.clone()),
+        extra_real_servers: &["rs-2", "rs-3"],
         ..Options::default()
     };
     let fleet = Fleet::start_on(lab, &options);
-    fleet.converged();
+    fleet.wait_until_converged();
     let document = Document::reference("50s");
     let listed = more.map(|(_, address)| format!("      - {{ address: {address}, port: 80 }}\n"));
-    let rest = document.rest.replace("    check:", &(listed.concat() + "    check:"));
-    fleet.apply(&Document { rest, ..document });
-    let names: BTreeSet<String> = fleet.names().into_iter().collect();
+    let pools_and_services =
+        document.pools_and_services.replace("    check:", &(listed.concat() + "    check:"));
+    fleet.apply(&Document { pools_and_services, ..document });
+    let names: BTreeSet<String> = fleet.node_names().into_iter().collect();
 
     let traced = |name: &str| -> BTreeMap<String, BTreeSet<String>> {
         let mut nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -76,7 +77,7 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
         assert!(spans.iter().any(|span| span.name == expected), "no span {expected} in {spans:#?}");
     }
     for name in [RS_1.0, "rs-2", "rs-3"] {
-        fleet.until(
+        fleet.wait_for_status(
             &format!("the trace has all that {name} did to its kernel"),
             Duration::from_secs(30),
             |status| {
@@ -115,23 +116,24 @@ const FRONT: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 11);
 
 fn front(fleet: &Fleet) -> Nginx {
     link::add_address(&fleet.client().namespace, "eth0", FRONT);
-    let files = fleet.authority.node(&fleet.lab.directory(CLIENT.0), &FRONT.to_string());
+    let files = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), &FRONT.to_string());
     let (cert, key, behind) = (files.cert.display(), files.key.display(), CLIENT.1);
     let servers = [(4317, "grpc_pass grpc"), (4318, "proxy_pass http")].map(|(port, pass)| {
         format!("server {{ listen {FRONT}:{port} ssl http2; ssl_certificate {cert}; ssl_certificate_key {key}; location / {{ {pass}://{behind}:{port}; }} }}\n")
     });
-    Nginx::with_servers(&fleet.lab, fleet.client(), &files, &servers.concat())
+    Nginx::start_with_servers(&fleet.lab, fleet.client(), &files, &servers.concat())
 }
 
 /// Traces, metrics, and log lines that name their trace.
 fn all_signals_arrive(endpoint: String) {
-    let lab = machines();
-    let receiver = Receiver::start(&lab, lab.node(CLIENT.0));
-    let options = Options { otlp: Some(endpoint), trusting: true, ..Options::default() };
+    let lab = reference_lab();
+    let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
+    let options =
+        Options { otlp_endpoint: Some(endpoint), trust_fleet_ca: true, ..Options::default() };
     let mut fleet = Fleet::start_on(lab, &options);
     let _front = front(&fleet);
     eventually("nginx listens", Duration::from_secs(20), || {
-        fleet.client().namespace.inside(|| std::net::TcpStream::connect((FRONT, 4318))).ok()
+        fleet.client().namespace.run_inside(|| std::net::TcpStream::connect((FRONT, 4318))).ok()
     });
     fleet.apply(&Document::reference("50s"));
     for (line, span) in [("document applied", "api.apply"), ("performed", "kernel.perform")] {
@@ -143,8 +145,8 @@ fn all_signals_arrive(endpoint: String) {
         });
     }
     // They are sent once a minute, and when an agent stops.
-    let name = fleet.names().remove(0);
-    fleet.agent_mut(&name).end(Signal::SIGTERM);
+    let name = fleet.node_names().remove(0);
+    fleet.agent_mut(&name).stop_with(Signal::SIGTERM);
     eventually("metrics", Duration::from_secs(30), || {
         receiver.metrics().contains("lvsmesh.raft.term").then_some(())
     });
@@ -152,17 +154,17 @@ fn all_signals_arrive(endpoint: String) {
 
 #[test]
 fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
-    let lab = machines();
-    let receiver = Receiver::start(&lab, lab.node(CLIENT.0));
+    let lab = reference_lab();
+    let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
     let options = Options {
-        otlp: Some(receiver.endpoint.clone()),
+        otlp_endpoint: Some(receiver.grpc_endpoint.clone()),
         profile: "wan".into(),
         ..Options::default()
     };
     let fleet = Fleet::start_on(lab, &options);
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
-    fleet.converged();
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
+    fleet.wait_until_converged();
     let time = |text: &str| Duration::from_nanos(text.parse().expect("nanoseconds"));
     let traced = |from: &str, cause: &str| {
         let root = eventually("the failover is traced", Duration::from_secs(30), || {
@@ -190,15 +192,15 @@ fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
         (root, steps[0])
     };
 
-    let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).succeeded();
+    let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
     let (_, released) = traced(LVS_1.0, "released");
-    fleet.lab.cut(LVS_2.0);
+    fleet.lab.cut_off(LVS_2.0);
     let cut = UNIX_EPOCH.elapsed().expect("it is after 1970");
     let (root, silent) = traced(LVS_2.0, "silent");
     assert!(silent > released, "the promise had to run out: {silent:?}, {released:?}");
     assert!(time(&root.start) < cut + silent / 2, "it begins with the last beat");
 
-    let page = fleet.metrics_as(LVS_1.0, "application/openmetrics-text");
+    let page = fleet.metrics_with_accept(LVS_1.0, "application/openmetrics-text");
     let claims = page.lines().find(|line| line.starts_with("lvsmesh_lease_claims_total "));
     assert!(
         claims.is_some_and(|line| line.contains(&format!("# {{trace_id=\"{}\"}}", root.trace))),
@@ -209,7 +211,7 @@ fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
 
 /// `lvsctl trace REVISION -o json`.
 fn told(fleet: &Fleet, revision: u64) -> Value {
-    let run = fleet.ctl.run(&["trace", &revision.to_string(), "-o", "json"]).succeeded();
+    let run = fleet.ctl.run(&["trace", &revision.to_string(), "-o", "json"]).expect_success();
     serde_json::from_str(&run).expect("the answer is JSON")
 }
 
@@ -218,7 +220,7 @@ fn each_node_tells_what_it_did_for_a_change_though_nobody_receives_traces() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::reference("50s"));
     fleet.apply(&Document::reference("60s"));
-    let names: BTreeSet<String> = fleet.names().into_iter().collect();
+    let names: BTreeSet<String> = fleet.node_names().into_iter().collect();
     let having = |trace: &Value, name: &str| -> BTreeSet<String> {
         let steps = trace["steps"].as_array().into_iter().flatten();
         let named = steps.filter(|step| step["name"] == name);
@@ -244,9 +246,9 @@ fn each_node_tells_what_it_did_for_a_change_though_nobody_receives_traces() {
     assert!(address, "{first:#}");
     assert_ne!(first["trace_id"], told(&fleet, 2)["trace_id"]);
 
-    let _stopped = fleet.agent_mut(RS_1.0).end(Signal::SIGKILL);
-    let run = fleet.ctl.run(&["trace", "1"]).succeeded();
-    pace::note(&run);
+    let _stopped = fleet.agent_mut(RS_1.0).stop_with(Signal::SIGKILL);
+    let run = fleet.ctl.run(&["trace", "1"]).expect_success();
+    pace::log_line(&run);
     assert!(run.contains("rs-1 is missing: "), "{run}");
     assert!(run.contains("kernel.perform: "), "{run}");
     let unknown = fleet.ctl.run(&["trace", "9"]);

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
 use lvsmesh_tests::peers::Prometheus;
-use lvsmesh_tests::pki::Files;
+use lvsmesh_tests::pki::CertificateFiles;
 use lvsmesh_tests::{Fleet, eventually};
 
 /// The HTTP status that the owner of a certificate gets for a page.
-fn status(fleet: &Fleet, who: &Files, path: &str) -> String {
+fn status(fleet: &Fleet, who: &CertificateFiles, path: &str) -> String {
     let mut command = Command::new("curl");
     command.args(["-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "--resolve"]);
     command.arg(format!("lvsmesh:7400:{}", LVS_1.1)).arg(format!("https://lvsmesh:7400/{path}"));
     command.arg("--cacert").arg(&who.ca).arg("--cert").arg(&who.cert).arg("--key").arg(&who.key);
-    let output = fleet.client().namespace.inside(|| command.output()).expect("curl is installed");
+    let output =
+        fleet.client().namespace.run_inside(|| command.output()).expect("curl is installed");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -40,20 +41,20 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
 
     let mut fleet = Fleet::start();
-    fleet.agent(LVS_2.0).configure("[track]\nuser = 'root'\ncommands.proxy = ['/bin/true']\n");
+    fleet.agent(LVS_2.0).append_config("[track]\nuser = 'root'\ncommands.proxy = ['/bin/true']\n");
     fleet.agent_mut(LVS_2.0).restart();
     // Nobody listens there.
     let rest = "pools: [{ name: web, real_servers: [{ address: 192.168.3.10, port: 81 }], check: { kind: tcp, interval: 500ms, retries: 0 } }]\n";
-    fleet.apply(&Document { rest: rest.to_owned(), ..Document::vip_alone() });
-    fleet.held_by(LVS_1.0);
-    let viewer = fleet.authority.operator(&fleet.lab.directory("viewer"), "prometheus");
+    fleet.apply(&Document { pools_and_services: rest.to_owned(), ..Document::vip_only() });
+    fleet.wait_until_held_by(LVS_1.0);
+    let viewer = fleet.ca.issue_operator(&fleet.lab.directory("viewer"), "prometheus");
     let prometheus = Prometheus::start(&fleet.lab, fleet.client(), &viewer);
     eventually("it finds and scrapes all agents", Duration::from_secs(60), || {
         prometheus
-            .series(r#"up{fleet="lab", instance=~"lvs-1|lvs-2|rs-1"} == 1"#)
+            .count_series(r#"up{fleet="lab", instance=~"lvs-1|lvs-2|rs-1"} == 1"#)
             .filter(|up| *up == 3)
     });
-    let stranger = fleet.authority.node(&fleet.lab.directory("viewer"), "no-member");
+    let stranger = fleet.ca.issue_node(&fleet.lab.directory("viewer"), "no-member");
     for path in ["metrics", "targets"] {
         assert_eq!([&viewer, &stranger].map(|who| status(&fleet, who, path)), ["200", "403"]);
     }
@@ -68,22 +69,22 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
         .partition(|query| query.contains("lvsmesh_service_") || query.contains("lvsmesh_pool_"));
     let find = |query: &String| {
         eventually(&format!("{query} finds data"), Duration::from_secs(60), || {
-            prometheus.series(query).filter(|found| *found > 0)
+            prometheus.count_series(query).filter(|found| *found > 0)
         });
     };
     others.into_iter().for_each(find);
     eventually("each agent has said for a while that it is down", Duration::from_secs(30), || {
-        prometheus.series("lvsmesh_real_server_up offset 2s == 0").filter(|found| *found == 3)
+        prometheus.count_series("lvsmesh_real_server_up offset 2s == 0").filter(|found| *found == 3)
     });
     eventually("one alert for the real server is pending", Duration::from_secs(30), || {
         prometheus
-            .series("ALERTS{alertname=\"LvsmeshRealServerDown\", pool=\"web\"}")
+            .count_series("ALERTS{alertname=\"LvsmeshRealServerDown\", pool=\"web\"}")
             .filter(|found| *found == 1)
     });
 
     // Only now, for where the kernel cannot forward, a service takes the VIP from its holder.
     let rest = "pools: [{ name: web, real_servers: [], sorry: page }, { name: page, real_servers: [] }, { name: found, discovery: { file: { path: /nonexistent.json } } }]\nservices: [{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }]\n";
-    fleet.apply(&Document { rest: rest.to_owned(), ..Document::vip_alone() });
+    fleet.apply(&Document { pools_and_services: rest.to_owned(), ..Document::vip_only() });
     assert!(!of_services.is_empty());
     of_services.into_iter().for_each(find);
 }

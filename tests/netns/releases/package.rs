@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::eventually;
-use lvsmesh_tests::machine::{Machine, package};
+use lvsmesh_tests::machine::{Machine, package_path};
 use lvsmesh_tests::probe::{Echo, Prober};
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 use lvsmesh_tests::site::Site;
 
 const INSTALL: &str = "apt install ./lvsmesh_*.deb";
@@ -23,16 +23,16 @@ const KERNEL: &str = "ip -o address; sysctl -a 2>/dev/null | grep -E 'arp_(ignor
 /// Starts a fleet on the first machine and has the others join it. The second is a director, the third a real server.
 fn start(site: &Site) {
     let first = site.machine(LVS_1.0);
-    let said = first.succeed("lvs-agent init --fleet web && systemctl enable --now lvs-agent");
+    let said = first.run_ok("lvs-agent init --fleet web && systemctl enable --now lvs-agent");
     let tokens: Vec<&str> =
         said.lines().filter(|line| line.starts_with("lvs-agent join")).collect();
     for (name, join) in [(LVS_2.0, tokens[0]), (RS_1.0, tokens[1])] {
-        site.machine(name).succeed(&format!("{join} && systemctl enable --now lvs-agent"));
+        site.machine(name).run_ok(&format!("{join} && systemctl enable --now lvs-agent"));
     }
 }
 
 fn apply(machine: &Machine, document: &str) {
-    machine.succeed(&format!("lvsctl apply -f - <<'END'\n{document}\nEND"));
+    machine.run_ok(&format!("lvsctl apply -f - <<'END'\n{document}\nEND"));
 }
 
 fn until(machine: &Machine, what: &str, command: &str) {
@@ -57,23 +57,24 @@ fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_t
     let site = Site::boot(Path::new("/"));
     let first = site.machine(LVS_1.0);
     for name in ["lvs-agent", "lvsctl"] {
-        std::fs::copy(program(name), first.file("/usr/bin").join(name)).expect("there is room");
+        std::fs::copy(binary_path(name), first.host_path("/usr/bin").join(name))
+            .expect("there is room");
     }
     let unit = "/etc/systemd/system/lvs-agent.service";
-    std::fs::copy(tree().join("deploy/systemd/lvs-agent.service"), first.file(unit))
+    std::fs::copy(tree().join("deploy/systemd/lvs-agent.service"), first.host_path(unit))
         .expect("there is room");
-    first.succeed(
+    first.run_ok(
         "systemctl daemon-reload; mkdir /etc/lvsmesh; printf '# mine\n[beat]\nprofile = \"wan\"\n' >/etc/lvsmesh/agent.toml",
     );
     for name in [LVS_2.0, RS_1.0] {
-        site.machine(name).succeed(INSTALL);
+        site.machine(name).run_ok(INSTALL);
         // So that a busy machine does not move the VIP by itself.
-        site.machine(name).succeed(
+        site.machine(name).run_ok(
             "sed -i 's/^#profile = .*/[beat]\\nprofile = \"wan\"/' /etc/lvsmesh/agent.toml",
         );
         let start = site
             .machine(name)
-            .succeed("systemctl start lvs-agent; systemctl is-active lvs-agent || true");
+            .run_ok("systemctl start lvs-agent; systemctl is-active lvs-agent || true");
         assert_eq!(start.trim(), "inactive", "a machine that is in no fleet has nothing to run");
     }
     start(&site);
@@ -83,34 +84,37 @@ fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_t
     let fresh = Duration::from_secs(1);
     let holder = |name: &str| {
         eventually(&format!("{name} has the VIP"), Duration::from_secs(20), || {
-            (prober.answering(fresh)? == name).then_some(())
+            (prober.current_responder(fresh)? == name).then_some(())
         });
     };
     holder(LVS_1.0);
 
     let state = "systemctl show --property MainPID lvs-agent; cat /etc/lvsmesh/agent.toml /etc/systemd/system/lvs-agent.service";
-    let before = first.succeed(state);
+    let before = first.run_ok(state);
     assert!(before.contains("# mine"), "{before}");
-    first.succeed(INSTALL);
-    assert_eq!(first.succeed(state), before, "nothing of it is touched");
-    assert_eq!(prober.answering(fresh).as_deref(), Some(LVS_1.0));
+    first.run_ok(INSTALL);
+    assert_eq!(first.run_ok(state), before, "nothing of it is touched");
+    assert_eq!(prober.current_responder(fresh).as_deref(), Some(LVS_1.0));
 
     let began = Instant::now();
-    first.succeed("apt install --reinstall ./lvsmesh_*.deb");
-    assert_ne!(first.succeed(state), before, "the new version runs");
+    first.run_ok("apt install --reinstall ./lvsmesh_*.deb");
+    assert_ne!(first.run_ok(state), before, "the new version runs");
     holder(LVS_2.0);
-    let log = first.succeed("journalctl --no-pager --unit lvs-agent");
+    let log = first.run_ok("journalctl --no-pager --unit lvs-agent");
     assert!(log.contains("lease lost: it was handed over"), "{log}");
-    let silence = prober.longest_silence(began).expect("there were answers");
-    lvsmesh_tests::pace::note(&format!("an upgrade: the VIP was silent for {:?}", silence.length));
+    let silence = prober.longest_outage(began).expect("there were answers");
+    lvsmesh_tests::pace::log_line(&format!(
+        "an upgrade: the VIP was silent for {:?}",
+        silence.duration
+    ));
 }
 
 #[test]
 fn restarting_the_script_runner_reports_no_failed_notify_script() {
-    let site = Site::of(&[LVS_1]);
+    let site = Site::boot_nodes(&[LVS_1]);
     let machine = site.machine(LVS_1.0);
-    machine.succeed(INSTALL);
-    machine.succeed(
+    machine.run_ok(INSTALL);
+    machine.run_ok(
         r#"cat >>/etc/lvsmesh/agent.toml <<'END'
 [notify.script.role]
 vip = "web"
@@ -121,16 +125,16 @@ END
 lvs-agent init --fleet web; systemctl enable --now lvs-agent"#,
     );
     apply(machine, &VIP_ALONE.replace(", lvs-2", ""));
-    machine.eventually("rm started");
-    machine.succeed("systemctl restart lvs-scripts; touch go");
-    machine.eventually("rm ended; journalctl --unit lvs-agent | grep 'notify script is unknown'");
+    machine.retry_until_ok("rm started");
+    machine.run_ok("systemctl restart lvs-scripts; touch go");
     machine
-        .succeed("curl -s 127.0.0.1:7402/metrics | grep -x 'lvsmesh_notify_scripts_failing 0.0'");
+        .retry_until_ok("rm ended; journalctl --unit lvs-agent | grep 'notify script is unknown'");
+    machine.run_ok("curl -s 127.0.0.1:7402/metrics | grep -x 'lvsmesh_notify_scripts_failing 0.0'");
 
-    machine.succeed("apt install --reinstall ./lvsmesh_*.deb");
+    machine.run_ok("apt install --reinstall ./lvsmesh_*.deb");
     let started = |unit: &str| -> u64 {
         let show = format!("systemctl show --value -p ExecMainStartTimestampMonotonic {unit}");
-        machine.succeed(&show).trim().parse().expect("a number")
+        machine.run_ok(&show).trim().parse().expect("a number")
     };
     assert!(started("lvs-scripts") < started("lvs-agent"), "the runner is restarted first");
 }
@@ -139,18 +143,18 @@ lvs-agent init --fleet web; systemctl enable --now lvs-agent"#,
 fn a_machine_without_the_package_has_the_kernel_that_it_had_before() {
     let site = Site::boot(Path::new("/"));
     let [first, real_server] = [LVS_1.0, RS_1.0].map(|name| site.machine(name));
-    let before = [first, real_server].map(|machine| machine.succeed(KERNEL));
+    let before = [first, real_server].map(|machine| machine.run_ok(KERNEL));
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
-        site.machine(name).succeed(INSTALL);
+        site.machine(name).run_ok(INSTALL);
     }
     start(&site);
     apply(first, &format!("{VIP_ALONE}{SERVICE}"));
     let serves = "ip -o address show dev lo | grep -q 192.168.3.100";
     until(real_server, "the real server has the VIP", serves);
-    assert_ne!(real_server.succeed(KERNEL), before[1]);
+    assert_ne!(real_server.run_ok(KERNEL), before[1]);
 
-    real_server.succeed("apt remove -y lvsmesh");
-    assert_eq!(real_server.succeed(KERNEL), before[1]);
+    real_server.run_ok("apt remove -y lvsmesh");
+    assert_eq!(real_server.run_ok(KERNEL), before[1]);
     until(
         first,
         "the fleet knows",
@@ -158,7 +162,7 @@ fn a_machine_without_the_package_has_the_kernel_that_it_had_before() {
     );
 
     // The machine is still the node that it was.
-    real_server.succeed(&format!("{INSTALL} && systemctl start lvs-agent"));
+    real_server.run_ok(&format!("{INSTALL} && systemctl start lvs-agent"));
     until(real_server, "the real server has the VIP again", serves);
     until(
         first,
@@ -169,8 +173,8 @@ fn a_machine_without_the_package_has_the_kernel_that_it_had_before() {
     apply(first, VIP_ALONE);
     until(first, "the director has the VIP", "lvsctl failover --to lvs-1");
     for (machine, before) in [first, real_server].into_iter().zip(before) {
-        machine.succeed("apt purge -y lvsmesh");
-        assert_eq!(machine.succeed(KERNEL), before);
+        machine.run_ok("apt purge -y lvsmesh");
+        assert_eq!(machine.run_ok(KERNEL), before);
         let left = "find /etc /run /usr /var/lib -xdev -name '*lvsmesh*' -o -name 'lvs-agent*' -o -name 'lvsctl*' | grep -v /dpkg/";
         let left = machine.run(left).stdout;
         assert_eq!(String::from_utf8_lossy(&left), "");
@@ -181,7 +185,7 @@ fn a_machine_without_the_package_has_the_kernel_that_it_had_before() {
 fn a_real_server_is_drained_while_its_machine_reboots_and_by_nothing_less() {
     let mut site = Site::boot(Path::new("/"));
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
-        site.machine(name).succeed(INSTALL);
+        site.machine(name).run_ok(INSTALL);
     }
     start(&site);
     apply(site.machine(LVS_1.0), &format!("{VIP_ALONE}{SERVICE}"));
@@ -189,15 +193,15 @@ fn a_real_server_is_drained_while_its_machine_reboots_and_by_nothing_less() {
     until(real_server, "it is ready", "lvsctl status | grep -q '1/1 ready'");
     // What the machine serves ends after the drain, and notes what the fleet knew then.
     let served = "[Unit]\nAfter=lvs-agent.service\n[Service]\nExecStart=sleep infinity\nExecStop=sh -c 'lvsctl history --acts >/root/known'\n[Install]\nWantedBy=multi-user.target";
-    real_server.succeed(&format!("printf {served:?} >/etc/systemd/system/page.service"));
-    real_server.succeed("systemctl enable --now lvs-drain page");
+    real_server.run_ok(&format!("printf {served:?} >/etc/systemd/system/page.service"));
+    real_server.run_ok("systemctl enable --now lvs-drain page");
 
     let less = "systemctl restart lvs-agent; systemctl stop lvs-agent; systemctl start lvs-agent; systemctl restart lvs-drain";
-    real_server.succeed(less);
-    real_server.succeed("apt install --reinstall ./lvsmesh_*.deb");
+    real_server.run_ok(less);
+    real_server.run_ok("apt install --reinstall ./lvsmesh_*.deb");
     let drains = "lvsctl history --acts | grep -c drain || true";
     until(site.machine(LVS_1.0), "the fleet answers", "lvsctl history");
-    assert_eq!(site.machine(LVS_1.0).succeed(drains).trim(), "0");
+    assert_eq!(site.machine(LVS_1.0).run_ok(drains).trim(), "0");
 
     let drained = |site: &Site, why: &str| {
         let status = site.machine(LVS_1.0).run("lvsctl status").stdout;
@@ -205,14 +209,14 @@ fn a_real_server_is_drained_while_its_machine_reboots_and_by_nothing_less() {
     };
     let own = "drained by local/rs-1: the machine is shutting down";
     site.reboot(RS_1.0, |site| assert!(drained(site, own), "while it is down"));
-    let known = site.machine(RS_1.0).succeed("cat /root/known");
+    let known = site.machine(RS_1.0).run_ok("cat /root/known");
     assert!(known.contains("drain rs-1: the machine is shutting down"), "{known}");
     eventually("it is taken back", Duration::from_secs(60), || {
         (!drained(&site, own)).then_some(())
     });
 
     // It leaves alone what somebody else has drained.
-    site.machine(LVS_1.0).succeed("lvsctl drain rs-1 -m 'bad disk'");
+    site.machine(LVS_1.0).run_ok("lvsctl drain rs-1 -m 'bad disk'");
     site.reboot(RS_1.0, |_| ());
     let done = "systemctl show --property SubState lvs-drain | grep -q exited";
     until(site.machine(RS_1.0), "it is up and ready", done);
@@ -220,14 +224,14 @@ fn a_real_server_is_drained_while_its_machine_reboots_and_by_nothing_less() {
 
     // Nobody can be told, and it goes down all the same.
     for name in [LVS_1.0, LVS_2.0] {
-        site.machine(name).succeed("systemctl stop lvs-agent");
+        site.machine(name).run_ok("systemctl stop lvs-agent");
     }
     site.reboot(RS_1.0, |_| ());
 }
 
 /// Debian's smallest system with a systemd, made once and kept beside the programs.
 fn fresh_debian() -> PathBuf {
-    let target = package()
+    let target = package_path()
         .parent()
         .and_then(Path::parent)
         .expect("it is in the target directory")
@@ -256,14 +260,14 @@ fn fresh_debian() -> PathBuf {
 fn a_fresh_debian_runs_the_programs_and_lintian_has_no_complaint() {
     let site = Site::boot(&fresh_debian());
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
-        site.machine(name).succeed(INSTALL);
+        site.machine(name).run_ok(INSTALL);
     }
     start(&site);
     let first = site.machine(LVS_1.0);
     apply(first, VIP_ALONE);
     until(first, "the fleet has no complaint", "lvsctl status");
 
-    let lintian = Command::new("lintian").arg(package()).output();
+    let lintian = Command::new("lintian").arg(package_path()).output();
     let lintian = lintian.expect("lintian is there: tests/install fresh");
     let said = String::from_utf8_lossy(&lintian.stdout);
     let faults: Vec<&str> = said.lines().filter(|line| line.starts_with(['E', 'W'])).collect();
@@ -274,7 +278,7 @@ fn a_fresh_debian_runs_the_programs_and_lintian_has_no_complaint() {
 #[test]
 fn the_package_has_the_proto_files_and_the_licence_notices() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let unpacked = Command::new("dpkg").arg("-x").arg(package()).arg(root.path()).status();
+    let unpacked = Command::new("dpkg").arg("-x").arg(package_path()).arg(root.path()).status();
     assert!(unpacked.expect("dpkg starts").success());
     let read = |directory: &Path, file: &str| {
         std::fs::read_to_string(directory.join(file))
@@ -300,27 +304,27 @@ fn the_package_has_the_proto_files_and_the_licence_notices() {
 fn the_rpm_installs_upgrades_and_is_removed() {
     let site = Site::boot(Path::new("/"));
     let machine = site.machine(LVS_1.0);
-    let deb = package();
+    let deb = package_path();
     let version = deb
         .file_name()
         .and_then(|name| name.to_str()?.split('_').nth(1))
         .expect("it has a version");
     let rpm = deb.with_file_name(format!("lvsmesh-{version}-1.{}.rpm", std::env::consts::ARCH));
-    std::fs::copy(rpm, machine.file("/root/lvsmesh.rpm"))
+    std::fs::copy(rpm, machine.host_path("/root/lvsmesh.rpm"))
         .expect("`deploy/package --formats all` has made it");
-    let before = machine.succeed(KERNEL);
+    let before = machine.run_ok(KERNEL);
     // Debian's RPM database does not know that there is a C library.
-    machine.succeed(
+    machine.run_ok(
         "rpm -i --nodeps lvsmesh.rpm; lvs-agent init --fleet web; systemctl enable --now lvs-agent",
     );
-    machine.succeed("rpm -q --licensefiles lvsmesh | grep -q THIRD-PARTY-LICENSES");
+    machine.run_ok("rpm -q --licensefiles lvsmesh | grep -q THIRD-PARTY-LICENSES");
     apply(machine, VIP_ALONE);
     until(machine, "it holds", "ip address | grep -q 192.168.3.100");
     let state = "systemctl show --value --property MainPID lvs-agent";
-    let running = machine.succeed(state);
-    machine.succeed("rpm --reinstall --nodeps lvsmesh.rpm; systemctl is-active lvs-agent");
-    assert_ne!(machine.succeed(state), running);
+    let running = machine.run_ok(state);
+    machine.run_ok("rpm --reinstall --nodeps lvsmesh.rpm; systemctl is-active lvs-agent");
+    assert_ne!(machine.run_ok(state), running);
     until(machine, "it has its document", "lvsctl get | grep -q 192.168.3.100");
-    machine.succeed("rpm -e lvsmesh; test ! -e /usr/bin/lvs-agent -a -s /etc/lvsmesh/agent.toml");
-    assert_eq!(machine.succeed(KERNEL), before);
+    machine.run_ok("rpm -e lvsmesh; test ! -e /usr/bin/lvs-agent -a -s /etc/lvsmesh/agent.toml");
+    assert_eq!(machine.run_ok(KERNEL), before);
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
-use lvsmesh_tests::pace::{eventually, within};
+use lvsmesh_tests::pace::{eventually, poll_until};
 use lvsmesh_tests::routed;
 use lvsmesh_tests::site::{ROLES, Site};
 
@@ -40,9 +40,9 @@ fn a_fleet_is_installed_and_run_as_the_readme_says() {
     assert!(commands.replace("&&", "\n").lines().count() <= 8, "more than people want to type");
 
     let site = Site::boot(Path::new("/"));
-    site.follow(&commands);
+    site.follow_instructions(&commands);
     for (name, roles) in ROLES {
-        let file = site.machine(name).succeed("cat /etc/lvsmesh/agent.toml");
+        let file = site.machine(name).run_ok("cat /etc/lvsmesh/agent.toml");
         for line in [
             format!("name = {name:?}"),
             format!("roles = {roles}"),
@@ -59,16 +59,17 @@ fn a_fleet_is_installed_and_run_as_the_readme_says() {
 fn the_packaged_agent_reads_bird_as_the_guide_says() {
     let site = Site::boot(Path::new("/"));
     let director = site.machine(LVS_1.0);
-    site.run("apt install ./lvsmesh_*.deb # on lvs-1\nlvs-agent init --fleet routed && systemctl enable --now lvs-agent # on lvs-1");
+    site.run_commands("apt install ./lvsmesh_*.deb # on lvs-1\nlvs-agent init --fleet routed && systemctl enable --now lvs-agent # on lvs-1");
     let guide = blocks(&page("docs/guides/routed.md"), Some("sh")).remove(0);
     director
-        .succeed(guide.strip_prefix("apt install bird2\n").expect("the machine has BIRD already"));
+        .run_ok(guide.strip_prefix("apt install bird2\n").expect("the machine has BIRD already"));
     // On a kernel without dummy devices, empty bridges do the same.
-    director.succeed("until lvsctl status; do sleep 1; done; ip link add probe type dummy || for it in quiet spare ready; do ip link add lvs-$it type bridge; done");
-    std::fs::write(director.file("/root/routed.yaml"), routed::document("", "", "", [])).unwrap();
-    director.succeed("lvsctl apply -f /root/routed.yaml");
+    director.run_ok("until lvsctl status; do sleep 1; done; ip link add probe type dummy || for it in quiet spare ready; do ip link add lvs-$it type bridge; done");
+    std::fs::write(director.host_path("/root/routed.yaml"), routed::document("", "", "", []))
+        .unwrap();
+    director.run_ok("lvsctl apply -f /root/routed.yaml");
     let mut status = String::new();
-    let shown = within(Duration::from_secs(30), || {
+    let shown = poll_until(Duration::from_secs(30), || {
         status = String::from_utf8_lossy(
             &director.run("ip address show lvs-ready; lvsctl status").stdout,
         )
@@ -83,12 +84,12 @@ fn the_packaged_agent_reads_bird_as_the_guide_says() {
 /// It runs as another user, so the unit has to let the agent do that.
 fn a_program_that_hangs_is_killed(site: &Site) {
     let director = site.machine(LVS_1.0);
-    director.succeed(
+    director.run_ok(
         r#"sed -i '$a [track]\ncommands.hangs = ["/bin/sleep", "600"]\ntimeout = "1s"\ninterval = "1h"' /etc/lvsmesh/agent.toml
         systemctl restart lvs-agent"#,
     );
     eventually("its time is over", Duration::from_secs(30), || {
-        director.succeed("journalctl -u lvs-agent").contains("`hangs`: timed out").then_some(())
+        director.run_ok("journalctl -u lvs-agent").contains("`hangs`: timed out").then_some(())
     });
     eventually("it is gone", Duration::from_secs(10), || {
         (!director.run("pidof sleep").status.success()).then_some(())
@@ -113,15 +114,15 @@ fn an_operator_comes_and_goes(site: &Site) {
     let who = || hers.run("lvsctl auth whoami");
     assert!(String::from_utf8_lossy(&who().stdout).contains("local/rs-1"));
     // Often it is the real server that leads now, which has to let a director lead for this.
-    director.succeed(make);
+    director.run_ok(make);
     // As somebody would with scp.
-    std::fs::copy(director.file("/root/ada.login"), hers.file("/root/ada.login"))
+    std::fs::copy(director.host_path("/root/ada.login"), hers.host_path("/root/ada.login"))
         .expect("it was written");
-    let said = hers.succeed(take);
+    let said = hers.run_ok(take);
     for expected in ["operator/ada", "editor", "reference"] {
         assert!(said.contains(expected), "{expected}: {said}");
     }
-    hers.succeed(
+    hers.run_ok(
         "lvsctl get >mine.yaml; sed -i '1i # mine' mine.yaml; lvsctl apply -f mine.yaml; lvsctl auth can-i apply",
     );
     let refused = hers.run("lvsctl token create");
@@ -129,10 +130,11 @@ fn an_operator_comes_and_goes(site: &Site) {
     assert_eq!(refused.status.code(), Some(9), "{text}");
     let why = "operator/ada has the role editor, but this operation requires the role admin";
     assert!(text.contains(why), "{text}");
-    director.succeed(withdraw);
-    let gone = within(Duration::from_secs(10), || (who().status.code() == Some(9)).then_some(()));
+    director.run_ok(withdraw);
+    let gone =
+        poll_until(Duration::from_secs(10), || (who().status.code() == Some(9)).then_some(()));
     assert!(gone.is_some(), "{:?}", who());
-    let history = director.succeed("lvsctl history");
+    let history = director.run_ok("lvsctl history");
     assert!(history.contains("operator revoke ada"), "{history}");
 }
 
@@ -149,18 +151,19 @@ fn a_fleet_runs_with_certificates_from_files_as_the_manual_says() {
 
     let site = Site::boot(Path::new("/"));
     let first = site.machine(LVS_1.0);
-    first.succeed(make);
-    first.succeed(operator);
+    first.run_ok(make);
+    first.run_ok(operator);
     for (name, roles) in ROLES {
         let machine = site.machine(name);
-        machine.succeed(install);
+        machine.run_ok(install);
         // As somebody would with scp.
         for file in ["ca.pem".to_owned(), format!("{name}.pem"), format!("{name}.key")] {
-            let (from, to) = (first.file("/root").join(&file), machine.file("/root").join(&file));
+            let (from, to) =
+                (first.host_path("/root").join(&file), machine.host_path("/root").join(&file));
             let text = std::fs::read(&from).expect("the first machine made it");
             std::fs::write(to, text).expect("there is room");
         }
-        machine.succeed(give);
+        machine.run_ok(give);
         let mut file = configuration.clone();
         for (key, value) in [
             ("name", format!("{name:?}")),
@@ -171,7 +174,7 @@ fn a_fleet_runs_with_certificates_from_files_as_the_manual_says() {
             let line = line.unwrap_or_else(|| panic!("the agent.toml has no {key}")).to_owned();
             file = file.replace(&line, &format!("{key} = {value}"));
         }
-        machine.succeed(&format!("cat >/etc/lvsmesh/agent.toml <<'END'\n{file}END"));
+        machine.run_ok(&format!("cat >/etc/lvsmesh/agent.toml <<'END'\n{file}END"));
     }
-    site.follow(&run.replace(" --token TOKEN", ""));
+    site.follow_instructions(&run.replace(" --token TOKEN", ""));
 }

@@ -65,13 +65,13 @@ fn opens_whole(release: &str, cluster_version: u32) {
         tls: None,
         profile: pace::profile().to_owned(),
         realtime: false,
-        gate: false,
-        otlp: None,
+        egress_filter: false,
+        otlp_endpoint: None,
     };
     let mut agent = Agent::new(&lab, node, &settings);
-    std::fs::create_dir_all(agent.data()).expect("the lab's directory is writable");
+    std::fs::create_dir_all(agent.data_directory()).expect("the lab's directory is writable");
     for file in ["identity.toml", "owned.json", "raft.redb"] {
-        let copy = agent.data().join(file);
+        let copy = agent.data_directory().join(file);
         std::fs::copy(stored(file), &copy).expect("the lab's directory is writable");
         // As the agent had left them; a checkout may not keep who may read what.
         std::fs::set_permissions(&copy, std::fs::Permissions::from_mode(0o600))
@@ -83,14 +83,15 @@ fn opens_whole(release: &str, cluster_version: u32) {
         endpoints: vec![format!("{}:7400", LVS_1.1)],
         identity: None,
         directory: lab.directory(CLIENT.0),
-        otlp: None,
-        release: None,
+        otlp_endpoint: None,
+        release_directory: None,
     };
     // Its comments have the revision, the drains and the overrides.
     eventually("the agent has its state", Duration::from_secs(20), || {
         (ctl.run(&["get", "-o", "yaml"]).out == text("document.yaml")).then_some(())
     });
-    let json = |command: &[&str]| parse(&ctl.run(&[command, &["-o", "json"]].concat()).succeeded());
+    let json =
+        |command: &[&str]| parse(&ctl.run(&[command, &["-o", "json"]].concat()).expect_success());
     assert_eq!(json(&["history", "-n", "200"]), parse(&text("history.json")));
     if stored("events.json").exists() {
         let list = |events: Value| events.as_array().cloned().expect("a list of events");
@@ -101,7 +102,7 @@ fn opens_whole(release: &str, cluster_version: u32) {
     assert_eq!(json(&["upgrade", "status"])["cluster_version"], cluster_version);
 
     // What the release printed and saved is accepted, and equals what is in force.
-    let applied = parse(&ctl.apply(&text("document.yaml"), &["-o", "json"]).succeeded());
+    let applied = parse(&ctl.apply(&text("document.yaml"), &["-o", "json"]).expect_success());
     let restored = json(&["snapshot", "restore", &stored("snapshot").to_string_lossy()]);
     assert_eq!([&applied["unchanged"], &restored["unchanged"]], [true, true]);
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_tests::capture::Capture;
-use lvsmesh_tests::ctl::{Lvsctl, Run};
+use lvsmesh_tests::ctl::{CtlOutput, Lvsctl};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
@@ -35,11 +35,16 @@ fn release(name: &str) -> PathBuf {
 
 /// A VIP and a pool, which a kernel without IPVS can have. `fleet`, `pool`: more keys, each after a comma.
 fn document(fleet: &str, pool: &str) -> Document {
-    let rest = format!(
+    let pools_and_services = format!(
         "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}]{pool} }}]\n",
         RS_1.1
     );
-    Document { attach: "responder", fleet: fleet.to_owned(), rest, ..Document::vip_alone() }
+    Document {
+        attach: "responder",
+        extra_fleet_keys: fleet.to_owned(),
+        pools_and_services,
+        ..Document::vip_only()
+    }
 }
 
 /// With a key of level 4, between two of level 3. Nothing listens on that port.
@@ -55,12 +60,12 @@ fn with_url_file(pool: &str) -> Document {
 const URL_FILE: &str = "fleet.notifications.webhooks[1].url_file";
 
 fn json(ctl: &Lvsctl, command: &[&str]) -> Value {
-    let text = ctl.run(&[command, &["-o", "json"]].concat()).succeeded();
+    let text = ctl.run(&[command, &["-o", "json"]].concat()).expect_success();
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{command:?}: {error}\n{text}"))
 }
 
 #[track_caller]
-fn assert_refused(run: &Run, parts: &[&str]) {
+fn assert_refused(run: &CtlOutput, parts: &[&str]) {
     assert_eq!(run.code, 1, "{}{}", run.out, run.err);
     for part in parts {
         assert!(run.err.contains(part), "{part} is not in: {}", run.err);
@@ -80,17 +85,18 @@ impl Upgrade {
     fn start(release: &Path) -> Self {
         let options = Options {
             profile: "wan".to_owned(),
-            release: Some(release.to_owned()),
+            release_directory: Some(release.to_owned()),
             ..Options::default()
         };
         let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, ASKER]), &options);
         fleet.apply(&document("", ""));
-        let echoes = fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
+        let echoes =
+            fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), VIP);
         let arp = ArpProber::start(fleet.lab.node(ASKER.0), VIP, Duration::from_millis(10));
         let upgrade = Self { prober, _capture: capture, _arp: arp, _echoes: echoes, fleet };
-        upgrade.fleet.converged();
+        upgrade.fleet.wait_until_converged();
         upgrade.holder();
         upgrade
     }
@@ -98,7 +104,7 @@ impl Upgrade {
     /// Waits for an answer from the VIP, and returns who gave it.
     fn holder(&self) -> String {
         eventually("somebody answers for the VIP", Duration::from_secs(20), || {
-            self.prober.answering(Duration::from_millis(200))
+            self.prober.current_responder(Duration::from_millis(200))
         })
     }
 
@@ -115,33 +121,33 @@ impl Upgrade {
 
     /// Runs a step, and returns how many of the requests sent meanwhile got no answer.
     fn lost_during(&mut self, step: impl FnOnce(&mut Self)) -> u64 {
-        let first = self.prober.asked();
+        let first = self.prober.sent_count();
         step(self);
-        let last = self.prober.asked();
-        let caught_up = pace::within(Duration::from_secs(20), || {
-            self.prober.answers_after(last + 500).first().map(drop)
+        let last = self.prober.sent_count();
+        let caught_up = pace::poll_until(Duration::from_secs(20), || {
+            self.prober.replies_after(last + 500).first().map(drop)
         });
         assert!(caught_up.is_some(), "the VIPs go down for the VIP");
-        let answers = self.prober.answers_after(first);
+        let answers = self.prober.replies_after(first);
         (last - first)
             .saturating_sub(answers.iter().filter(|it| it.question <= last).count() as u64)
     }
 
     /// Restarts a node with those programs, as the package does. That costs no request, or a planned move if it holds the VIP.
     fn install(&mut self, name: &str, release: Option<&Path>) {
-        let (held, revision) = (self.holder() == name, self.fleet.converged());
+        let (held, revision) = (self.holder() == name, self.fleet.wait_until_converged());
         let lost = self.lost_during(|upgrade| {
             let agent = upgrade.fleet.agent_mut(name);
-            let status = agent.end(Signal::SIGTERM);
+            let status = agent.stop_with(Signal::SIGTERM);
             assert!(status.success(), "a clean stop is a success: {status}");
-            agent.install(release);
+            agent.set_release(release);
             agent.start();
-            assert_eq!(upgrade.fleet.converged(), revision, "after {name}");
+            assert_eq!(upgrade.fleet.wait_until_converged(), revision, "after {name}");
             // An agent that has just started promises nothing for one lease, and the next node must not stop before it does.
             std::thread::sleep(Duration::from_secs(3));
         });
         let version = if release.is_some() { "a release" } else { "this version" };
-        pace::note(&format!("{name} to {version}, holder {held}: {lost} requests lost"));
+        pace::log_line(&format!("{name} to {version}, holder {held}: {lost} requests lost"));
         assert!(lost <= if held { PLANNED_MOVE } else { 0 }, "{name}, holder {held}: {lost} lost");
     }
 
@@ -153,6 +159,6 @@ impl Upgrade {
 
     /// Moves the VIP, and with it the leadership, to that node.
     fn lead(&self, name: &str) {
-        let _moved = self.fleet.ctl.run(&["failover", "--to", name]).succeeded();
+        let _moved = self.fleet.ctl.run(&["failover", "--to", name]).expect_success();
     }
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::pki::Files;
+use lvsmesh_tests::pki::CertificateFiles;
 use lvsmesh_tests::{Fleet, eventually};
 use nix::sys::signal::Signal;
 
 /// What the test's authority wrote for that node when the fleet was made.
-fn files(fleet: &Fleet, name: &str) -> Files {
+fn files(fleet: &Fleet, name: &str) -> CertificateFiles {
     let directory = fleet.lab.directory(name);
     let file = |suffix: &str| directory.join(format!("{name}{suffix}.pem"));
-    Files { ca: file("-ca"), cert: file(""), key: file("-key") }
+    CertificateFiles { ca: file("-ca"), cert: file(""), key: file("-key") }
 }
 
 fn epoch(fleet: &Fleet) -> Option<u64> {
@@ -22,53 +22,60 @@ fn epoch(fleet: &Fleet) -> Option<u64> {
 #[test]
 fn a_holder_takes_renewed_certificates_and_a_new_log_level_over_and_goes_on_holding() {
     let fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
     let before = epoch(&fleet);
     let (holder, directory) = (fleet.agent(LVS_1.0), fleet.lab.directory(LVS_1.0));
 
-    let _soon = fleet.authority.node_for(&directory, LVS_1.0, Duration::from_secs(100 * 3600));
-    fleet.until("the status says when the certificate ends", Duration::from_secs(40), |status| {
-        status.complaints().contains("tls.cert expires in 4 days")
-    });
+    let _soon =
+        fleet.ca.issue_node_with_lifetime(&directory, LVS_1.0, Duration::from_secs(100 * 3600));
+    fleet.wait_for_status(
+        "the status says when the certificate ends",
+        Duration::from_secs(40),
+        |status| status.all_warnings().contains("tls.cert expires in 4 days"),
+    );
 
-    let text = std::fs::read_to_string(holder.config()).unwrap();
+    let text = std::fs::read_to_string(holder.config_path()).unwrap();
     let changed = text.replace("log = \"info\"", "log = \"debug\"");
-    std::fs::write(holder.config(), &changed).unwrap();
-    let _fresh = fleet.authority.node(&directory, LVS_1.0);
+    std::fs::write(holder.config_path(), &changed).unwrap();
+    let _fresh = fleet.ca.issue_node(&directory, LVS_1.0);
     holder.process().signal(Signal::SIGHUP);
     eventually("SIGHUP is obeyed", Duration::from_secs(20), || {
-        let log = holder.logged();
+        let log = holder.read_log();
         (log.contains("telemetry.log reloaded")
             && log.matches("certificates reloaded").count() == 2)
             .then_some(())
     });
-    fleet.until("nothing ends any more", Duration::from_secs(20), |status| {
-        !status.complaints().contains("tls.cert")
+    fleet.wait_for_status("nothing ends any more", Duration::from_secs(20), |status| {
+        !status.all_warnings().contains("tls.cert")
     });
-    assert!(holder.runs());
-    assert_eq!((fleet.holder(), epoch(&fleet)), (LVS_1.0.to_owned(), before), "{VIP} never moved");
+    assert!(holder.is_running());
+    assert_eq!(
+        (fleet.wait_for_holder(), epoch(&fleet)),
+        (LVS_1.0.to_owned(), before),
+        "{VIP} never moved"
+    );
 }
 
 #[test]
 fn a_node_changes_nothing_in_an_operators_place_and_once_removed_sees_nothing_either() {
     let fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document::vip_only());
+    fleet.wait_until_held_by(LVS_1.0);
     let node = Lvsctl { identity: Some(files(&fleet, RS_1.0)), ..fleet.ctl.clone() };
-    let other = Document { advert_interval: "2s", ..Document::vip_alone() };
+    let other = Document { advert_interval: "2s", ..Document::vip_only() };
 
     eventually("a member may look", Duration::from_secs(20), || {
         (node.run(&["status"]).code == 0).then_some(())
     });
-    let refused = node.apply(&other.yaml(), &[]);
+    let refused = node.apply(&other.to_yaml(), &[]);
     assert_ne!(refused.code, 0, "{}", refused.out);
     assert!(refused.err.contains("restricted to operators"), "{}", refused.err);
     // An agent on a realserver still passes on what an operator asks it for.
     let through = Lvsctl { endpoints: vec![format!("{}:7400", RS_1.1)], ..fleet.ctl.clone() };
-    assert_eq!(through.apply(&other.yaml(), &[]).code, 0);
+    assert_eq!(through.apply(&other.to_yaml(), &[]).code, 0);
 
-    let _removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).succeeded();
+    let _removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
     let left = |endpoint: &str| vec![format!("{endpoint}:7400")];
     for director in [LVS_1, LVS_2] {
         let node = Lvsctl { endpoints: left(&director.1.to_string()), ..node.clone() };

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1};
-use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::{Fleet, Lab};
 
 #[test]
 fn a_stranger_with_another_authoritys_certificate_is_refused() {
     let mut fleet = Fleet::start();
-    fleet.apply(&Document::vip_alone());
+    fleet.apply(&Document::vip_only());
     let directory = fleet.lab.directory("stranger");
     let ours = fleet.ctl.identity.clone().expect("the fleet runs with certificates");
-    let mut theirs = Authority::new(FLEET).operator(&directory, "ops");
+    let mut theirs = CertificateAuthority::new(FLEET).issue_operator(&directory, "ops");
 
     fleet.ctl.identity = Some(theirs.clone());
     let run = fleet.ctl.run(&["status"]);
@@ -26,7 +26,7 @@ fn a_stranger_with_another_authoritys_certificate_is_refused() {
     // The right authority to check the agent by, and still the wrong certificate.
     theirs.ca.clone_from(&ours.ca);
     fleet.ctl.identity = Some(theirs);
-    let run = fleet.ctl.apply(&Document::reference("50s").yaml(), &[]);
+    let run = fleet.ctl.apply(&Document::reference("50s").to_yaml(), &[]);
     assert_ne!(
         run.code, 0,
         "an agent must not serve a certificate of another authority\n{}",
@@ -37,7 +37,7 @@ fn a_stranger_with_another_authoritys_certificate_is_refused() {
     assert_ne!(fleet.ctl.run(&["status"]).code, 0, "nor one without any");
 
     fleet.ctl.identity = Some(ours);
-    let status = fleet.until("the operator is served", Duration::from_secs(10), |_| true);
+    let status = fleet.wait_for_status("the operator is served", Duration::from_secs(10), |_| true);
     assert!(status.services.is_empty(), "nothing of the stranger's was applied");
 }
 
@@ -51,13 +51,13 @@ fn an_operators_certificate_is_no_nodes() {
         tls: fleet.ctl.identity.clone(),
         profile: "default".to_owned(),
         realtime: false,
-        gate: true,
-        otlp: None,
+        egress_filter: true,
+        otlp_endpoint: None,
     };
     let agent = Agent::new(lab, lab.node(CLIENT.0), &settings);
-    let output = agent.once(&["join", &format!("{}:7400", LVS_1.1)]);
+    let output = agent.run_subcommand(&["join", &format!("{}:7400", LVS_1.1)]);
     assert!(!output.status.success(), "the certificate names an operator");
-    let status = fleet.until("the members", Duration::from_secs(10), |_| true);
+    let status = fleet.wait_for_status("the members", Duration::from_secs(10), |_| true);
     assert_eq!(status.nodes.len(), 3);
 }
 
@@ -69,17 +69,17 @@ fn a_machine_joins_without_token_and_certificates_only_when_told_that_it_is_inse
         tls: None,
         profile: "default".to_owned(),
         realtime: false,
-        gate: true,
-        otlp: None,
+        egress_filter: true,
+        otlp_endpoint: None,
     };
     let agent = Agent::new(&lab, lab.node(LVS_1.0), &settings);
     let output = lab
         .node(LVS_1.0)
         .namespace
-        .inside(|| {
-            std::process::Command::new(lvsmesh_tests::process::program("lvs-agent"))
+        .run_inside(|| {
+            std::process::Command::new(lvsmesh_tests::process::binary_path("lvs-agent"))
                 .args(["join", "127.0.0.1", "--config"])
-                .arg(agent.config())
+                .arg(agent.config_path())
                 .output()
         })
         .expect("the agent's program can be started");

@@ -17,7 +17,7 @@ fn document(fleet: &Fleet, marker: &str) -> String {
     std::fs::write(&url_file, format!("http://{at}:2/{marker}")).expect("the same");
     let quick = "interval: 500ms, retries: 0";
     let server = format!("real_servers: [{{ address: {at}, port: 1 }}]");
-    let rest = format!(
+    let pools_and_services = format!(
         "pools:
   - {{ name: page, {server}, check: {{ kind: http, path: '/up?key={marker}', body: {marker}, headers: [{{ name: X-Key, value: {marker} }}, {{ name: X-File, value_file: {file} }}], {quick} }} }}
   - {{ name: datagram, {server}, check: {{ kind: udp, payload: {marker}, reply: {marker}, {quick} }} }}
@@ -25,11 +25,11 @@ fn document(fleet: &Fleet, marker: &str) -> String {
   - {{ name: keys, discovery: {{ etcd: {{ prefix: /web/, endpoints: ['http://{at}:1'], user: lvs, password_file: {file} }} }} }}
 "
     );
-    let mut document = Document { rest, vrrp_version: 2, ..Document::vip_alone() };
-    document.fleet += &format!(
+    let mut document = Document { pools_and_services, vrrp_version: 2, ..Document::vip_only() };
+    document.extra_fleet_keys += &format!(
         ", notifications: {{ webhooks: [{{ url: 'http://{at}:1/{marker}', token_file: {file} }}, {{ url_file: {url_file} }}] }}"
     );
-    document.yaml().replace("pass: \"1111\"", &format!("pass: {marker}"))
+    document.to_yaml().replace("pass: \"1111\"", &format!("pass: {marker}"))
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
     let fleet = Fleet::start();
     let ctl = &fleet.ctl;
     for marker in ["abbaabba", "cddccddc"] {
-        let _applied = ctl.apply(&document(&fleet, marker), &["-m", "failed"]).succeeded();
+        let _applied = ctl.apply(&document(&fleet, marker), &["-m", "failed"]).expect_success();
         let failures = [
             "pool page is down",
             "pool datagram is down",
@@ -52,9 +52,9 @@ fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
         });
     }
     let _drained =
-        ctl.run(&["drain", &CLIENT.1.to_string(), "-m", "first line\neffeeffe"]).succeeded();
+        ctl.run(&["drain", &CLIENT.1.to_string(), "-m", "first line\neffeeffe"]).expect_success();
     let file = fleet.lab.root().join("bundle.tar.gz").display().to_string();
-    let _made = ctl.run(&["debug", "bundle", "-f", &file]).succeeded();
+    let _made = ctl.run(&["debug", "bundle", "-f", &file]).expect_success();
     let bundle = Command::new("tar").args(["-xzOf", &file]).output().expect("tar runs").stdout;
     let bundle = String::from_utf8_lossy(&bundle).into_owned();
     assert!(bundle.contains("check.path") && !bundle.contains("effeeffe"), "{bundle}");
@@ -65,7 +65,7 @@ fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
         &["trace", "-o", "json"],
     ];
     let mut places: Vec<String> = asked.iter().map(|command| ctl.run(command).out).collect();
-    places.extend(fleet.names().iter().map(|name| fleet.agent(name).logged()));
+    places.extend(fleet.node_names().iter().map(|name| fleet.agent(name).read_log()));
     for text in places.iter().chain([&bundle]) {
         assert!(!text.is_empty());
         let leak = text.lines().find(|line| line.contains("abbaabba") || line.contains("cddccddc"));
@@ -75,28 +75,34 @@ fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
 
 #[test]
 fn control_characters_reach_neither_terminal_nor_log_and_a_removed_node_reads_nothing() {
-    let cluster = Cluster::fleet("strict", true);
+    let cluster = Cluster::start_fleet("strict", true);
     let ctl = cluster.ctl(LVS_1.0);
     let file = cluster.lab.root().join("targets.json");
     std::fs::write(&file, r#"[{"targets": ["10.9.0.1:80"], "\u001b[31m\nforged": 1}]"#)
         .expect("the lab's directory is writable");
-    let rest = format!(
+    let pools_and_services = format!(
         "pools: [{{ name: web, discovery: {{ file: {{ path: {} }} }} }}]\n",
         file.display()
     );
-    let _applied =
-        ctl.apply(&Document { rest, ..cluster.document() }.yaml(), &["-m", "\x1b[31m"]).succeeded();
-    cluster.until(LVS_1.0, "the key is named", |status| status.complaints().contains("forged"));
-    let _drained = ctl.run(&["drain", "10.9.0.1", "-m", "\x1b[31m\nforged"]).succeeded();
+    let _applied = ctl
+        .apply(
+            &Document { pools_and_services, ..cluster.document() }.to_yaml(),
+            &["-m", "\x1b[31m"],
+        )
+        .expect_success();
+    cluster.wait_for_status(LVS_1.0, "the key is named", |status| {
+        status.all_warnings().contains("forged")
+    });
+    let _drained = ctl.run(&["drain", "10.9.0.1", "-m", "\x1b[31m\nforged"]).expect_success();
     let printed =
         [&["status", "-o", "wide"][..], &["history"], &["events"]].map(|it| ctl.run(it).out);
-    for text in printed.iter().chain([&cluster.agents[LVS_1.0].logged()]) {
+    for text in printed.iter().chain([&cluster.agents[LVS_1.0].read_log()]) {
         assert!(text.contains("[31m") && !text.contains('\x1b'), "{text}");
         assert!(!text.lines().any(|line| line.starts_with("forged")), "{text}");
     }
 
-    let _removed = ctl.run(&["node", "remove", RS_1.0, "--yes"]).succeeded();
-    cluster.until(RS_1.0, "the others tell it nothing", |status| {
+    let _removed = ctl.run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
+    cluster.wait_for_status(RS_1.0, "the others tell it nothing", |status| {
         status.vips.iter().all(|vip| vip.holder.is_empty())
             && status.node(LVS_2.0).is_some_and(|it| it.revision == 0)
     });

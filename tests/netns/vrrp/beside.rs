@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP, VIP_V6};
 use lvsmesh_tests::fleet::{Fleet, Options};
-use lvsmesh_tests::lab::v6;
+use lvsmesh_tests::lab::ipv6_address;
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::ArpProber;
 use lvsmesh_tests::{Lab, eventually, link, pace};
@@ -28,7 +28,7 @@ impl Case {
     }
 
     fn address(&self, of: Ipv4Addr) -> IpAddr {
-        if self.ipv6 { v6(of).into() } else { of.into() }
+        if self.ipv6 { ipv6_address(of).into() } else { of.into() }
     }
 
     fn instance(&self) -> Instance {
@@ -55,8 +55,8 @@ impl Case {
             addresses: format!("'{}'", self.vip()),
             vrrp_version: self.version,
             advert_interval: self.interval.0,
-            vrrp: format!(", coexist: contest{peers}"),
-            ..Document::vip_alone()
+            extra_vrrp_keys: format!(", coexist: contest{peers}"),
+            ..Document::vip_only()
         }
     }
 
@@ -66,35 +66,35 @@ impl Case {
         let lab = if self.ipv6 { Lab::dual_stack(&machines) } else { Lab::new(&machines) };
         let fleet = Fleet::start_on(lab, &Options::default());
         let first = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[self.instance()]);
-        first.enters("MASTER", Duration::from_secs(20));
+        first.wait_for_state("MASTER", Duration::from_secs(20));
         let capture = fleet.lab.capture();
         let asking = ArpProber::start(fleet.client(), self.vip(), Duration::from_millis(10));
 
         fleet.apply(&self.document());
         eventually("the fleet has the VIP", Duration::from_secs(30), || {
-            (fleet.having(self.vip()).len() == 1).then_some(())
+            (fleet.nodes_with_address(self.vip()).len() == 1).then_some(())
         });
-        first.enters("BACKUP", Duration::from_secs(10));
+        first.wait_for_state("BACKUP", Duration::from_secs(10));
         let peer = &fleet.lab.node(PEER.0).namespace;
         assert!(!link::has_address(peer, "eth0", self.vip()), "{}", first.output());
         // Longer than three adverts and its skew: had it not understood one of them, it would have taken over.
-        pace::throughout("keepalived stays BACKUP", Duration::from_secs(5), || {
+        pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
             let states = first.states();
             (states.last().map(String::as_str) != Some("BACKUP")).then(|| first.output())
         });
         eventually("the new holder is asked and answers", Duration::from_secs(10), || {
-            let (node, count) = capture.answering(self.vip()).pop()?;
+            let (node, count) = capture.responder_runs(self.vip()).pop()?;
             (node != PEER.0 && count > 10).then_some(())
         });
         first.stop();
 
         let second = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[self.instance()]);
-        second.enters("BACKUP", Duration::from_secs(20));
-        pace::throughout("keepalived stays BACKUP", Duration::from_secs(5), || {
+        second.wait_for_state("BACKUP", Duration::from_secs(20));
+        pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
             (second.states() != ["BACKUP"]).then(|| second.output())
         });
         drop(asking);
-        assert_eq!(fleet.having(self.vip()).len(), 1);
+        assert_eq!(fleet.nodes_with_address(self.vip()).len(), 1);
     }
 }
 
@@ -138,36 +138,38 @@ fn a_backup_that_took_the_vip_while_the_fleet_stood_still_is_yielded_to() {
     let options = Options { profile: "default".to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]), &options);
     let case = Case { version: 3, ipv6: false, unicast: false, interval: ("100ms", "0.1") };
-    let vrrp = String::new();
-    fleet.apply(&Document { attach: "responder", vrrp, ..case.document() });
+    let extra_vrrp_keys = String::new();
+    fleet.apply(&Document { attach: "responder", extra_vrrp_keys, ..case.document() });
     let backup = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[case.instance()]);
-    backup.enters("BACKUP", Duration::from_secs(20));
+    backup.wait_for_state("BACKUP", Duration::from_secs(20));
     let capture = fleet.lab.capture();
     let _asking = ArpProber::start(fleet.client(), case.vip(), Duration::from_millis(5));
     let answering = |name: &str| {
         eventually(&format!("{name} answers"), Duration::from_secs(20), || {
-            let (node, count) = capture.answering(case.vip()).pop()?;
+            let (node, count) = capture.responder_runs(case.vip()).pop()?;
             (node == name && count > 10).then_some(())
         });
     };
     answering(LVS_1.0);
 
     let all = |signal| {
-        for name in fleet.names() {
+        for name in fleet.node_names() {
             fleet.agent(&name).process().signal(signal);
         }
     };
     all(Signal::SIGSTOP);
     // Some 360 ms after the last advert. Guards wait for a second.
-    backup.enters("MASTER", Duration::from_secs(10));
+    backup.wait_for_state("MASTER", Duration::from_secs(10));
     all(Signal::SIGCONT);
     answering(PEER.0);
-    fleet.until("the status names whom the holder yields to", Duration::from_secs(20), |status| {
-        status.warnings.iter().any(|line| line.contains(&PEER.1.to_string()))
-    });
-    pace::throughout("keepalived keeps it", Duration::from_secs(2), || {
+    fleet.wait_for_status(
+        "the status names whom the holder yields to",
+        Duration::from_secs(20),
+        |status| status.warnings.iter().any(|line| line.contains(&PEER.1.to_string())),
+    );
+    pace::assert_no_fault_for("keepalived keeps it", Duration::from_secs(2), || {
         (backup.states().last().map(String::as_str) != Some("MASTER")).then(|| backup.output())
     });
-    let logged = fleet.agent(LVS_1.0).logged();
+    let logged = fleet.agent(LVS_1.0).read_log();
     assert!(logged.contains("the lease expired and was renewed"), "{logged}");
 }

@@ -27,7 +27,7 @@ fn second_interface(node: &Node) {
     ] {
         let output = node
             .namespace
-            .inside(|| Command::new("ip").args(arguments.split(' ')).output())
+            .run_inside(|| Command::new("ip").args(arguments.split(' ')).output())
             .expect("iproute2 is installed");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "ip {arguments}: {errors}");
@@ -47,7 +47,7 @@ fn groups_of_every_kind_are_held_and_announced_side_by_side() {
     }
     let mut fleet = Fleet::start_on(lab, &Options::default());
     let listed: Vec<_> = excluded().iter().map(ToString::to_string).collect();
-    let vips = format!(
+    let extra_vip_groups = format!(
         "  - name: api
     addresses: [{API}]
     excluded: [{}]
@@ -73,7 +73,7 @@ fn groups_of_every_kind_are_held_and_announced_side_by_side() {
         LVS_1.0,
         LVS_1.0,
     );
-    fleet.apply(&Document { vips, ..Document::vip_alone() });
+    fleet.apply(&Document { extra_vip_groups, ..Document::vip_only() });
     let capture = fleet.lab.capture();
     let held = |fleet: &Fleet, name: &str| {
         let on = |node: &str, interface: &str, address: IpAddr| {
@@ -107,18 +107,18 @@ fn groups_of_every_kind_are_held_and_announced_side_by_side() {
         let begun = |name: &str| !keepalived.states_of(name).is_empty();
         (begun("web") && begun("api")).then_some(())
     });
-    pace::throughout("keepalived backs both up", Duration::from_secs(5), || {
+    pace::assert_no_fault_for("keepalived backs both up", Duration::from_secs(5), || {
         let states = [keepalived.states_of("web"), keepalived.states_of("api")];
         states.iter().any(|states| *states != ["BACKUP"]).then(|| keepalived.output())
     });
 
     let seen = |from: &str| -> BTreeSet<(u8, u8, u8)> {
-        let adverts = capture.adverts(Duration::from_secs(3)).into_iter();
+        let adverts = capture.recent_adverts(Duration::from_secs(3)).into_iter();
         let of = |frame| match frame {
             Frame::Advert { version, vrid, priority } => Some((version, vrid, priority)),
             Frame::Arp { .. } | Frame::Solicitation { .. } | Frame::Neighbour { .. } => None,
         };
-        adverts.filter(|seen| seen.from == from).filter_map(|seen| of(seen.frame)).collect()
+        adverts.filter(|seen| seen.sender == from).filter_map(|seen| of(seen.frame)).collect()
     };
     let all = BTreeSet::from([(2, 51, 200), (3, 52, 200), (3, 51, 190), (3, 51, 180)]);
     eventually("all four are announced", Duration::from_secs(10), || {

@@ -12,42 +12,47 @@ fn backs_up(version: u8, advert_interval: &'static str, keepalived_interval: &'s
     let peer = ("peer", std::net::Ipv4Addr::new(192, 168, 3, 104));
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, peer]);
     let mut fleet = Fleet::start_on(lab, &Options::default());
-    let vrrp = ", coexist: contest".to_owned();
+    let extra_vrrp_keys = ", coexist: contest".to_owned();
     fleet.apply(&Document {
         vrrp_version: version,
         advert_interval,
-        vrrp,
-        ..Document::vip_alone()
+        extra_vrrp_keys,
+        ..Document::vip_only()
     });
-    fleet.held_by(LVS_1.0);
+    fleet.wait_until_held_by(LVS_1.0);
 
     let peer_node = fleet.lab.node(peer.0);
-    let keepalived =
-        Keepalived::backup(&fleet.lab, peer_node, version, keepalived_interval, &[VIP.into()]);
-    keepalived.enters("BACKUP", Duration::from_secs(20));
+    let keepalived = Keepalived::start_backup(
+        &fleet.lab,
+        peer_node,
+        version,
+        keepalived_interval,
+        &[VIP.into()],
+    );
+    keepalived.wait_for_state("BACKUP", Duration::from_secs(20));
     // Longer than three adverts and its skew: had it not understood one of them, it would have taken over.
-    pace::throughout("keepalived stays BACKUP", Duration::from_secs(5), || {
+    pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
         let states = keepalived.states();
         (states != ["BACKUP"]).then(|| format!("{states:?}\n{}", keepalived.output()))
     });
-    assert!(fleet.attached() == [LVS_1.0]);
+    assert!(fleet.nodes_with_vip() == [LVS_1.0]);
 
     // The standby first: a hand-over to it would race with keepalived.
     for name in [LVS_2.0, LVS_1.0, RS_1.0] {
-        fleet.agent_mut(name).end(Signal::SIGTERM);
+        fleet.agent_mut(name).stop_with(Signal::SIGTERM);
     }
-    keepalived.enters("MASTER", Duration::from_secs(20));
+    keepalived.wait_for_state("MASTER", Duration::from_secs(20));
     let peer_node = fleet.lab.node(peer.0).namespace.clone();
     eventually("keepalived has the VIP", Duration::from_secs(10), || {
         link::has_address(&peer_node, "eth0", VIP).then_some(())
     });
-    assert_eq!(fleet.attached(), Vec::<String>::new());
+    assert_eq!(fleet.nodes_with_vip(), Vec::<String>::new());
 
-    for name in fleet.names() {
+    for name in fleet.node_names() {
         fleet.agent_mut(&name).start();
     }
-    keepalived.enters("BACKUP", Duration::from_secs(30));
-    fleet.holder();
+    keepalived.wait_for_state("BACKUP", Duration::from_secs(30));
+    fleet.wait_for_holder();
     eventually("keepalived has let go", Duration::from_secs(10), || {
         (!link::has_address(&peer_node, "eth0", VIP)).then_some(())
     });

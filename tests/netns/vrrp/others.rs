@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP, VIP_V6};
 use lvsmesh_tests::fleet::{Fleet, Options};
-use lvsmesh_tests::peers::{Dissected, Frr, Tshark};
+use lvsmesh_tests::peers::{DecodedAdvert, Frr, Tshark};
 use lvsmesh_tests::probe::ArpProber;
 use lvsmesh_tests::{Lab, eventually, pace};
 use nix::sys::signal::Signal;
@@ -17,47 +17,47 @@ const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
 fn both_orders(version: u8, vip: IpAddr, interval: &'static str, centiseconds: u16) {
     let machines = [LVS_1, LVS_2, RS_1, CLIENT, PEER];
     let lab = if vip.is_ipv4() { Lab::new(&machines) } else { Lab::dual_stack(&machines) };
-    Frr::prepare(lab.node(PEER.0), vip);
+    Frr::create_macvlan(lab.node(PEER.0), vip);
     let mut fleet = Fleet::start_on(lab, &Options::default());
     let first = Frr::start(fleet.lab.node(PEER.0), version, centiseconds, vip);
-    first.enters("Master", Duration::from_secs(20));
+    first.wait_for_state("Master", Duration::from_secs(20));
     let capture = fleet.lab.capture();
     let asking = ArpProber::start(fleet.client(), vip, Duration::from_millis(10));
     let document = Document {
         addresses: format!("'{vip}'"),
         vrrp_version: version,
         advert_interval: interval,
-        vrrp: ", coexist: contest".into(),
-        ..Document::vip_alone()
+        extra_vrrp_keys: ", coexist: contest".into(),
+        ..Document::vip_only()
     };
     // It knows no passwords.
-    let text = document.yaml().replace(", auth: { pass: \"1111\" }", "");
-    let _printed = fleet.ctl.apply(&text, &[]).succeeded();
+    let text = document.to_yaml().replace(", auth: { pass: \"1111\" }", "");
+    let _printed = fleet.ctl.apply(&text, &[]).expect_success();
     eventually("the fleet has the VIP", Duration::from_secs(30), || {
-        (fleet.having(vip).len() == 1).then_some(())
+        (fleet.nodes_with_address(vip).len() == 1).then_some(())
     });
-    first.enters("Backup", Duration::from_secs(10));
-    pace::throughout("vrrpd stays Backup", Duration::from_secs(5), || {
+    first.wait_for_state("Backup", Duration::from_secs(10));
+    pace::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
         (first.states().last().map(String::as_str) != Some("Backup")).then(|| first.output())
     });
     eventually("the new holder is asked and answers", Duration::from_secs(10), || {
-        let (node, count) = capture.answering(vip).pop()?;
+        let (node, count) = capture.responder_runs(vip).pop()?;
         (node != PEER.0 && count > 10).then_some(())
     });
     drop(first);
 
     let second = Frr::start(fleet.lab.node(PEER.0), version, centiseconds, vip);
-    second.enters("Backup", Duration::from_secs(20));
-    pace::throughout("vrrpd stays Backup", Duration::from_secs(5), || {
+    second.wait_for_state("Backup", Duration::from_secs(20));
+    pace::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
         (second.states() != ["Backup"]).then(|| second.output())
     });
-    assert_eq!(fleet.having(vip).len(), 1);
+    assert_eq!(fleet.nodes_with_address(vip).len(), 1);
     drop(asking);
 
-    for name in fleet.names() {
-        fleet.agent_mut(&name).end(Signal::SIGTERM);
+    for name in fleet.node_names() {
+        fleet.agent_mut(&name).stop_with(Signal::SIGTERM);
     }
-    second.enters("Master", Duration::from_secs(20));
+    second.wait_for_state("Master", Duration::from_secs(20));
 }
 
 #[test]
@@ -97,15 +97,15 @@ fn wireshark_finds_every_advert_well_formed() {
         )
     };
     let unicast = format!(", peers: unicast, unicast_peers: [{}]", PEER.1);
-    let vips = group("third", (3, 52), "192.168.3.120, 192.168.3.121", "")
+    let extra_vip_groups = group("third", (3, 52), "192.168.3.120, 192.168.3.121", "")
         + &group("single", (3, 53), "192.168.3.130", &unicast)
         + &group("six", (3, 54), "'fe80::64', 'fd00:3::200'", "")
         + &group("second", (2, 55), "192.168.3.140", &unicast);
-    fleet.apply(&Document { vips, ..Document::vip_alone() });
-    fleet.held_by(LVS_1.0);
+    fleet.apply(&Document { extra_vip_groups, ..Document::vip_only() });
+    fleet.wait_until_held_by(LVS_1.0);
 
-    let kinds = |adverts: &[Dissected]| -> BTreeSet<(String, String, bool)> {
-        let kind = |advert: &Dissected| {
+    let kinds = |adverts: &[DecodedAdvert]| -> BTreeSet<(String, String, bool)> {
+        let kind = |advert: &DecodedAdvert| {
             (advert.version.clone(), advert.vrid.clone(), advert.priority == "0")
         };
         adverts.iter().map(kind).collect()
@@ -117,7 +117,7 @@ fn wireshark_finds_every_advert_well_formed() {
     eventually("adverts of all five groups", Duration::from_secs(30), || {
         kinds(&tshark.adverts()).is_superset(&all(false).into()).then_some(())
     });
-    fleet.agent_mut(LVS_1.0).end(Signal::SIGTERM);
+    fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
     eventually("and their goodbyes", Duration::from_secs(30), || {
         kinds(&tshark.adverts()).is_superset(&all(true).into()).then_some(())
     });
@@ -125,7 +125,7 @@ fn wireshark_finds_every_advert_well_formed() {
     let adverts = tshark.adverts();
     for advert in &adverts {
         assert_eq!((advert.ttl.as_str(), advert.checksum.as_str()), ("255", "1"), "{advert:?}");
-        assert_eq!(advert.complaints, "", "{advert:?}");
+        assert_eq!(advert.expert_messages, "", "{advert:?}");
         let (destination, count) = match advert.vrid.as_str() {
             "51" => ("224.0.0.18", "1"),
             "52" => ("224.0.0.18", "2"),

@@ -1,4 +1,4 @@
-//! Clients that have never seen the VIP: each needs an ARP reply and then an answer.
+//! Simulates new clients: each starts with an empty ARP cache, and needs an ARP reply and then a UDP reply.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,19 +9,19 @@ use std::time::{Duration, Instant};
 use crate::lab::Node;
 use crate::{link, pace};
 
-/// Between two clients, and each one's patience.
+/// Interval between two clients, and each client's timeout.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-const RECENT: Duration = Duration::from_millis(500);
+const RECENT_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 struct Attempt {
-    began: Instant,
-    ended: Instant,
+    started_at: Instant,
+    finished_at: Instant,
     answered_by: Option<String>,
 }
 
-/// Sends one new client after the other to an [`Echo`](crate::probe::Echo), until it is dropped.
+/// Probes an [`Echo`](crate::probe::Echo) server as one new client after another, until dropped.
 #[derive(Debug)]
 pub struct NewClients {
     attempts: Arc<Mutex<Vec<Attempt>>>,
@@ -30,23 +30,22 @@ pub struct NewClients {
 }
 
 impl NewClients {
-    /// Starts on that machine.
     #[must_use]
     pub fn start(node: &Node, vip: Ipv4Addr) -> Self {
         let (attempts, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
-        let (writer, ended) = (Arc::clone(&attempts), Arc::clone(&stop));
-        let thread = node.namespace.thread(move || {
-            pace::hasten();
+        let (thread_attempts, stop_flag) = (Arc::clone(&attempts), Arc::clone(&stop));
+        let thread = node.namespace.spawn_thread(move || {
+            pace::raise_thread_priority();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime needs only descriptors").block_on(async {
                 let (connection, handle, _) =
                     rtnetlink::new_connection().expect("a netlink socket needs no rights");
                 tokio::spawn(connection);
                 let mut buffer = [0; 64];
-                while !ended.load(Ordering::Relaxed) {
-                    let began = Instant::now();
-                    let next = began + pace::scaled(INTERVAL);
-                    link::forget_neighbour(&handle, vip.into())
+                while !stop_flag.load(Ordering::Relaxed) {
+                    let started_at = Instant::now();
+                    let next = started_at + pace::scaled(INTERVAL);
+                    link::flush_neighbour(&handle, vip.into())
                         .await
                         .expect("root may forget neighbours");
                     let socket =
@@ -59,8 +58,8 @@ impl NewClients {
                     let answered_by = length
                         .ok()
                         .map(|length| String::from_utf8_lossy(&buffer[..length]).into_owned());
-                    let attempt = Attempt { began, ended: Instant::now(), answered_by };
-                    writer.lock().unwrap_or_else(PoisonError::into_inner).push(attempt);
+                    let attempt = Attempt { started_at, finished_at: Instant::now(), answered_by };
+                    thread_attempts.lock().unwrap_or_else(PoisonError::into_inner).push(attempt);
                     std::thread::sleep(next.saturating_duration_since(Instant::now()));
                 }
             });
@@ -68,39 +67,42 @@ impl NewClients {
         Self { attempts, stop, thread: Some(thread) }
     }
 
-    /// Who has answered last, within half a second (scaled).
+    /// Returns the node that answered most recently, if it did so within the last half second (scaled).
     #[must_use]
     pub fn served_by(&self) -> Option<String> {
         let attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut recent =
-            attempts.iter().rev().take_while(|it| it.ended.elapsed() < pace::scaled(RECENT));
+        let mut recent = attempts
+            .iter()
+            .rev()
+            .take_while(|it| it.finished_at.elapsed() < pace::scaled(RECENT_WINDOW));
         recent.find_map(|attempt| attempt.answered_by.clone())
     }
 
     /// Whether all clients of the last half second (scaled) were served.
     #[must_use]
     pub fn are_served(&self) -> bool {
-        self.served_by().is_some() && self.downtime(Instant::now() - pace::scaled(RECENT)).is_zero()
+        self.served_by().is_some()
+            && self.downtime(Instant::now() - pace::scaled(RECENT_WINDOW)).is_zero()
     }
 
-    /// Waits until that machine answers.
-    pub fn await_answer_of(&self, name: &str) {
+    pub fn wait_until_served_by(&self, name: &str) {
         pace::eventually(&format!("{name} serves new clients"), Duration::from_secs(40), || {
             self.served_by().filter(|by| by == name)
         });
     }
 
-    /// The time since then in which at least every other client got no answer. A single failure is not counted.
+    /// Total time after `since` in which at least every second client got no reply. An isolated failure is not counted.
     #[must_use]
     pub fn downtime(&self, since: Instant) -> Duration {
         let attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
         let failed: Vec<(usize, &Attempt)> = attempts
             .iter()
             .enumerate()
-            .filter(|(_, it)| it.ended > since && it.answered_by.is_none())
+            .filter(|(_, it)| it.finished_at > since && it.answered_by.is_none())
             .collect();
-        let outages = failed.chunk_by(|one, next| next.0 - one.0 <= 2).filter(|run| run.len() > 1);
-        outages.map(|run| run[run.len() - 1].1.ended - run[0].1.began).sum()
+        let outages =
+            failed.chunk_by(|previous, next| next.0 - previous.0 <= 2).filter(|run| run.len() > 1);
+        outages.map(|run| run[run.len() - 1].1.finished_at - run[0].1.started_at).sum()
     }
 }
 

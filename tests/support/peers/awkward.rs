@@ -1,4 +1,4 @@
-//! The real servers of `awkward.py`.
+//! Real servers that work but each violate a protocol rule, implemented in `awkward.py`.
 
 use std::net::TcpStream;
 use std::process::Command;
@@ -8,19 +8,15 @@ use crate::lab::{Lab, Node};
 use crate::pace::eventually;
 use crate::process::Process;
 
-/// Starts them on that machine.
-///
-/// # Panics
-///
-/// If they do not come up.
+/// Starts the servers on `node` and waits until they listen.
 #[must_use]
-pub fn awkward_servers(lab: &Lab, node: &Node) -> Process {
+pub fn start_nonconforming_servers(lab: &Lab, node: &Node) -> Process {
     let (directory, mut command) = (lab.directory(&node.name), Command::new("/usr/bin/python3"));
     command.args(["-c", include_str!("awkward.py")]).arg(&directory).arg(node.address.to_string());
     let process =
         Process::start(&node.namespace, "awkward", &mut command, &directory.join("awkward.log"));
     eventually("the servers listen", Duration::from_secs(60), || {
-        node.namespace.inside(|| TcpStream::connect((node.address, 8022))).ok()
+        node.namespace.run_inside(|| TcpStream::connect((node.address, 8022))).ok()
     });
     process.expect("python3 is installed")
 }

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::debian::Debian;
 use super::{frr, start};
-use crate::lab::{Node, v6};
+use crate::lab::{Node, ipv6_address};
 use crate::pace;
 use crate::process::Process;
 
@@ -18,44 +18,40 @@ use crate::process::Process;
 pub const BIRD_CONF: &str = include_str!("../../../deploy/routing/bird.conf");
 const FRR_CONF: &str = include_str!("../../../deploy/routing/frr.conf");
 
-/// The router ID in both.
-const EXAMPLE_ID: &str = "192.168.3.11";
+/// The router ID in both shipped configurations.
+const EXAMPLE_ROUTER_ID: &str = "192.168.3.11";
 
 /// A routing daemon. It is killed when this is dropped.
 #[derive(Debug)]
 pub struct Speaker {
     processes: Vec<Process>,
     directory: TempDir,
-    /// Where the daemon's control socket is, below `directory`.
+    /// Name of the daemon's control socket in `directory`.
     socket: &'static str,
 }
 
-/// BFD's interval in milliseconds: a busy or emulated machine cannot keep the examples' 300.
-fn interval() -> u32 {
-    if pace::slow() > 2 { 2000 } else { 1000 }
+/// Returns the BFD interval in ms. A busy or emulated machine cannot sustain the examples' 300 ms.
+fn bfd_interval_ms() -> u32 {
+    if pace::slowdown_factor() > 2 { 2000 } else { 1000 }
 }
 
 impl Speaker {
-    /// BIRD with `config`, a variant of [`BIRD_CONF`].
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started.
+    /// Starts BIRD with `config`, a variant of [`BIRD_CONF`].
     #[must_use]
     pub fn bird(debian: Debian, node: &Node, config: &str) -> Self {
         let directory = TempDir::with_prefix("lvsmesh-bird-").expect("/tmp is writable");
         let (file, socket) = (directory.path().join("bird.conf"), "bird.ctl");
         let config = config
-            .replace(&format!("id {EXAMPLE_ID}"), &format!("id {}", node.address))
-            .replace("300 ms", &format!("{} ms", interval()));
+            .replace(&format!("id {EXAMPLE_ROUTER_ID}"), &format!("id {}", node.address))
+            .replace("300 ms", &format!("{} ms", bfd_interval_ms()));
         std::fs::write(&file, config).expect("/tmp is writable");
         let mut command = debian.command("/usr/sbin/bird");
         command.arg("-f").arg("-c").arg(file).arg("-s").arg(directory.path().join(socket));
         let process = start(node, "bird", &mut command, directory.path().join("bird.log"));
-        Self { processes: vec![process], directory, socket }.listening()
+        Self { processes: vec![process], directory, socket }.wait_for_control_socket()
     }
 
-    /// BIRD as a router that spreads flows over these directors.
+    /// Starts BIRD as an ECMP router that distributes flows over `directors`.
     #[must_use]
     pub fn router(node: &Node, directors: &[&Node]) -> Self {
         let mut config = format!(
@@ -66,9 +62,10 @@ impl Speaker {
             node.address
         );
         for (index, director) in directors.iter().enumerate() {
-            for (family, address) in
-                [("ipv4", director.address.to_string()), ("ipv6", v6(director.address).to_string())]
-            {
+            for (family, address) in [
+                ("ipv4", director.address.to_string()),
+                ("ipv6", ipv6_address(director.address).to_string()),
+            ] {
                 config += &format!(
                     "protocol bgp {family}_{index} from director {{ neighbor {address} as 65001; {family} {{ import all; export none; }}; }}\n"
                 );
@@ -77,11 +74,7 @@ impl Speaker {
         Self::bird(Debian::Host, node, &config)
     }
 
-    /// FRR with the shipped configuration.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started.
+    /// Starts FRR with the shipped configuration.
     #[must_use]
     pub fn frr(debian: Debian, node: &Node) -> Self {
         let directory = TempDir::with_prefix("lvsmesh-frr-").expect("/tmp is writable");
@@ -89,12 +82,12 @@ impl Speaker {
         let user = User::from_name("frr").ok().flatten().expect("FRR's package makes its user");
         chown(path, Some(user.uid), Some(user.gid)).expect("root may give files away");
         let config = FRR_CONF
-            .replace(EXAMPLE_ID, &node.address.to_string())
-            .replace("-interval 300", &format!("-interval {}", interval()));
+            .replace(EXAMPLE_ROUTER_ID, &node.address.to_string())
+            .replace("-interval 300", &format!("-interval {}", bfd_interval_ms()));
         std::fs::write(path.join("frr.conf"), config).expect("/tmp is writable");
         std::fs::write(path.join("vtysh.conf"), "").expect("/tmp is writable");
         let processes = ["zebra", "bfdd", "bgpd"].map(|name| {
-            let process = frr::daemon(debian, node, path, name, "/dev/null".as_ref());
+            let process = frr::start_daemon(debian, node, path, name, "/dev/null".as_ref());
             pace::eventually(&format!("{name} listens"), Duration::from_secs(20), || {
                 path.join(format!("{name}.vty")).exists().then_some(())
             });
@@ -113,44 +106,39 @@ impl Speaker {
         Self { processes: processes.into(), directory, socket: "bgpd.vty" }
     }
 
-    fn listening(mut self) -> Self {
+    fn wait_for_control_socket(mut self) -> Self {
         pace::eventually("BIRD listens", Duration::from_secs(20), || {
-            assert!(self.processes[0].ended().is_none(), "BIRD: {}", self.processes[0].output());
-            self.socket().exists().then_some(())
+            assert!(self.processes[0].try_wait().is_none(), "BIRD: {}", self.processes[0].output());
+            self.socket_path().exists().then_some(())
         });
         self
     }
 
-    /// Its control socket.
     #[must_use]
-    pub fn socket(&self) -> PathBuf {
+    pub fn socket_path(&self) -> PathBuf {
         self.directory.path().join(self.socket)
     }
 
-    /// Stops it cleanly.
+    /// Stops the daemon with SIGTERM.
     pub fn stop(mut self) {
-        self.processes.iter_mut().rev().for_each(|process| _ = process.end(Signal::SIGTERM));
+        self.processes.iter_mut().rev().for_each(|process| _ = process.stop_with(Signal::SIGTERM));
     }
 
-    /// Runs a command of BIRD's.
-    ///
-    /// # Panics
-    ///
-    /// If birdc cannot be started.
+    /// Runs a `birdc` command and returns its output.
     #[must_use]
     pub fn birdc(&self, command: &str) -> String {
         let output = Command::new("/usr/sbin/birdc")
             .arg("-s")
-            .arg(self.socket())
+            .arg(self.socket_path())
             .arg(command)
             .output()
             .expect("birdc is installed");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// How many updates and withdrawals BIRD has received.
+    /// Returns the number of updates and withdrawals that BIRD has received.
     #[must_use]
-    pub fn updates(&self) -> u64 {
+    pub fn update_count(&self) -> u64 {
         let text = self.birdc("show protocols all");
         let counts = text.lines().filter_map(|line| {
             line.trim()

@@ -1,4 +1,4 @@
-//! Consul, which knows where services run.
+//! Consul, a service registry.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -13,30 +13,27 @@ use serde_json::json;
 use super::start;
 use crate::lab::{Lab, Node};
 use crate::pace;
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 use crate::process::Process;
 
-/// What its API takes; whoever has no token sees nothing.
+/// ACL token for the API. Requests without a token are denied.
 const TOKEN: &str = "7a1c4f0e-5b3d-4e92-9f6a-2d8b1c0e3f47";
 
-/// A real Consul on a machine, alone: HTTP on port 8500, HTTPS on 8501, DNS on 8600. It forgets everything when it is stopped.
+/// A single Consul server with HTTP on port 8500, HTTPS on 8501 and DNS on 8600. It loses all state when it stops.
 #[derive(Debug)]
 pub struct Consul {
     process: Option<Process>,
     directory: PathBuf,
     node: Node,
-    /// Address and port, with the weight.
+    /// Weight of each registered instance, by `ADDRESS:PORT`.
     registered: BTreeMap<String, u32>,
 }
 
 impl Consul {
-    /// Starts it with this certificate.
-    ///
-    /// # Panics
-    ///
-    /// If `tests/install` has not put it there, or it has no leader within 30 s (scaled).
+    /// Starts Consul with this certificate. Panics if `tests/install` has not installed it, or if it has no leader
+    /// within 30 s (scaled).
     #[must_use]
-    pub fn start(lab: &Lab, node: &Node, certificate: &Files) -> Self {
+    pub fn start(lab: &Lab, node: &Node, certificate: &CertificateFiles) -> Self {
         let directory = lab.directory(&node.name);
         let config = json!({
             "acl": {
@@ -52,50 +49,42 @@ impl Consul {
             .expect("the lab's directory is writable");
         let mut consul =
             Self { process: None, directory, node: node.clone(), registered: BTreeMap::new() };
-        consul.resume();
+        consul.start_again();
         consul
     }
 
-    /// A file with the token, below that directory.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be written.
+    /// Writes the ACL token to a file in `directory`, and returns the path.
     #[must_use]
-    pub fn token(&self, directory: &Path) -> PathBuf {
+    pub fn write_token_file(&self, directory: &Path) -> PathBuf {
         let file = directory.join("consul-token");
         std::fs::write(&file, TOKEN).expect("the lab's directory is writable");
         file
     }
 
-    /// Registers the instances of the service `web`, by address and port with their weights, and takes out all others.
-    ///
-    /// # Panics
-    ///
-    /// If it refuses.
+    /// Replaces the instances of the service `web`. Each instance is an `ADDRESS:PORT` and a weight.
     pub fn publish(&mut self, instances: &[(&str, u32)]) {
-        let wanted: BTreeMap<String, u32> =
-            instances.iter().map(|&(at, weight)| (at.to_owned(), weight)).collect();
-        for (at, weight) in &wanted {
-            if self.registered.get(at) == Some(weight) {
+        let desired: BTreeMap<String, u32> =
+            instances.iter().map(|&(endpoint, weight)| (endpoint.to_owned(), weight)).collect();
+        for (endpoint, weight) in &desired {
+            if self.registered.get(endpoint) == Some(weight) {
                 continue;
             }
-            let (address, port) = at.rsplit_once(':').expect("an address with a port");
+            let (address, port) = endpoint.rsplit_once(':').expect("an address with a port");
             let port: u16 = port.parse().expect("a port");
             let service = json!({
-                "ID": at, "Name": "web", "Tags": ["live"], "Address": address, "Port": port,
+                "ID": endpoint, "Name": "web", "Tags": ["live"], "Address": address, "Port": port,
                 "Weights": { "Passing": weight, "Warning": 1 },
             });
             self.put("/v1/agent/service/register", &service.to_string());
         }
-        for at in self.registered.keys().filter(|at| !wanted.contains_key(*at)) {
-            self.put(&format!("/v1/agent/service/deregister/{at}"), "");
+        for endpoint in self.registered.keys().filter(|endpoint| !desired.contains_key(*endpoint)) {
+            self.put(&format!("/v1/agent/service/deregister/{endpoint}"), "");
         }
-        self.registered = wanted;
+        self.registered = desired;
     }
 
-    /// Lets everybody read the catalogue, as its DNS does for whoever asks.
-    pub fn open(&self) {
+    /// Allows anonymous reads of the catalogue, which DNS queries need.
+    pub fn allow_anonymous_reads(&self) {
         let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#;
         let policy = json!({ "Name": "everybody", "Rules": rules });
         self.put("/v1/acl/policy", &policy.to_string());
@@ -103,51 +92,42 @@ impl Consul {
         self.put("/v1/acl/token/00000000-0000-0000-0000-000000000002", &anonymous.to_string());
     }
 
-    /// Sends something to its API.
-    ///
-    /// # Panics
-    ///
-    /// If it refuses.
+    /// Sends a PUT request to the API. Panics unless the status is 200.
     pub fn put(&self, path: &str, body: &str) {
-        let answer = self.ask("PUT", path, body).unwrap_or_default();
-        assert!(answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
+        let response = self.request("PUT", path, body).unwrap_or_default();
+        assert!(response.starts_with("HTTP/1.1 200"), "{path}: {response}");
     }
 
-    /// What it answers to a GET, with the headers; nothing if it does not.
+    /// Returns the response to a GET request with its headers, or an empty string on failure.
     #[must_use]
     pub fn get(&self, path: &str) -> String {
-        self.ask("GET", path, "").unwrap_or_default()
+        self.request("GET", path, "").unwrap_or_default()
     }
 
-    /// What it answers, with the headers.
-    fn ask(&self, method: &str, path: &str, body: &str) -> std::io::Result<String> {
-        let at = format!("{}:8500", self.node.address);
-        self.node.namespace.inside(|| {
-            let mut connection = TcpStream::connect(&at)?;
+    /// Returns the response, including its headers.
+    fn request(&self, method: &str, path: &str, body: &str) -> std::io::Result<String> {
+        let endpoint = format!("{}:8500", self.node.address);
+        self.node.namespace.run_inside(|| {
+            let mut connection = TcpStream::connect(&endpoint)?;
             write!(
                 connection,
-                "{method} {path} HTTP/1.1\r\nHost: {at}\r\nX-Consul-Token: {TOKEN}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                "{method} {path} HTTP/1.1\r\nHost: {endpoint}\r\nX-Consul-Token: {TOKEN}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
                 body.len()
             )?;
-            let mut answer = String::new();
-            connection.read_to_string(&mut answer)?;
-            Ok(answer)
+            let mut response = String::new();
+            connection.read_to_string(&mut response)?;
+            Ok(response)
         })
     }
 
-    /// Kills it.
-    pub fn crash(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.end(Signal::SIGKILL);
+            process.stop_with(Signal::SIGKILL);
         }
     }
 
-    /// Starts it again; it knows of nothing.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
-    pub fn resume(&mut self) {
+    /// Starts Consul again, with an empty catalogue.
+    pub fn start_again(&mut self) {
         self.registered.clear();
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/usr/bin/consul");
         assert!(program.exists(), "Consul: `tests/install consul` not found brings it");
@@ -164,13 +144,13 @@ impl Consul {
             &address,
         ]);
         command.arg("-config-file").arg(self.directory.join("consul.json"));
-        // In development mode it looks for its state in the working directory.
+        // In development mode, Consul looks for its state in the working directory.
         command.current_dir(&self.directory);
         let log = self.directory.join("consul.log");
         self.process = Some(start(&self.node, "consul", &mut command, log));
         pace::eventually("Consul has a leader", Duration::from_secs(30), || {
-            let answer = self.ask("GET", "/v1/health/service/consul?passing", "").ok()?;
-            answer.contains("serfHealth").then_some(())
+            let response = self.request("GET", "/v1/health/service/consul?passing", "").ok()?;
+            response.contains("serfHealth").then_some(())
         });
     }
 }

@@ -1,14 +1,13 @@
-//! Programs of the host, or of a newer Debian.
+//! Runs a program from the host or from a newer Debian release.
 
 use std::env::consts::ARCH;
 use std::process::Command;
 
-/// Whose package a peer is from.
+/// The Debian installation that a peer's binary comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Debian {
-    /// This machine's.
     Host,
-    /// Debian 13's, as `tests/install trixie` unpacks it.
+    /// Debian 13, as unpacked by `tests/install trixie`.
     Trixie,
 }
 
@@ -18,7 +17,7 @@ impl Debian {
             return Command::new(path);
         }
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/trixie");
-        // FRR 10 keeps state in fixed places, which each process gets for itself.
+        // FRR 10 keeps state at fixed paths, so each process gets private mounts there.
         let script = format!(
             r#"for it in /var/lib/frr /run/frr; do mkdir -p $it; mount -t tmpfs t $it; done
             lib=$0/usr/lib/{ARCH}-linux-gnu; exec "$lib"/ld-linux-* --library-path "$lib:$lib/frr" "$0{path}" "$@""#

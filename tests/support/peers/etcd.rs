@@ -1,4 +1,4 @@
-//! etcd, a store of keys.
+//! etcd, a key-value store.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,125 +11,108 @@ use serde_json::Value;
 use super::start;
 use crate::lab::{Lab, Node};
 use crate::pace;
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 use crate::process::Process;
 
 const PASSWORD: &str = "sesame";
 
-/// Changes that it takes together, unless told otherwise, are 128.
-const AT_ONCE: usize = 100;
+/// Must not exceed etcd's default limit of 128 operations per transaction.
+const MAX_OPS_PER_TXN: usize = 100;
 
-/// A real etcd on a machine, alone: HTTP on port 2379, HTTPS on 2378.
+/// A single etcd server with HTTP on port 2379 and HTTPS on 2378.
 #[derive(Debug)]
 pub struct Etcd {
     process: Option<Process>,
     directory: PathBuf,
     node: Node,
-    certificate: Files,
-    /// Only the user `root` may do anything.
-    locked: bool,
-    /// Keys of its own, as [`Self::publish`] left them.
+    certificate: CertificateFiles,
+    /// Whether authentication is enabled, with `root` as the only user.
+    auth_enabled: bool,
+    /// The keys and values that [`Self::publish`] last wrote.
     keys: BTreeMap<String, String>,
 }
 
 impl Etcd {
-    /// Starts it with this certificate.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started (the package is missing) or does not answer within 30 s (scaled).
+    /// Starts etcd with this certificate, and enables authentication. Panics if etcd is not installed or does not
+    /// respond within 30 s (scaled).
     #[must_use]
-    pub fn start(lab: &Lab, node: &Node, certificate: &Files) -> Self {
-        let mut etcd = Self::open(lab, node, certificate);
+    pub fn start(lab: &Lab, node: &Node, certificate: &CertificateFiles) -> Self {
+        let mut etcd = Self::start_without_auth(lab, node, certificate);
         for command in [
             &["user", "add", &format!("root:{PASSWORD}")][..],
             &["user", "grant-role", "root", "root"],
             &["auth", "enable"],
         ] {
-            let _said = etcd.run(command);
+            let _output = etcd.etcdctl(command);
         }
-        etcd.locked = true;
+        etcd.auth_enabled = true;
         etcd
     }
 
-    /// The same, in which everybody may do anything.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
+    /// Like [`Self::start`], without authentication.
     #[must_use]
-    pub fn open(lab: &Lab, node: &Node, certificate: &Files) -> Self {
+    pub fn start_without_auth(lab: &Lab, node: &Node, certificate: &CertificateFiles) -> Self {
         let mut etcd = Self {
             process: None,
             directory: lab.directory(&node.name),
             node: node.clone(),
             certificate: certificate.clone(),
-            locked: false,
+            auth_enabled: false,
             keys: BTreeMap::new(),
         };
-        etcd.resume();
+        etcd.start_again();
         etcd
     }
 
-    /// A file with the password, below that directory.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be written.
+    /// Writes the password to a file in `directory`, and returns the path.
     #[must_use]
-    pub fn password(&self, directory: &Path) -> PathBuf {
+    pub fn write_password_file(&self, directory: &Path) -> PathBuf {
         let file = directory.join("etcd-password");
         std::fs::write(&file, PASSWORD).expect("the lab's directory is writable");
         file
     }
 
-    /// Puts these values, by key, and takes out those that were put before.
-    ///
-    /// # Panics
-    ///
-    /// If it refuses.
+    /// Writes these keys and values, and deletes all other keys that earlier calls wrote.
     pub fn publish(&mut self, pairs: &[(String, String)]) {
-        let wanted: BTreeMap<String, String> = pairs.iter().cloned().collect();
-        let news = wanted.iter().filter(|(key, value)| self.keys.get(*key) != Some(*value));
-        let gone = self.keys.keys().filter(|key| !wanted.contains_key(*key));
-        // Quoted as in JSON: single quotes cut texts short in etcd 3.4.
+        let desired: BTreeMap<String, String> = pairs.iter().cloned().collect();
+        let changed = desired.iter().filter(|(key, value)| self.keys.get(*key) != Some(*value));
+        let removed = self.keys.keys().filter(|key| !desired.contains_key(*key));
+        // Quote values as JSON, because etcd 3.4 truncates text in single quotes.
         let changes =
-            news.map(|(key, value)| format!("put {key} {}\n", Value::from(value.as_str())));
-        let changes: Vec<String> = changes.chain(gone.map(|key| format!("del {key}\n"))).collect();
-        for some in changes.chunks(AT_ONCE) {
-            // No conditions; what is done; what would be done otherwise.
+            changed.map(|(key, value)| format!("put {key} {}\n", Value::from(value.as_str())));
+        let changes: Vec<String> =
+            changes.chain(removed.map(|key| format!("del {key}\n"))).collect();
+        for batch in changes.chunks(MAX_OPS_PER_TXN) {
+            // A transaction has three sections: conditions (none), success operations, and failure operations (none).
             let file = self.directory.join("etcd-txn");
-            std::fs::write(&file, format!("\n{}\n\n", some.concat()))
+            std::fs::write(&file, format!("\n{}\n\n", batch.concat()))
                 .expect("the lab's directory is writable");
-            let said = self.ctl(&["txn"], Some(&file));
-            said.unwrap_or_else(|said| panic!("etcdctl txn {some:?}: {said}"));
+            let output = self.try_etcdctl(&["txn"], Some(&file));
+            output.unwrap_or_else(|output| panic!("etcdctl txn {batch:?}: {output}"));
         }
-        self.keys = wanted;
+        self.keys = desired;
     }
 
-    /// Runs `etcdctl`, and returns what it says.
-    ///
-    /// # Panics
-    ///
-    /// If it fails.
-    pub fn run(&self, arguments: &[&str]) -> String {
-        self.ctl(arguments, None).unwrap_or_else(|said| panic!("etcdctl {arguments:?}: {said}"))
+    /// Runs `etcdctl` and returns its output. Panics if it fails.
+    pub fn etcdctl(&self, arguments: &[&str]) -> String {
+        self.try_etcdctl(arguments, None)
+            .unwrap_or_else(|stderr| panic!("etcdctl {arguments:?}: {stderr}"))
     }
 
-    /// With the file as its input, if there is one.
-    fn ctl(&self, arguments: &[&str], input: Option<&Path>) -> Result<String, String> {
+    /// Runs `etcdctl`, with the file `input` as its standard input if given.
+    fn try_etcdctl(&self, arguments: &[&str], input: Option<&Path>) -> Result<String, String> {
         let mut command = Command::new("etcdctl");
         command.env("ETCDCTL_API", "3");
         command.args(["--dial-timeout=20s", "--command-timeout=30s"]);
         command.arg(format!("--endpoints=http://{}:2379", self.node.address));
-        if self.locked {
+        if self.auth_enabled {
             command.args(["--user", &format!("root:{PASSWORD}")]);
         }
         command.args(arguments);
         if let Some(input) = input {
             command.stdin(std::fs::File::open(input).map_err(|error| error.to_string())?);
         }
-        let output = self.node.namespace.inside(|| command.output());
+        let output = self.node.namespace.run_inside(|| command.output());
         let output = output.map_err(|error| error.to_string())?;
         match output.status.success() {
             true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
@@ -137,19 +120,14 @@ impl Etcd {
         }
     }
 
-    /// Kills it.
-    pub fn crash(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.end(Signal::SIGKILL);
+            process.stop_with(Signal::SIGKILL);
         }
     }
 
-    /// Starts it again, with what it had.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
-    pub fn resume(&mut self) {
+    /// Starts etcd again, with its existing data.
+    pub fn start_again(&mut self) {
         let address = self.node.address;
         let clients = format!("http://{address}:2379,https://{address}:2378");
         let mut command = Command::new("etcd");
@@ -158,7 +136,7 @@ impl Etcd {
             .arg(self.directory.join("etcd"))
             .args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients])
             .args(["--listen-peer-urls", &format!("http://{address}:2380")])
-            // Each command logs in anew.
+            // Use a low bcrypt cost, because each command logs in again.
             .args(["--bcrypt-cost", "4"])
             .arg("--cert-file")
             .arg(&self.certificate.cert)
@@ -167,7 +145,7 @@ impl Etcd {
         self.process =
             Some(start(&self.node, "etcd", &mut command, self.directory.join("etcd.log")));
         pace::eventually("etcd answers", Duration::from_secs(30), || {
-            self.ctl(&["get", "/"], None).ok().map(drop)
+            self.try_etcdctl(&["get", "/"], None).ok().map(drop)
         });
     }
 }

@@ -1,4 +1,4 @@
-//! keepalived, the incumbent.
+//! Runs keepalived on a lab machine.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use crate::lab::{Lab, Node};
 use crate::pace;
 use crate::process::Process;
 
-/// A real keepalived.
+/// A running keepalived process.
 #[derive(Debug)]
 pub struct Keepalived {
     process: Process,
@@ -24,9 +24,7 @@ pub struct Keepalived {
 /// One `vrrp_instance` on `eth0`.
 #[derive(Clone, Debug)]
 pub struct Instance {
-    /// Its name.
     pub name: &'static str,
-    /// Virtual router id.
     pub vrid: u8,
     /// 2 or 3.
     pub version: u8,
@@ -34,18 +32,19 @@ pub struct Instance {
     pub priority: u8,
     /// `advert_int`, in seconds.
     pub interval: &'static str,
-    /// `auth_pass`; none: no authentication.
+    /// `auth_pass`. `None` disables authentication.
     pub pass: Option<&'static str>,
     /// `virtual_ipaddress`.
     pub vips: Vec<IpAddr>,
     /// `virtual_ipaddress_excluded`.
     pub excluded: Vec<IpAddr>,
-    /// `unicast_src_ip` and `unicast_peer`; none: multicast.
+    /// `unicast_src_ip` and `unicast_peer`. `None` selects multicast.
     pub unicast: Option<(IpAddr, Vec<IpAddr>)>,
 }
 
 impl Instance {
-    /// A backup for the reference deployment's virtual router: VRID 51, priority 100, version 2 with the password 1111, version 3 without.
+    /// Returns a backup instance for the reference deployment's virtual router, with VRID 51 and priority 100. Version
+    /// 2 uses the password 1111.
     #[must_use]
     pub fn backup(version: u8, interval: &'static str, vips: &[IpAddr]) -> Self {
         Self {
@@ -61,30 +60,30 @@ impl Instance {
         }
     }
 
-    fn text(&self) -> String {
+    fn to_config(&self) -> String {
         let Self { name, vrid, version, priority, interval, .. } = self;
         let mut text = format!(
             "vrrp_instance {name} {{\n  state BACKUP\n  interface eth0\n  virtual_router_id {vrid}\n  version {version}\n  priority {priority}\n  \
              advert_int {interval}\n"
         );
-        let mut block = |word: &str, lines: &[String]| {
+        let mut write_block = |keyword: &str, lines: &[String]| {
             if !lines.is_empty() {
                 // Writing to a string cannot fail.
-                let _ok = writeln!(text, "  {word} {{\n    {}\n  }}", lines.join("\n    "));
+                let _ok = writeln!(text, "  {keyword} {{\n    {}\n  }}", lines.join("\n    "));
             }
         };
         if let Some(pass) = self.pass {
-            block("authentication", &["auth_type PASS".into(), format!("auth_pass {pass}")]);
+            write_block("authentication", &["auth_type PASS".into(), format!("auth_pass {pass}")]);
         }
         let prefix = |vip: &IpAddr| if vip.is_ipv4() { 32 } else { 128 };
         let vips = |vips: &[IpAddr]| -> Vec<String> {
             vips.iter().map(|vip| format!("{vip}/{}", prefix(vip))).collect()
         };
-        block("virtual_ipaddress", &vips(&self.vips));
-        block("virtual_ipaddress_excluded", &vips(&self.excluded));
+        write_block("virtual_ipaddress", &vips(&self.vips));
+        write_block("virtual_ipaddress_excluded", &vips(&self.excluded));
         if let Some((source, peers)) = &self.unicast {
             let peers: Vec<String> = peers.iter().map(ToString::to_string).collect();
-            block("unicast_peer", &peers);
+            write_block("unicast_peer", &peers);
             let _ok = writeln!(text, "  unicast_src_ip {source}");
         }
         text + "}\n"
@@ -92,9 +91,9 @@ impl Instance {
 }
 
 impl Keepalived {
-    /// Starts it on a machine that is no part of the fleet, as a [backup](Instance::backup).
+    /// Starts keepalived with one [backup](Instance::backup) instance, on a machine outside the fleet.
     #[must_use]
-    pub fn backup(
+    pub fn start_backup(
         lab: &Lab,
         node: &Node,
         version: u8,
@@ -104,30 +103,27 @@ impl Keepalived {
         Self::start(lab, node, &[Instance::backup(version, interval, vips)])
     }
 
-    /// Starts it on a machine that is no part of the fleet.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started: the package is missing.
+    /// Starts keepalived with these VRRP instances, on a machine outside the fleet.
     #[must_use]
     pub fn start(lab: &Lab, node: &Node, instances: &[Instance]) -> Self {
-        Self::start_with(lab, node, instances, "")
+        Self::start_with_globals(lab, node, instances, "")
     }
 
-    /// As [`start`](Self::start), with more lines in `global_defs`.
-    ///
-    /// # Panics
-    ///
-    /// As for [`start`](Self::start).
+    /// Like [`start`](Self::start), with extra lines in `global_defs`.
     #[must_use]
-    pub fn start_with(lab: &Lab, node: &Node, instances: &[Instance], globals: &str) -> Self {
+    pub fn start_with_globals(
+        lab: &Lab,
+        node: &Node,
+        instances: &[Instance],
+        globals: &str,
+    ) -> Self {
         let directory = lab.directory(&node.name);
         let mut config = format!("global_defs {{\n  vrrp_garp_master_refresh 0\n{globals}}}\n");
-        config.extend(instances.iter().map(Instance::text));
+        config.extend(instances.iter().map(Instance::to_config));
         let file = directory.join("keepalived.conf");
         std::fs::write(&file, config).expect("the lab's directory is writable");
         let log = directory.join("keepalived.log");
-        // Of an earlier start. keepalived takes the files of one that was killed for one that runs.
+        // Remove the files of an earlier start. keepalived mistakes a stale pid file for a running instance.
         for file in ["keepalived.log", "keepalived.pid", "vrrp.pid"] {
             let _absent = std::fs::remove_file(directory.join(file));
         }
@@ -143,13 +139,9 @@ impl Keepalived {
         Self { process: start(node, "keepalived", &mut command, log), directory }
     }
 
-    /// Starts it with a whole configuration, IPVS included.
-    ///
-    /// # Panics
-    ///
-    /// As for [`start`](Self::start).
+    /// Starts keepalived with a complete configuration, including IPVS.
     #[must_use]
-    pub fn with_config(lab: &Lab, node: &Node, config: &str) -> Self {
+    pub fn start_with_config(lab: &Lab, node: &Node, config: &str) -> Self {
         let directory = lab.directory(&node.name);
         std::fs::write(directory.join("keepalived.conf"), config)
             .expect("the lab's directory is writable");
@@ -171,77 +163,65 @@ impl Keepalived {
         }
     }
 
-    /// Gives it another configuration, as `systemctl reload` does.
-    ///
-    /// # Panics
-    ///
-    /// If the file cannot be written.
+    /// Replaces the configuration and reloads it, as `systemctl reload` does.
     pub fn reload(&self, config: &str) {
         std::fs::write(self.directory.join("keepalived.conf"), config)
             .expect("the lab's directory is writable");
         self.process.signal(Signal::SIGHUP);
     }
 
-    /// Stops it cleanly, as `systemctl stop` does.
+    /// Stops keepalived with SIGTERM, as `systemctl stop` does.
     pub fn stop(mut self) -> ExitStatus {
-        self.process.end(Signal::SIGTERM)
+        self.process.stop_with(Signal::SIGTERM)
     }
 
-    /// Stops its VRRP process where it stands: its kernel goes on.
-    ///
-    /// # Panics
-    ///
-    /// If it does not run.
+    /// Suspends the VRRP process with SIGSTOP. The machine's kernel keeps running.
     pub fn freeze(&self) {
-        kill(self.vrrp(), Signal::SIGSTOP).expect("it runs");
+        kill(self.vrrp_pid(), Signal::SIGSTOP).expect("it runs");
     }
 
-    /// Kills both of its processes. The parent is stopped first, or it would start another VRRP process; and the VRRP process goes before the
-    /// parent, whose end it would take for an order to end cleanly.
-    ///
-    /// # Panics
-    ///
-    /// If it does not run.
+    /// Kills both processes. The parent is suspended first, so that it cannot restart the VRRP process. The VRRP
+    /// process is killed before the parent, because it would shut down cleanly when its parent dies.
     pub fn kill(mut self) {
         self.process.signal(Signal::SIGSTOP);
-        kill(self.vrrp(), Signal::SIGKILL).expect("it runs");
-        self.process.end(Signal::SIGKILL);
+        kill(self.vrrp_pid(), Signal::SIGKILL).expect("it runs");
+        self.process.stop_with(Signal::SIGKILL);
     }
 
-    fn vrrp(&self) -> Pid {
+    fn vrrp_pid(&self) -> Pid {
         let text = std::fs::read_to_string(self.directory.join("vrrp.pid"));
         let pid = text.ok().and_then(|text| text.trim().parse().ok());
         Pid::from_raw(pid.expect("keepalived's VRRP process has a pid"))
     }
 
-    /// The states that it has entered, oldest first: `BACKUP`, `MASTER`, `FAULT`.
+    /// Returns the states that the instance `web` has entered, oldest first: `BACKUP`, `MASTER` or `FAULT`.
     #[must_use]
     pub fn states(&self) -> Vec<String> {
         self.states_of("web")
     }
 
-    /// The same of one instance.
+    /// Returns the states that `instance` has entered, oldest first.
     #[must_use]
     pub fn states_of(&self, instance: &str) -> Vec<String> {
         let output = self.process.output();
-        let state = |line: &str| {
+        let parse_state = |line: &str| {
             let (before, after) = line.split_once("Entering ")?;
             before.contains(&format!("({instance})")).then_some(())?;
             Some(after.split_whitespace().next()?.to_owned())
         };
-        output.lines().filter_map(state).collect()
+        output.lines().filter_map(parse_state).collect()
     }
 
-    /// Waits until its newest state is this one.
-    pub fn enters(&self, state: &str, span: Duration) {
+    /// Waits until the instance `web` is in `state`.
+    pub fn wait_for_state(&self, state: &str, timeout: Duration) {
         pace::eventually(
             &format!("keepalived enters {state}; it said {:?}", self.states()),
-            span,
+            timeout,
             || (self.states().last().map(String::as_str) == Some(state)).then_some(()),
         );
     }
 
-    /// Everything it said.
+    /// Returns keepalived's log.
     #[must_use]
     pub fn output(&self) -> String {
         self.process.output()

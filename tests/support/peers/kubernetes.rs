@@ -15,44 +15,41 @@ use super::{Etcd, start};
 use crate::document::VIP;
 use crate::lab::{Lab, Node};
 use crate::pace;
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 use crate::process::Process;
 
-/// Whoever has it may do anything.
-const TOKEN: &str = "sesame-and-poppy";
+/// Bearer token with full access to the cluster.
+const ADMIN_TOKEN: &str = "sesame-and-poppy";
 
-/// Endpoints of a slice, as the controller of a whole Kubernetes makes them.
-const IN_A_SLICE: usize = 100;
+/// The limit that Kubernetes' EndpointSlice controller uses.
+const MAX_ENDPOINTS_PER_SLICE: usize = 100;
 
-const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/k8s/bin");
-const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+const BINARY_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/k8s/bin");
+const ENDPOINT_SLICES_PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
-/// A real API server on port 6443 of a machine, over an etcd of its own.
+/// A kube-apiserver on port 6443, with its own etcd.
 #[derive(Debug)]
 pub struct Kubernetes {
     process: Option<Process>,
     _etcd: Etcd,
     directory: PathBuf,
     node: Node,
-    /// By name, as the server has them.
+    /// EndpointSlices by name, as stored by the server.
     slices: BTreeMap<String, Value>,
 }
 
 impl Kubernetes {
-    /// Starts it, with a certificate for the machine's address; the other one is its etcd's.
-    ///
-    /// # Panics
-    ///
-    /// If `tests/install` has not put it there, or it does not answer within 60 s (scaled).
+    /// Starts an API server with a generated certificate for the node's address. `certificate` is for etcd. Panics if
+    /// `tests/install` has not installed the server, or if it does not respond within 60 s (scaled).
     #[must_use]
-    pub fn start(lab: &Lab, node: &Node, certificate: &Files) -> Self {
-        let etcd = Etcd::open(lab, node, certificate);
+    pub fn start(lab: &Lab, node: &Node, certificate: &CertificateFiles) -> Self {
+        let etcd = Etcd::start_without_auth(lab, node, certificate);
         let (directory, node) = (lab.directory(&node.name), node.clone());
         let mut server =
             Self { process: None, _etcd: etcd, directory, node, slices: BTreeMap::new() };
         let address = server.node.address;
         let setup = format!(
-            "echo {TOKEN},test,1,system:masters >tokens.csv; cat >kubeadm.yaml <<END
+            "echo {ADMIN_TOKEN},test,1,system:masters >tokens.csv; cat >kubeadm.yaml <<END
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {{ advertiseAddress: {address} }}
@@ -67,23 +64,24 @@ END
 kubeadm init phase certs all --config kubeadm.yaml
 kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir $PWD"
         );
-        Self::shell(&server.directory, &server.node, &setup)
+        Self::run_as_admin(&server.directory, &server.node, &setup)
             .expect("kubeadm makes the certificates");
-        server.resume();
+        server.start_again();
         server
     }
 
-    /// Runs shell lines as the administrator of the cluster in `directory`. Returns their output if they succeed.
+    /// Runs a shell script as the administrator of the cluster in `directory`. Returns the output on success.
     #[must_use]
-    pub fn shell(directory: &Path, node: &Node, lines: &str) -> Option<String> {
-        let output = node.namespace.inside(|| command(directory, lines).output()).ok()?;
-        pace::note(&String::from_utf8_lossy(&output.stderr));
+    pub fn run_as_admin(directory: &Path, node: &Node, script: &str) -> Option<String> {
+        let output =
+            node.namespace.run_inside(|| admin_command(directory, script).output()).ok()?;
+        pace::log_line(&String::from_utf8_lossy(&output.stderr));
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Starts an API server of this cluster on that machine.
+    /// Starts an API server for this cluster on `node`.
     #[must_use]
-    pub fn api_server(&self, node: &Node) -> Process {
+    pub fn start_api_server(&self, node: &Node) -> Process {
         self.spawn(node, "kube-apiserver", &format!(
             "--etcd-servers http://{}:2379 --advertise-address {} --client-ca-file pki/ca.crt \
              --tls-cert-file pki/apiserver.crt --tls-private-key-file pki/apiserver.key \
@@ -95,7 +93,7 @@ kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir
 
     /// Starts the controllers that publish the CA for `kubeadm join` and for service accounts.
     #[must_use]
-    pub fn controller_manager(&self) -> Process {
+    pub fn start_controller_manager(&self) -> Process {
         let options = "--kubeconfig $KUBECONFIG --leader-elect=false --secure-port 0 --root-ca-file pki/ca.crt \
                        --controllers root-ca-cert-publisher,bootstrapsigner";
         self.spawn(&self.node, "kube-controller-manager", options)
@@ -106,141 +104,136 @@ kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir
         start(
             node,
             program,
-            &mut command(&self.directory, &format!("exec {program} {options}")),
+            &mut admin_command(&self.directory, &format!("exec {program} {options}")),
             log,
         )
     }
 
-    /// Files with the token and with the authority of its certificate, below that directory.
-    ///
-    /// # Panics
-    ///
-    /// If they cannot be written.
+    /// Writes the token and the CA certificate to files in `directory`, and returns their paths in that order.
     #[must_use]
-    pub fn account(&self, directory: &Path) -> [PathBuf; 2] {
-        let [token, authority] = ["kubernetes", "kubernetes-ca"].map(|file| directory.join(file));
-        std::fs::write(&token, TOKEN).expect("the lab's directory is writable");
-        std::fs::copy(self.directory.join("pki/ca.crt"), &authority)
+    pub fn write_credentials(&self, directory: &Path) -> [PathBuf; 2] {
+        let [token, ca] = ["kubernetes", "kubernetes-ca"].map(|file| directory.join(file));
+        std::fs::write(&token, ADMIN_TOKEN).expect("the lab's directory is writable");
+        std::fs::copy(self.directory.join("pki/ca.crt"), &ca)
             .expect("the server has made its certificate");
-        [token, authority]
+        [token, ca]
     }
 
-    /// Gives the service `web` these endpoints and no others, by address and port with their weights.
-    ///
-    /// # Panics
-    ///
-    /// If the server refuses.
+    /// Replaces the endpoints of the service `web`. Each endpoint is an `ADDRESS:PORT` and a weight.
     pub fn publish(&mut self, endpoints: &[(&str, u32)]) {
-        let mut alike: BTreeMap<(&str, u32), Vec<Value>> = BTreeMap::new();
-        for (at, weight) in endpoints {
-            let (address, port) = at.rsplit_once(':').expect("an address with a port");
+        let mut by_port_and_weight: BTreeMap<(&str, u32), Vec<Value>> = BTreeMap::new();
+        for (endpoint, weight) in endpoints {
+            let (address, port) = endpoint.rsplit_once(':').expect("an address with a port");
             let ready = json!({ "ready": true, "serving": true, "terminating": false });
-            alike
+            by_port_and_weight
                 .entry((port, *weight))
                 .or_default()
                 .push(json!({ "addresses": [address], "conditions": ready }));
         }
-        let mut wanted = BTreeMap::new();
-        for ((port, weight), endpoints) in alike {
-            for (part, endpoints) in endpoints.chunks(IN_A_SLICE).enumerate() {
+        let mut desired = BTreeMap::new();
+        for ((port, weight), endpoints) in by_port_and_weight {
+            for (part, endpoints) in endpoints.chunks(MAX_ENDPOINTS_PER_SLICE).enumerate() {
                 let port: u16 = port.parse().expect("a port");
                 let name = format!("web-{port}-{weight}-{part}");
-                wanted.insert(name.clone(), slice(&name, "IPv4", weight, endpoints, port));
+                desired
+                    .insert(name.clone(), endpoint_slice(&name, "IPv4", weight, endpoints, port));
             }
         }
-        self.replace(wanted);
+        self.replace_slices(desired);
     }
 
-    /// Gives the service `web` one slice, whose endpoints have names in place of addresses.
-    ///
-    /// # Panics
-    ///
-    /// If the server refuses.
-    pub fn babble(&mut self) {
+    /// Replaces the slices of the service `web` with one whose endpoints are host names instead of addresses.
+    pub fn publish_fqdn_endpoints(&mut self) {
         let endpoint = json!({ "addresses": ["web.lab.test"] });
-        let slice = slice("web-named", "FQDN", 3, &[endpoint], 80);
-        self.replace(BTreeMap::from([("web-named".to_owned(), slice)]));
+        let slice = endpoint_slice("web-named", "FQDN", 3, &[endpoint], 80);
+        self.replace_slices(BTreeMap::from([("web-named".to_owned(), slice)]));
     }
 
-    /// New ones first: an endpoint that moves is never in none.
-    fn replace(&mut self, wanted: BTreeMap<String, Value>) {
-        let mut there = std::mem::take(&mut self.slices);
-        for (name, mut slice) in wanted {
-            let now = match there.remove(&name) {
-                Some(now) if now["endpoints"] == slice["endpoints"] => now,
-                Some(now) => {
+    /// Creates and updates slices before it deletes any, so that an endpoint that moves is always in some slice.
+    fn replace_slices(&mut self, desired: BTreeMap<String, Value>) {
+        let mut existing = std::mem::take(&mut self.slices);
+        for (name, mut slice) in desired {
+            let stored = match existing.remove(&name) {
+                Some(stored) if stored["endpoints"] == slice["endpoints"] => stored,
+                Some(stored) => {
                     slice["metadata"]["resourceVersion"] =
-                        now["metadata"]["resourceVersion"].clone();
-                    self.send("PUT", &format!("{SLICES}/{name}"), &slice)
+                        stored["metadata"]["resourceVersion"].clone();
+                    self.request("PUT", &format!("{ENDPOINT_SLICES_PATH}/{name}"), &slice)
                 }
-                None => self.send("POST", SLICES, &slice),
+                None => self.request("POST", ENDPOINT_SLICES_PATH, &slice),
             };
-            self.slices.insert(name, now);
+            self.slices.insert(name, stored);
         }
-        for name in there.keys() {
-            let _gone = self.send("DELETE", &format!("{SLICES}/{name}"), &Value::Null);
+        for name in existing.keys() {
+            let _gone =
+                self.request("DELETE", &format!("{ENDPOINT_SLICES_PATH}/{name}"), &Value::Null);
         }
     }
 
-    /// Kills it.
-    pub fn crash(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.end(Signal::SIGKILL);
+            process.stop_with(Signal::SIGKILL);
         }
     }
 
-    /// Starts it again, with what it had.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
-    pub fn resume(&mut self) {
-        self.process = Some(self.api_server(&self.node));
+    /// Starts the API server again, with its existing data.
+    pub fn start_again(&mut self) {
+        self.process = Some(self.start_api_server(&self.node));
         pace::eventually("the API server has its namespace", Duration::from_secs(60), || {
-            self.ask("GET", "/api/v1/namespaces/default", &Value::Null).ok()
+            self.try_request("GET", "/api/v1/namespaces/default", &Value::Null).ok()
         });
     }
 
-    fn send(&self, method: &str, path: &str, body: &Value) -> Value {
-        self.ask(method, path, body).unwrap_or_else(|reason| panic!("{method} {path}: {reason}"))
+    fn request(&self, method: &str, path: &str, body: &Value) -> Value {
+        self.try_request(method, path, body)
+            .unwrap_or_else(|reason| panic!("{method} {path}: {reason}"))
     }
 
-    fn ask(&self, method: &str, path: &str, body: &Value) -> Result<Value, String> {
+    fn try_request(&self, method: &str, path: &str, body: &Value) -> Result<Value, String> {
         let url = format!("https://{}:6443{path}", self.node.address);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let method = method.parse().map_err(|_| format!("{method} is no method"))?;
-        let asked = Request::new(url, Tls::default()).bearer(Some(&TOKEN.into()));
-        let asked = Request { body: Some((method, body.into())), ..asked };
-        let answer = self.node.namespace.inside(|| {
+        let request = Request::new(url, Tls::default()).bearer(Some(&ADMIN_TOKEN.into()));
+        let request = Request { body: Some((method, body.into())), ..request };
+        let response = self.node.namespace.run_inside(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let answer = asked.fetch(64_usize << 20);
-            let answer = async { tokio::time::timeout(Duration::from_secs(10), answer).await };
-            runtime.expect("a runtime").block_on(answer)
+            let response = request.fetch(64_usize << 20);
+            let response = async { tokio::time::timeout(Duration::from_secs(10), response).await };
+            runtime.expect("a runtime").block_on(response)
         });
-        let HttpResponse { status, body, .. } = answer.map_err(|late| late.to_string())??;
-        let said = String::from_utf8_lossy(&body);
+        let HttpResponse { status, body, .. } =
+            response.map_err(|elapsed| elapsed.to_string())??;
+        let text = String::from_utf8_lossy(&body);
         match status.is_success() {
-            true => serde_json::from_str(&said).map_err(|error| error.to_string()),
-            false => Err(format!("{status}: {said}")),
+            true => serde_json::from_str(&text).map_err(|error| error.to_string()),
+            false => Err(format!("{status}: {text}")),
         }
     }
 }
 
-fn command(directory: &Path, lines: &str) -> Command {
+fn admin_command(directory: &Path, script: &str) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-ec", &format!("PATH=$0:$PATH\n{lines}"), PROGRAMS]).current_dir(directory);
+    command
+        .args(["-ec", &format!("PATH=$0:$PATH\n{script}"), BINARY_DIRECTORY])
+        .current_dir(directory);
     command.env("KUBECONFIG", directory.join("super-admin.conf")).env("HOME", directory);
     command
 }
 
-fn slice(name: &str, kind: &str, weight: u32, endpoints: &[Value], port: u16) -> Value {
+fn endpoint_slice(
+    name: &str,
+    address_type: &str,
+    weight: u32,
+    endpoints: &[Value],
+    port: u16,
+) -> Value {
     let labels =
         json!({ "kubernetes.io/service-name": "web", "lvsmesh/weight": weight.to_string() });
     json!({
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
         "metadata": { "name": name, "labels": labels },
-        "addressType": kind,
+        "addressType": address_type,
         "endpoints": endpoints,
         "ports": [{ "name": "http", "port": port, "protocol": "TCP" }, { "name": "metrics", "port": 9100 }],
     })

@@ -9,18 +9,17 @@ use serde::Deserialize;
 use super::start;
 use crate::lab::{Lab, Node};
 use crate::pace;
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 use crate::process::Process;
 
-/// A real SMTP server on port 25 of a machine.
+/// An SMTP server on port 25.
 #[derive(Debug)]
 pub struct MailServer {
-    /// It ends with this.
     _process: Process,
     directory: PathBuf,
 }
 
-/// A mail that has arrived.
+/// A received mail.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[expect(missing_docs, reason = "they are a mail's own")]
 pub struct Mail {
@@ -29,21 +28,18 @@ pub struct Mail {
     pub from: String,
     pub to: Vec<String>,
     pub text: String,
-    /// It came after STARTTLS.
+    /// Whether the mail was sent after STARTTLS.
     pub encrypted: bool,
 }
 
 impl MailServer {
-    /// Starts it and waits until it listens. `tls`: it takes mail of nobody but `lvs` with the password `secret`, and only after STARTTLS.
-    ///
-    /// # Panics
-    ///
-    /// If it is not installed, or does not listen within 20 s (scaled).
+    /// Starts the server and waits up to 20 s (scaled) until it listens. With `tls`, it requires STARTTLS and the user
+    /// `lvs` with the password `secret`.
     #[must_use]
-    pub fn start(lab: &Lab, node: &Node, tls: Option<&Files>) -> Self {
+    pub fn start(lab: &Lab, node: &Node, tls: Option<&CertificateFiles>) -> Self {
         let directory = lab.directory(&node.name);
-        let ours = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/venv"));
-        let root = std::env::var_os("LVSMESH_VENV").map_or_else(ours, PathBuf::from);
+        let default_path = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/venv"));
+        let root = std::env::var_os("LVSMESH_VENV").map_or_else(default_path, PathBuf::from);
         let mut command = Command::new(root.join("bin/python"));
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/mail_server.py"));
         command.arg(&directory).arg("0.0.0.0");
@@ -52,33 +48,29 @@ impl MailServer {
             start(node, "aiosmtpd", &mut command, lab.directory(&node.name).join("mail.log"));
         pace::eventually("the mail server listens", Duration::from_secs(20), || {
             assert!(
-                process.ended().is_none(),
+                process.try_wait().is_none(),
                 "no aiosmtpd in {}: tests/run puts it there, as do `python3 -m venv` and `pip install aiosmtpd`\n{}",
                 root.display(),
                 process.output()
             );
-            let at = (node.address, 25);
-            node.namespace.inside(|| std::net::TcpStream::connect(at)).ok()
+            let endpoint = (node.address, 25);
+            node.namespace.run_inside(|| std::net::TcpStream::connect(endpoint)).ok()
         });
         Self { _process: process, directory }
     }
 
-    /// Every mail that has arrived, also those that it does not own up to.
+    /// Returns all received mails, including those that the server has not acknowledged.
     #[must_use]
     pub fn mails(&self) -> Vec<Mail> {
         let text = std::fs::read_to_string(self.directory.join("mails")).unwrap_or_default();
-        // The last may still be being written.
-        let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-        whole.map(|line| serde_json::from_str(line).expect("one mail a line")).collect()
+        // The last line may be incomplete.
+        let complete_lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        complete_lines.map(|line| serde_json::from_str(line).expect("one mail a line")).collect()
     }
 
-    /// Waits for so many mails.
-    ///
-    /// # Panics
-    ///
-    /// If there are more, or not as many within 90 s (scaled).
+    /// Waits for exactly `count` mails. Panics if there are more, or still fewer after 90 s (scaled).
     #[must_use]
-    pub fn wait(&self, count: usize) -> Vec<Mail> {
+    pub fn wait_for_mails(&self, count: usize) -> Vec<Mail> {
         let mails = pace::eventually(&format!("{count} mails"), Duration::from_secs(90), || {
             Some(self.mails()).filter(|mails| mails.len() >= count)
         });
@@ -86,14 +78,10 @@ impl MailServer {
         mails
     }
 
-    /// From now on it takes mail and never says so, or is itself again.
-    ///
-    /// # Panics
-    ///
-    /// If the lab's directory is not writable.
-    pub fn hold(&self, hold: bool) {
+    /// While `hold` is set, the server stores each mail but does not acknowledge it.
+    pub fn withhold_acks(&self, hold: bool) {
         let file = self.directory.join("hold");
-        let done = if hold { std::fs::write(file, "") } else { std::fs::remove_file(file) };
-        done.expect("the lab's directory is writable");
+        let result = if hold { std::fs::write(file, "") } else { std::fs::remove_file(file) };
+        result.expect("the lab's directory is writable");
     }
 }

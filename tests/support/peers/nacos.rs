@@ -1,4 +1,4 @@
-//! r-nacos, the Nacos server that the Nacos group has in Rust.
+//! r-nacos, the Nacos group's Rust implementation of the Nacos server.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -14,26 +14,22 @@ use crate::lab::{Lab, Node};
 use crate::pace;
 use crate::process::Process;
 
-/// A real one on a machine, on port 8848, for the user `lvs` alone. It forgets everything when it is stopped, logins too.
+/// A Nacos server on port 8848, with the single user `lvs`. It loses all state, including logins, when it stops.
 #[derive(Debug)]
 pub struct Nacos {
     process: Option<Process>,
     directory: PathBuf,
     node: Node,
     token: String,
-    /// Address and port, with the weight.
+    /// Weight of each registered instance, by `ADDRESS:PORT`.
     registered: BTreeMap<String, u32>,
 }
 
 impl Nacos {
-    /// That of its user.
+    /// Password of the user `lvs`.
     pub const PASSWORD: &str = "open-sesame";
 
-    /// Starts it.
-    ///
-    /// # Panics
-    ///
-    /// If `tests/install` has not put it there, or it lets nobody in within 30 s (scaled).
+    /// Starts the server. Panics if `tests/install` has not installed it, or if login fails for 30 s (scaled).
     #[must_use]
     pub fn start(lab: &Lab, node: &Node) -> Self {
         let (directory, node) = (lab.directory(&node.name), node.clone());
@@ -44,59 +40,54 @@ impl Nacos {
             token: String::new(),
             registered: BTreeMap::new(),
         };
-        nacos.resume();
+        nacos.start_again();
         nacos
     }
 
-    /// Registers the instances of the service `web` in the group `shop`, by address and port with their weights, and takes out all others.
-    ///
-    /// # Panics
-    ///
-    /// If it refuses.
+    /// Replaces the instances of the service `web` in the group `shop`. Each instance is an `ADDRESS:PORT` and a
+    /// weight.
     pub fn publish(&mut self, instances: &[(&str, u32)]) {
-        let wanted: BTreeMap<String, u32> =
-            instances.iter().map(|&(at, weight)| (at.to_owned(), weight)).collect();
-        let new = wanted.iter().filter(|(at, weight)| self.registered.get(*at) != Some(weight));
-        let gone = self.registered.iter().filter(|(at, _)| !wanted.contains_key(*at));
-        for (method, (at, weight)) in
-            new.map(|it| ("POST", it)).chain(gone.map(|it| ("DELETE", it)))
+        let desired: BTreeMap<String, u32> =
+            instances.iter().map(|&(endpoint, weight)| (endpoint.to_owned(), weight)).collect();
+        let changed = desired
+            .iter()
+            .filter(|(endpoint, weight)| self.registered.get(*endpoint) != Some(weight));
+        let removed =
+            self.registered.iter().filter(|(endpoint, _)| !desired.contains_key(*endpoint));
+        for (method, (endpoint, weight)) in
+            changed.map(|it| ("POST", it)).chain(removed.map(|it| ("DELETE", it)))
         {
-            let (ip, port) = at.rsplit_once(':').expect("an address with a port");
+            let (ip, port) = endpoint.rsplit_once(':').expect("an address with a port");
             let path = format!(
                 "ns/instance?serviceName=web&groupName=shop&ip={ip}&port={port}&weight={weight}"
             );
-            assert_eq!(self.ask(method, &path).as_deref(), Some("ok"), "{method} {path}");
+            assert_eq!(self.request(method, &path).as_deref(), Some("ok"), "{method} {path}");
         }
-        self.registered = wanted;
+        self.registered = desired;
     }
 
-    /// The body of its answer.
-    fn ask(&self, method: &str, path: &str) -> Option<String> {
+    /// Sends an API request and returns the response body.
+    fn request(&self, method: &str, path: &str) -> Option<String> {
         let token = &self.token;
         let request = format!(
             "{method} /nacos/v1/{path}&accessToken={token} HTTP/1.0\r\nContent-Length: 0\r\n\r\n"
         );
         let mut connection =
-            self.node.namespace.inside(|| TcpStream::connect("127.0.0.1:8848")).ok()?;
+            self.node.namespace.run_inside(|| TcpStream::connect("127.0.0.1:8848")).ok()?;
         connection.write_all(request.as_bytes()).ok()?;
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer).ok()?;
-        answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned())
+        let mut response = String::new();
+        connection.read_to_string(&mut response).ok()?;
+        response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned())
     }
 
-    /// Kills it.
-    pub fn crash(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.end(Signal::SIGKILL);
+            process.stop_with(Signal::SIGKILL);
         }
     }
 
-    /// Starts it again; it knows of nothing.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
-    pub fn resume(&mut self) {
+    /// Starts the server again, with an empty registry.
+    pub fn start_again(&mut self) {
         self.registered.clear();
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/bin/rnacos");
         assert!(program.exists(), "Nacos: `tests/install nacos` not found brings it");
@@ -120,14 +111,15 @@ impl Nacos {
         let mut process = launch();
         let login = format!("auth/login?username=lvs&password={}", Self::PASSWORD);
         let token = pace::eventually("Nacos lets its user in", Duration::from_secs(30), || {
-            // On a busy machine r-nacos 0.8.8 may apply its log before it is initialised. It panics, and stays up without its user.
+            // On a busy machine, r-nacos 0.8.8 may apply its log before it is initialised. It then panics, but keeps
+            // running without the user.
             if process.output().contains("panicked at") {
-                process.end(Signal::SIGKILL);
+                process.stop_with(Signal::SIGKILL);
                 process = launch();
             }
-            let answer: serde_json::Value =
-                serde_json::from_str(&self.ask("POST", &login)?).ok()?;
-            answer["accessToken"].as_str().map(str::to_owned)
+            let response: serde_json::Value =
+                serde_json::from_str(&self.request("POST", &login)?).ok()?;
+            response["accessToken"].as_str().map(str::to_owned)
         });
         (self.process, self.token) = (Some(process), token);
     }

@@ -12,7 +12,7 @@ use crate::lab::{Lab, Node};
 use crate::pace;
 use crate::process::Process;
 
-/// A real BIND with one zone, `lab.test`.
+/// A BIND server with one zone, `lab.test`.
 #[derive(Debug)]
 pub struct NameServer {
     process: Option<Process>,
@@ -21,30 +21,28 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Starts it on port 53 of a machine's address, with the zone's records as lines of a zone file.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started (the package is missing) or does not answer within 20 s (scaled).
+    /// Starts BIND on port 53 of the node's address. `records` are zone file lines. Panics if BIND is not installed or
+    /// not running within 20 s (scaled).
     #[must_use]
     pub fn start(lab: &Lab, node: &Node, records: &str) -> Self {
-        Self::with(lab, node, records, "", "")
+        Self::start_with_config(lab, node, records, "", "")
     }
 
-    /// As [`Self::start`], and takes updates that are signed with the key of that name and secret.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
+    /// Like [`Self::start`], but accepts dynamic updates that are signed with the given TSIG key.
     #[must_use]
-    pub fn with_updates(lab: &Lab, node: &Node, records: &str, [name, secret]: [&str; 2]) -> Self {
+    pub fn start_with_updates(
+        lab: &Lab,
+        node: &Node,
+        records: &str,
+        [name, secret]: [&str; 2],
+    ) -> Self {
         let key = format!("key \"{name}\" {{ algorithm hmac-sha256; secret \"{secret}\"; }};\n");
         let allowed = format!(" allow-update {{ key \"{name}\"; }};");
-        Self::with(lab, node, records, &key, &allowed)
+        Self::start_with_config(lab, node, records, &key, &allowed)
     }
 
-    /// `global`: more statements; `zone`: more of the zone's.
-    fn with(lab: &Lab, node: &Node, records: &str, global: &str, zone: &str) -> Self {
+    /// `global` holds extra top-level statements, and `zone` extra statements for the zone.
+    fn start_with_config(lab: &Lab, node: &Node, records: &str, global: &str, zone: &str) -> Self {
         let directory = lab.directory(&node.name);
         let path = directory.display();
         let config = format!(
@@ -56,17 +54,13 @@ impl NameServer {
         std::fs::write(directory.join("named.conf"), config)
             .expect("the lab's directory is writable");
         let mut server = Self { process: None, directory, serial: 0 };
-        server.write(records);
-        server.resume(node);
+        server.write_zone_file(records);
+        server.start_again(node);
         server
     }
 
-    /// Replaces the zone's records of a server that is down.
-    ///
-    /// # Panics
-    ///
-    /// If the lab's directory is not writable.
-    pub fn write(&mut self, records: &str) {
+    /// Rewrites the zone file without reloading it, for use while the server is down.
+    pub fn write_zone_file(&mut self, records: &str) {
         self.serial += 1;
         let mut zone = format!(
             "$TTL 0\n@ IN SOA ns hostmaster {} 3600 600 86400 0\n@ IN NS ns\nns IN A 127.0.0.1\n",
@@ -77,13 +71,9 @@ impl NameServer {
             .expect("the lab's directory is writable");
     }
 
-    /// Replaces the zone's records and waits until they are in force.
-    ///
-    /// # Panics
-    ///
-    /// If it does not run.
+    /// Replaces the zone's records and waits until BIND has loaded them. Panics if BIND is not running.
     pub fn publish(&mut self, records: &str) {
-        self.write(records);
+        self.write_zone_file(records);
         let process = self.process.as_ref().expect("the name server runs");
         process.signal(Signal::SIGHUP);
         let loaded = format!("zone lab.test/IN: loaded serial {}", self.serial);
@@ -92,17 +82,16 @@ impl NameServer {
         });
     }
 
-    /// Kills it: questions are refused from now on.
-    pub fn crash(&mut self) {
+    /// Kills BIND, so that queries are refused.
+    pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.end(Signal::SIGKILL);
+            process.stop_with(Signal::SIGKILL);
         }
     }
 
-    /// Starts it again.
-    pub fn resume(&mut self, node: &Node) {
+    pub fn start_again(&mut self, node: &Node) {
         let log = self.directory.join("named.log");
-        // Only what this start says counts.
+        // Remove the old log, so that the check below matches only this start.
         let _absent = std::fs::remove_file(&log);
         let mut command = Command::new("named");
         command.args(["-g", "-4", "-n", "1", "-c"]).arg(self.directory.join("named.conf"));

@@ -4,55 +4,49 @@ use std::process::Command;
 
 use super::start;
 use crate::lab::{Lab, Node};
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 use crate::process::Process;
 
-/// A real nginx. `/up` says that all is well, `/down` answers 503, and everything else is a file below `pages` in its node's directory; port 80, 88 with HTTP/2 alone, and 443 with TLS.
+/// An nginx on ports 80, 88 (HTTP/2 only) and 443 (TLS). `/up` returns 200 and `/down` returns 503. Other paths are
+/// files under `pages` in the node's directory.
 #[derive(Debug)]
 pub struct Nginx {
     _process: Process,
 }
 
 impl Nginx {
-    /// Starts it on a machine, with this certificate.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started: the package is missing.
+    /// Starts nginx with this certificate.
     #[must_use]
-    pub fn start(lab: &Lab, node: &Node, certificate: &Files) -> Self {
-        Self::with_others(lab, node, certificate, &[])
+    pub fn start(lab: &Lab, node: &Node, certificate: &CertificateFiles) -> Self {
+        Self::start_with_tls_ports(lab, node, certificate, &[])
     }
 
-    /// The same, which has other certificates on other ports.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
+    /// Like [`Self::start`], with additional TLS ports that each have their own certificate.
     #[must_use]
-    pub fn with_others(
+    pub fn start_with_tls_ports(
         lab: &Lab,
         node: &Node,
-        certificate: &Files,
-        others: &[(u16, &Files)],
+        certificate: &CertificateFiles,
+        tls_ports: &[(u16, &CertificateFiles)],
     ) -> Self {
-        let encrypted = |(port, files): &(u16, &Files)| {
+        let tls_server_block = |(port, files): &(u16, &CertificateFiles)| {
             let (cert, key) = (files.cert.display(), files.key.display());
             format!(
                 "  server {{\n    listen {port} ssl;\n    ssl_certificate {cert};\n    ssl_certificate_key {key};\n  }}\n"
             )
         };
-        let others: String = others.iter().map(encrypted).collect();
-        Self::with_servers(lab, node, certificate, &others)
+        let tls_ports: String = tls_ports.iter().map(tls_server_block).collect();
+        Self::start_with_servers(lab, node, certificate, &tls_ports)
     }
 
-    /// The same, with more `server` blocks.
-    ///
-    /// # Panics
-    ///
-    /// As [`Self::start`].
+    /// Like [`Self::start`], with additional `server` blocks.
     #[must_use]
-    pub fn with_servers(lab: &Lab, node: &Node, certificate: &Files, others: &str) -> Self {
+    pub fn start_with_servers(
+        lab: &Lab,
+        node: &Node,
+        certificate: &CertificateFiles,
+        extra_servers: &str,
+    ) -> Self {
         let directory = lab.directory(&node.name);
         let path = directory.display();
         let (cert, key) = (certificate.cert.display(), certificate.key.display());
@@ -63,7 +57,7 @@ impl Nginx {
             "daemon off;\nmaster_process off;\npid {path}/nginx.pid;\nerror_log stderr;\nevents {{ }}\nhttp {{\n  access_log off;\n{temporary}  \
              server {{\n    listen 80;\n    listen 88 http2;\n    listen 443 ssl http2;\n    ssl_certificate {cert};\n    ssl_certificate_key {key};\n    \
              location = /up {{ return 200 \"all is well\\n\"; }}\n    location = /down {{ return 503; }}\n    \
-             location / {{ root {path}/pages; }}\n  }}\n{others}}}\n"
+             location / {{ root {path}/pages; }}\n  }}\n{extra_servers}}}\n"
         );
         std::fs::create_dir_all(directory.join("pages")).expect("the lab's directory is writable");
         let file = directory.join("nginx.conf");

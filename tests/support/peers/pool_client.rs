@@ -1,4 +1,4 @@
-//! A client in Python that fills a pool.
+//! A Python client that supplies a pool's real servers.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,36 +7,28 @@ use nix::sys::signal::Signal;
 
 use super::{start, venv};
 use crate::lab::Node;
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 use crate::process::Process;
 
-/// Keeps the pool `web` filled over gRPC.
+/// Keeps the real servers of the pool `web` up to date over gRPC.
 #[derive(Debug)]
 pub struct PoolClient {
     process: Option<Process>,
     directory: PathBuf,
-    operator: Files,
+    operator: CertificateFiles,
     agent: String,
 }
 
 impl PoolClient {
-    /// For that agent, as that operator. It does not run yet.
-    ///
-    /// # Panics
-    ///
-    /// If the directory is not writable.
+    /// Prepares a client that connects to `agent` as `operator`, but does not start it.
     #[must_use]
-    pub fn new(directory: &Path, operator: Files, agent: String) -> Self {
+    pub fn new(directory: &Path, operator: CertificateFiles, agent: String) -> Self {
         std::fs::write(directory.join("protos.bin"), lvsmesh_proto::DESCRIPTORS)
             .expect("the lab's directory is writable");
         Self { process: None, directory: directory.to_owned(), operator, agent }
     }
 
-    /// Says which real servers there are: address, port and weight of each.
-    ///
-    /// # Panics
-    ///
-    /// If the directory is not writable.
+    /// Sets the real servers that the client reports, as address, port and weight.
     pub fn publish(&self, servers: &[(&str, u16, u32)]) {
         let (file, new) = (self.directory.join("pool.json"), self.directory.join("pool.new"));
         std::fs::write(&new, serde_json::json!(servers).to_string())
@@ -44,12 +36,8 @@ impl PoolClient {
             .expect("the lab's directory is writable");
     }
 
-    /// Starts it on a machine. Something must have been published.
-    ///
-    /// # Panics
-    ///
-    /// If Python or gRPC is missing.
-    pub fn run(&mut self, node: &Node) {
+    /// Starts the client on `node`. Call [`Self::publish`] first. Needs Python with gRPC.
+    pub fn start_on(&mut self, node: &Node) {
         let mut command = Command::new(venv("grpc").join("bin/python"));
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/pool_client.py"));
         command.arg(&self.agent);
@@ -59,10 +47,9 @@ impl PoolClient {
         self.process = Some(start(node, "the pool's client", &mut command, log));
     }
 
-    /// Kills it.
-    pub fn crash(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.end(Signal::SIGKILL);
+            process.stop_with(Signal::SIGKILL);
         }
     }
 }

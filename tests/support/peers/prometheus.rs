@@ -11,14 +11,14 @@ use serde_json::Value;
 use super::start;
 use crate::lab::{Lab, Node};
 use crate::netns::Namespace;
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 use crate::process::Process;
 
 const CONFIG: &str = include_str!("../../../deploy/prometheus/prometheus.yml");
 const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../deploy/grafana/lvsmesh.json");
 
-/// A real Prometheus with the files of `deploy/prometheus/`, except that it scrapes each second.
+/// A Prometheus server with the files from `deploy/prometheus/`, changed to scrape every second.
 #[derive(Debug)]
 pub struct Prometheus {
     _process: Process,
@@ -26,13 +26,9 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it with this certificate.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started: the package is missing.
+    /// Starts Prometheus, which scrapes with the client certificate `viewer`.
     #[must_use]
-    pub fn start(lab: &Lab, node: &Node, viewer: &Files) -> Self {
+    pub fn start(lab: &Lab, node: &Node, viewer: &CertificateFiles) -> Self {
         let directory = lab.directory(&node.name).join("prometheus");
         std::fs::create_dir_all(directory.join("lvsmesh"))
             .expect("the lab's directory is writable");
@@ -41,7 +37,7 @@ impl Prometheus {
         }
         std::fs::write(directory.join("alerts.yml"), ALERTS)
             .expect("the lab's directory is writable");
-        let config = CONFIG.replace("15s", &format!("{}s", crate::pace::slow()))
+        let config = CONFIG.replace("15s", &format!("{}s", crate::pace::slowdown_factor()))
             + "global: { evaluation_interval: 1s }\n";
         let file = directory.join("prometheus.yml");
         std::fs::write(&file, config).expect("the lab's directory is writable");
@@ -54,44 +50,43 @@ impl Prometheus {
         Self { _process: process, namespace: node.namespace.clone() }
     }
 
-    /// Every query of the alert rules and the dashboard.
+    /// Returns the queries of the alert rules and the dashboard.
     #[must_use]
     pub fn queries() -> Vec<String> {
-        // That series exists only during a fault, in which `ipvs_paths` finds it.
-        alerts()
+        // This series exists only during a fault. The `ipvs_paths` test covers it.
+        alert_queries()
             .into_iter()
-            .chain(panels())
+            .chain(dashboard_queries())
             .filter(|it| !it.contains("lvsmesh_service_path_failing"))
             .collect()
     }
 
-    /// How many series a query has; `None` while it does not answer.
-    ///
-    /// # Panics
-    ///
-    /// If it refuses the query.
+    /// Returns the number of series that match `query`, or `None` if Prometheus does not respond. Panics if it rejects
+    /// the query.
     #[must_use]
-    pub fn series(&self, query: &str) -> Option<usize> {
-        let answer = self.namespace.inside(|| ask(query)).ok()?;
-        let (_, body) = answer.split_once("\r\n\r\n")?;
-        let answer: Value = serde_json::from_str(body).ok()?;
-        assert_eq!(answer["status"], "success", "{query}: {answer}");
-        answer["data"]["result"].as_array().map(Vec::len)
+    pub fn count_series(&self, query: &str) -> Option<usize> {
+        let response = self.namespace.run_inside(|| send_query(query)).ok()?;
+        let (_, body) = response.split_once("\r\n\r\n")?;
+        let response: Value = serde_json::from_str(body).ok()?;
+        assert_eq!(response["status"], "success", "{query}: {response}");
+        response["data"]["result"].as_array().map(Vec::len)
     }
 }
 
-/// What the alerts compare, whether it is as bad as that or not.
-fn alerts() -> BTreeSet<String> {
+/// Returns the left-hand side of each alert's comparison, which has series even when the alert is not firing.
+fn alert_queries() -> BTreeSet<String> {
     let expressions = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
-    // Only fleets with routed groups have these series: `netns/routed.rs` looks for them.
-    let compared = expressions.filter(|it| !it.contains("lvsmesh_route_")).map(|expression| {
-        let at = [" == ", " > ", " < "].iter().filter_map(|sign| expression.rfind(sign)).max();
-        expression[..at.unwrap_or_else(|| panic!("{expression} compares nothing"))].to_owned()
+    // Only fleets with routed groups have these series. `netns/routed.rs` covers them.
+    let queries = expressions.filter(|it| !it.contains("lvsmesh_route_")).map(|expression| {
+        let operator_position =
+            [" == ", " > ", " < "].iter().filter_map(|sign| expression.rfind(sign)).max();
+        expression[..operator_position.unwrap_or_else(|| panic!("{expression} compares nothing"))]
+            .to_owned()
     });
-    compared.collect()
+    queries.collect()
 }
 
-fn panels() -> BTreeSet<String> {
+fn dashboard_queries() -> BTreeSet<String> {
     let board: Value = serde_json::from_str(DASHBOARD).expect("the dashboard is JSON");
     let panels = board["panels"].as_array().expect("it has panels");
     let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
@@ -105,7 +100,7 @@ fn panels() -> BTreeSet<String> {
     targets.map(query).collect()
 }
 
-fn ask(query: &str) -> std::io::Result<String> {
+fn send_query(query: &str) -> std::io::Result<String> {
     let encoded = query.bytes().fold(String::new(), |mut text, byte| {
         // Writing to a string cannot fail.
         let _ok = write!(text, "%{byte:02X}");
@@ -113,7 +108,7 @@ fn ask(query: &str) -> std::io::Result<String> {
     });
     let mut connection = TcpStream::connect("127.0.0.1:9090")?;
     write!(connection, "GET /api/v1/query?query={encoded} HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    connection.read_to_string(&mut response)?;
+    Ok(response)
 }

@@ -10,26 +10,20 @@ use crate::lab::{Lab, Node};
 use crate::pace;
 use crate::process::Process;
 
-/// Rotel, from its wheel, in the virtual environment that `tests/run` makes.
+/// A running Rotel, from the Python virtual environment that `tests/run` creates.
 #[derive(Debug)]
-pub struct Receiver {
+pub struct OtlpReceiver {
     process: Process,
-    /// What to tell exporters that speak gRPC.
-    pub endpoint: String,
-    /// And those that speak HTTP.
-    pub http: String,
+    pub grpc_endpoint: String,
+    pub http_endpoint: String,
 }
 
-impl Receiver {
-    /// Starts it on a machine and waits until it listens.
-    ///
-    /// # Panics
-    ///
-    /// If it is not installed, or does not listen within 20 s (scaled).
+impl OtlpReceiver {
+    /// Starts the receiver and waits up to 20 s (scaled) until it listens.
     #[must_use]
     pub fn start(lab: &Lab, node: &Node) -> Self {
         let (grpc, http) = (format!("{}:4317", node.address), format!("{}:4318", node.address));
-        let mut command = Command::new(rotel());
+        let mut command = Command::new(rotel_path());
         command.args(["start", "--otlp-grpc-endpoint", &grpc, "--otlp-http-endpoint", &http]);
         command.args(["--exporter", "blackhole", "--debug-log-verbosity", "detailed"]);
         command
@@ -37,18 +31,22 @@ impl Receiver {
         let process =
             start(node, "rotel", &mut command, lab.directory(&node.name).join("rotel.log"));
         pace::eventually("the OTLP receiver listens", Duration::from_secs(20), || {
-            node.namespace.inside(|| std::net::TcpStream::connect(&grpc)).ok()
+            node.namespace.run_inside(|| std::net::TcpStream::connect(&grpc)).ok()
         });
-        Self { process, endpoint: format!("http://{grpc}"), http: format!("http://{http}") }
+        Self {
+            process,
+            grpc_endpoint: format!("http://{grpc}"),
+            http_endpoint: format!("http://{http}"),
+        }
     }
 
-    /// The spans that have arrived.
+    /// Returns the spans received so far.
     #[must_use]
     pub fn spans(&self) -> Vec<Span> {
-        spans(&self.process.output())
+        parse_spans(&self.process.output())
     }
 
-    /// The names of the metrics that have arrived.
+    /// Returns the names of the metrics received so far.
     #[must_use]
     pub fn metrics(&self) -> BTreeSet<String> {
         let output = self.process.output();
@@ -58,35 +56,33 @@ impl Receiver {
             .collect()
     }
 
-    /// The log lines that have arrived, each with the trace that it belongs to, if any.
+    /// Returns the log messages received so far, each with its trace ID, which may be empty.
     #[must_use]
     pub fn logs(&self) -> Vec<(String, String)> {
-        logs(&self.process.output())
+        parse_logs(&self.process.output())
     }
 }
 
-/// A span, as the receiver printed it.
+/// A span, parsed from the receiver's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// Hexadecimal.
+    /// Trace ID, in hexadecimal.
     pub trace: String,
-    /// Hexadecimal.
+    /// Span ID, in hexadecimal.
     pub id: String,
-    /// Hexadecimal; empty for a root.
+    /// Parent span ID, in hexadecimal. Empty for a root span.
     pub parent: String,
-    /// What was done.
     pub name: String,
-    /// When it began, in nanoseconds since 1970.
+    /// Start time, in nanoseconds since the Unix epoch.
     pub start: String,
-    /// When it ended.
+    /// End time, in nanoseconds since the Unix epoch.
     pub end: String,
-    /// What it was done to.
     pub attributes: BTreeMap<String, String>,
-    /// Who did it: `service.name`, `service.instance.id` and so on.
+    /// Resource attributes, such as `service.name` and `service.instance.id`.
     pub resource: BTreeMap<String, String>,
 }
 
-fn rotel() -> PathBuf {
+fn rotel_path() -> PathBuf {
     let root = venv("rotel");
     let pythons = std::fs::read_dir(root.join("lib")).into_iter().flatten().filter_map(Result::ok);
     let found = pythons
@@ -95,24 +91,24 @@ fn rotel() -> PathBuf {
     found.unwrap_or_else(|| panic!("no rotel in {}", root.display()))
 }
 
-/// What it prints of logs.
-fn logs(text: &str) -> Vec<(String, String)> {
+/// Parses Rotel's debug output into pairs of log message and trace ID.
+fn parse_logs(text: &str) -> Vec<(String, String)> {
     let mut logs = Vec::new();
     for line in text.lines().map(str::trim) {
         if let Some(body) = line.strip_prefix("Body: Str(") {
             logs.push((body.strip_suffix(')').unwrap_or(body).to_owned(), String::new()));
-        } else if let (Some(trace), Some((_, of))) =
+        } else if let (Some(trace), Some((_, trace_id))) =
             (line.strip_prefix("Trace ID"), logs.last_mut())
-            && of.is_empty()
+            && trace_id.is_empty()
         {
-            trace.trim_start_matches([' ', ':']).clone_into(of);
+            trace.trim_start_matches([' ', ':']).clone_into(trace_id);
         }
     }
     logs
 }
 
-/// Reads what Rotel prints of traces with `--debug-log-verbosity detailed`.
-fn spans(text: &str) -> Vec<Span> {
+/// Parses the spans that Rotel prints with `--debug-log-verbosity detailed`.
+fn parse_spans(text: &str) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
     let mut resource = BTreeMap::new();
     let mut in_resource = false;
@@ -134,7 +130,7 @@ fn spans(text: &str) -> Vec<Span> {
         } else if let Some((name, value)) =
             line.strip_prefix("-> ").and_then(|pair| pair.split_once(": "))
         {
-            // `Str(lvs-1)`: the kind of the value does not matter here.
+            // Strip the type from a value such as `Str(lvs-1)`.
             let value = value
                 .split_once('(')
                 .and_then(|(_, value)| value.strip_suffix(')'))
@@ -167,8 +163,8 @@ fn spans(text: &str) -> Vec<Span> {
 mod tests {
     use super::*;
 
-    /// Rotel 0.0.1a15, `--debug-log traces --debug-log-verbosity detailed`, 2026-11-22; shortened.
-    const PRINTED: &str = "ResourceSpans #0
+    /// Shortened output of Rotel 0.0.1a15 with `--debug-log traces --debug-log-verbosity detailed`.
+    const SAMPLE_OUTPUT: &str = "ResourceSpans #0
 Resource SchemaURL:
 Resource attributes:
      -> service.instance.id: Str(lvs-1)
@@ -199,15 +195,15 @@ Body: Str(started)
 ";
 
     #[test]
-    fn a_line_is_read_with_its_trace() {
+    fn parses_log_message_with_trace_id() {
         let (applied, started) = ("revision 3 applied".to_owned(), "started".to_owned());
         let trace = "4d356d8af8302d0261cf89d6ba41ca44".to_owned();
-        assert_eq!(logs(PRINTED), [(applied, trace), (started, String::new())]);
+        assert_eq!(parse_logs(SAMPLE_OUTPUT), [(applied, trace), (started, String::new())]);
     }
 
     #[test]
-    fn a_span_is_read_with_its_parent_and_its_resource() {
-        let spans = spans(PRINTED);
+    fn parses_span_with_parent_and_resource() {
+        let spans = parse_spans(SAMPLE_OUTPUT);
         assert_eq!(spans.len(), 1);
         assert_eq!(spans[0].name, "raft.propose");
         assert_eq!(spans[0].trace, "4d356d8af8302d0261cf89d6ba41ca44");

@@ -1,4 +1,4 @@
-//! A client in Python without protos.
+//! A Python gRPC client that uses server reflection instead of proto files.
 
 use std::process::{Command, Output};
 
@@ -6,27 +6,24 @@ use serde_json::Value;
 
 use super::venv;
 use crate::lab::Node;
-use crate::pki::Files;
+use crate::pki::CertificateFiles;
 
-/// Makes a call of `lvsmesh.v1.Control` and returns its `answer`; or `code`, `message`, `reason` and `fields` of the refusal.
-///
-/// # Panics
-///
-/// If Python or gRPC is missing, or the client fails otherwise.
+/// Calls a method of `lvsmesh.v1.Control`. Returns JSON with the response in `answer`, or with the error's `code`,
+/// `message`, `reason` and `fields`. Panics if Python or gRPC is missing, or the client itself fails.
 #[must_use]
-pub fn ask_with_python(
+pub fn call_with_python(
     node: &Node,
-    operator: &Files,
+    operator: &CertificateFiles,
     agent: &str,
-    call: &str,
+    method: &str,
     message: &Value,
 ) -> Value {
     let mut command = Command::new(venv("grpc_reflection").join("bin/python"));
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/reflecting_client.py"));
     command.arg(agent).args([&operator.ca, &operator.cert, &operator.key]);
-    command.args([call, &message.to_string()]);
+    command.args([method, &message.to_string()]);
     let Output { stdout, stderr, .. } =
-        node.namespace.inside(|| command.output()).expect("Python can be started");
+        node.namespace.run_inside(|| command.output()).expect("Python can be started");
     serde_json::from_slice(&stdout)
         .unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&stderr)))
 }

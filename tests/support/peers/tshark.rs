@@ -1,4 +1,4 @@
-//! Wireshark's dissector, as a judge of what is on the wire.
+//! tshark, as an independent decoder of the VRRP adverts on the wire.
 
 use std::process::Command;
 
@@ -12,27 +12,24 @@ pub struct Tshark {
     process: Process,
 }
 
-/// An advert as the dissector sees it.
+/// A VRRP advert, as decoded by tshark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Dissected {
-    /// Sender.
+pub struct DecodedAdvert {
     pub source: String,
-    /// Receiver, or group.
+    /// Unicast address or multicast group.
     pub destination: String,
     /// TTL or hop limit.
     pub ttl: String,
     /// 2 or 3.
     pub version: String,
-    /// Virtual router id.
     pub vrid: String,
-    /// Priority.
     pub priority: String,
-    /// Addresses, as counted.
+    /// The advert's address count field.
     pub count: String,
-    /// 1: the checksum is right.
+    /// Checksum status, which is `1` if the checksum is correct.
     pub checksum: String,
-    /// What it complains of.
-    pub complaints: String,
+    /// Wireshark's expert messages for the packet.
+    pub expert_messages: String,
 }
 
 const FIELDS: [&str; 12] = [
@@ -51,11 +48,6 @@ const FIELDS: [&str; 12] = [
 ];
 
 impl Tshark {
-    /// Starts it.
-    ///
-    /// # Panics
-    ///
-    /// If it cannot be started: the package is missing.
     #[must_use]
     pub fn start(lab: &Lab, node: &Node) -> Self {
         let directory = lab.directory(&node.name);
@@ -63,42 +55,42 @@ impl Tshark {
         command.args(["-i", "eth0", "-n", "-l", "-Q", "-f", "ip proto 112 or ip6 proto 112"]);
         command.args(["-T", "fields", "-E", "separator=|", "-E", "occurrence=a"]);
         command.args(FIELDS.iter().flat_map(|field| ["-e", field]));
-        // Nobody's preferences but these.
+        // Ignore the user's Wireshark preferences.
         command.env("HOME", &directory);
         Self { process: start(node, "tshark", &mut command, directory.join("tshark.log")) }
     }
 
-    /// What it has seen until now.
+    /// Returns the adverts decoded so far.
     #[must_use]
-    pub fn adverts(&self) -> Vec<Dissected> {
+    pub fn adverts(&self) -> Vec<DecodedAdvert> {
         let output = self.process.output();
-        output.lines().filter_map(dissected).collect()
+        output.lines().filter_map(parse_advert).collect()
     }
 
-    /// Everything it said.
+    /// Returns tshark's raw output.
     #[must_use]
     pub fn output(&self) -> String {
         self.process.output()
     }
 }
 
-fn dissected(line: &str) -> Option<Dissected> {
+fn parse_advert(line: &str) -> Option<DecodedAdvert> {
     let values: Vec<&str> = line.split('|').collect();
     let [v4, v6, to_v4, to_v6, ttl, hops, version, vrid, priority, count, checksum, complaints] =
         values[..]
     else {
         return None;
     };
-    let one = |v4: &str, v6: &str| if v4.is_empty() { v6.to_owned() } else { v4.to_owned() };
-    Some(Dissected {
-        source: one(v4, v6),
-        destination: one(to_v4, to_v6),
-        ttl: one(ttl, hops),
+    let either = |v4: &str, v6: &str| if v4.is_empty() { v6.to_owned() } else { v4.to_owned() };
+    Some(DecodedAdvert {
+        source: either(v4, v6),
+        destination: either(to_v4, to_v6),
+        ttl: either(ttl, hops),
         version: version.to_owned(),
         vrid: vrid.to_owned(),
         priority: priority.to_owned(),
         count: count.to_owned(),
         checksum: checksum.to_owned(),
-        complaints: complaints.to_owned(),
+        expert_messages: complaints.to_owned(),
     })
 }

@@ -10,12 +10,13 @@ use super::network::{CLIENT, Daemon, Network, VIP, VIP6, director, real_server};
 use crate::agent::{Agent, Settings};
 use crate::ctl::Lvsctl;
 use crate::pace;
-use crate::pki::Authority;
+use crate::pki::CertificateAuthority;
 
 const FLEET: &str = "routed";
 
-/// A document with the routed group `web`, and a TCP service for real servers with these numbers and weights. `fleet`, `group` and `pool` are
-/// more keys of these, each with a leading comma. More services can be appended.
+/// Returns a document with the routed group `web` and a TCP service. `servers` are real server numbers and weights.
+/// `fleet`, `group` and `pool` are extra keys for those sections, each with a leading comma. Callers can append more
+/// services.
 #[must_use]
 pub fn document(
     fleet: &str,
@@ -23,58 +24,61 @@ pub fn document(
     pool: &str,
     servers: impl IntoIterator<Item = (u8, u32)>,
 ) -> String {
-    let listed = servers.into_iter().map(|(number, weight)| {
+    let entries = servers.into_iter().map(|(number, weight)| {
         format!("{{ address: {}, port: 80, weight: {weight} }}", real_server(number).1)
     });
-    let listed = listed.collect::<Vec<_>>().join(", ");
+    let entries = entries.collect::<Vec<_>>().join(", ");
     let head = format!(
         "fleet: {{ name: {FLEET}{fleet} }}\nvips:\n- {{ name: web, addresses: [{VIP}, '{VIP6}'], attach: routed{group} }}\n"
     );
-    if listed.is_empty() {
+    if entries.is_empty() {
         return head;
     }
     format!(
-        "{head}pools:\n- {{ name: web, real_servers: [{listed}]{pool} }}\nservices:\n- {{ name: http, vip: web, addresses: [{VIP}], port: 80, pool: web }}\n"
+        "{head}pools:\n- {{ name: web, real_servers: [{entries}]{pool} }}\nservices:\n- {{ name: http, vip: web, addresses: [{VIP}], port: 80, pool: web }}\n"
     )
 }
 
-/// The fleet.
+/// A fleet of directors behind a BGP router.
 #[derive(Debug)]
 pub struct RoutedFleet {
-    /// By name. Before the network, which kills what is left when it goes.
+    /// Agents by name. Declared before the network, whose drop kills all remaining processes.
     pub agents: BTreeMap<String, Agent>,
-    /// On the client's machine.
+    /// lvsctl on the client's machine.
     pub ctl: Lvsctl,
-    /// The machines.
     pub network: Network,
 }
 
 impl RoutedFleet {
-    /// `more`: more tables of each `agent.toml`, in which `NAME` stands for the node's directory.
+    /// Starts an agent on each director. `extra_config` is appended to each `agent.toml`, with `NAME` replaced by the
+    /// node's directory.
     #[must_use]
-    pub fn start(network: Network, more: &str) -> Self {
-        Self::with_roles(network, more, &["director"])
+    pub fn start(network: Network, extra_config: &str) -> Self {
+        Self::start_with_roles(network, extra_config, &["director"])
     }
 
-    /// The same with other roles.
+    /// Like [`Self::start`], with the given roles.
     #[must_use]
-    pub fn with_roles(network: Network, more: &str, roles: &[&'static str]) -> Self {
-        let (lab, authority) = (&network.lab, Authority::new(FLEET));
+    pub fn start_with_roles(network: Network, extra_config: &str, roles: &[&'static str]) -> Self {
+        let (lab, authority) = (&network.lab, CertificateAuthority::new(FLEET));
         let mut agents = BTreeMap::new();
         for (name, daemon) in &network.daemons {
-            let tls = Some(authority.node(&lab.directory(name), name));
+            let tls = Some(authority.issue_node(&lab.directory(name), name));
             let settings = Settings {
                 roles: roles.to_vec(),
                 tls,
                 profile: pace::profile().to_owned(),
                 realtime: false,
-                gate: true,
-                otlp: None,
+                egress_filter: true,
+                otlp_endpoint: None,
             };
             let mut agent = Agent::new(lab, lab.node(name), &settings);
             let key = if matches!(daemon, Daemon::Bird | Daemon::Bird3) { "bird" } else { "frr" };
-            let more = more.replace("NAME", &lab.directory(name).to_string_lossy());
-            agent.configure(&format!("[routing]\n{key} = {:?}\n{more}", network.socket(name)));
+            let extra_config = extra_config.replace("NAME", &lab.directory(name).to_string_lossy());
+            agent.append_config(&format!(
+                "[routing]\n{key} = {:?}\n{extra_config}",
+                network.socket_path(name)
+            ));
             if agents.is_empty() {
                 agent.init(FLEET);
             } else {
@@ -90,10 +94,10 @@ impl RoutedFleet {
                 .keys()
                 .map(|name| format!("{}:7400", lab.node(name).address))
                 .collect(),
-            identity: Some(authority.operator(&directory, "ops")),
+            identity: Some(authority.issue_operator(&directory, "ops")),
             directory,
-            otlp: None,
-            release: None,
+            otlp_endpoint: None,
+            release_directory: None,
         };
         let voters = agents.len().min(5);
         pace::eventually("the directors vote", Duration::from_secs(60), || {
@@ -105,23 +109,19 @@ impl RoutedFleet {
         Self { agents, ctl, network }
     }
 
-    /// An agent by its director's number.
-    ///
-    /// # Panics
-    ///
-    /// If there is none.
+    /// Returns the agent of director `number`. Panics if there is none.
     pub fn agent(&mut self, number: u8) -> &mut Agent {
         self.agents.get_mut(&director(number).0).expect("the fleet has that director")
     }
 
     /// Applies a document, and waits until every reachable kernel has it.
     pub fn apply(&self, document: &str) {
-        let _printed = self.ctl.apply(document, &["--yes"]).succeeded();
-        self.converged();
+        let _printed = self.ctl.apply(document, &["--yes"]).expect_success();
+        self.wait_until_converged();
     }
 
     /// Waits until every reachable kernel has the newest revision.
-    pub fn converged(&self) {
+    pub fn wait_until_converged(&self) {
         pace::eventually("the kernels match the document", Duration::from_secs(30), || {
             let status = self.ctl.status()?;
             status
@@ -132,18 +132,14 @@ impl RoutedFleet {
         });
     }
 
-    /// The status as JSON; `Null` if there is none.
+    /// Returns the status as JSON, or `Null` if it is unavailable.
     #[must_use]
     pub fn status(&self) -> Value {
         serde_json::from_str(&self.ctl.run(&["status", "-o", "json"]).out).unwrap_or_default()
     }
 
-    /// Waits until the directors of `web` are in these states. Returns the status.
-    ///
-    /// # Panics
-    ///
-    /// If they are not within a minute (scaled).
-    pub fn reports(&self, wanted: &[&str]) -> Value {
+    /// Waits until the status shows the directors of `web` in the `expected` states, and returns it. Panics on timeout.
+    pub fn wait_for_director_states(&self, expected: &[&str]) -> Value {
         let states = |status: &Value| {
             let directors =
                 status["vips"][0]["routed"]["directors"].as_array().cloned().unwrap_or_default();
@@ -152,27 +148,28 @@ impl RoutedFleet {
                 .map(|it| it["state"].as_str().unwrap_or_default().to_owned())
                 .collect::<Vec<_>>()
         };
-        let found = pace::within(Duration::from_secs(60) / pace::slow().min(4), || {
-            Some(self.status()).filter(|it| states(it) == wanted)
-        });
+        let found =
+            pace::poll_until(Duration::from_secs(60) / pace::slowdown_factor().min(4), || {
+                Some(self.status()).filter(|it| states(it) == expected)
+            });
         found.unwrap_or_else(|| {
-            panic!("the directors are not {wanted:?}\n{}", self.ctl.run(&["status"]).out)
+            panic!("the directors are not {expected:?}\n{}", self.ctl.run(&["status"]).out)
         })
     }
 
-    /// Waits until all three directors are ready and have traffic.
-    pub fn all_ready(&self) {
-        self.reports(&["ready"; 3]);
-        self.network.routes_to(&[1, 2, 3]);
+    /// Waits until all three directors are ready and the router forwards to them.
+    pub fn wait_until_ready(&self) {
+        self.wait_for_director_states(&["ready"; 3]);
+        self.network.wait_for_next_hops(&[1, 2, 3]);
     }
 
-    /// The director's machine dies.
+    /// Simulates a power failure of director `number`.
     pub fn power_off(&mut self, number: u8) {
         self.network.power_off(&director(number).0);
-        self.agent(number).end(Signal::SIGKILL);
+        self.agent(number).stop_with(Signal::SIGKILL);
     }
 
-    /// It boots.
+    /// Boots director `number` again.
     pub fn power_on(&mut self, number: u8) {
         self.network.power_on(&director(number).0);
         self.agent(number).start();

@@ -1,4 +1,4 @@
-//! The router, the directors' routing daemons, the real servers and a client. What programs IPVS is left to the caller.
+//! The router, the directors' routing daemons, the real servers and a client. The caller programs IPVS.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -8,61 +8,57 @@ use std::time::Duration;
 
 use super::servers;
 use crate::connections::Connections;
-use crate::lab::{Lab, Node, v6};
+use crate::lab::{Lab, Node, ipv6_address};
 use crate::pace;
 use crate::peers::bgp::{BIRD_CONF, Speaker};
 use crate::peers::debian::Debian;
 
-/// The routed addresses.
+/// The routed IPv4 VIP.
 pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 10);
-/// See [`VIP`].
+/// The routed IPv6 VIP.
 pub const VIP6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x10);
-/// Where the real servers answer.
+/// Address of the virtual service.
 pub const SERVICE: SocketAddr = SocketAddr::new(IpAddr::V4(VIP), 80);
-/// The neighbor in the shipped configurations.
+/// The router, at the neighbor address of the shipped configurations.
 pub const ROUTER: (&str, Ipv4Addr) = ("router", Ipv4Addr::new(192, 168, 3, 254));
-/// It reaches the VIPs through the router.
+/// The client, which reaches the VIPs through the router.
 pub const CLIENT: (&str, Ipv4Addr) = ("client", Ipv4Addr::new(192, 168, 3, 200));
 
-/// Name and address of a director, from 1.
+/// Name and address of a director. Numbers start at 1.
 #[must_use]
 pub fn director(number: u8) -> (String, Ipv4Addr) {
     (format!("lvs-{number}"), Ipv4Addr::new(192, 168, 3, 10 + number))
 }
 
-/// Name and address of a real server, from 1.
+/// Name and address of a real server. Numbers start at 1.
 #[must_use]
 pub fn real_server(number: u8) -> (String, Ipv4Addr) {
     (format!("rs-{number}"), Ipv4Addr::new(192, 168, 3, 20 + number))
 }
 
-/// What a director runs.
+/// The routing daemon that a director runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Daemon {
     /// BIRD 2.
     Bird,
-    /// FRR.
     Frr,
-    /// BIRD 3.
     Bird3,
-    /// FRR 10.
     Frr10,
 }
 
-/// The machines.
+/// A lab with a BGP router, directors, real servers and a client.
 #[derive(Debug)]
 pub struct Network {
     speakers: BTreeMap<String, Speaker>,
-    /// By director.
+    /// The kind of routing daemon on each director.
     pub daemons: BTreeMap<String, Daemon>,
     /// The router's BIRD.
     pub router: Speaker,
-    /// All on one switch.
     pub lab: Lab,
 }
 
 impl Network {
-    /// One director for each daemon, and so many real servers, which have the VIPs and no agent.
+    /// Starts one director per daemon, and `real_servers` real servers that have the VIPs but no agent.
     #[must_use]
     pub fn start(daemons: &[Daemon], real_servers: u8) -> Self {
         let directors: Vec<_> = (1..).zip(daemons).map(|(number, _)| director(number)).collect();
@@ -70,15 +66,15 @@ impl Network {
         let machines =
             directors.iter().chain(&servers).map(|(name, address)| (name.as_str(), *address));
         let lab = Lab::dual_stack(&machines.chain([ROUTER, CLIENT]).collect::<Vec<_>>());
-        // Policy 1 may use the hash of the sending socket over veth, which changes when it retransmits.
-        lab.on(
+        // Use hash policy 3. Over veth, policy 1 may use the sending socket's hash, which changes on retransmission.
+        lab.run_on(
             ROUTER.0,
             "cd /proc/sys/net; for v in ipv4 ipv6; do echo 1 >$v/conf/all/forwarding; echo 55 >$v/fib_multipath_hash_fields; echo 3 >$v/fib_multipath_hash_policy; done
              for i in all eth0; do echo 0 >ipv4/conf/$i/send_redirects; done",
         );
-        lab.on(CLIENT.0, &format!("echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_redirects; ip route add {VIP} via {}; ip route add {VIP6} via {}", ROUTER.1, v6(ROUTER.1)));
+        lab.run_on(CLIENT.0, &format!("echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_redirects; ip route add {VIP} via {}; ip route add {VIP6} via {}", ROUTER.1, ipv6_address(ROUTER.1)));
         for (name, _) in &servers {
-            lab.on(name, &format!("cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce; ip address add {VIP} dev lo; ip address add {VIP6} dev lo"));
+            lab.run_on(name, &format!("cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce; ip address add {VIP} dev lo; ip address add {VIP6} dev lo"));
             servers::start(lab.node(name), VIP);
         }
         let router = Speaker::router(
@@ -88,13 +84,12 @@ impl Network {
         let daemons =
             directors.into_iter().map(|(name, _)| name).zip(daemons.iter().copied()).collect();
         let mut network = Self { speakers: BTreeMap::new(), daemons, router, lab };
-        network.directors().iter().for_each(|name| network.start_daemon(name));
+        network.director_names().iter().for_each(|name| network.start_daemon(name));
         network
     }
 
-    /// Their names.
     #[must_use]
-    pub fn directors(&self) -> Vec<String> {
+    pub fn director_names(&self) -> Vec<String> {
         self.daemons.keys().cloned().collect()
     }
 
@@ -104,9 +99,9 @@ impl Network {
         self.lab.node(CLIENT.0)
     }
 
-    /// Where a director's daemon has its socket, also after a restart.
+    /// Returns the path of a director's routing daemon socket, which stays the same across restarts.
     #[must_use]
-    pub fn socket(&self, name: &str) -> PathBuf {
+    pub fn socket_path(&self, name: &str) -> PathBuf {
         self.lab.directory(name).join("routing.sock")
     }
 
@@ -119,17 +114,13 @@ impl Network {
             Daemon::Frr => Speaker::frr(Debian::Host, node),
             Daemon::Frr10 => Speaker::frr(Debian::Trixie, node),
         };
-        self.install(name, speaker);
+        self.set_daemon(name, speaker);
     }
 
-    /// Makes that the director's daemon.
-    ///
-    /// # Panics
-    ///
-    /// If the lab's directory is not writable.
-    pub fn install(&mut self, name: &str, speaker: Speaker) {
-        let _absent = std::fs::remove_file(self.socket(name));
-        std::os::unix::fs::symlink(speaker.socket(), self.socket(name))
+    /// Makes `speaker` the routing daemon of director `name`.
+    pub fn set_daemon(&mut self, name: &str, speaker: Speaker) {
+        let _absent = std::fs::remove_file(self.socket_path(name));
+        std::os::unix::fs::symlink(speaker.socket_path(), self.socket_path(name))
             .expect("the lab's directory is writable");
         self.speakers.insert(name.to_owned(), speaker);
     }
@@ -139,87 +130,80 @@ impl Network {
         self.speakers.remove(name).into_iter().for_each(Speaker::stop);
     }
 
-    /// The director falls silent without a word, and its daemon ends.
+    /// Cuts the director off without notifying its peers, and kills its routing daemon.
     pub fn power_off(&mut self, name: &str) {
-        self.lab.cut(name);
+        self.lab.cut_off(name);
         self.speakers.remove(name);
     }
 
-    /// Drops the traffic between this director's agent and the others. BGP and forwarding go on.
+    /// Drops the traffic between this director's agent and the others. BGP and forwarding continue.
     pub fn isolate_agent(&self, name: &str) {
-        self.lab.on(
+        self.lab.run_on(
             name,
             "nft 'add table ip cut; add chain ip cut in { type filter hook input priority 0; }; \
              add rule ip cut in th dport 7400-7401 drop; add rule ip cut in th sport 7400-7401 drop'",
         );
     }
 
-    /// Ends [`Self::isolate_agent`].
+    /// Undoes [`Self::isolate_agent`].
     pub fn reconnect_agent(&self, name: &str) {
-        self.lab.on(name, "nft delete table ip cut");
+        self.lab.run_on(name, "nft delete table ip cut");
     }
 
-    /// The director comes back with an empty kernel: no table, no connections, no devices.
+    /// Reconnects the director with an empty kernel: no IPVS table, connections or devices.
     pub fn power_on(&mut self, name: &str) {
         // The kernel forgets the connections of removed real servers only with this sysctl.
-        self.lab.on(
+        self.lab.run_on(
             name,
             "for role in master backup; do ipvsadm --stop-daemon $role || true; done; echo 1 >/proc/sys/net/ipv4/vs/expire_nodest_conn; ipvsadm -C
              for device in quiet spare ready; do ip link del lvs-$device || true; done",
         );
-        pace::within(Duration::from_secs(3), || {
-            (self.output(name, "cat /proc/net/ip_vs_conn").lines().count() == 1).then_some(())
+        pace::poll_until(Duration::from_secs(3), || {
+            (self.shell_output(name, "cat /proc/net/ip_vs_conn").lines().count() == 1).then_some(())
         });
-        self.lab.on(name, "echo 0 >/proc/sys/net/ipv4/vs/expire_nodest_conn");
-        self.lab.restore(name);
+        self.lab.run_on(name, "echo 0 >/proc/sys/net/ipv4/vs/expire_nodest_conn");
+        self.lab.reconnect(name);
         self.start_daemon(name);
     }
 
-    /// What a shell command prints on a machine.
-    ///
-    /// # Panics
-    ///
-    /// Without a shell.
+    /// Runs a shell command on a machine and returns its standard output.
     #[must_use]
-    pub fn output(&self, name: &str, command: &str) -> String {
+    pub fn shell_output(&self, name: &str, command: &str) -> String {
         let output = self
             .lab
             .node(name)
             .namespace
-            .inside(|| Command::new("sh").args(["-c", command]).output());
+            .run_inside(|| Command::new("sh").args(["-c", command]).output());
         String::from_utf8_lossy(&output.expect("there is a shell").stdout).into_owned()
     }
 
-    /// The directors that the router's kernel sends packets for `vip` to.
+    /// Returns the directors that are next hops for `vip` in the router's kernel.
     #[must_use]
     pub fn next_hops(&self, vip: impl Into<IpAddr>) -> Vec<String> {
         let vip = vip.into();
-        let routes = self.output(
+        let routes = self.shell_output(
             ROUTER.0,
             &format!("ip -{} route show {vip}", if vip.is_ipv6() { 6 } else { 4 }),
         );
         let is_hop = |name: &String| {
             let address = self.lab.node(name).address;
-            [address.to_string(), v6(address).to_string()]
+            [address.to_string(), ipv6_address(address).to_string()]
                 .iter()
                 .any(|it| routes.contains(&format!("via {it} ")))
         };
-        self.directors().into_iter().filter(is_hop).collect()
+        self.director_names().into_iter().filter(is_hop).collect()
     }
 
-    /// Waits until the router uses exactly these directors for [`VIP`].
-    ///
-    /// # Panics
-    ///
-    /// If it does not within a minute (scaled).
-    pub fn routes_to(&self, numbers: &[u8]) {
-        let wanted: Vec<String> = numbers.iter().map(|number| director(*number).0).collect();
-        let found = pace::within(Duration::from_secs(60) / pace::slow().min(4), || {
-            (self.next_hops(VIP) == wanted).then_some(())
-        });
+    /// Waits until exactly these directors are the router's next hops for [`VIP`]. Panics on timeout.
+    pub fn wait_for_next_hops(&self, numbers: &[u8]) {
+        let expected: Vec<String> = numbers.iter().map(|number| director(*number).0).collect();
+        let found =
+            pace::poll_until(Duration::from_secs(60) / pace::slowdown_factor().min(4), || {
+                (self.next_hops(VIP) == expected).then_some(())
+            });
         assert!(
             found.is_some(),
-            "the next hops are {:?}, not {wanted:?}\n{}",
+            "the next hops are {:?}, not {expected:?}\n{}",
             self.next_hops(VIP),
             self.router.birdc("show route all")
         );
@@ -231,10 +215,10 @@ impl Network {
         Connections::open(self.client(), SERVICE, count, pace::scaled(Duration::from_secs(3)))
     }
 
-    /// Packets that a director's IPVS has forwarded for `vip`, over TCP.
+    /// Returns the number of TCP packets that a director's IPVS has forwarded for `vip`.
     #[must_use]
-    pub fn packets(&self, name: &str, vip: impl Into<IpAddr>) -> u64 {
-        let listing = self.output(
+    pub fn forwarded_packets(&self, name: &str, vip: impl Into<IpAddr>) -> u64 {
+        let listing = self.shell_output(
             name,
             &format!("ipvsadm -Ln --stats --exact -t {}", SocketAddr::new(vip.into(), 80)),
         );

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use lvsmesh_tests::process::program;
+use lvsmesh_tests::process::binary_path;
 
 use super::markdown::{blocks, section, spans};
 use super::{pages, read, shown};
@@ -13,7 +13,7 @@ type Commands = BTreeMap<String, BTreeSet<String>>;
 
 /// What a program prints for arguments that only ask for information.
 pub(super) fn output(name: &str, arguments: &[&str]) -> Vec<u8> {
-    let output = Command::new(program(name))
+    let output = Command::new(binary_path(name))
         .args(arguments)
         .env("COLUMNS", "200")
         .output()

@@ -94,11 +94,11 @@ impl Registry for Dns {
     }
 
     fn crash(&mut self) {
-        self.0.crash();
+        self.0.kill();
     }
 
     fn resume(&mut self, fleet: &Fleet) {
-        self.0.resume(fleet.client());
+        self.0.start_again(fleet.client());
     }
 }
 
@@ -110,7 +110,7 @@ pub(super) struct Http {
 
 impl Http {
     fn nginx(fleet: &Fleet) -> Nginx {
-        let certificate = fleet.authority.node(&fleet.lab.directory(CLIENT.0), "web-server");
+        let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "web-server");
         Nginx::start(&fleet.lab, fleet.client(), &certificate)
     }
 }
@@ -151,9 +151,9 @@ pub(super) struct Catalogue {
 
 impl Registry for Catalogue {
     fn start(fleet: &Fleet) -> Self {
-        let certificate = fleet.authority.node(&fleet.lab.directory(CLIENT.0), "consul");
+        let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "consul");
         let consul = Consul::start(&fleet.lab, fleet.client(), &certificate);
-        let token = consul.token(&fleet.lab.directory("secrets"));
+        let token = consul.write_token_file(&fleet.lab.directory("secrets"));
         Self { consul, token }
     }
 
@@ -174,11 +174,11 @@ impl Registry for Catalogue {
     }
 
     fn crash(&mut self) {
-        self.consul.crash();
+        self.consul.kill();
     }
 
     fn resume(&mut self, _: &Fleet) {
-        self.consul.resume();
+        self.consul.start_again();
     }
 }
 
@@ -190,9 +190,9 @@ pub(super) struct Keys {
 
 impl Registry for Keys {
     fn start(fleet: &Fleet) -> Self {
-        let certificate = fleet.authority.node(&fleet.lab.directory(CLIENT.0), "etcd");
+        let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let etcd = Etcd::start(&fleet.lab, fleet.client(), &certificate);
-        let password = etcd.password(&fleet.lab.directory("secrets"));
+        let password = etcd.write_password_file(&fleet.lab.directory("secrets"));
         Self { etcd, password }
     }
 
@@ -215,19 +215,19 @@ impl Registry for Keys {
     }
 
     fn crash(&mut self) {
-        self.etcd.crash();
+        self.etcd.kill();
     }
 
     /// Its history is gone, so that nobody can go on where they were.
     fn resume(&mut self, _: &Fleet) {
-        self.etcd.resume();
+        self.etcd.start_again();
         for _ in 0..3 {
-            let _said = self.etcd.run(&["put", "/other", "x"]);
+            let _said = self.etcd.etcdctl(&["put", "/other", "x"]);
         }
-        let revision = self.etcd.run(&["get", "/other", "-w", "json"]);
+        let revision = self.etcd.etcdctl(&["get", "/other", "-w", "json"]);
         let revision = revision.split("\"revision\":").nth(1).expect("an answer has a revision");
         let end = revision.find(|c: char| !c.is_ascii_digit()).unwrap_or(revision.len());
-        let _said = self.etcd.run(&["compact", &revision[..end]]);
+        let _said = self.etcd.etcdctl(&["compact", &revision[..end]]);
     }
 }
 
@@ -239,9 +239,9 @@ pub(super) struct Slices {
 
 impl Registry for Slices {
     fn start(fleet: &Fleet) -> Self {
-        let certificate = fleet.authority.node(&fleet.lab.directory(CLIENT.0), "etcd");
+        let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let kubernetes = Kubernetes::start(&fleet.lab, fleet.client(), &certificate);
-        let account = kubernetes.account(&fleet.lab.directory("secrets"));
+        let account = kubernetes.write_credentials(&fleet.lab.directory("secrets"));
         Self { kubernetes, account }
     }
 
@@ -259,15 +259,15 @@ impl Registry for Slices {
 
     /// Names in place of addresses.
     fn babble(&mut self) {
-        self.kubernetes.babble();
+        self.kubernetes.publish_fqdn_endpoints();
     }
 
     fn crash(&mut self) {
-        self.kubernetes.crash();
+        self.kubernetes.kill();
     }
 
     fn resume(&mut self, _: &Fleet) {
-        self.kubernetes.resume();
+        self.kubernetes.start_again();
     }
 }
 
@@ -300,11 +300,11 @@ impl Registry for Instances {
     }
 
     fn crash(&mut self) {
-        self.nacos.crash();
+        self.nacos.kill();
     }
 
     fn resume(&mut self, _: &Fleet) {
-        self.nacos.resume();
+        self.nacos.start_again();
     }
 }
 
@@ -314,10 +314,10 @@ pub(super) struct Push(PoolClient);
 impl Registry for Push {
     fn start(fleet: &Fleet) -> Self {
         let directory = fleet.lab.directory("push");
-        let operator = fleet.authority.operator(&directory, "controller");
+        let operator = fleet.ca.issue_operator(&directory, "controller");
         let mut client = PoolClient::new(&directory, operator, format!("{}:7400", RS_1.1));
         client.publish(&[]);
-        client.run(fleet.client());
+        client.start_on(fleet.client());
         Self(client)
     }
 
@@ -339,10 +339,10 @@ impl Registry for Push {
     }
 
     fn crash(&mut self) {
-        self.0.crash();
+        self.0.kill();
     }
 
     fn resume(&mut self, fleet: &Fleet) {
-        self.0.run(fleet.client());
+        self.0.start_on(fleet.client());
     }
 }

@@ -53,10 +53,10 @@ impl Registry for Catalogue {
     const FORGETS: bool = true;
 
     fn start(fleet: &Fleet) -> Self {
-        let certificate = fleet.authority.node(&fleet.lab.directory(CLIENT.0), "consul");
+        let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "consul");
         let consul = Consul::start(&fleet.lab, fleet.client(), &certificate);
-        consul.open();
-        let token = consul.token(&fleet.lab.directory("secrets"));
+        consul.allow_anonymous_reads();
+        let token = consul.write_token_file(&fleet.lab.directory("secrets"));
         Self { consul, token, node: fleet.client().clone() }
     }
 
@@ -80,13 +80,13 @@ impl Registry for Catalogue {
     }
 
     fn crash(&mut self) {
-        self.consul.crash();
+        self.consul.kill();
     }
 
     /// It has forgotten everything.
     fn resume(&mut self, _: &Fleet) {
-        self.consul.resume();
-        self.consul.open();
+        self.consul.start_again();
+        self.consul.allow_anonymous_reads();
         self.put_other();
     }
 }
@@ -103,7 +103,7 @@ const SECRET: &str = "c2VzYW1lIG9wZW4sIHNheXMgdGhlIGZsZWV0IG9mIHRoZSBsYWI=";
 impl Zone {
     pub(super) fn with(fleet: &Fleet, records: &str) -> Self {
         let keys = ["lab", SECRET];
-        let server = NameServer::with_updates(&fleet.lab, fleet.client(), records, keys);
+        let server = NameServer::start_with_updates(&fleet.lab, fleet.client(), records, keys);
         let key = fleet.lab.directory("secrets").join("dns-key");
         std::fs::write(&key, format!("hmac-sha256:lab:{SECRET}\n"))
             .expect("the lab's directory is writable");
@@ -144,11 +144,11 @@ impl Registry for Zone {
     }
 
     fn crash(&mut self) {
-        self.server.crash();
+        self.server.kill();
     }
 
     fn resume(&mut self, fleet: &Fleet) {
-        self.server.resume(fleet.client());
+        self.server.start_again(fleet.client());
     }
 }
 
@@ -164,9 +164,9 @@ impl Registry for Keys {
     const FORGETS: bool = true;
 
     fn start(fleet: &Fleet) -> Self {
-        let certificate = fleet.authority.node(&fleet.lab.directory(CLIENT.0), "etcd");
+        let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let etcd = Etcd::start(&fleet.lab, fleet.client(), &certificate);
-        let password = etcd.password(&fleet.lab.directory("secrets"));
+        let password = etcd.write_password_file(&fleet.lab.directory("secrets"));
         Self { etcd, password }
     }
 
@@ -179,7 +179,7 @@ impl Registry for Keys {
 
     fn find(&self, service: &str) -> Vec<String> {
         let prefix = format!("/skydns/test/lab/{service}/");
-        let said = self.etcd.run(&["get", "--prefix", "--print-value-only", &prefix]);
+        let said = self.etcd.etcdctl(&["get", "--prefix", "--print-value-only", &prefix]);
         let found = said.lines().filter(|line| !line.is_empty()).map(|line| {
             let value: serde_json::Value = serde_json::from_str(line).expect("JSON");
             format!("{}:{}", value["host"].as_str().unwrap_or_default(), value["port"])
@@ -188,18 +188,18 @@ impl Registry for Keys {
     }
 
     fn put_other(&mut self) {
-        let _said = self.etcd.run(&["put", OTHER, r#"{"host":"10.0.0.2"}"#]);
+        let _said = self.etcd.etcdctl(&["put", OTHER, r#"{"host":"10.0.0.2"}"#]);
     }
 
     fn has_other(&self) -> bool {
-        self.etcd.run(&["get", OTHER]).contains("10.0.0.2")
+        self.etcd.etcdctl(&["get", OTHER]).contains("10.0.0.2")
     }
 
     fn crash(&mut self) {
-        self.etcd.crash();
+        self.etcd.kill();
     }
 
     fn resume(&mut self, _: &Fleet) {
-        self.etcd.resume();
+        self.etcd.start_again();
     }
 }

@@ -5,29 +5,29 @@ use lvsmesh_proto::backup;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{Document, RS_1};
-use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::fleet::{Options, reference_lab};
 
 use super::{URL_FILE, document, json, release, with_url_file};
 
 fn released(fleet: &Fleet, name: &str) -> Lvsctl {
     // A node that does not lead, so that the call is forwarded.
     let endpoints = vec![format!("{}:7400", RS_1.1)];
-    Lvsctl { release: Some(release(name)), endpoints, ..fleet.ctl.clone() }
+    Lvsctl { release_directory: Some(release(name)), endpoints, ..fleet.ctl.clone() }
 }
 
 #[test]
 fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
-    let fleet = Fleet::start_on(machines(), &Options::default());
+    let fleet = Fleet::start_on(reference_lab(), &Options::default());
     let old = released(&fleet, "level3");
     fleet.apply(&with_url_file(""));
     let webhooks = || json(&fleet.ctl, &["get"])["fleet"]["notifications"]["webhooks"].clone();
     let before = webhooks();
     assert_eq!(before[1]["url_file"], "/etc/lvsmesh/secrets/chat");
 
-    let seen = old.run(&["get"]).succeeded();
+    let seen = old.run(&["get"]).expect_success();
     assert!(seen.contains(&format!("# {URL_FILE} is omitted")), "{seen}");
-    assert!(old.apply(&seen, &[]).succeeded().contains("nothing changed"));
-    let changed = old.apply(&seen.replace("weight: 1", "weight: 2"), &[]).succeeded();
+    assert!(old.apply(&seen, &[]).expect_success().contains("nothing changed"));
+    let changed = old.apply(&seen.replace("weight: 1", "weight: 2"), &[]).expect_success();
     assert!(changed.contains("1 change") && changed.contains(URL_FILE), "{changed}");
     let commands: [&[&str]; 4] = [
         &["realserver", "set", RS_1.0, "--weight", "3", "--confirm-within", "1h"],
@@ -36,7 +36,7 @@ fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
         &["history"],
     ];
     for command in commands {
-        let _done = old.run(command).succeeded();
+        let _done = old.run(command).expect_success();
         assert_eq!(webhooks(), before, "{command:?}");
     }
 
@@ -48,14 +48,18 @@ fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
 }
 
 fn with_level_5_keys() -> Document {
-    let vips =
+    let extra_vip_groups =
         "  - { name: hook, addresses: [], interface: eth0, vrrp: { vrid: 52 } }\n".to_owned();
-    Document { vip: "\n    probe: false".to_owned(), vips, ..document("", "") }
+    Document {
+        extra_vip_keys: "\n    probe: false".to_owned(),
+        extra_vip_groups,
+        ..document("", "")
+    }
 }
 
 #[test]
 fn released_clients_roll_back_every_key_or_refuse() {
-    let fleet = Fleet::start_on(machines(), &Options::default());
+    let fleet = Fleet::start_on(reference_lab(), &Options::default());
     fleet.apply(&with_level_5_keys());
     let first = json(&fleet.ctl, &["get"]);
     // Without any other change, and with one that those clients can see.
@@ -68,13 +72,13 @@ fn released_clients_roll_back_every_key_or_refuse() {
         }
         assert_eq!(json(&fleet.ctl, &["get"]), before);
     }
-    let _done = released(&fleet, "previous").run(&["rollback", "1"]).succeeded();
+    let _done = released(&fleet, "previous").run(&["rollback", "1"]).expect_success();
     assert_eq!(json(&fleet.ctl, &["get"]), first);
 }
 
 #[test]
 fn released_clients_save_snapshots_that_are_restored_whole() {
-    let fleet = Fleet::start_on(machines(), &Options::default());
+    let fleet = Fleet::start_on(reference_lab(), &Options::default());
     let file = fleet.ctl.directory.join("saved");
     let path = file.to_string_lossy();
     let saved =
@@ -92,15 +96,18 @@ fn released_clients_save_snapshots_that_are_restored_whole() {
     let pools: Vec<String> = sources.into_iter().enumerate().map(pool).collect();
     let documents = [
         document("", ""),
-        Document { rest: format!("pools: [{}]", pools.join(", ")), ..document("", "") },
+        Document {
+            pools_and_services: format!("pools: [{}]", pools.join(", ")),
+            ..document("", "")
+        },
         document("", ", check: { kind: https }, slow_start: 30s"),
         // Keys of level 5, which the next revision leaves only in the history.
         with_level_5_keys(),
         with_url_file(", check: [{ kind: http }, { kind: tcp }]"),
     ];
-    for yaml in documents.iter().map(Document::yaml) {
-        let _applied = fleet.ctl.apply(&yaml, &[]).succeeded();
-        let _saved = fleet.ctl.run(&["snapshot", "save", &path]).succeeded();
+    for yaml in documents.iter().map(Document::to_yaml) {
+        let _applied = fleet.ctl.apply(&yaml, &[]).expect_success();
+        let _saved = fleet.ctl.run(&["snapshot", "save", &path]).expect_success();
         let whole = saved().state;
         for name in ["oldest", "level3", "level4", "previous"] {
             let answer = json(&released(&fleet, name), &["snapshot", "save", &path]);
@@ -119,8 +126,8 @@ fn released_clients_save_snapshots_that_are_restored_whole() {
     }
 
     let expected = json(&fleet.ctl, &["get"]);
-    let _saved = released(&fleet, "oldest").run(&["snapshot", "save", &path]).succeeded();
+    let _saved = released(&fleet, "oldest").run(&["snapshot", "save", &path]).expect_success();
     fleet.apply(&document("", ""));
-    let _restored = fleet.ctl.run(&["snapshot", "restore", &path, "--yes"]).succeeded();
+    let _restored = fleet.ctl.run(&["snapshot", "restore", &path, "--yes"]).expect_success();
     assert_eq!(json(&fleet.ctl, &["get"]), expected);
 }

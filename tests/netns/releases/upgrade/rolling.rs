@@ -8,7 +8,7 @@ use lvsmesh_proto::backup;
 use lvsmesh_tests::cluster::NewClients;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::{Fleet, disk, eventually, pace};
 use nix::sys::signal::Signal;
@@ -30,7 +30,7 @@ impl Stored {
     fn of(ctl: &Lvsctl) -> Self {
         let events = json(ctl, &["events", "-n", "1000"]).as_array().cloned();
         Self {
-            document: ctl.run(&["get"]).succeeded(),
+            document: ctl.run(&["get"]).expect_success(),
             history: json(ctl, &["history", "-n", "200"]),
             events: events.expect("a list of events"),
         }
@@ -45,7 +45,7 @@ impl Stored {
         let file = file.to_string_lossy();
         for name in NODES {
             let ctl = upgrade.ctl(name);
-            let _saved = ctl.run(&["snapshot", "save", "--stale", &file]).succeeded();
+            let _saved = ctl.run(&["snapshot", "save", "--stale", &file]).expect_success();
             assert_eq!(json(&ctl, &["snapshot", "restore", &file])["unchanged"], true, "{name}");
         }
     }
@@ -56,7 +56,7 @@ fn fleet_id(upgrade: &Upgrade, name: &str) -> Option<FleetId> {
     let _saved = upgrade
         .ctl(name)
         .run(&["snapshot", "save", "--stale", &file.to_string_lossy()])
-        .succeeded();
+        .expect_success();
     backup::decode(&std::fs::read(file).expect("it was saved"))
         .expect("it is whole")
         .state
@@ -65,21 +65,25 @@ fn fleet_id(upgrade: &Upgrade, name: &str) -> Option<FleetId> {
 
 #[test]
 fn the_upgraded_survivor_of_a_pair_gets_consent_from_a_release_without_that_call() {
-    let options = Options { two: true, release: Some(release("level4")), ..Options::default() };
-    let mut fleet = Fleet::start_on(machines(), &options);
+    let options = Options {
+        without_witness: true,
+        release_directory: Some(release("level4")),
+        ..Options::default()
+    };
+    let mut fleet = Fleet::start_on(reference_lab(), &options);
     fleet.apply(&document("", ""));
-    fleet.converged();
+    fleet.wait_until_converged();
     for name in [LVS_2.0, LVS_1.0] {
-        fleet.agent_mut(name).end(Signal::SIGTERM);
+        fleet.agent_mut(name).stop_with(Signal::SIGTERM);
     }
-    fleet.agent_mut(LVS_1.0).install(None);
+    fleet.agent_mut(LVS_1.0).set_release(None);
     fleet.agent_mut(LVS_1.0).start();
-    fleet.until("it waits", Duration::from_secs(30), |status| {
+    fleet.wait_for_status("it waits", Duration::from_secs(30), |status| {
         !status.quorum
             && status.warnings.iter().any(|line| line.contains("needs the consent of lvs-2"))
     });
     fleet.agent_mut(LVS_2.0).start();
-    fleet.until("both vote", Duration::from_secs(30), |status| {
+    fleet.wait_for_status("both vote", Duration::from_secs(30), |status| {
         status.vips[0].holder == LVS_1.0 && status.nodes.iter().all(|node| node.raft == "voter")
     });
 }
@@ -103,10 +107,10 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     let previous = release(name);
     let mut upgrade = Upgrade::start(&previous);
     let ctl = upgrade.fleet.ctl.clone();
-    let run = |command: &[&str]| ctl.run(command).succeeded();
+    let run = |command: &[&str]| ctl.run(command).expect_success();
     run(&["drain", "192.168.3.3:80", "-m", "new kernel: 6.1"]);
     let planned = upgrade.lost_during(|upgrade| upgrade.lead(LVS_2.0));
-    pace::note(&format!("a planned move before the upgrade: {planned} requests lost"));
+    pace::log_line(&format!("a planned move before the upgrade: {planned} requests lost"));
 
     let stored = Stored::of(&ctl);
     upgrade.install(RS_1.0, None);
@@ -127,8 +131,8 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
         run(&["realserver", "add", "192.168.3.9:80", "--pool", "web", "--confirm-within", "1h"]);
         run(&["confirm"]);
         let agent = upgrade.fleet.agent_mut(RS_1.0);
-        agent.end(Signal::SIGTERM);
-        agent.lose_disk();
+        agent.stop_with(Signal::SIGTERM);
+        agent.wipe_disk();
         agent.join(&format!("{}:7400", LVS_1.1));
         agent.start();
         std::thread::sleep(Duration::from_secs(60));
@@ -147,7 +151,7 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
         // The witness answers calls, but applies nothing until the others have the fleet ID.
         let id_before = fleet_id(upgrade, LVS_1.0);
         assert_eq!(id_before.is_some(), level >= Feature::FleetId.level());
-        let frozen = disk::slow(upgrade.fleet.agent(RS_1.0), Duration::from_secs(600));
+        let frozen = disk::delay_syncs(upgrade.fleet.agent(RS_1.0), Duration::from_secs(600));
         let finalized = json(&upgrade.ctl(RS_1.0), &["upgrade", "finalize"]);
         let id = eventually("the fleet has an ID", Duration::from_secs(20), || {
             fleet_id(upgrade, LVS_1.0)
@@ -157,7 +161,7 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
         // After a restart it needs new streams, whose headers have the ID.
         upgrade.fleet.agent(RS_1.0).process().signal(Signal::SIGKILL);
         drop(frozen);
-        upgrade.fleet.agent_mut(RS_1.0).end(Signal::SIGKILL);
+        upgrade.fleet.agent_mut(RS_1.0).stop_with(Signal::SIGKILL);
         upgrade.fleet.agent_mut(RS_1.0).start();
         eventually("the witness catches up", Duration::from_secs(20), || {
             fleet_id(upgrade, RS_1.0).filter(|own| *own == id)
@@ -177,16 +181,16 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
 
     // Too late to downgrade: the old version exits instead of diverging, and cannot join either.
     let agent = upgrade.fleet.agent_mut(RS_1.0);
-    agent.end(Signal::SIGTERM);
-    agent.install(Some(&previous));
+    agent.stop_with(Signal::SIGTERM);
+    agent.set_release(Some(&previous));
     let fails_with = |output: std::process::Output, expected: &str| {
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && message.contains(expected), "{message}");
     };
-    fails_with(agent.once(&["run"]), &format!("needs feature level {LEVEL}"));
-    agent.lose_disk();
+    fails_with(agent.run_subcommand(&["run"]), &format!("needs feature level {LEVEL}"));
+    agent.wipe_disk();
     fails_with(
-        agent.once(&["join", &format!("{}:7400", LVS_1.1)]),
+        agent.run_subcommand(&["join", &format!("{}:7400", LVS_1.1)]),
         &format!("level {LEVEL} is required"),
     );
 }
@@ -194,14 +198,14 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
 #[test]
 fn a_new_key_is_refused_by_name_until_every_node_knows_it_and_then_raises_the_version() {
     let mut upgrade = Upgrade::start(&release("level3"));
-    let newer = with_url_file("").yaml();
+    let newer = with_url_file("").to_yaml();
     let file = upgrade.fleet.ctl.directory.join("document.yaml");
     let refused = |upgrade: &Upgrade, asked: &str, old: &str| {
         let (ctl, parts) = (upgrade.ctl(asked), [URL_FILE, old, "upgrade lvs-agent"]);
         assert_refused(&ctl.apply(&newer, &[]), &parts);
         assert_refused(&ctl.apply(&newer, &["--confirm-within", "1h"]), &parts);
         assert_refused(&ctl.run(&["plan", "-f", &file.to_string_lossy()]), &parts);
-        assert_eq!(upgrade.fleet.converged(), 1, "nothing was changed");
+        assert_eq!(upgrade.fleet.wait_until_converged(), 1, "nothing was changed");
     };
     refused(&upgrade, LVS_1.0, "`lvs-1`");
     // A new agent that would forward to an old leader, an old one that would forward to a new leader, and a new leader with old members.
@@ -218,7 +222,7 @@ fn a_new_key_is_refused_by_name_until_every_node_knows_it_and_then_raises_the_ve
     assert!(ctl.apply(&newer, &["--dry-run"]).out.contains("would be raised from 3 to 4"));
     assert_eq!(ctl.apply(&newer, &["--expected-revision", "0"]).code, 5);
     assert_eq!(upgrade.version_at(LVS_2.0), 3, "neither was a change");
-    let applied = ctl.apply(&newer, &[]).succeeded();
+    let applied = ctl.apply(&newer, &[]).expect_success();
     assert!(applied.contains("raised from 3 to 4") && applied.contains(URL_FILE), "{applied}");
     assert_eq!(upgrade.version_at(LVS_2.0), 4);
 }
@@ -228,12 +232,12 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
     let oldest = release("oldest");
     let mut upgrade = Upgrade::start(&oldest);
     let ctl = upgrade.fleet.ctl.clone();
-    let slow = document("", ", slow_start: 30s").yaml();
+    let slow = document("", ", slow_start: 30s").to_yaml();
     assert_refused(&ctl.apply(&slow, &[]), &["pools[0].slow_start", "level 3"]);
 
     upgrade.install_everywhere(None);
     upgrade.fleet.apply(&document(", failback: never", ", min_healthy: 1"));
-    let _undrained = ctl.run(&["undrain", RS_1.0]).succeeded();
+    let _undrained = ctl.run(&["undrain", RS_1.0]).expect_success();
     // The leader looks at every node each ten seconds, and at level 3 would log what it sees.
     std::thread::sleep(Duration::from_secs(15));
     assert_eq!(upgrade.version_at(LVS_1.0), 2);
@@ -245,11 +249,11 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
     let removed = json(&upgrade.ctl(LVS_2.0), &["node", "remove", RS_1.0, "--yes"]);
     assert_eq!(removed["keeps_traffic"], true, "{removed}");
     let agent = upgrade.fleet.agent_mut(RS_1.0);
-    agent.end(Signal::SIGTERM);
-    agent.lose_disk();
+    agent.stop_with(Signal::SIGTERM);
+    agent.wipe_disk();
     agent.join(&format!("{}:7400", LVS_2.1));
     agent.start();
-    upgrade.fleet.until("three vote again", Duration::from_secs(30), |status| {
+    upgrade.fleet.wait_for_status("three vote again", Duration::from_secs(30), |status| {
         status.node(RS_1.0).is_some_and(|node| node.reachable && node.raft != "learner")
     });
 
@@ -260,39 +264,43 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
     let drained = ctl.run(&["drain", RS_1.0]);
     assert!(drained.code == 0 && drained.err.contains("raised from 2 to 3"), "{drained:?}");
     upgrade.fleet.apply(&document("", ", slow_start: 30s"));
-    upgrade.fleet.converged();
+    upgrade.fleet.wait_until_converged();
     assert_eq!(upgrade.version_at(LVS_2.0), 3);
     assert_replicas_agree(&upgrade);
 }
 
 #[test]
 fn a_mixed_pair_fails_over_in_both_directions() {
-    let options =
-        Options { two: true, pure: true, release: Some(release("previous")), ..Options::default() };
-    let mut fleet = Fleet::start_on(machines(), &options);
+    let options = Options {
+        without_witness: true,
+        dedicated_directors: true,
+        release_directory: Some(release("previous")),
+        ..Options::default()
+    };
+    let mut fleet = Fleet::start_on(reference_lab(), &options);
     let _capture = fleet.lab.capture();
     let flag = |name: &str| fleet.lab.directory(name).join("app");
     let directions = [(LVS_1.0, LVS_2.0, flag(LVS_1.0)), (LVS_2.0, LVS_1.0, flag(LVS_2.0))];
     let _echoes = [LVS_1.0, LVS_2.0].map(|name| Echo::start(fleet.lab.node(name)));
     let clients = NewClients::start(fleet.client(), VIP);
     fleet.apply(&document(", no_quorum: auto", ""));
-    fleet.agent_mut(LVS_2.0).install(None);
+    fleet.agent_mut(LVS_2.0).set_release(None);
     for (name, _, flag) in &directions {
         std::fs::write(flag, "0").expect("the lab's directory is writable");
-        fleet.agent(name).configure(&format!("[track.file.app]\npath = {flag:?}\n"));
+        fleet.agent(name).append_config(&format!("[track.file.app]\npath = {flag:?}\n"));
         fleet.agent_mut(name).restart();
     }
     for ((from, to, flag), crash) in directions.iter().flat_map(|it| [(it, false), (it, true)]) {
         eventually("the planned move", Duration::from_secs(60), || {
             (fleet.ctl.run(&["failover", "--to", from]).code == 0).then_some(())
         });
-        clients.await_answer_of(from);
+        clients.wait_until_served_by(from);
         if crash {
             fleet.kill(from);
         } else {
             std::fs::write(flag, "1").expect("it is writable");
         }
-        clients.await_answer_of(to);
+        clients.wait_until_served_by(to);
         std::fs::write(flag, "0").expect("it is writable");
         if crash {
             fleet.agent_mut(from).start();
