@@ -1,4 +1,5 @@
-//! Setups with IPVS behave under lvsmesh as under keepalived. They share two machines, which take minutes to boot where they are emulated.
+//! IPVS setups behave the same under lvsmesh and keepalived. All setups share two machines, because emulated machines
+//! take minutes to boot.
 
 use std::net::UdpSocket;
 
@@ -137,18 +138,18 @@ virtual_server 192.168.3.100 3306 {
 };
 
 #[test]
-fn udp_dns_direct_routing_with_misc_check_https_checks_and_a_mysql_pair() {
+fn dns_misc_check_https_and_mysql_setups_behave_as_under_keepalived() {
     Lab::require_ipvs();
     let bench = Testbed::boot(2);
     let _pages = [RS_1.0, RS_2.0].map(|name| {
         let node = bench.lab.node(name);
-        let names = node.namespace.run_inside(|| UdpSocket::bind((node.address, 53))).unwrap();
-        // A question with its answer bit set is an empty answer.
+        let dns_socket = node.namespace.run_inside(|| UdpSocket::bind((node.address, 53))).unwrap();
+        // A DNS query with the response bit set is a valid empty response.
         std::thread::spawn(move || {
             let mut message = [0; 512];
-            while let Ok((length, from)) = names.recv_from(&mut message) {
+            while let Ok((length, from)) = dns_socket.recv_from(&mut message) {
                 message[2] |= 0x80;
-                drop(names.send_to(&message[..length], from));
+                drop(dns_socket.send_to(&message[..length], from));
             }
         });
         WebServer::start(node, 80)

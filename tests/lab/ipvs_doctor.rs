@@ -1,4 +1,4 @@
-//! `lvsctl doctor` on machines that forward: silent while all is well, and told by the kernel what it lacks.
+//! `lvsctl doctor` on forwarding machines: it reports nothing on a healthy fleet, and reports what the kernel lacks.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,27 +7,27 @@ use std::time::Duration;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::{Fleet, Lab, pace};
 
-/// How the kernel loads modules, until this is dropped.
-struct Loader(String);
+/// Disables automatic loading of kernel modules. Stores the previous `modprobe` path and restores it on drop.
+struct ModuleLoadingGuard(String);
 
-impl Loader {
-    const FILE: &str = "/proc/sys/kernel/modprobe";
+impl ModuleLoadingGuard {
+    const MODPROBE_SYSCTL: &str = "/proc/sys/kernel/modprobe";
 
-    /// From here on it loads none.
-    fn off() -> Self {
-        let loader = std::fs::read_to_string(Self::FILE).expect("a kernel with modules has it");
-        std::fs::write(Self::FILE, "/bin/false").expect("root may write it");
-        Self(loader)
+    fn disable() -> Self {
+        let previous =
+            std::fs::read_to_string(Self::MODPROBE_SYSCTL).expect("a kernel with modules has it");
+        std::fs::write(Self::MODPROBE_SYSCTL, "/bin/false").expect("root may write it");
+        Self(previous)
     }
 }
 
-impl Drop for Loader {
+impl Drop for ModuleLoadingGuard {
     fn drop(&mut self) {
-        std::fs::write(Self::FILE, &self.0).expect("root may write it");
+        std::fs::write(Self::MODPROBE_SYSCTL, &self.0).expect("root may write it");
     }
 }
 
-fn document(scheduler: &str) -> Document {
+fn tunnel_document(scheduler: &str) -> Document {
     let pools_and_services = format!(
         "pools:
   - {{ name: web, real_servers: [{{ address: {}, port: 80 }}] }}
@@ -39,42 +39,55 @@ services:
     Document { pools_and_services, ..Document::vip_only() }
 }
 
-/// Waits until `lvsctl doctor --all` has printed all of this, and nothing of `absent`. The disk of an emulated machine may be slow.
-fn says(fleet: &Fleet, parts: &[&str], absent: &[&str]) {
-    let mut last = String::new();
-    let said = pace::poll_until(Duration::from_secs(30), || {
-        last = fleet.ctl.run(&["--timeout", "60s", "doctor", "--all"]).out;
-        let said = parts.iter().all(|part| last.contains(part));
-        (said && !absent.iter().any(|part| last.contains(part))).then_some(())
+/// Waits until `lvsctl doctor --all` prints all of `expected` and none of `absent`. The timeouts are long because an
+/// emulated machine's disk can be slow.
+fn wait_for_doctor_output(fleet: &Fleet, expected: &[&str], absent: &[&str]) {
+    let mut output = String::new();
+    let matched = pace::poll_until(Duration::from_secs(30), || {
+        output = fleet.ctl.run(&["--timeout", "60s", "doctor", "--all"]).out;
+        let matched = expected.iter().all(|part| output.contains(part));
+        (matched && !absent.iter().any(|part| output.contains(part))).then_some(())
     });
-    assert!(said.is_some(), "not {parts:?}, or one of {absent:?}:\n{last}");
+    assert!(matched.is_some(), "not {expected:?}, or one of {absent:?}:\n{output}");
 }
 
 #[test]
-fn a_fleet_that_forwards_is_healthy_until_a_tunnel_is_too_narrow_or_a_scheduler_is_missing() {
+fn doctor_reports_small_tunnel_mtu_and_missing_scheduler_module() {
     Lab::require_ipvs();
     let fleet = Fleet::start();
-    fleet.apply(&document("wlc"));
+    fleet.apply(&tunnel_document("wlc"));
     fleet.wait_until_held_by(LVS_1.0);
     let _revision = fleet.wait_until_converged();
-    says(&fleet, &["3 nodes: "], &["fault: ", "[mtu]", "[module]", "[gate]", "[rp-filter]"]);
+    wait_for_doctor_output(
+        &fleet,
+        &["3 nodes: "],
+        &["fault: ", "[mtu]", "[module]", "[gate]", "[rp-filter]"],
+    );
 
-    let route = |how: &str| {
-        let words = format!("ip route {how}");
+    let run_ip_route = |arguments: &str| {
+        let command = format!("ip route {arguments}");
         let rs = &fleet.lab.node(RS_1.0).namespace;
-        let output = rs.run_inside(|| Command::new("sh").args(["-c", &words]).output()).unwrap();
-        assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = rs.run_inside(|| Command::new("sh").args(["-c", &command]).output()).unwrap();
+        assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     };
-    route("add default via 192.168.3.10");
-    says(&fleet, &["warning: rs-1: client packets of 1500 bytes", "advmss 1440"], &[]);
-    route("change default via 192.168.3.10 advmss 1440");
-    says(&fleet, &["3 nodes: "], &["fault: ", "[mtu]"]);
+    run_ip_route("add default via 192.168.3.10");
+    wait_for_doctor_output(
+        &fleet,
+        &["warning: rs-1: client packets of 1500 bytes", "advmss 1440"],
+        &[],
+    );
+    run_ip_route("change default via 192.168.3.10 advmss 1440");
+    wait_for_doctor_output(&fleet, &["3 nodes: "], &["fault: ", "[mtu]"]);
 
     let unloaded = Command::new("modprobe").args(["-r", "ip_vs_sed"]).status();
     assert!(unloaded.is_ok() && !Path::new("/sys/module/ip_vs_sed").exists());
-    let loader = Loader::off();
-    fleet.apply(&document("sed"));
-    says(&fleet, &["fault: lvs-1: cannot ", "sed", "ip_vs_SCHEDULER", "[kernel]"], &[]);
-    drop(loader);
-    says(&fleet, &["3 nodes: "], &["fault: "]);
+    let loading_guard = ModuleLoadingGuard::disable();
+    fleet.apply(&tunnel_document("sed"));
+    wait_for_doctor_output(
+        &fleet,
+        &["fault: lvs-1: cannot ", "sed", "ip_vs_SCHEDULER", "[kernel]"],
+        &[],
+    );
+    drop(loading_guard);
+    wait_for_doctor_output(&fleet, &["3 nodes: "], &["fault: "]);
 }

@@ -1,4 +1,4 @@
-//! The VIP moves to the node that is also a realserver, and back, under load.
+//! The VIP moves under load to the dual-role node (director and real server), and back.
 
 use std::time::{Duration, Instant};
 
@@ -9,19 +9,20 @@ use lvsmesh_tests::reference::{ReferenceDeployment, failures_outside_windows};
 use lvsmesh_tests::{eventually, pace, scaled};
 use nix::sys::signal::Signal;
 
-/// Eight connections, all answered, and again until both servers are among those that answer: `wlc` sends all to one for as long as the other has more old connections.
-fn eight_of_eight(running: &ReferenceDeployment, when: &str) {
+/// Asserts that eight connections all succeed. Repeats until both servers respond, because `wlc` sends all connections
+/// to one server while the other has more old ones.
+fn assert_both_servers_answer(deployment: &ReferenceDeployment, phase: &str) {
     let pages = eventually("both servers answer", Duration::from_secs(60), || {
-        let pages = running.fetch_many(8);
+        let pages = deployment.fetch_many(8);
         [LVS_2.0, RS_1.0]
             .iter()
             .all(|server| pages.iter().any(|page| page == server))
             .then_some(pages)
     });
-    pace::log_line(&format!("{when}: {pages:?}"));
+    pace::log_line(&format!("{phase}: {pages:?}"));
 }
 
-fn settle(client: &HttpClient) {
+fn wait_for_ten_requests(client: &HttpClient) {
     let before = client.requests().len();
     eventually("the client goes on", Duration::from_secs(20), || {
         (client.requests().len() >= before + 10).then_some(())
@@ -29,161 +30,165 @@ fn settle(client: &HttpClient) {
 }
 
 #[test]
-fn eight_of_eight_connections_are_answered_before_during_and_after_a_failover_and_back() {
-    let mut running = ReferenceDeployment::start();
-    running.apply_document("0s");
-    running.fleet.wait_until_held_by(LVS_1.0);
-    eight_of_eight(&running, "before");
-    let (client, prober) = (running.start_client(), running.start_prober());
-    settle(&client);
+fn all_connections_succeed_before_and_after_failover_and_failback() {
+    let mut deployment = ReferenceDeployment::start();
+    deployment.apply_document("0s");
+    deployment.fleet.wait_until_held_by(LVS_1.0);
+    assert_both_servers_answer(&deployment, "before");
+    let (client, prober) = (deployment.start_client(), deployment.start_prober());
+    wait_for_ten_requests(&client);
 
-    let killed = running.fleet.kill(LVS_1.0);
-    let away = running.measure_failover(&prober, killed, LVS_2.0);
+    let killed_at = deployment.fleet.kill(LVS_1.0);
+    let failover_window = deployment.measure_failover(&prober, killed_at, LVS_2.0);
     pace::log_line(&format!(
         "killed: {:?} dark (profile {})",
-        away.outage.duration,
+        failover_window.outage.duration,
         pace::profile()
     ));
-    running.fleet.wait_until_held_by(LVS_2.0);
-    eight_of_eight(&running, "while the dual-role node holds and the other is down");
+    deployment.fleet.wait_until_held_by(LVS_2.0);
+    assert_both_servers_answer(&deployment, "while the dual-role node holds and the other is down");
 
-    running.fleet.agent_mut(LVS_1.0).start();
-    running.fleet.wait_until_converged();
-    eight_of_eight(&running, "while the dual-role node holds and the other is back");
-    let asked = Instant::now();
-    let _moved =
-        running.fleet.ctl.run(&["--timeout", "60s", "failover", "--to", LVS_1.0]).expect_success();
-    let back = running.measure_failover(&prober, asked, LVS_1.0);
+    deployment.fleet.agent_mut(LVS_1.0).start();
+    deployment.fleet.wait_until_converged();
+    assert_both_servers_answer(&deployment, "while the dual-role node holds and the other is back");
+    let requested_at = Instant::now();
+    let _moved = deployment
+        .fleet
+        .ctl
+        .run(&["--timeout", "60s", "failover", "--to", LVS_1.0])
+        .expect_success();
+    let failback_window = deployment.measure_failover(&prober, requested_at, LVS_1.0);
     pace::log_line(&format!(
         "moved back: {:?} dark (profile {})",
-        back.outage.duration,
+        failback_window.outage.duration,
         pace::profile()
     ));
-    running.fleet.wait_until_held_by(LVS_1.0);
-    running.wait_until_ready();
-    eight_of_eight(&running, "after");
-    settle(&client);
+    deployment.fleet.wait_until_held_by(LVS_1.0);
+    deployment.wait_until_ready();
+    assert_both_servers_answer(&deployment, "after");
+    wait_for_ten_requests(&client);
 
     let requests = client.requests();
-    let lost = failures_outside_windows(&requests, &[away, back]);
+    let lost = failures_outside_windows(&requests, &[failover_window, failback_window]);
     pace::log_line(&format!("{} requests", requests.len()));
     assert!(lost.is_empty(), "requests were lost while nothing was wrong: {lost:#?}");
 }
 
 #[test]
-fn a_director_that_is_cut_off_is_replaced_and_leaves_no_second_answer() {
-    let running = ReferenceDeployment::start();
-    running.apply_document("0s");
-    running.fleet.wait_until_held_by(LVS_1.0);
-    let (client, prober) = (running.start_client(), running.start_prober());
-    settle(&client);
-    let cut = Instant::now();
-    running.fleet.lab.cut_off(LVS_1.0);
-    let window = running.measure_failover(&prober, cut, LVS_2.0);
+fn partitioned_holder_is_replaced_without_duplicate_responses() {
+    let deployment = ReferenceDeployment::start();
+    deployment.apply_document("0s");
+    deployment.fleet.wait_until_held_by(LVS_1.0);
+    let (client, prober) = (deployment.start_client(), deployment.start_prober());
+    wait_for_ten_requests(&client);
+    let cut_at = Instant::now();
+    deployment.fleet.lab.cut_off(LVS_1.0);
+    let window = deployment.measure_failover(&prober, cut_at, LVS_2.0);
     pace::log_line(&format!(
         "cut: {:?} dark (profile {})",
         window.outage.duration,
         pace::profile()
     ));
-    running.fleet.wait_until_held_by(LVS_2.0);
-    settle(&client);
-    running.fleet.lab.reconnect(LVS_1.0);
-    running.fleet.wait_until_converged();
-    running.fleet.wait_until_held_by(LVS_2.0);
-    settle(&client);
+    deployment.fleet.wait_until_held_by(LVS_2.0);
+    wait_for_ten_requests(&client);
+    deployment.fleet.lab.reconnect(LVS_1.0);
+    deployment.fleet.wait_until_converged();
+    deployment.fleet.wait_until_held_by(LVS_2.0);
+    wait_for_ten_requests(&client);
     let lost = failures_outside_windows(&client.requests(), &[window]);
     assert!(lost.is_empty(), "requests were lost while nothing was wrong: {lost:#?}");
 }
 
-/// A node of both roles has its table only while it holds, so that a move is more than a change of who answers. What that costs is said, and it costs
-/// nothing outside the moves.
+/// A dual-role node has its IPVS table only while it holds, so a move must also program the table. The test reports the
+/// loss during the moves, and allows none outside them.
 #[test]
-fn planned_moves_to_the_dual_role_node_and_back_lose_little_and_only_while_they_last() {
+fn planned_moves_with_dual_role_node_lose_few_requests_and_none_in_between() {
     const ROUNDS: usize = 5;
 
-    let running = ReferenceDeployment::start();
-    running.apply_responder_document("0s");
-    let (client, prober) = (running.start_client(), running.start_prober());
-    settle(&client);
+    let deployment = ReferenceDeployment::start();
+    deployment.apply_responder_document("0s");
+    let (client, prober) = (deployment.start_client(), deployment.start_prober());
+    wait_for_ten_requests(&client);
     let mut refused = 0;
     let mut windows = Vec::new();
     for _ in 0..ROUNDS {
         for to in [LVS_2.0, LVS_1.0] {
-            let asked = Instant::now();
-            // An emulated machine that is busy besides may take longer over a move than the command waits: it says so, and is asked again.
+            let requested_at = Instant::now();
+            // On a busy emulated machine a move can outlast the command's timeout. The command then fails and is
+            // retried.
             eventually(&format!("the VIPs move to {to}"), Duration::from_secs(30), || {
-                let run = running.fleet.ctl.run(&["failover", "--to", to]);
+                let run = deployment.fleet.ctl.run(&["failover", "--to", to]);
                 if run.code != 0 {
                     refused += 1;
                     pace::log_line(&format!("not moved to {to} at once: {}", run.err.trim()));
-                    running.fleet.print_diagnostics();
+                    deployment.fleet.print_diagnostics();
                 }
                 (run.code == 0).then_some(())
             });
-            windows.push(running.measure_failover(&prober, asked, to));
-            running.fleet.wait_until_converged();
-            running.wait_until_serving();
-            settle(&client);
+            windows.push(deployment.measure_failover(&prober, requested_at, to));
+            deployment.fleet.wait_until_converged();
+            deployment.wait_until_serving();
+            wait_for_ten_requests(&client);
         }
     }
     let requests = client.requests();
     let failed = requests.iter().filter(|request| request.result.is_err()).count();
-    let longest = |to: &str| {
-        let of = windows.iter().filter(|window| window.outage.responder_after == to);
-        of.map(|window| window.outage.duration).max().unwrap_or_default()
+    let max_downtime = |to: &str| {
+        let matching = windows.iter().filter(|window| window.outage.responder_after == to);
+        matching.map(|window| window.outage.duration).max().unwrap_or_default()
     };
     let (sent, unanswered) = prober.finish();
     pace::log_line(&format!(
         "{ROUNDS} planned moves to the dual-role node and back (profile {}): {failed} of {} requests failed; {unanswered} of {sent} datagrams lost; dark for at most {:?} on the way there and {:?} on the way back",
         pace::profile(),
         requests.len(),
-        longest(LVS_2.0),
-        longest(LVS_1.0),
+        max_downtime(LVS_2.0),
+        max_downtime(LVS_1.0),
     ));
     let lost = failures_outside_windows(&requests, &windows);
     assert!(lost.is_empty(), "requests were lost outside the moves: {lost:#?}");
     assert!(refused <= ROUNDS, "{refused} of {} moves had to be asked for again", 2 * ROUNDS);
-    // Half a request a move is what a table that comes too late or goes too early exceeds.
+    // A table that is programmed too late or removed too early loses more than half a request per move.
     assert!(failed <= ROUNDS, "{failed} requests failed in {} moves", 2 * ROUNDS);
 }
 
-/// The same of a node of both roles whose agent is stopped while it holds: `systemctl stop lvs-agent`.
+/// Measures the loss when the agent of a dual-role holder is stopped, as by `systemctl stop lvs-agent`.
 #[test]
-fn a_clean_stop_of_the_dual_role_holder_loses_little_and_only_while_it_lasts() {
+fn clean_stop_of_dual_role_holder_loses_few_requests_and_none_afterwards() {
     const ROUNDS: usize = 3;
 
-    let mut running = ReferenceDeployment::start();
-    running.apply_responder_document("0s");
-    let (client, prober) = (running.start_client(), running.start_prober());
-    settle(&client);
+    let mut deployment = ReferenceDeployment::start();
+    deployment.apply_responder_document("0s");
+    let (client, prober) = (deployment.start_client(), deployment.start_prober());
+    wait_for_ten_requests(&client);
     let mut windows = Vec::new();
-    let mut longest = Duration::ZERO;
+    let mut max_downtime = Duration::ZERO;
     for _ in 0..ROUNDS {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         eventually("the VIPs move to the dual-role node", Duration::from_secs(30), || {
-            let run = running.fleet.ctl.run(&["failover", "--to", LVS_2.0]);
+            let run = deployment.fleet.ctl.run(&["failover", "--to", LVS_2.0]);
             (run.code == 0).then_some(())
         });
-        windows.push(running.measure_failover(&prober, asked, LVS_2.0));
-        running.fleet.wait_until_converged();
-        running.wait_until_serving();
-        settle(&client);
+        windows.push(deployment.measure_failover(&prober, requested_at, LVS_2.0));
+        deployment.fleet.wait_until_converged();
+        deployment.wait_until_serving();
+        wait_for_ten_requests(&client);
 
-        let stopped = Instant::now();
-        running.fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGTERM);
-        let window = running.measure_failover(&prober, stopped, LVS_1.0);
-        longest = longest.max(window.outage.duration);
+        let stopped_at = Instant::now();
+        deployment.fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGTERM);
+        let window = deployment.measure_failover(&prober, stopped_at, LVS_1.0);
+        max_downtime = max_downtime.max(window.outage.duration);
         windows.push(window);
-        settle(&client);
-        running.fleet.agent_mut(LVS_2.0).start();
-        running.fleet.wait_until_converged();
-        running.wait_until_serving();
+        wait_for_ten_requests(&client);
+        deployment.fleet.agent_mut(LVS_2.0).start();
+        deployment.fleet.wait_until_converged();
+        deployment.wait_until_serving();
     }
     let requests = client.requests();
     let failed = requests.iter().filter(|request| request.result.is_err()).count();
     let (sent, unanswered) = prober.finish();
     pace::log_line(&format!(
-        "{ROUNDS} moves to the dual-role node, and its agent stopped (profile {}): {failed} of {} requests failed; {unanswered} of {sent} datagrams lost; dark for at most {longest:?} after a stop",
+        "{ROUNDS} moves to the dual-role node, and its agent stopped (profile {}): {failed} of {} requests failed; {unanswered} of {sent} datagrams lost; dark for at most {max_downtime:?} after a stop",
         pace::profile(),
         requests.len(),
     ));
@@ -192,30 +197,31 @@ fn a_clean_stop_of_the_dual_role_holder_loses_little_and_only_while_it_lasts() {
     assert!(failed <= ROUNDS, "{failed} requests failed in {ROUNDS} moves and as many stops");
 }
 
-/// Under `vrrp-fallback` the node that is left takes the VIP, with the table that a node of both roles has only while it holds.
+/// Under `vrrp-fallback` the surviving dual-role node takes the VIP and programs its IPVS table, which it has only
+/// while it holds.
 #[test]
 fn the_dual_role_node_serves_alone_without_a_quorum() {
-    let mut running = ReferenceDeployment::start();
-    running.fleet.apply(&Document {
+    let mut deployment = ReferenceDeployment::start();
+    deployment.fleet.apply(&Document {
         extra_fleet_keys: ", no_quorum: vrrp-fallback".into(),
         extra_vip_keys: format!("\n    arbiters: [{}]", CLIENT.1),
         ..Document::reference("0s")
     });
-    running.wait_until_ready();
-    running.fleet.wait_until_held_by(LVS_1.0);
-    eight_of_eight(&running, "before");
-    running.fleet.kill(RS_1.0);
-    running.fleet.kill(LVS_1.0);
-    // Ten promises of the emulated machine's profile, and VRRP's time.
+    deployment.wait_until_ready();
+    deployment.fleet.wait_until_held_by(LVS_1.0);
+    assert_both_servers_answer(&deployment, "before");
+    deployment.fleet.kill(RS_1.0);
+    deployment.fleet.kill(LVS_1.0);
+    // Allows for ten promises of the emulated machine's profile, plus VRRP's takeover time.
     eventually("lvs-2 takes the VIP", Duration::from_secs(60), || {
-        (running.fleet.nodes_with_vip() == [LVS_2.0]).then_some(())
+        (deployment.fleet.nodes_with_vip() == [LVS_2.0]).then_some(())
     });
-    eight_of_eight(&running, "without a quorum");
-    running.fleet.wait_for_status("it says so", Duration::from_secs(20), |status| {
+    assert_both_servers_answer(&deployment, "without a quorum");
+    deployment.fleet.wait_for_status("it says so", Duration::from_secs(20), |status| {
         !status.quorum && status.vips.first().is_some_and(|vip| vip.authority == "vrrp-fallback")
     });
-    running.fleet.agent_mut(RS_1.0).start();
-    running.fleet.wait_for_status(
+    deployment.fleet.agent_mut(RS_1.0).start();
+    deployment.fleet.wait_for_status(
         "a lease again, and no move",
         Duration::from_secs(60),
         |status| {
@@ -224,53 +230,58 @@ fn the_dual_role_node_serves_alone_without_a_quorum() {
                 && vip.is_some_and(|vip| vip.holder == LVS_2.0 && vip.authority == "lease")
         },
     );
-    running.fleet.wait_until_held_by(LVS_2.0);
-    running.wait_until_ready();
-    eight_of_eight(&running, "with a quorum again");
+    deployment.fleet.wait_until_held_by(LVS_2.0);
+    deployment.wait_until_ready();
+    assert_both_servers_answer(&deployment, "with a quorum again");
 }
 
-/// Nothing of the VIP is on any interface; the agents answer. Whoever holds, both servers serve, one of which is the other director.
+/// With `attach: responder`, the agents answer ARP and the VIP is not on the network interface. Under either holder
+/// both real servers serve, including the one that is also a director.
 #[test]
-fn eight_of_eight_connections_are_answered_whichever_agent_answers_for_the_vip() {
-    let mut running = ReferenceDeployment::start();
-    running.apply_responder_document("0s");
-    let named = |running: &ReferenceDeployment, name: &'static str| {
-        running.fleet.wait_for_status(
+fn all_connections_succeed_with_arp_responder_on_either_holder() {
+    let mut deployment = ReferenceDeployment::start();
+    deployment.apply_responder_document("0s");
+    let wait_for_sole_holder = |deployment: &ReferenceDeployment, name: &'static str| {
+        deployment.fleet.wait_for_status(
             &format!("{name} alone holds"),
             Duration::from_secs(30),
             |status| status.vips.iter().all(|vip| vip.holder == name && vip.also_on.is_empty()),
         );
-        assert_eq!(running.fleet.nodes_with_vip(), Vec::<String>::new());
+        assert_eq!(deployment.fleet.nodes_with_vip(), Vec::<String>::new());
     };
-    named(&running, LVS_1.0);
-    let capture = running.fleet.lab.capture();
-    let _asking = ArpProber::start(running.fleet.client(), VIP, scaled(Duration::from_millis(20)));
-    eight_of_eight(&running, "before");
-    let (client, prober) = (running.start_client(), running.start_prober());
-    settle(&client);
+    wait_for_sole_holder(&deployment, LVS_1.0);
+    let capture = deployment.fleet.lab.capture();
+    let _arp_prober =
+        ArpProber::start(deployment.fleet.client(), VIP, scaled(Duration::from_millis(20)));
+    assert_both_servers_answer(&deployment, "before");
+    let (client, prober) = (deployment.start_client(), deployment.start_prober());
+    wait_for_ten_requests(&client);
 
-    let killed = running.fleet.kill(LVS_1.0);
-    let away = running.measure_failover(&prober, killed, LVS_2.0);
+    let killed_at = deployment.fleet.kill(LVS_1.0);
+    let failover_window = deployment.measure_failover(&prober, killed_at, LVS_2.0);
     pace::log_line(&format!(
         "killed: {:?} dark (profile {})",
-        away.outage.duration,
+        failover_window.outage.duration,
         pace::profile()
     ));
-    named(&running, LVS_2.0);
-    eight_of_eight(&running, "while the dual-role node holds and the other is down");
-    running.fleet.agent_mut(LVS_1.0).start();
-    running.fleet.wait_until_converged();
-    eight_of_eight(&running, "while the dual-role node holds and the other is back");
+    wait_for_sole_holder(&deployment, LVS_2.0);
+    assert_both_servers_answer(&deployment, "while the dual-role node holds and the other is down");
+    deployment.fleet.agent_mut(LVS_1.0).start();
+    deployment.fleet.wait_until_converged();
+    assert_both_servers_answer(&deployment, "while the dual-role node holds and the other is back");
 
-    let asked = Instant::now();
-    let _moved =
-        running.fleet.ctl.run(&["--timeout", "60s", "failover", "--to", LVS_1.0]).expect_success();
-    let back = running.measure_failover(&prober, asked, LVS_1.0);
-    named(&running, LVS_1.0);
-    running.wait_until_serving();
-    eight_of_eight(&running, "after");
-    settle(&client);
-    let lost = failures_outside_windows(&client.requests(), &[away, back]);
+    let requested_at = Instant::now();
+    let _moved = deployment
+        .fleet
+        .ctl
+        .run(&["--timeout", "60s", "failover", "--to", LVS_1.0])
+        .expect_success();
+    let failback_window = deployment.measure_failover(&prober, requested_at, LVS_1.0);
+    wait_for_sole_holder(&deployment, LVS_1.0);
+    deployment.wait_until_serving();
+    assert_both_servers_answer(&deployment, "after");
+    wait_for_ten_requests(&client);
+    let lost = failures_outside_windows(&client.requests(), &[failover_window, failback_window]);
     assert!(lost.is_empty(), "requests were lost while nothing was wrong: {lost:#?}");
     let answering: Vec<_> = capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [LVS_1.0, LVS_2.0, LVS_1.0], "who answers, in order");

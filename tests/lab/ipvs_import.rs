@@ -1,4 +1,4 @@
-//! A running keepalived's configuration, imported, asks for exactly what is in the kernel already.
+//! The imported configuration of a running keepalived yields exactly the IPVS table that is already in the kernel.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -21,8 +21,8 @@ use lvsmesh_tests::{Lab, eventually, scaled};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data");
 
-/// JSON in the core's own form.
-fn value(json: &serde_json::Value) -> Value {
+/// Converts JSON to the core crate's `Value`.
+fn json_to_value(json: &serde_json::Value) -> Value {
     use serde_json::Value as Json;
     match json {
         Json::Null => Value::Null,
@@ -31,15 +31,16 @@ fn value(json: &serde_json::Value) -> Value {
             Value::Integer(number.as_i64().expect("documents have whole numbers").into())
         }
         Json::String(text) => Value::Text(text.clone()),
-        Json::Array(items) => Value::List(items.iter().map(value).collect()),
-        Json::Object(entries) => {
-            Value::Map(entries.iter().map(|(key, item)| (key.clone(), value(item))).collect())
-        }
+        Json::Array(items) => Value::List(items.iter().map(json_to_value).collect()),
+        Json::Object(entries) => Value::Map(
+            entries.iter().map(|(key, item)| (key.clone(), json_to_value(item))).collect(),
+        ),
     }
 }
 
-/// The table that a fleet of one director wants under the document that `lvsctl import` makes, with these real servers down.
-fn wanted(arguments: &[&str], down: &[&str]) -> Table {
+/// Runs `lvsctl import` and returns the desired IPVS table of a one-director fleet with that document. The real servers
+/// in `down` are unhealthy.
+fn imported_table(arguments: &[&str], down: &[&str]) -> Table {
     let output = Command::new(binary_path("lvsctl"))
         .args(["import", "-o", "json"])
         .args(arguments)
@@ -47,22 +48,23 @@ fn wanted(arguments: &[&str], down: &[&str]) -> Table {
         .expect("lvsctl starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let json = serde_json::from_slice(&output.stdout).expect("a document in JSON");
-    let document = document::decode(&value(&json)).expect("a sound document");
-    let (address, none) = ([192, 168, 3, 101].into(), SocketAddr::from(([192, 168, 3, 101], 1)));
+    let document = document::decode(&json_to_value(&json)).expect("a sound document");
+    let (address, unused_endpoint) =
+        ([192, 168, 3, 101].into(), SocketAddr::from(([192, 168, 3, 101], 1)));
     let mut state = State::init(
         document.fleet.name.clone(),
         Candidate {
             name: LVS_1.0.to_owned(),
             roles: BTreeSet::from([Role::Director]),
             addresses: vec![address],
-            grpc: none,
-            lease: none,
+            grpc: unused_endpoint,
+            lease: unused_endpoint,
         },
     );
     let pool = document.pools[0].name.clone();
-    let changes = down.iter().map(|at| HealthChange {
+    let changes = down.iter().map(|server| HealthChange {
         pool: pool.clone(),
-        real_server: at.parse().expect("an address with a port"),
+        real_server: server.parse().expect("an address with a port"),
         fault: Some("refused".into()),
     });
     let apply = Apply {
@@ -78,8 +80,8 @@ fn wanted(arguments: &[&str], down: &[&str]) -> Table {
     plan_node(&state, NodeId(1), true).table
 }
 
-/// The table that the node's kernel has, read by the agents' own code.
-fn observed(node: &Node) -> Table {
+/// Reads the node's IPVS table with the agent's own code.
+fn observed_table(node: &Node) -> Table {
     node.namespace.run_inside(|| {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -99,8 +101,8 @@ fn ipvsadm(node: &Node, option: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// A configuration of the reference deployment, with a sorry server.
-fn configuration(directory: &Path, file: &str) -> PathBuf {
+/// Writes a keepalived configuration of the reference deployment with a sorry server added. Returns its path.
+fn write_configuration(directory: &Path, file: &str) -> PathBuf {
     let text = std::fs::read_to_string(Path::new(DATA).join(file)).expect("it is in the tree");
     let protocol = "    protocol TCP";
     assert_eq!(text.matches(protocol).count(), 1, "{text}");
@@ -118,7 +120,7 @@ fn a_running_keepalived_is_taken_over_without_a_change_to_ipvs() {
     let director = lab.node(LVS_1.0);
     let directory = lab.directory(LVS_1.0);
     let [master, backup] = ["keepalived-master.conf", "keepalived-backup.conf"]
-        .map(|file| configuration(&directory, file));
+        .map(|file| write_configuration(&directory, file));
     let mut command = Command::new("keepalived");
     command.args(["--dont-fork", "--log-console", "--log-detail", "--use-file"]).arg(&master);
     for (option, file) in [("--pid", "k"), ("--vrrp_pid", "v"), ("--checkers_pid", "c")] {
@@ -132,35 +134,39 @@ fn a_running_keepalived_is_taken_over_without_a_change_to_ipvs() {
         (listing.matches("Route   3").count() == 2).then_some(())
     });
 
-    let named = |name: &str, file: &Path| format!("{name}={}", file.display());
-    let (one, other) = (named(LVS_1.0, &master), named(LVS_2.0, &backup));
-    let files = ["keepalived", "--node", &one, "--node", &other];
-    let from_files = wanted(&files, &[]);
+    let node_argument = |name: &str, file: &Path| format!("{name}={}", file.display());
+    let (master_node, backup_node) =
+        (node_argument(LVS_1.0, &master), node_argument(LVS_2.0, &backup));
+    let import_arguments = ["keepalived", "--node", &master_node, "--node", &backup_node];
+    let from_files = imported_table(&import_arguments, &[]);
     let rules = directory.join("rules.txt");
     std::fs::write(&rules, ipvsadm(director, "-Sn")).expect("the lab's directory is writable");
     let rules = rules.to_string_lossy();
-    let from_rules = wanted(&["ipvsadm", "--vip-interface", "eth0", &rules], &[]);
-    is_there(director, &[("keepalived.conf", from_files), ("ipvsadm -Sn", from_rules)]);
+    let from_rules = imported_table(&["ipvsadm", "--vip-interface", "eth0", &rules], &[]);
+    assert_kernel_matches(
+        director,
+        &[("keepalived.conf", from_files), ("ipvsadm -Sn", from_rules)],
+    );
 
     drop(pages);
     eventually("keepalived has the sorry server alone", scaled(Duration::from_secs(60)), || {
         let listing = ipvsadm(director, "-Ln");
         (listing.contains("192.168.3.9:80") && listing.matches("->").count() == 2).then_some(())
     });
-    let sorry = wanted(&files, &["192.168.3.3:80", "192.168.3.102:80"]);
-    is_there(director, &[("without real servers", sorry)]);
+    let sorry = imported_table(&import_arguments, &["192.168.3.3:80", "192.168.3.102:80"]);
+    assert_kernel_matches(director, &[("without real servers", sorry)]);
     drop(keepalived);
 }
 
-/// Nothing would have to be done for any of these tables.
-fn is_there(director: &Node, tables: &[(&str, Table)]) {
-    let observed = Observed { table: Some(observed(director)), ..Observed::default() };
+/// Asserts that none of the desired `tables` requires a change to the director's kernel.
+fn assert_kernel_matches(director: &Node, tables: &[(&str, Table)]) {
+    let observed = Observed { table: Some(observed_table(director)), ..Observed::default() };
     for (source, table) in tables {
         let table = table.clone();
         let plan = NodePlan { table, ..NodePlan::default() };
-        let found = diff(&observed, &plan, &Owned::default());
-        assert_eq!(found.ops, [], "{source}");
-        assert_eq!(found.foreign, BTreeSet::new(), "{source}");
-        assert_eq!(found.record.services.len(), 1, "{source}: the service is adopted");
+        let difference = diff(&observed, &plan, &Owned::default());
+        assert_eq!(difference.ops, [], "{source}");
+        assert_eq!(difference.foreign, BTreeSet::new(), "{source}");
+        assert_eq!(difference.record.services.len(), 1, "{source}: the service is adopted");
     }
 }

@@ -1,4 +1,5 @@
-//! The commonest keepalived file of all, one instance with several VIPs and a virtual server on each, gives way to a fleet as one VIP group.
+//! A fleet takes over the most common keepalived setup as one VIP group: one instance with several VIPs and a virtual
+//! server on each.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -23,7 +24,7 @@ const VIPS: [Ipv4Addr; 3] = [
     Ipv4Addr::new(192, 168, 3, 112),
 ];
 
-fn configuration(state: &str, priority: u8) -> String {
+fn keepalived_configuration(state: &str, priority: u8) -> String {
     let [one, two, three] = VIPS;
     let instance = format!(
         "vrrp_instance SHOP {{
@@ -45,7 +46,7 @@ fn configuration(state: &str, priority: u8) -> String {
 "
     );
     let server = |vip: Ipv4Addr| {
-        // One that is like no other is a service of its own, on its own address.
+        // A virtual server with different settings becomes a separate service on its own address.
         let persistence = if vip == three { "    persistence_timeout 10\n" } else { "" };
         format!(
             "virtual_server {vip} 80 {{
@@ -66,8 +67,8 @@ fn configuration(state: &str, priority: u8) -> String {
     VIPS.map(server).into_iter().fold(instance, |text, server| text + &server)
 }
 
-/// Starts keepalived as a whole, IPVS included; returns its file, too.
-fn keepalived(lab: &Lab, name: &str, configuration: &str) -> (Process, PathBuf) {
+/// Starts keepalived with both VRRP and IPVS. Returns the process and the path of its configuration.
+fn start_keepalived(lab: &Lab, name: &str, configuration: &str) -> (Process, PathBuf) {
     let directory = lab.directory(name);
     let file = directory.join("keepalived.conf");
     std::fs::write(&file, configuration).expect("the lab's directory is writable");
@@ -82,10 +83,10 @@ fn keepalived(lab: &Lab, name: &str, configuration: &str) -> (Process, PathBuf) 
     (process, file)
 }
 
-/// Every VIP has the page.
-fn served(fleet: &Fleet, when: &str) {
+/// Waits until every VIP serves the page.
+fn wait_until_all_vips_serve(fleet: &Fleet, phase: &str) {
     for vip in VIPS {
-        eventually(&format!("{vip} has the page {when}"), Duration::from_secs(60), || {
+        eventually(&format!("{vip} has the page {phase}"), Duration::from_secs(60), || {
             let page = || fetch(SocketAddr::from((vip, 80)), http_timeout()).ok();
             fleet.client().namespace.run_inside(page).filter(|page| page == RS_1.0)
         });
@@ -93,31 +94,33 @@ fn served(fleet: &Fleet, when: &str) {
 }
 
 #[test]
-fn an_instance_with_three_vips_is_imported_beside_the_running_pair_and_taken_over() {
+fn running_instance_with_three_vips_is_imported_and_taken_over() {
     Lab::require_ipvs();
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2]);
-    // On a starved machine both keepalived answer at times, which is not the fleet's doing.
+    // On a CPU-starved machine both keepalived processes sometimes answer, which is not the fleet's fault.
     let lab = lab.tolerating(&[OLD_1.0, OLD_2.0]);
     let fleet = Fleet::start_on(lab, &Options::default());
     let _pages = WebServer::start(fleet.lab.node(RS_1.0), 80);
-    let (mut master, one) = keepalived(&fleet.lab, OLD_1.0, &configuration("MASTER", 150));
-    let (mut backup, other) = keepalived(&fleet.lab, OLD_2.0, &configuration("BACKUP", 100));
+    let (mut master, master_file) =
+        start_keepalived(&fleet.lab, OLD_1.0, &keepalived_configuration("MASTER", 150));
+    let (mut backup, backup_file) =
+        start_keepalived(&fleet.lab, OLD_2.0, &keepalived_configuration("BACKUP", 100));
 
-    // An instance that has not begun to announce its VIPs leaves them to the fleet.
+    // The fleet would claim the VIPs of an instance that has not started announcing them.
     eventually("the pair holds its VIPs", Duration::from_secs(60), || {
         master.output().contains("Entering MASTER STATE").then_some(())
     });
 
-    let node = |name: &str, file: &PathBuf| format!("{name}={}", file.display());
+    let node_argument = |name: &str, file: &PathBuf| format!("{name}={}", file.display());
     let imported = fleet.ctl.run(&[
         "import",
         "keepalived",
         "--fleet",
         FLEET,
         "--node",
-        &node(LVS_1.0, &one),
+        &node_argument(LVS_1.0, &master_file),
         "--node",
-        &node(LVS_2.0, &other),
+        &node_argument(LVS_2.0, &backup_file),
     ]);
     let document = imported.expect_success();
     let _applied = fleet.ctl.apply(&document, &[]).expect_success();
@@ -128,20 +131,24 @@ fn an_instance_with_three_vips_is_imported_beside_the_running_pair_and_taken_ove
     let [group] = status.vips.as_slice() else { panic!("not one VIP group:\n{document}") };
     assert_eq!(status.services.len(), 2, "{document}");
     // The pair still forwards, now to a real server that the fleet has set up.
-    served(&fleet, "from the pair");
+    wait_until_all_vips_serve(&fleet, "from the pair");
 
     let capture = fleet.lab.capture();
-    let _asking = VIPS.map(|vip| ArpProber::start(fleet.client(), vip, Duration::from_millis(20)));
+    let _arp_probers =
+        VIPS.map(|vip| ArpProber::start(fleet.client(), vip, Duration::from_millis(20)));
     let _taken = fleet.ctl.run(&["vip", "take", &group.name]).expect_success();
     eventually("a node of the fleet answers for each VIP", Duration::from_secs(60), || {
-        served(&fleet, "from the fleet or the pair");
-        let by_fleet = |vip: &Ipv4Addr| {
-            capture.responder_runs(*vip).last().is_some_and(|(node, _)| node.starts_with("lvs-"))
+        wait_until_all_vips_serve(&fleet, "from the fleet or the pair");
+        let is_answered_by_fleet = |vip: &Ipv4Addr| {
+            capture
+                .responder_runs(*vip)
+                .last()
+                .is_some_and(|(node_argument, _)| node_argument.starts_with("lvs-"))
         };
-        VIPS.iter().all(by_fleet).then_some(())
+        VIPS.iter().all(is_answered_by_fleet).then_some(())
     });
     for old in [&mut backup, &mut master] {
         old.stop_with(Signal::SIGTERM);
     }
-    served(&fleet, "from the fleet");
+    wait_until_all_vips_serve(&fleet, "from the fleet");
 }

@@ -1,4 +1,5 @@
-//! A new user's first tasks, done as the manual says: set up a service, find out why its VIP is unreachable, and replace a dead director.
+//! Follows the manual through a new user's first tasks: set up a service, diagnose an unreachable VIP, and replace a
+//! dead director.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,26 +10,27 @@ use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{Lab, eventually, pace};
 
-use crate::markdown::{blocks, section};
+use crate::markdown::{fenced_blocks, section};
 
 const INSTALL: &str = include_str!("../../docs/install.md");
 const RECOVERY: &str = include_str!("../../docs/recovery.md");
-const SPAN: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 fn first_block(page: &str, heading: &str, language: &str) -> String {
-    blocks(section(page, heading).expect("the page has that section"), Some(language)).remove(0)
+    fenced_blocks(section(page, heading).expect("the page has that section"), Some(language))
+        .remove(0)
 }
 
 /// Waits until a command on that machine exits with `code` and prints `expected`.
-fn shows(site: &Site, machine: &str, command: &str, code: i32, expected: &str) {
-    let mut last = String::new();
-    let seen = pace::poll_until(SPAN, || {
+fn wait_for_command_output(site: &Site, machine: &str, command: &str, code: i32, expected: &str) {
+    let mut last_output = String::new();
+    let matched = pace::poll_until(TIMEOUT, || {
         let output = site.machine(machine).run(&format!("{command} 2>&1"));
-        last = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.code() == Some(code) && last.contains(expected)).then_some(())
+        last_output = String::from_utf8_lossy(&output.stdout).into_owned();
+        (output.status.code() == Some(code) && last_output.contains(expected)).then_some(())
     });
-    pace::log_line(&format!("$ {command}\n{last}"));
-    assert!(seen.is_some(), "`{command}` did not exit with {code} and print {expected:?}");
+    pace::log_line(&format!("$ {command}\n{last_output}"));
+    assert!(matched.is_some(), "`{command}` did not exit with {code} and print {expected:?}");
 }
 
 fn is_served(site: &Site) -> bool {
@@ -36,7 +38,7 @@ fn is_served(site: &Site) -> bool {
 }
 
 #[test]
-fn a_service_is_set_up_diagnosed_and_repaired_as_the_manual_says() {
+fn manual_steps_set_up_diagnose_and_repair_a_service() {
     Lab::require_ipvs();
     let site = Site::boot(Path::new("/"));
     site.run_commands("apt install ./lvsmesh_*.deb # on lvs-1, lvs-2 and rs-1");
@@ -45,26 +47,26 @@ fn a_service_is_set_up_diagnosed_and_repaired_as_the_manual_says() {
     std::fs::write(site.machine(LVS_1.0).host_path("/root/shop.yaml"), document)
         .expect("there is room");
     site.follow_instructions(&first_block(INSTALL, "## Create a service", "sh"));
-    shows(&site, LVS_1.0, "lvsctl status", 0, "serving");
+    wait_for_command_output(&site, LVS_1.0, "lvsctl status", 0, "serving");
 
     let real_server = site.machine(RS_1.0);
     real_server.run_ok("ip rule add ipproto tcp sport 80 blackhole");
     assert!(!is_served(&site));
-    shows(&site, LVS_1.0, "lvsctl status", 3, "health check failed");
-    shows(&site, LVS_1.0, "lvsctl explain http", 0, "> check");
+    wait_for_command_output(&site, LVS_1.0, "lvsctl status", 3, "health check failed");
+    wait_for_command_output(&site, LVS_1.0, "lvsctl explain http", 0, "> check");
     real_server.run_ok("ip rule del ipproto tcp sport 80 blackhole");
 
     // The second director comes back with an empty disk.
     let dead = site.machine(LVS_2.0);
     dead.run_ok("systemctl stop lvs-agent; rm -r /var/lib/lvsmesh/*");
-    shows(&site, LVS_1.0, "lvsctl status", 3, "lvs-2");
+    wait_for_command_output(&site, LVS_1.0, "lvsctl status", 3, "lvs-2");
     let steps = first_block(RECOVERY, "## Replace a dead director", "sh");
     let [token, _, start, _] = steps.lines().collect::<Vec<_>>()[..] else { panic!("{steps}") };
-    let printed = site.machine(LVS_1.0).run_ok(token);
-    let join = printed.lines().find(|line| line.contains("lvs-agent join"));
+    let output = site.machine(LVS_1.0).run_ok(token);
+    let join = output.lines().find(|line| line.contains("lvs-agent join"));
     dead.run_ok(join.expect("it prints the join command"));
     dead.run_ok(start);
-    shows(&site, LVS_1.0, "lvsctl failover --to lvs-2", 0, "lvs-2");
-    shows(&site, LVS_2.0, "lvsctl status", 0, "serving");
-    eventually("the new director serves", SPAN, || is_served(&site).then_some(()));
+    wait_for_command_output(&site, LVS_1.0, "lvsctl failover --to lvs-2", 0, "lvs-2");
+    wait_for_command_output(&site, LVS_2.0, "lvsctl status", 0, "serving");
+    eventually("the new director serves", TIMEOUT, || is_served(&site).then_some(()));
 }

@@ -1,8 +1,10 @@
-//! Every way of forwarding, with every scheduler that this kernel has, carries real connections to the servers that the scheduler promises.
+//! Every forwarding method, with every scheduler that the kernel has, distributes real connections as that scheduler
+//! should.
 //!
-//! Four machines on one network: a client, a director, two real servers. The plans are those that agents would carry out ([`place`], `diff`,
-//! the kernel crate); there are no agents, because starting a fleet for each combination would take hours on an emulated machine. That the
-//! client is on the real servers' own network makes translation as hard as it can be: without its policy rules they would answer directly.
+//! The lab has a client, a director and two real servers on one network. The tests apply the agents' plans directly
+//! ([`place`], `diff` and the kernel crate), because starting a fleet for each combination would take hours on an
+//! emulated machine. The shared network is the hardest case for NAT: without policy routing rules, the real servers
+//! would reply to the client directly.
 
 mod both_roles;
 mod marked;
@@ -12,39 +14,39 @@ use std::collections::BTreeSet;
 
 use lvsmesh_core::model::{Encapsulation, Forwarding, Scheduler, TunnelChecksum};
 use lvsmesh_tests::Lab;
-use site::{Site, Way};
+use site::{ForwardingVariant, Site};
 
-/// What a scheduler promises about two servers of equal weight, or of weights 1 and 3.
+/// A scheduler's expected distribution of connections over two servers with equal weights, or weights 1 and 3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Promise {
-    /// One after the other.
+enum Distribution {
+    /// Connections alternate between the servers.
     Alternate,
-    /// By weight, 1 to 3, exactly.
+    /// Connections are split exactly by weight, 1 to 3.
     Proportion,
     /// Open connections are spread evenly.
     Spread,
     /// One client and one VIP stay with one server.
     Same,
-    /// The one of the highest weight gets all.
+    /// The server with the highest weight gets all connections.
     Highest,
-    /// The one of the highest weight, and when it has as many open connections as that, the other.
+    /// The server with the highest weight gets connections until its open connections exceed its weight.
     Overflow,
 }
 
-fn promise(scheduler: Scheduler) -> Promise {
+fn expected_distribution(scheduler: Scheduler) -> Distribution {
     match scheduler {
-        Scheduler::Rr => Promise::Alternate,
-        Scheduler::Wrr => Promise::Proportion,
-        Scheduler::Lc | Scheduler::Wlc | Scheduler::Sed | Scheduler::Nq => Promise::Spread,
+        Scheduler::Rr => Distribution::Alternate,
+        Scheduler::Wrr => Distribution::Proportion,
+        Scheduler::Lc | Scheduler::Wlc | Scheduler::Sed | Scheduler::Nq => Distribution::Spread,
         Scheduler::Dh | Scheduler::Sh | Scheduler::Mh | Scheduler::Lblc | Scheduler::Lblcr => {
-            Promise::Same
+            Distribution::Same
         }
-        Scheduler::Fo => Promise::Highest,
-        Scheduler::Ovf => Promise::Overflow,
+        Scheduler::Fo => Distribution::Highest,
+        Scheduler::Ovf => Distribution::Overflow,
     }
 }
 
-impl Promise {
+impl Distribution {
     const fn weights(self) -> [u32; 2] {
         match self {
             Self::Alternate | Self::Spread | Self::Same => [1, 1],
@@ -52,82 +54,85 @@ impl Promise {
         }
     }
 
-    /// How many connections are made, and whether all stay open until the last is.
-    const fn connections(self) -> (usize, bool) {
+    /// Returns the number of connections to make, and whether they all stay open until the last one is made.
+    const fn connection_pattern(self) -> (usize, bool) {
         match self {
             Self::Alternate | Self::Same | Self::Highest => (4, false),
             Self::Proportion => (8, false),
             Self::Spread => (4, true),
-            // Four on the one of weight 3, which takes a connection while it has at most three, and one on the other.
+            // Four go to the server with weight 3, which accepts a connection while it has at most three. One goes to
+            // the other.
             Self::Overflow => (5, true),
         }
     }
 
-    /// Checks who answered, by the server's number.
-    fn holds(self, answers: &[usize]) -> bool {
-        let of = |server| answers.iter().filter(|answer| **answer == server).count();
+    /// Whether `answers`, the index of the responding server for each connection, fits this distribution.
+    fn matches_answers(self, answers: &[usize]) -> bool {
+        let count_of = |server| answers.iter().filter(|answer| **answer == server).count();
         match self {
             Self::Alternate => answers.windows(2).all(|pair| pair[0] != pair[1]),
-            Self::Proportion => (of(0), of(1)) == (2, 6),
-            Self::Spread => of(0) == of(1),
+            Self::Proportion => (count_of(0), count_of(1)) == (2, 6),
+            Self::Spread => count_of(0) == count_of(1),
             Self::Same => answers.windows(2).all(|pair| pair[0] == pair[1]),
-            Self::Highest => of(1) == answers.len(),
+            Self::Highest => count_of(1) == answers.len(),
             Self::Overflow => answers.starts_with(&[1, 1, 1]) && answers.last() == Some(&0),
         }
     }
 }
 
-/// Runs all schedulers that the kernel has over one way of forwarding.
-fn combinations(way: Way) {
-    schedulers(way, |_| true);
+fn test_all_schedulers(variant: ForwardingVariant) {
+    test_schedulers(variant, |_| true);
 }
 
-/// Runs those of the kernel's schedulers that are `wanted` over one way of forwarding.
-fn schedulers(way: Way, wanted: fn(Scheduler) -> bool) {
+/// Tests one forwarding variant with each of the kernel's schedulers that passes `filter`.
+fn test_schedulers(variant: ForwardingVariant, filter: fn(Scheduler) -> bool) {
     Lab::require_ipvs();
-    let mut site = Site::new(way);
-    let mut offered = site.schedulers();
-    offered.retain(|scheduler| wanted(*scheduler));
-    assert!(offered.contains(&Scheduler::Rr), "the kernel has no scheduler at all: {offered:?}");
+    let mut site = Site::new(variant);
+    let mut available = site.available_schedulers();
+    available.retain(|scheduler| filter(*scheduler));
+    assert!(
+        available.contains(&Scheduler::Rr),
+        "the kernel has no scheduler at all: {available:?}"
+    );
     let before = site.observe_all();
-    let mut ran = Vec::new();
-    for &scheduler in &offered {
-        let promise = promise(scheduler);
-        site.apply(scheduler, promise.weights());
-        let (count, open) = promise.connections();
-        let answers = site.answers(count, open).unwrap_or_else(|error| {
-            let counters = site.counters();
-            panic!("{} with {}: {error}\n{counters}", way.name(), scheduler.name());
+    let mut tested = Vec::new();
+    for &scheduler in &available {
+        let distribution = expected_distribution(scheduler);
+        site.deploy_service(scheduler, distribution.weights());
+        let (count, keep_open) = distribution.connection_pattern();
+        let answers = site.connect_repeatedly(count, keep_open).unwrap_or_else(|error| {
+            let counters = site.packet_counters();
+            panic!("{} with {}: {error}\n{counters}", variant.name(), scheduler.name());
         });
         assert!(
-            promise.holds(&answers),
-            "{} with {}: {promise:?} is promised, the servers that answered are {answers:?}",
-            way.name(),
+            distribution.matches_answers(&answers),
+            "{} with {}: {distribution:?} is promised, the servers that answered are {answers:?}",
+            variant.name(),
             scheduler.name()
         );
         lvsmesh_tests::pace::log_line(&format!(
             "combination {} {}: ok",
-            way.name(),
+            variant.name(),
             scheduler.name()
         ));
-        ran.push(scheduler);
+        tested.push(scheduler);
     }
     site.probe_through_the_vip();
-    assert_eq!(ran, offered, "{}: every scheduler had its turn", way.name());
-    site.leave();
-    assert_eq!(site.observe_all(), before, "{}: the machines are as they were", way.name());
+    assert_eq!(tested, available, "{}: every scheduler had its turn", variant.name());
+    site.tear_down();
+    assert_eq!(site.observe_all(), before, "{}: the machines are as they were", variant.name());
 }
 
-/// Two tests for each way, one for each way to attach VIPs; the list of them is compared with the model's below. How packets get to the director
-/// has no part in which server it chooses, so all schedulers have their turn with one way to attach alone.
+/// Defines two tests for each forwarding variant, one for each attach mode, and a list of the variants for comparison
+/// with the model. The attach mode does not affect scheduling, so only one mode runs all schedulers.
 macro_rules! ways {
     ($($test:ident: $mode:ident $vip:literal over $real:literal;)*) => {
         $(#[test]
         fn $test() {
-            combinations(Way::new(stringify!($mode), $vip == 6, $real == 6));
+            test_all_schedulers(Way::new(stringify!($mode), $vip == 6, $real == 6));
         })*
 
-        /// The holder's agent answers for VIPs that every director has on `lo`.
+        /// With `attach: responder`: every director has the VIPs on `lo`, and the holder's agent answers ARP for them.
         mod answered {
             use super::{Scheduler, Way, schedulers};
 
@@ -161,44 +166,45 @@ ways! {
     gre_v4_in_v6: gre 4 over 6;
 }
 
-/// Linux ignores a redirect while the program is in a call on its socket. Without delay on the network, only an idle connection gets one at another time.
+/// Linux ignores a redirect while the application is in a system call on the socket. On a network without delay, only
+/// an idle connection receives one at another time.
 #[test]
-fn ipv6_redirects_do_not_lead_answers_past_the_director() {
+fn ipv6_redirects_do_not_make_nat_replies_bypass_the_director() {
     Lab::require_ipvs();
-    let mut site = Site::new(Way::new("nat", true, true));
+    let mut site = Site::new(ForwardingVariant::new("nat", true, true));
     let before = site.observe_all();
-    site.apply(Scheduler::Rr, [1, 1]);
-    site.idle().expect("the first connection is answered");
-    assert!(site.counters().contains("Icmp6InRedirects"), "a real server got a redirect");
-    let answers = site.answers(2, false).expect("later connections are answered, too");
-    assert!(Promise::Alternate.holds(&answers), "{answers:?}");
-    site.leave();
+    site.deploy_service(Scheduler::Rr, [1, 1]);
+    site.idle_until_keepalive().expect("the first connection is answered");
+    assert!(site.packet_counters().contains("Icmp6InRedirects"), "a real server got a redirect");
+    let answers = site.connect_repeatedly(2, false).expect("later connections are answered, too");
+    assert!(Distribution::Alternate.matches_answers(&answers), "{answers:?}");
+    site.tear_down();
     assert_eq!(site.observe_all(), before, "the machines are as they were");
 }
 
-/// Everything that the document can ask for is among the ways: each mode and encapsulation with each IP version, and through tunnels, where the
-/// kernel allows it, one IP version in the other.
+/// The tested variants cover everything that a document can configure: each mode and encapsulation with each IP
+/// version, and mixed IP versions for tunnels, where the kernel allows them.
 #[test]
-fn no_way_of_forwarding_is_left_out() {
+fn every_forwarding_variant_is_tested() {
     let mut expected = BTreeSet::new();
     for mode in Forwarding::WORDS {
         let names: &[&str] = if mode == "tunnel" { &Encapsulation::WORDS } else { &[mode] };
         for &name in names {
-            for vip in [false, true] {
-                for real in [false, true] {
-                    if vip == real || mode == "tunnel" {
-                        expected.insert((name, vip, real));
+            for vip_ipv6 in [false, true] {
+                for real_ipv6 in [false, true] {
+                    if vip_ipv6 == real_ipv6 || mode == "tunnel" {
+                        expected.insert((name, vip_ipv6, real_ipv6));
                     }
                 }
             }
         }
     }
-    let have: BTreeSet<_> = WAYS.iter().copied().collect();
-    assert_eq!(have, expected);
-    assert_eq!(have.len(), WAYS.len(), "each once");
-    for (name, vip, real) in WAYS {
-        // Each is what its name says.
-        match Way::new(name, *vip, *real).forwarding() {
+    let tested: BTreeSet<_> = WAYS.iter().copied().collect();
+    assert_eq!(tested, expected);
+    assert_eq!(tested.len(), WAYS.len(), "each once");
+    for (name, vip_ipv6, real_ipv6) in WAYS {
+        // Each name maps to the matching forwarding method.
+        match ForwardingVariant::new(name, *vip_ipv6, *real_ipv6).forwarding() {
             Forwarding::Dr => assert_eq!(*name, "dr"),
             Forwarding::Nat => assert_eq!(*name, "nat"),
             Forwarding::Tunnel(encapsulation) => assert_eq!(*name, encapsulation.name()),
@@ -206,7 +212,8 @@ fn no_way_of_forwarding_is_left_out() {
     }
 }
 
-/// IPv6 packets in UDP need a checksum; over IPv4 none is asked for, so that both are seen.
-const fn checksum(outer_ipv6: bool) -> TunnelChecksum {
+/// Returns the tunnel checksum setting. UDP over IPv6 needs a checksum; IPv4 uses none, so that both settings are
+/// tested.
+const fn tunnel_checksum(outer_ipv6: bool) -> TunnelChecksum {
     if outer_ipv6 { TunnelChecksum::Csum } else { TunnelChecksum::None }
 }

@@ -1,4 +1,5 @@
-//! The verdict and `lvsctl probe` against what clients get, with the classic LVS mistakes and without them.
+//! Compares the service verdict and `lvsctl probe` with what clients get, with and without classic LVS
+//! misconfigurations.
 
 mod scene;
 
@@ -7,15 +8,16 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::{eventually, pace};
-use scene::{Case, Scene};
+use scene::{Case, PathTestbed};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const TUNNEL: &str = "forwarding: tunnel";
 const NAT: &str = "forwarding: nat";
 
-/// The scripts use the functions of [`scene`]. Parts of a name choose the machines, as [`Case`] describes.
+/// Misconfigurations as (case, hop expected to fail, repair script). The scripts use the shell functions of [`scene`].
+/// Parts of a case's name select its machines, as described at [`Case`].
 #[rustfmt::skip]
-const MISTAKES: [(Case, &str, &str); 18] = [
+const MISCONFIGURATIONS: [(Case, &str, &str); 18] = [
     (Case("no-vip", "", ""), "real-server", "vip"),
     (Case("no-vip-v6", "", ""), "real-server", "vip"),
     (Case("firewall", "", "vip; drop input ip daddr $VIP"), "real-server", "allow"),
@@ -40,26 +42,26 @@ const MISTAKES: [(Case, &str, &str); 18] = [
 ];
 
 #[test]
-fn classic_mistakes_are_reported_with_their_hop_until_they_are_repaired() {
-    let scene = Scene::start(&MISTAKES.map(|(case, ..)| case));
-    let broken: BTreeSet<String> = MISTAKES
+fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
+    let scene = PathTestbed::start(&MISCONFIGURATIONS.map(|(case, ..)| case));
+    let broken: BTreeSet<String> = MISCONFIGURATIONS
         .iter()
         .filter(|(_, hop, _)| !hop.is_empty())
         .map(|(case, ..)| case.0.to_owned())
         .collect();
-    let began = Instant::now();
-    while scene.not_serving() != broken {
-        assert_eq!(scene.failing_clients(), broken);
-        assert!(began.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
+    let started_at = Instant::now();
+    while scene.services_not_serving() != broken {
+        assert_eq!(scene.unreachable_services(), broken);
+        assert!(started_at.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
     }
     pace::log_line(&format!(
         "all reported after {:?}\n{}",
-        began.elapsed(),
+        started_at.elapsed(),
         scene.lvsctl("probe no-vip").out
     ));
     assert_eq!(scene.lvsctl("status").code, 3);
-    for (Case(name, ..), hop, _) in MISTAKES {
-        assert_eq!(scene.failing_clients(), broken);
+    for (Case(name, ..), hop, _) in MISCONFIGURATIONS {
+        assert_eq!(scene.unreachable_services(), broken);
         let run = scene.lvsctl(&format!("probe {name} -o json"));
         let expected = if hop.is_empty() { 0 } else { 3 };
         assert!(
@@ -83,27 +85,29 @@ fn classic_mistakes_are_reported_with_their_hop_until_they_are_repaired() {
         "nothing acts on it"
     );
 
-    let recovers_except = |left: &[&str]| {
-        let began = Instant::now();
-        while scene.failing_clients().iter().ne(left) || scene.not_serving().iter().ne(left) {
+    let wait_for_recovery_except = |still_failing: &[&str]| {
+        let started_at = Instant::now();
+        while scene.unreachable_services().iter().ne(still_failing)
+            || scene.services_not_serving().iter().ne(still_failing)
+        {
             assert!(
-                began.elapsed() < MINUTE,
+                started_at.elapsed() < MINUTE,
                 "{:?}\n{}",
-                scene.failing_clients(),
+                scene.unreachable_services(),
                 scene.lvsctl("status").out
             );
         }
     };
     let (director, others): (Vec<_>, Vec<_>) =
-        MISTAKES.into_iter().partition(|(_, hop, _)| *hop == "director");
+        MISCONFIGURATIONS.into_iter().partition(|(_, hop, _)| *hop == "director");
     others.iter().for_each(|(case, _, repair)| scene.repair(*case, repair));
-    recovers_except(&["input"]);
+    wait_for_recovery_except(&["input"]);
     let (status, wait) =
         (scene.lvsctl("status"), scene.lvsctl("service set nat scheduler=rr --yes --wait ready"));
     assert!(status.code == 0 && status.out.contains("probes fail"), "{status:?}");
     assert!(wait.code == 0 && wait.err.contains("warning: service input"), "{wait:?}");
     director.iter().for_each(|(case, _, repair)| scene.repair(*case, repair));
-    recovers_except(&[]);
+    wait_for_recovery_except(&[]);
     eventually("each fault has its two events", Duration::from_secs(10), || {
         let events = scene.lvsctl("events -n 0 -o json").out;
         (["path-failed", "path-recovered"].map(|kind| events.matches(kind).count()) == [16; 2])
@@ -114,14 +118,14 @@ fn classic_mistakes_are_reported_with_their_hop_until_they_are_repaired() {
 #[test]
 fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
     let case = Case("busy", "", "vip");
-    let scene = Scene::start(&[case]);
+    let scene = PathTestbed::start(&[case]);
     let _established = scene.connect(case, 6000);
     scene.fleet.lab.run_on(LVS_1.0, "test $(wc -l </proc/net/ip_vs_conn) -gt 4200");
     scene.repair(case, "lvs-1: drop input ip daddr $VIP tcp dport $PORT");
-    let began = Instant::now();
-    while scene.not_serving().is_empty() {
-        assert!(scene.failing_clients().contains(case.0));
-        assert!(began.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
+    let started_at = Instant::now();
+    while scene.services_not_serving().is_empty() {
+        assert!(scene.unreachable_services().contains(case.0));
+        assert!(started_at.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
     }
     assert!(scene.lvsctl("status").out.contains("probes fail"));
 }
@@ -129,29 +133,29 @@ fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
 #[test]
 fn failing_clients_are_reported_without_a_quorum() {
     let case = Case("web", "", "vip");
-    let mut scene = Scene::start(&[case]);
+    let mut scene = PathTestbed::start(&[case]);
     let _set = scene.lvsctl("fleet set no_quorum=sticky --yes --wait").expect_success();
     for name in [LVS_2.0, RS_1.0] {
         scene.fleet.kill(name);
     }
     for (script, fails) in [("drop input ip daddr $VIP", true), ("allow", false)] {
         scene.repair(case, script);
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let (clients, status) = (scene.failing_clients(), scene.lvsctl("status"));
+            let (clients, status) = (scene.unreachable_services(), scene.lvsctl("status"));
             if [clients.contains(case.0), status.out.contains("new connections do not complete")]
                 == [fails; 2]
             {
                 break;
             }
-            assert!(began.elapsed() < MINUTE, "{clients:?} {status:?}");
+            assert!(started_at.elapsed() < MINUTE, "{clients:?} {status:?}");
         }
     }
 }
 
 #[test]
 fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
-    let scene = Scene::start(&[
+    let scene = PathTestbed::start(&[
         Case("dr", "", "vip"),
         Case("dr-v6", "", "vip"),
         Case("dr-mark", "", "vip"),
@@ -171,25 +175,26 @@ fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
     ]);
     for next in [LVS_2.0, LVS_1.0] {
         pace::assert_no_fault_for("all are served", Duration::from_secs(40), || {
-            let bad = [scene.failing_clients(), scene.not_serving()];
-            bad.iter()
+            let failing = [scene.unreachable_services(), scene.services_not_serving()];
+            failing
+                .iter()
                 .any(|it| !it.is_empty())
-                .then(|| format!("{bad:?}\n{}", scene.lvsctl("status").out))
+                .then(|| format!("{failing:?}\n{}", scene.lvsctl("status").out))
         });
         for name in ["guarded", "fenced", "idle-agent", "dr-director"] {
-            scene.failing_clients();
+            scene.unreachable_services();
             let table = scene.lvsctl(&format!("probe {name}")).expect_success();
             assert!(!table.contains("unknown"), "{table}");
         }
-        // Only probes have templates there.
+        // Only probes have persistence templates on that real server.
         let _drained =
             scene.lvsctl(&format!("drain {} --wait --deadline 20s", RS_1.0)).expect_success();
         let _undrained = scene.lvsctl(&format!("undrain {}", RS_1.0)).expect_success();
         let _moved = scene.lvsctl(&format!("failover --to {next}")).expect_success();
         assert!(
-            (0..5).any(|_| scene.failing_clients().is_empty()),
+            (0..5).any(|_| scene.unreachable_services().is_empty()),
             "{:?}",
-            scene.failing_clients()
+            scene.unreachable_services()
         );
     }
     let events = scene.lvsctl("events -n 0 -o json").expect_success();

@@ -1,4 +1,5 @@
-//! The README's commands on three machines that have only the package give a page. `tests/netns/releases/readme.rs` has more about them.
+//! The README's commands serve a page on three machines that have only the package. `tests/netns/releases/readme.rs`
+//! tests them in more detail.
 
 use std::path::Path;
 
@@ -8,11 +9,14 @@ use lvsmesh_tests::site::Site;
 use crate::markdown;
 
 #[test]
-fn a_fleet_that_is_installed_as_the_readme_says_serves_a_page() {
+fn fleet_installed_with_readme_commands_serves_a_page() {
     Lab::require_ipvs();
     let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
     let readme = std::fs::read_to_string(readme).expect("the tests are in the tree");
-    let part = markdown::section(&readme, "## Install and run").expect("it says how to install");
-    let [commands] = &markdown::blocks(part, Some("sh"))[..] else { panic!("not one block") };
+    let install_section =
+        markdown::section(&readme, "## Install and run").expect("it says how to install");
+    let [commands] = &markdown::fenced_blocks(install_section, Some("sh"))[..] else {
+        panic!("not one block")
+    };
     Site::boot(Path::new("/")).follow_instructions(commands);
 }

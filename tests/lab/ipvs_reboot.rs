@@ -1,4 +1,4 @@
-//! Real servers are drained, rebooted and lost behind two directors that serve nothing themselves, while the VIPs move.
+//! Real servers are drained, rebooted and lost behind two dedicated directors, while the VIPs move.
 
 use std::iter::repeat_with;
 use std::net::TcpStream;
@@ -16,8 +16,8 @@ use nix::sys::signal::Signal;
 /// A real server without an agent.
 const RS_2: (&str, std::net::Ipv4Addr) = ("rs-2", std::net::Ipv4Addr::new(192, 168, 3, 4));
 
-/// What the check below takes at most to notice that nobody answers.
-const BOUND: Duration = Duration::from_millis(2700);
+/// Maximum time for the document's health check to detect an unresponsive real server.
+const MAX_DETECTION_TIME: Duration = Duration::from_millis(2700);
 
 fn document() -> Document {
     let pools_and_services = format!(
@@ -33,55 +33,53 @@ services:
     Document { pools_and_services, ..Document::vip_only() }
 }
 
-/// What the agent does elsewhere.
-fn set_up(lab: &Lab) {
-    let all = "/proc/sys/net/ipv4/conf/all";
+/// Configures the VIP and the ARP settings on the agentless real server, as an agent would.
+fn configure_agentless_server(lab: &Lab) {
+    let conf_dir = "/proc/sys/net/ipv4/conf/all";
     let script = format!(
-        "echo 1 >{all}/arp_ignore; echo 2 >{all}/arp_announce; ip address add {VIP}/32 dev lo"
+        "echo 1 >{conf_dir}/arp_ignore; echo 2 >{conf_dir}/arp_announce; ip address add {VIP}/32 dev lo"
     );
     let mut command = Command::new("sh");
     command.args(["-ec", &script]);
-    let done = lab.node(RS_2.0).namespace.run_inside(|| command.status()).expect("sh can be run");
-    assert!(done.success());
+    let status = lab.node(RS_2.0).namespace.run_inside(|| command.status()).expect("sh can be run");
+    assert!(status.success());
 }
 
-/// Waits until the last pages came from these alone.
-fn served(client: &HttpClient, by: &[&str]) {
-    eventually(&format!("pages come from {by:?}"), Duration::from_secs(60), || {
+/// Waits until the last 20 requests all succeeded and were answered by exactly `servers`.
+fn wait_until_served_by(client: &HttpClient, servers: &[&str]) {
+    eventually(&format!("pages come from {servers:?}"), Duration::from_secs(60), || {
         let requests = client.requests();
-        let last = requests.get(requests.len().checked_sub(20)?..)?;
-        let seen = |name: &&str| last.iter().any(|it| it.result.as_deref() == Ok(*name));
-        let fine = last.iter().all(|request| request.result.is_ok());
-        (fine && [RS_1.0, RS_2.0].iter().all(|name| seen(name) == by.contains(name))).then_some(())
+        let recent = requests.get(requests.len().checked_sub(20)?..)?;
+        let has_answered = |name: &&str| recent.iter().any(|it| it.result.as_deref() == Ok(*name));
+        let all_succeeded = recent.iter().all(|request| request.result.is_ok());
+        (all_succeeded
+            && [RS_1.0, RS_2.0].iter().all(|name| has_answered(name) == servers.contains(name)))
+        .then_some(())
     });
 }
 
-fn failed(requests: &[Request]) -> Vec<&Request> {
+fn failed_requests(requests: &[Request]) -> Vec<&Request> {
     requests.iter().filter(|request| request.result.is_err()).collect()
 }
 
 #[test]
-fn drains_and_reboots_lose_no_request_though_the_vips_move_and_a_dead_machine_only_for_a_while() {
+fn drain_and_reboot_lose_no_request_and_dead_server_is_removed_in_time() {
     Lab::require_ipvs();
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, CLIENT]);
     let mut fleet =
         Fleet::start_on(lab, &Options { dedicated_directors: true, ..Options::default() });
-    set_up(&fleet.lab);
+    configure_agentless_server(&fleet.lab);
     let mut first = Some(WebServer::start(fleet.lab.node(RS_1.0), 80));
     let _second = WebServer::start(fleet.lab.node(RS_2.0), 80);
     fleet.apply(&document());
     fleet.wait_until_held_by(LVS_1.0);
-    // A client that has lost a packet sends it again after a second.
-    let patience = scaled(Duration::from_secs(5));
-    let client = HttpClient::start(
-        fleet.client(),
-        HTTP_SERVICE,
-        scaled(Duration::from_millis(20)),
-        patience,
-    );
+    // The client retransmits a lost packet after one second.
+    let timeout = scaled(Duration::from_secs(5));
+    let client =
+        HttpClient::start(fleet.client(), HTTP_SERVICE, scaled(Duration::from_millis(20)), timeout);
     let both = [RS_1.0, RS_2.0];
-    served(&client, &both);
-    let begun = client.requests().len();
+    wait_until_served_by(&client, &both);
+    let first_request = client.requests().len();
 
     let move_to = |fleet: &Fleet, name: &str| {
         eventually("the VIPs move", Duration::from_secs(30), || {
@@ -89,24 +87,25 @@ fn drains_and_reboots_lose_no_request_though_the_vips_move_and_a_dead_machine_on
         });
         fleet.wait_until_held_by(name);
     };
-    let drain = |fleet: &Fleet, more: &[&str], to: &str| {
+    let drain = |fleet: &Fleet, extra_arguments: &[&str], to: &str| {
         let arguments =
-            [&["--timeout", "60s", "drain", RS_1.0, "--wait", "--deadline", "5m"], more].concat();
+            [&["--timeout", "60s", "drain", RS_1.0, "--wait", "--deadline", "5m"], extra_arguments]
+                .concat();
         std::thread::scope(|scope| {
             let drained = scope.spawn(|| fleet.ctl.run(&arguments).expect_success());
             move_to(fleet, to);
-            let said = drained.join().expect("lvsctl has run");
-            assert!(said.contains("192.168.3.3:80 gets no new connection"), "{said}");
+            let output = drained.join().expect("lvsctl has run");
+            assert!(output.contains("192.168.3.3:80 gets no new connection"), "{output}");
         });
     };
     drain(&fleet, &["-m", "new kernel"], LVS_2.0);
-    served(&client, &[RS_2.0]);
-    let _back = fleet.ctl.run(&["undrain", RS_1.0]).expect_success();
-    served(&client, &both);
+    wait_until_served_by(&client, &[RS_2.0]);
+    let _undrained = fleet.ctl.run(&["undrain", RS_1.0]).expect_success();
+    wait_until_served_by(&client, &both);
 
-    // What `lvs-drain` does when the machine goes down, and when it is back.
+    // The commands that `lvs-drain` runs at shutdown and at boot.
     drain(&fleet, &["--for-reboot"], LVS_1.0);
-    served(&client, &[RS_2.0]);
+    wait_until_served_by(&client, &[RS_2.0]);
     drop(first.take());
     fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
     first = Some(WebServer::start(fleet.lab.node(RS_1.0), 80));
@@ -114,47 +113,53 @@ fn drains_and_reboots_lose_no_request_though_the_vips_move_and_a_dead_machine_on
     eventually("it takes itself back", Duration::from_secs(60), || {
         (fleet.ctl.run(&["undrain", RS_1.0, "--for-reboot"]).code == 0).then_some(())
     });
-    served(&client, &both);
+    wait_until_served_by(&client, &both);
     let requests = client.requests();
-    assert_eq!(failed(&requests[begun..]).len(), 0, "{:?}", failed(&requests[begun..]));
+    assert_eq!(
+        failed_requests(&requests[first_request..]).len(),
+        0,
+        "{:?}",
+        failed_requests(&requests[first_request..])
+    );
 
-    let died = Instant::now();
+    let died_at = Instant::now();
     fleet.lab.unplug(RS_1.0);
-    served(&client, &[RS_2.0]);
+    wait_until_served_by(&client, &[RS_2.0]);
     let requests = client.requests();
-    let late = failed(&requests).into_iter().filter(|it| it.started_at > died + scaled(BOUND * 2));
-    assert_eq!(late.count(), 0, "its check has noticed by then: {:?}", failed(&requests));
+    let late = failed_requests(&requests)
+        .into_iter()
+        .filter(|it| it.started_at > died_at + scaled(MAX_DETECTION_TIME * 2));
+    assert_eq!(late.count(), 0, "its check has noticed by then: {:?}", failed_requests(&requests));
     drop(first);
 }
 
-/// The first real server leaves its pool, and comes back, while each step loses its leader, who holds the VIPs besides.
+/// The first real server is removed from its pool and restored by a rollback. In each step the leader, which also holds
+/// the VIPs, is killed.
 #[test]
-fn a_change_that_drains_first_is_whole_and_loses_no_request_though_its_leaders_are_killed() {
+fn drained_removal_and_rollback_lose_no_request_when_leaders_are_killed() {
     Lab::require_ipvs();
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, RS_2, CLIENT]);
     let mut fleet =
         Fleet::start_on(lab, &Options { dedicated_directors: true, ..Options::default() });
-    set_up(&fleet.lab);
+    configure_agentless_server(&fleet.lab);
     let _pages = [RS_1.0, RS_2.0].map(|name| WebServer::start(fleet.lab.node(name), 80));
     fleet.apply(&document());
     fleet.wait_until_held_by(LVS_1.0);
-    let patience = scaled(Duration::from_secs(10));
-    let client = HttpClient::start(
-        fleet.client(),
-        HTTP_SERVICE,
-        scaled(Duration::from_millis(20)),
-        patience,
-    );
-    served(&client, &[RS_1.0, RS_2.0]);
-    let begun = client.requests().len();
+    let timeout = scaled(Duration::from_secs(10));
+    let client =
+        HttpClient::start(fleet.client(), HTTP_SERVICE, scaled(Duration::from_millis(20)), timeout);
+    wait_until_served_by(&client, &[RS_1.0, RS_2.0]);
+    let first_request = client.requests().len();
 
     let mut ctl = fleet.ctl.clone();
-    // Whom nobody kills while lvsctl runs; a busy machine may close a connection.
+    // Use two agents that are not killed while lvsctl runs, because a busy machine may close a connection.
     ctl.endpoints = [RS_1, LVS_2].map(|(_, address)| format!("{address}:7400")).into();
     let before = document();
-    let leaves = format!("{{ address: {}, port: 80 }}, ", RS_1.1);
-    let after =
-        Document { pools_and_services: before.pools_and_services.replace(&leaves, ""), ..before };
+    let removed_entry = format!("{{ address: {}, port: 80 }}, ", RS_1.1);
+    let after = Document {
+        pools_and_services: before.pools_and_services.replace(&removed_entry, ""),
+        ..before
+    };
     let file = fleet.ctl.directory.join("after.yaml");
     std::fs::write(&file, after.to_yaml()).expect("the lab's directory is writable");
     let file = file.to_string_lossy().into_owned();
@@ -173,24 +178,29 @@ fn a_change_that_drains_first_is_whole_and_loses_no_request_though_its_leaders_a
         drop(open);
         applied.join().expect("lvsctl has run")
     });
-    let said = applied.expect_success();
-    assert!(said.contains("real server 192.168.3.3:80 removed"), "{said}");
-    served(&client, &[RS_2.0]);
+    let output = applied.expect_success();
+    assert!(output.contains("real server 192.168.3.3:80 removed"), "{output}");
+    wait_until_served_by(&client, &[RS_2.0]);
 
-    // Nobody confirms, and the next leader goes, too.
+    // The change is not confirmed, and the next leader is killed too.
     fleet.agent_mut(LVS_1.0).start();
     fleet.wait_until_held_by(LVS_2.0);
-    let within = ["apply", "-f", &file, "--confirm-within", "20s", "--timeout", "1m"];
-    let _renewed = ctl.run(&within).expect_success();
+    let apply_with_deadline = ["apply", "-f", &file, "--confirm-within", "20s", "--timeout", "1m"];
+    let _renewed = ctl.run(&apply_with_deadline).expect_success();
     fleet.kill(LVS_2.0);
-    served(&client, &[RS_1.0, RS_2.0]);
+    wait_until_served_by(&client, &[RS_1.0, RS_2.0]);
     let requests = client.requests();
-    assert_eq!(failed(&requests[begun..]).len(), 0, "{:?}", failed(&requests[begun..]));
+    assert_eq!(
+        failed_requests(&requests[first_request..]).len(),
+        0,
+        "{:?}",
+        failed_requests(&requests[first_request..])
+    );
     let history = fleet.ctl.run(&["history"]).expect_success();
-    for told in [
+    for expected in [
         "draining 1 real server before its removal",
         "revision 3 was rolled back: it was not confirmed",
     ] {
-        assert!(history.contains(told), "no {told} in {history}");
+        assert!(history.contains(expected), "no {expected} in {history}");
     }
 }

@@ -1,4 +1,4 @@
-//! What somebody else undoes is done again, and told; what is not ours stays.
+//! The agent repairs and reports drift, and leaves foreign services alone.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,10 +8,10 @@ use lvsmesh_tests::reference::ReferenceDeployment;
 use lvsmesh_tests::{eventually, link, pace};
 use nix::sys::signal::Signal;
 
-use crate::ipvs_table::ipvsadm;
+use crate::ipvs_table::ipvsadm_listing;
 
-fn by_hand(running: &ReferenceDeployment, node: &str, arguments: &[&str]) {
-    let namespace = &running.fleet.lab.node(node).namespace;
+fn run_ipvsadm(deployment: &ReferenceDeployment, node: &str, arguments: &[&str]) {
+    let namespace = &deployment.fleet.lab.node(node).namespace;
     let output = namespace
         .run_inside(|| Command::new("ipvsadm").args(arguments).output())
         .expect("ipvsadm is installed");
@@ -23,48 +23,55 @@ fn by_hand(running: &ReferenceDeployment, node: &str, arguments: &[&str]) {
 }
 
 #[test]
-fn a_cleared_table_is_back_and_reported() {
-    let running = ReferenceDeployment::start();
-    running.apply_document("50s");
-    let before = running
+fn cleared_ipvs_table_is_restored_and_reported_as_drift() {
+    let deployment = ReferenceDeployment::start();
+    deployment.apply_document("50s");
+    let before = deployment
         .fleet
         .ctl
         .status()
         .and_then(|status| status.node(LVS_1.0).cloned())
         .map_or(0, |node| node.drift_repaired);
-    by_hand(&running, LVS_1.0, &["-C"]);
-    let cleared = Instant::now();
+    run_ipvsadm(&deployment, LVS_1.0, &["-C"]);
+    let cleared_at = Instant::now();
     eventually("the table is back", Duration::from_secs(2), || {
-        let table = ipvsadm(&running, LVS_1.0);
+        let table = ipvsadm_listing(&deployment, LVS_1.0);
         (table.contains("-> 192.168.3.3:80") && table.contains("-> 192.168.3.102:80")).then_some(())
     });
-    pace::log_line(&format!("back after {:?}", cleared.elapsed()));
-    let status =
-        running.fleet.wait_for_status("the drift is reported", Duration::from_secs(10), |status| {
+    pace::log_line(&format!("back after {:?}", cleared_at.elapsed()));
+    let status = deployment.fleet.wait_for_status(
+        "the drift is reported",
+        Duration::from_secs(10),
+        |status| {
             status
                 .node(LVS_1.0)
                 .is_some_and(|node| node.drift_repaired > before && !node.last_drift.is_empty())
-        });
+        },
+    );
     pace::log_line(&status.node(LVS_1.0).map(|node| node.last_drift.clone()).unwrap_or_default());
-    let _pages = running.fetch_many(2);
+    let _pages = deployment.fetch_many(2);
 }
 
 #[test]
-fn a_service_made_by_hand_is_left_alone_and_shown_as_foreign() {
-    let running = ReferenceDeployment::start();
-    by_hand(&running, LVS_1.0, &["-A", "-t", "192.168.3.101:8080", "-s", "rr"]);
-    by_hand(&running, LVS_1.0, &["-a", "-t", "192.168.3.101:8080", "-r", "192.168.3.3:8080", "-g"]);
-    running.apply_document("0s");
-    running.fleet.wait_for_status("the status shows it", Duration::from_secs(20), |status| {
+fn manually_added_service_is_kept_and_reported_as_foreign() {
+    let deployment = ReferenceDeployment::start();
+    run_ipvsadm(&deployment, LVS_1.0, &["-A", "-t", "192.168.3.101:8080", "-s", "rr"]);
+    run_ipvsadm(
+        &deployment,
+        LVS_1.0,
+        &["-a", "-t", "192.168.3.101:8080", "-r", "192.168.3.3:8080", "-g"],
+    );
+    deployment.apply_document("0s");
+    deployment.fleet.wait_for_status("the status shows it", Duration::from_secs(20), |status| {
         status.node(LVS_1.0).is_some_and(|node| {
             node.foreign.iter().any(|service| service.contains("192.168.3.101:8080"))
         })
     });
-    running.fleet.apply(&Document::vip_only());
+    deployment.fleet.apply(&Document::vip_only());
     eventually("our service is gone", Duration::from_secs(20), || {
-        (!ipvsadm(&running, LVS_1.0).contains(&format!("{VIP}:80"))).then_some(())
+        (!ipvsadm_listing(&deployment, LVS_1.0).contains(&format!("{VIP}:80"))).then_some(())
     });
-    let table = ipvsadm(&running, LVS_1.0);
+    let table = ipvsadm_listing(&deployment, LVS_1.0);
     assert!(
         table.contains("TCP  192.168.3.101:8080 rr") && table.contains("-> 192.168.3.3:8080"),
         "{table}"
@@ -72,58 +79,58 @@ fn a_service_made_by_hand_is_left_alone_and_shown_as_foreign() {
 }
 
 #[test]
-fn without_a_majority_tables_and_loopback_addresses_stay() {
-    let mut running = ReferenceDeployment::start();
-    running.apply_document("50s");
-    let table = |running: &ReferenceDeployment| {
-        ipvsadm(running, LVS_1.0)
+fn quorum_loss_keeps_ipvs_tables_and_loopback_addresses() {
+    let mut deployment = ReferenceDeployment::start();
+    deployment.apply_document("50s");
+    let table = |deployment: &ReferenceDeployment| {
+        ipvsadm_listing(deployment, LVS_1.0)
             .lines()
             .filter(|line| line.contains("192.168.3."))
             .map(|line| line.split_whitespace().take(4).collect::<Vec<_>>().join(" "))
             .collect::<Vec<_>>()
     };
-    let before = table(&running);
+    let before = table(&deployment);
     assert!(!before.is_empty());
-    running.fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGKILL);
-    running.fleet.agent_mut(RS_1.0).stop_with(Signal::SIGKILL);
+    deployment.fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGKILL);
+    deployment.fleet.agent_mut(RS_1.0).stop_with(Signal::SIGKILL);
     eventually("nobody has the VIP", Duration::from_secs(20), || {
-        running.fleet.nodes_with_vip().is_empty().then_some(())
+        deployment.fleet.nodes_with_vip().is_empty().then_some(())
     });
-    running.fleet.ctl.endpoints = vec![format!("{}:7400", LVS_1.1)];
+    deployment.fleet.ctl.endpoints = vec![format!("{}:7400", LVS_1.1)];
     eventually("lvsctl says that there is no quorum", Duration::from_secs(30), || {
-        (running.fleet.ctl.run(&["status"]).code == 6).then_some(())
+        (deployment.fleet.ctl.run(&["status"]).code == 6).then_some(())
     });
-    assert_eq!(table(&running), before, "the director's table is untouched");
+    assert_eq!(table(&deployment), before, "the director's table is untouched");
     for name in [LVS_2.0, RS_1.0] {
         assert!(
-            link::has_address(&running.fleet.lab.node(name).namespace, "lo", VIP),
+            link::has_address(&deployment.fleet.lab.node(name).namespace, "lo", VIP),
             "{name} keeps its lo address"
         );
     }
 }
 
-/// On a slow machine the kernel takes longer to open a group's sockets than a lease lasts.
+/// On a slow machine, opening a group's sockets takes longer than the lease lasts.
 #[test]
-fn a_held_group_is_changed_again_and_again_and_its_holder_stays() {
-    let mut running = ReferenceDeployment::start();
-    running.apply_document("0s");
+fn repeated_changes_to_a_held_vip_group_keep_the_holder() {
+    let mut deployment = ReferenceDeployment::start();
+    deployment.apply_document("0s");
     let before =
-        running.fleet.wait_for_status("somebody holds", Duration::from_secs(20), |status| {
+        deployment.fleet.wait_for_status("somebody holds", Duration::from_secs(20), |status| {
             status.vips.iter().all(|vip| !vip.holder.is_empty())
         });
     let (holder, epoch) = (before.vips[0].holder.clone(), before.vips[0].epoch);
     for advert_interval in ["2s", "1s", "3s", "1s"] {
-        running.fleet.apply(&Document { advert_interval, ..Document::reference("0s") });
-        running.fleet.wait_until_converged();
+        deployment.fleet.apply(&Document { advert_interval, ..Document::reference("0s") });
+        deployment.fleet.wait_until_converged();
     }
-    assert!(!running.fleet.agent_mut(&holder).restart_if_exited(), "the holder's agent ended");
-    let after = running.wait_until_ready();
+    assert!(!deployment.fleet.agent_mut(&holder).restart_if_exited(), "the holder's agent ended");
+    let after = deployment.wait_until_ready();
     assert_eq!((after.vips[0].holder.clone(), after.vips[0].epoch), (holder, epoch));
 }
 
-/// The real servers in the order in which the kernel goes through them.
-fn order(running: &ReferenceDeployment, node: &str) -> Vec<String> {
-    let namespace = &running.fleet.lab.node(node).namespace;
+/// Returns the real servers in the kernel's internal order.
+fn real_server_order(deployment: &ReferenceDeployment, node: &str) -> Vec<String> {
+    let namespace = &deployment.fleet.lab.node(node).namespace;
     let list = || Command::new("ipvsadm").args(["-Ln", "--nosort"]).output();
     let output = namespace.run_inside(list).expect("ipvsadm is installed");
     String::from_utf8_lossy(&output.stdout)
@@ -133,32 +140,34 @@ fn order(running: &ReferenceDeployment, node: &str) -> Vec<String> {
         .collect()
 }
 
-/// Schedulers that hash go by the order of real servers, so a failover would send some connections elsewhere if it differed.
+/// Hashing schedulers depend on the order of real servers. If the order differed between directors, a failover would
+/// send some connections to another server.
 #[test]
-fn a_director_takes_over_the_holders_order_of_real_servers() {
-    let running = ReferenceDeployment::start();
+fn standby_adopts_the_holders_real_server_order() {
+    let deployment = ReferenceDeployment::start();
     let reference = Document::reference("0s");
     let pools_and_services = reference
         .pools_and_services
         .replace("scheduler: wlc, ", "scheduler: mh, flags: [mh-port], ");
-    running.fleet.apply(&Document { pools_and_services, ..reference });
-    running.wait_until_ready();
-    // Only a director that is no real server has its table while another one holds.
-    // An emulated machine that is busy besides may take longer over it than the command waits.
+    deployment.fleet.apply(&Document { pools_and_services, ..reference });
+    deployment.wait_until_ready();
+    // Move the VIPs to lvs-2, because only a dedicated director keeps its table as a standby. Retry because the move
+    // can outlast the command's timeout on a busy emulated machine.
     eventually("the VIPs move", Duration::from_secs(30), || {
-        (running.fleet.ctl.run(&["failover", "--to", LVS_2.0]).code == 0).then_some(())
+        (deployment.fleet.ctl.run(&["failover", "--to", LVS_2.0]).code == 0).then_some(())
     });
-    running.fleet.wait_until_held_by(LVS_2.0);
-    let holders = eventually("the holder has both real servers", Duration::from_secs(20), || {
-        Some(order(&running, LVS_2.0)).filter(|order| order.len() == 2)
-    });
+    deployment.fleet.wait_until_held_by(LVS_2.0);
+    let holder_order =
+        eventually("the holder has both real servers", Duration::from_secs(20), || {
+            Some(real_server_order(&deployment, LVS_2.0)).filter(|order| order.len() == 2)
+        });
 
     let service = format!("{VIP}:80");
-    let last = format!("192.168.3.{}", holders[1]);
-    by_hand(&running, LVS_1.0, &["-d", "-t", &service, "-r", &last]);
-    // The repair puts it first.
+    let last = format!("192.168.3.{}", holder_order[1]);
+    run_ipvsadm(&deployment, LVS_1.0, &["-d", "-t", &service, "-r", &last]);
+    // The repair re-adds the server at the front of the list.
     eventually("the order is the holder's", Duration::from_secs(30), || {
-        (order(&running, LVS_1.0) == holders).then_some(())
+        (real_server_order(&deployment, LVS_1.0) == holder_order).then_some(())
     });
-    assert_eq!(order(&running, LVS_2.0), holders, "the holder's own stays");
+    assert_eq!(real_server_order(&deployment, LVS_2.0), holder_order, "the holder's own stays");
 }

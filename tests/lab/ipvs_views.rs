@@ -1,4 +1,5 @@
-//! Every view of lvsctl beside ipvsadm's, of the same kernel: with the services of the fleet, and with all that ipvsadm can make.
+//! Compares every `lvsctl ipvs` view with ipvsadm on the same kernel, with both the fleet's services and every kind
+//! that ipvsadm can create.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use lvsmesh_tests::pace::poll_until;
 use lvsmesh_tests::reference::ReferenceDeployment;
 use lvsmesh_tests::{eventually, scaled};
 
-/// What is made beside the fleet's own service: every kind of service, destination and tunnel.
-const FOREIGN: [&str; 22] = [
+/// ipvsadm commands that create every kind of service, destination and tunnel, in addition to the fleet's service.
+const FOREIGN_SERVICE_COMMANDS: [&str; 22] = [
     "-A -t 10.9.0.100:80 -s wlc -p 300",
     "-A -u 10.9.0.100:53 -s rr -o",
     "-A -t 10.9.0.101:443 -s mh -b mh-fallback,mh-port",
@@ -34,7 +35,7 @@ const FOREIGN: [&str; 22] = [
     "-a -f 8 -6 -r [2001:db8::7]:0 -g -x 4 -y 3",
 ];
 
-/// A view of lvsctl and the command of ipvsadm whose bytes it prints.
+/// Pairs of an `lvsctl ipvs` view and the ipvsadm arguments that must give identical output.
 const VIEWS: [(&str, &str); 10] = [
     ("list", "-Ln"),
     ("list --thresholds", "-Ln --thresholds"),
@@ -48,10 +49,10 @@ const VIEWS: [(&str, &str); 10] = [
     ("daemon", "-Ln --daemon"),
 ];
 
-/// Runs ipvsadm on a node; the words of the command are one blank apart.
+/// Runs ipvsadm on a node with the space-separated arguments in `command`.
 #[track_caller]
-fn ipvsadm(running: &ReferenceDeployment, node: &str, command: &str) -> String {
-    let namespace = &running.fleet.lab.node(node).namespace;
+fn ipvsadm(deployment: &ReferenceDeployment, node: &str, command: &str) -> String {
+    let namespace = &deployment.fleet.lab.node(node).namespace;
     let output = namespace
         .run_inside(|| Command::new("ipvsadm").args(command.split(' ')).output())
         .expect("ipvsadm is installed");
@@ -61,68 +62,76 @@ fn ipvsadm(running: &ReferenceDeployment, node: &str, command: &str) -> String {
 }
 
 /// Runs `lvsctl ipvs` for the first director.
-fn lvsctl(running: &ReferenceDeployment, command: &str) -> String {
-    let words: Vec<&str> = ["ipvs"].into_iter().chain(command.split(' ')).collect();
-    running.fleet.ctl.run(&[&words[..], &["--node", LVS_1.0]].concat()).expect_success()
+fn lvsctl(deployment: &ReferenceDeployment, command: &str) -> String {
+    let arguments: Vec<&str> = ["ipvs"].into_iter().chain(command.split(' ')).collect();
+    deployment.fleet.ctl.run(&[&arguments[..], &["--node", LVS_1.0]].concat()).expect_success()
 }
 
-/// Compares a view with ipvsadm's until they are the same: the estimator, or a connection's end, may come between the two questions.
+/// Retries until an lvsctl view matches ipvsadm's output, and returns it. The estimator can run or a connection can end
+/// between the two commands.
 #[track_caller]
-fn same(running: &ReferenceDeployment, ours: &str, theirs: &str) -> String {
-    let mut last = None;
+fn wait_for_matching_output(
+    deployment: &ReferenceDeployment,
+    lvsctl_view: &str,
+    ipvsadm_arguments: &str,
+) -> String {
+    let mut last_mismatch = None;
     let found = poll_until(Duration::from_secs(20), || {
-        let pair = (lvsctl(running, ours), ipvsadm(running, LVS_1.0, theirs));
+        let pair =
+            (lvsctl(deployment, lvsctl_view), ipvsadm(deployment, LVS_1.0, ipvsadm_arguments));
         if pair.0 == pair.1 {
             return Some(pair.0);
         }
-        last = Some(pair);
+        last_mismatch = Some(pair);
         None
     });
-    found.unwrap_or_else(|| panic!("lvsctl ipvs {ours} and ipvsadm {theirs}: {last:#?}"))
+    found.unwrap_or_else(|| {
+        panic!("lvsctl ipvs {lvsctl_view} and ipvsadm {ipvsadm_arguments}: {last_mismatch:#?}")
+    })
 }
 
 #[test]
-fn every_view_is_ipvsadms_byte_for_byte_and_a_saved_table_comes_back_whole() {
-    let running = ReferenceDeployment::start();
-    running.apply_document("50s");
-    for command in FOREIGN {
-        ipvsadm(&running, LVS_1.0, command);
+fn all_views_match_ipvsadm_and_saved_table_is_restored_completely() {
+    let deployment = ReferenceDeployment::start();
+    deployment.apply_document("50s");
+    for command in FOREIGN_SERVICE_COMMANDS {
+        ipvsadm(&deployment, LVS_1.0, command);
     }
-    ipvsadm(&running, LVS_1.0, "--set 901 121 301");
-    ipvsadm(&running, LVS_1.0, "--start-daemon master --mcast-interface eth0 --syncid 5");
+    ipvsadm(&deployment, LVS_1.0, "--set 901 121 301");
+    ipvsadm(&deployment, LVS_1.0, "--start-daemon master --mcast-interface eth0 --syncid 5");
     ipvsadm(
-        &running,
+        &deployment,
         LVS_1.0,
         "--start-daemon backup --mcast-interface eth0 --syncid 5 --mcast-group 224.0.0.82 --mcast-port 8849 --mcast-ttl 3 --sync-maxlen 1400",
     );
-    let counted = |text: &str| {
+    let line_with_connections = |text: &str| {
         let line = text.lines().find(|line| line.contains(&format!("{VIP}:80 ")))?.to_owned();
         let connections = line.split_whitespace().nth(2)?.parse::<u64>().ok()?;
         (connections > 0).then_some(line)
     };
-    // On a machine that is too busy the other director may hold by now: it is moved back, and the requests are made again.
+    // On an overloaded machine the other director may hold by now. If so, fail back and repeat the requests.
     eventually("the requests are counted", Duration::from_secs(30), || {
-        if running.fleet.ctl.status().is_some_and(|status| {
+        if deployment.fleet.ctl.status().is_some_and(|status| {
             status.vips.iter().any(|vip| !vip.holder.is_empty() && vip.holder != LVS_1.0)
         }) {
-            let moved = running.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
+            let moved = deployment.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
             lvsmesh_tests::pace::log_line(&format!("moved back: {}{}", moved.out, moved.err));
         }
         for _ in 0..6 {
-            drop(running.fetch_once());
+            drop(deployment.fetch_once());
         }
-        counted(&ipvsadm(&running, LVS_1.0, "-Ln --stats"))
+        line_with_connections(&ipvsadm(&deployment, LVS_1.0, "-Ln --stats"))
     });
-    for (ours, theirs) in VIEWS {
-        let text = same(&running, ours, theirs);
-        assert!(!text.is_empty(), "{ours}");
-        if ours.starts_with("stats") {
-            assert!(counted(&text).is_some(), "with the requests in it: {text}");
+    for (lvsctl_side, ipvsadm_side) in VIEWS {
+        let text = wait_for_matching_output(&deployment, lvsctl_side, ipvsadm_side);
+        assert!(!text.is_empty(), "{lvsctl_side}");
+        if lvsctl_side.starts_with("stats") {
+            assert!(line_with_connections(&text).is_some(), "with the requests in it: {text}");
         }
     }
 
-    // Seconds pass between the two questions: all but they are the same.
-    let timeless = |text: String| {
+    // Mask the expiry times, which change between the two commands.
+    let mask_expiry = |text: String| {
         text.lines()
             .map(|line| {
                 let words: Vec<_> = line.split_whitespace().collect();
@@ -133,63 +142,65 @@ fn every_view_is_ipvsadms_byte_for_byte_and_a_saved_table_comes_back_whole() {
             })
             .collect::<Vec<_>>()
     };
-    for more in ["", " --persistent-conn"] {
-        let mut last = None;
+    for option in ["", " --persistent-conn"] {
+        let mut last_outputs = None;
         let found = poll_until(Duration::from_secs(30), || {
-            let ours = timeless(lvsctl(&running, &format!("conns{more}")));
-            let theirs = timeless(ipvsadm(&running, LVS_1.0, &format!("-Lnc{more}")));
-            last = Some((ours.clone(), theirs.clone()));
-            (ours == theirs).then_some(ours)
+            let lvsctl_side = mask_expiry(lvsctl(&deployment, &format!("conns{option}")));
+            let ipvsadm_side = mask_expiry(ipvsadm(&deployment, LVS_1.0, &format!("-Lnc{option}")));
+            last_outputs = Some((lvsctl_side.clone(), ipvsadm_side.clone()));
+            (lvsctl_side == ipvsadm_side).then_some(lvsctl_side)
         });
-        let lines = found.unwrap_or_else(|| panic!("conns{more}: {last:#?}"));
+        let lines = found.unwrap_or_else(|| panic!("conns{option}: {last_outputs:#?}"));
         assert!(lines.len() > 3 && lines.iter().any(|line| line.contains("mm:ss")), "{lines:#?}");
     }
-    restored(&running);
-    zeroed(&running);
+    assert_save_and_restore(&deployment);
+    assert_counters_are_zeroed(&deployment);
 }
 
-/// What is not lvsmesh's is saved, taken away, and put back by lvsctl; and by ipvsadm on another node.
-fn restored(running: &ReferenceDeployment) {
-    let saved = lvsctl(running, "save --foreign");
+/// Saves and deletes the foreign services, then restores them with lvsctl, and with ipvsadm on another node.
+fn assert_save_and_restore(deployment: &ReferenceDeployment) {
+    let saved = lvsctl(deployment, "save --foreign");
     assert!(saved.contains(" -x 1000 -y 800\n") && !saved.contains(&VIP.to_string()), "{saved}");
-    let theirs = ipvsadm(running, LVS_1.0, "-Sn");
-    let whole = lvsctl(running, "save");
-    // ipvsadm's own save lacks these, and has a mark that it does not read back.
-    let lost = whole
+    let ipvsadm_saved = ipvsadm(deployment, LVS_1.0, "-Sn");
+    let full_save = lvsctl(deployment, "save");
+    // `ipvsadm -S` omits these options, and prints one fwmark in a form that it cannot read back.
+    let reduced = full_save
         .replace(" -x 1000 -y 800", "")
         .replace(" -x 9\n", "\n")
         .replace(" -x 4 -y 3", "")
         .replace("-s wlc -M 255.255.255.0", "-s wlc")
         .replace("-f 4294967295", "-f -1");
-    assert_eq!(lost, theirs);
+    assert_eq!(reduced, ipvsadm_saved);
 
-    let file = running.fleet.ctl.directory.join("saved");
+    let file = deployment.fleet.ctl.directory.join("saved");
     let path = file.to_string_lossy();
-    std::fs::write(&file, &whole).expect("the lab's directory is writable");
+    std::fs::write(&file, &full_save).expect("the lab's directory is writable");
     let views = ["-Ln --thresholds", "-Ln --tun-info", "-Sn"];
-    let settings = || views.map(|view| settled(&ipvsadm(running, LVS_1.0, view)));
+    let settings =
+        || views.map(|view| without_connection_counts(&ipvsadm(deployment, LVS_1.0, view)));
     let before = settings();
     for line in saved.lines().filter(|line| line.starts_with("-A")) {
         let words: Vec<_> = line.split(' ').skip(1).take_while(|word| *word != "-s").collect();
-        ipvsadm(running, LVS_1.0, &format!("-D {}", words.join(" ")));
+        ipvsadm(deployment, LVS_1.0, &format!("-D {}", words.join(" ")));
     }
     assert_ne!(settings(), before, "they are gone");
 
-    let restore = |more: &[&str]| {
+    let restore = |extra_arguments: &[&str]| {
         let words = ["ipvs", "restore", "--node", LVS_1.0, "-f", &path];
-        running.fleet.ctl.run(&[&words[..], more].concat())
+        deployment.fleet.ctl.run(&[&words[..], extra_arguments].concat())
     };
-    let shown = restore(&["--dry-run"]);
-    assert_eq!((shown.code, shown.err.as_str()), (3, ""), "{}", shown.out);
+    let dry_run = restore(&["--dry-run"]);
+    assert_eq!((dry_run.code, dry_run.err.as_str()), (3, ""), "{}", dry_run.out);
     assert_ne!(settings(), before, "a dry run does nothing");
-    let done = restore(&[]).expect_success();
-    assert!(done.contains("22 added, 3 already present"), "{done}");
+    let output = restore(&[]).expect_success();
+    assert!(output.contains("22 added, 3 already present"), "{output}");
     assert_eq!(settings(), before);
     assert!(restore(&[]).expect_success().contains("0 added, 25 already present"));
 
-    // lvsmesh's own service is not for a restore to change.
-    let other = whole.replace(&format!("-A -t {VIP}:80 -s wlc"), &format!("-A -t {VIP}:80 -s rr"));
-    std::fs::write(&file, other).expect("the lab's directory is writable");
+    // A restore must not change a service that lvsmesh manages.
+    let modified =
+        full_save.replace(&format!("-A -t {VIP}:80 -s wlc"), &format!("-A -t {VIP}:80 -s rr"));
+    std::fs::write(&file, modified).expect("the lab's directory is writable");
     let refused = restore(&[]);
     assert_eq!(refused.code, 1, "{}", refused.out);
     assert!(
@@ -202,20 +213,30 @@ fn restored(running: &ReferenceDeployment) {
     assert_eq!(settings(), before);
 
     std::fs::write(&file, &saved).expect("the lab's directory is writable");
-    let namespace = &running.fleet.lab.node(RS_1.0).namespace;
+    let namespace = &deployment.fleet.lab.node(RS_1.0).namespace;
     let input = std::fs::File::open(&file).expect("it was just written");
-    let taken = namespace
+    let ipvsadm_restore = namespace
         .run_inside(|| Command::new("ipvsadm").arg("-R").stdin(input).output())
         .expect("ipvsadm is installed");
-    assert!(taken.status.success(), "{}", String::from_utf8_lossy(&taken.stderr));
-    let there = settled(&ipvsadm(running, RS_1.0, "-Ln --thresholds"));
-    let here: Vec<_> = before[0].iter().filter(|line| !line.contains("192.168.3.")).collect();
-    assert_eq!(there.iter().collect::<Vec<_>>(), here, "ipvsadm -R takes what lvsctl saves");
-    ipvsadm(running, RS_1.0, "-C");
+    assert!(
+        ipvsadm_restore.status.success(),
+        "{}",
+        String::from_utf8_lossy(&ipvsadm_restore.stderr)
+    );
+    let restored_listing =
+        without_connection_counts(&ipvsadm(deployment, RS_1.0, "-Ln --thresholds"));
+    let original_listing: Vec<_> =
+        before[0].iter().filter(|line| !line.contains("192.168.3.")).collect();
+    assert_eq!(
+        restored_listing.iter().collect::<Vec<_>>(),
+        original_listing,
+        "ipvsadm -R takes what lvsctl saves"
+    );
+    ipvsadm(deployment, RS_1.0, "-C");
 }
 
-/// Lines without the counts of connections.
-fn settled(text: &str) -> Vec<String> {
+/// Returns the lines of a listing without the connection counts.
+fn without_connection_counts(text: &str) -> Vec<String> {
     let line = |line: &str| {
         let words: Vec<_> = line.split_whitespace().collect();
         match words.split_last_chunk::<2>() {
@@ -226,33 +247,38 @@ fn settled(text: &str) -> Vec<String> {
     text.lines().map(line).collect()
 }
 
-fn zeroed(running: &ReferenceDeployment) {
+fn assert_counters_are_zeroed(deployment: &ReferenceDeployment) {
     let vip = format!("{VIP}:80");
-    let counted = || {
-        let text = ipvsadm(running, LVS_1.0, "-Ln --stats");
+    let connection_count = || {
+        let text = ipvsadm(deployment, LVS_1.0, "-Ln --stats");
         let line = text.lines().find(|line| line.contains(&format!("{vip} ")))?;
         line.split_whitespace().nth(2)?.parse::<u64>().ok()
     };
-    assert!(counted().is_some_and(|connections| connections > 0));
-    let said = lvsctl(running, &format!("zero -t {vip}"));
-    assert_eq!(said, format!("zeroed the counters of node `{}`\n", LVS_1.0));
-    assert_eq!(counted(), Some(0));
+    assert!(connection_count().is_some_and(|connections| connections > 0));
+    let output = lvsctl(deployment, &format!("zero -t {vip}"));
+    assert_eq!(output, format!("zeroed the counters of node `{}`\n", LVS_1.0));
+    assert_eq!(connection_count(), Some(0));
 
-    let nowhere = running.fleet.ctl.run(&["ipvs", "zero", "--node", LVS_1.0, "-f", "99"]);
-    assert_eq!(nowhere.code, 4, "{}", nowhere.err);
-    assert!(nowhere.err.contains("has no IPVS service fwmark 99"), "{}", nowhere.err);
+    let unknown_service =
+        deployment.fleet.ctl.run(&["ipvs", "zero", "--node", LVS_1.0, "-f", "99"]);
+    assert_eq!(unknown_service.code, 4, "{}", unknown_service.err);
+    assert!(
+        unknown_service.err.contains("has no IPVS service fwmark 99"),
+        "{}",
+        unknown_service.err
+    );
 
-    // Idle for a while: the averages go to zero, and the merged table is the one director's that forwards.
+    // After an idle period the rates reach zero, and the merged table equals that of the only forwarding director.
     eventually("the rates are zero", scaled(Duration::from_secs(30)), || {
-        let rates = ipvsadm(running, LVS_1.0, "-Ln --rate");
+        let rates = ipvsadm(deployment, LVS_1.0, "-Ln --rate");
         let idle = |line: &str| line.split_whitespace().rev().take(5).all(|word| word == "0");
         rates.lines().skip(3).all(idle).then_some(())
     });
-    same(running, "rate", "-Ln --rate");
-    let merged = running.fleet.ctl.run(&["ipvs", "rate", "--all"]).expect_success();
-    let alone = lvsctl(running, "rate");
+    wait_for_matching_output(deployment, "rate", "-Ln --rate");
+    let merged = deployment.fleet.ctl.run(&["ipvs", "rate", "--all"]).expect_success();
+    let single_node = lvsctl(deployment, "rate");
     assert_eq!(
         merged.lines().skip(1).collect::<Vec<_>>(),
-        alone.lines().skip(1).collect::<Vec<_>>()
+        single_node.lines().skip(1).collect::<Vec<_>>()
     );
 }

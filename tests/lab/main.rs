@@ -1,6 +1,7 @@
-//! The reference deployment on a kernel with IPVS: this machine's, or Debian's stock kernel in the virtual machine of `tests/vm/boot`.
+//! Tests of the reference deployment on a kernel with IPVS: the host's, or Debian's stock kernel in the virtual machine
+//! of `tests/vm/boot`.
 //!
-//! Every test here has `ipvs_` in its path: `tests/run` leaves such tests out on a kernel without IPVS and runs them on one that has it.
+//! Every test has `ipvs_` in its path, so that `tests/run` runs it only on a kernel with IPVS.
 
 mod ipvs_checks;
 mod ipvs_combined;

@@ -14,7 +14,7 @@ use lvsmesh_tests::pages::{HttpClient, WebServer};
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{eventually, pace};
 
-use crate::releases::readme::markdown::blocks;
+use crate::releases::readme::markdown::fenced_blocks;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const A: &str = LVS_1.0;
@@ -29,7 +29,7 @@ const FIVE: [(&str, Ipv4Addr); 5] = [
 
 fn block(guide: &str, language: &str, index: usize) -> String {
     let text = std::fs::read_to_string(format!("{ROOT}/docs/guides/{guide}.md"));
-    blocks(&text.expect("the guide exists"), Some(language)).remove(index)
+    fenced_blocks(&text.expect("the guide exists"), Some(language)).remove(index)
 }
 
 /// For `agent.toml`.

@@ -1,6 +1,7 @@
-//! Programs that change the document and read it. Each gives its change a name and asks again under it, at whoever leads by then, until an answer arrives.
+//! Simulated clients that change and read the document. A client gives each change a unique name as its idempotency
+//! key, and retries at the current leader until it gets a response.
 //!
-//! What they see is written down. [`Clients::explained`] looks for one order of all operations that explains it: clients need not know that there is a log.
+//! [`Clients::check_linearizability`] checks the recorded responses alone, without reference to the Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,113 +13,113 @@ use crate::fleet;
 use crate::rng::Rng;
 use crate::world::{MS, Time, Violation};
 
-const CLIENTS: usize = 3;
+const CLIENT_COUNT: usize = 3;
 
-/// After so long without an answer a client asks again.
-const PATIENCE: Time = 120 * MS;
+const RETRY_TIMEOUT: Time = 120 * MS;
 
 #[derive(Debug)]
 pub(crate) struct Clients {
     rng: Rng,
-    waiting: [Option<Waiting>; CLIENTS],
-    /// Only one of them changes anything, always on trial, and then waits: any further change would confirm it.
-    pub(crate) alone: bool,
-    /// Every repetition gets a name of its own, against the rule.
-    renames: bool,
-    /// What clients were told, in the order in which they were.
-    seen: Vec<Seen>,
-    /// Of every revision, whose change it is.
-    made: BTreeMap<u64, String>,
-    changes: u32,
-    /// Requests that were asked for again.
-    pub(crate) repeated: u64,
+    pending: [Option<PendingChange>; CLIENT_COUNT],
+    /// Whether only one client makes changes. Each of its changes awaits confirmation, and the client then pauses
+    /// because a further change would confirm it.
+    pub(crate) single_client: bool,
+    /// Injected bug: each retry uses a new idempotency key.
+    rekeys_retries: bool,
+    /// Completed operations, in order of completion.
+    completed: Vec<CompletedOperation>,
+    /// Name of the change that created each revision.
+    change_by_revision: BTreeMap<u64, String>,
+    change_count: u32,
+    pub(crate) retry_count: u64,
 }
 
-/// A change that is not answered yet.
+/// A change that has had no response yet.
 #[derive(Clone, Debug)]
-struct Waiting {
+struct PendingChange {
     name: String,
     command: Command,
-    began: Time,
-    asked: Time,
-    /// Numbers under which it was put into logs.
-    requests: BTreeSet<u64>,
+    began_at: Time,
+    last_sent_at: Time,
+    /// Request IDs under which the change was proposed.
+    request_ids: BTreeSet<u64>,
 }
 
-/// An operation that is over.
 #[derive(Clone, Debug)]
-struct Seen {
-    began: Time,
-    ended: Time,
-    /// The one that it made, or that it read.
+struct CompletedOperation {
+    began_at: Time,
+    ended_at: Time,
+    /// The revision that the operation created or read.
     revision: u64,
-    /// Of a change; empty: it read.
+    /// Name of the change, or empty for a read.
     name: String,
 }
 
 impl Clients {
-    pub(crate) fn new(seed: u64, renames: bool) -> Self {
+    pub(crate) fn new(seed: u64, rekeys_retries: bool) -> Self {
         Self {
             rng: Rng::new(!seed),
-            waiting: [const { None }; CLIENTS],
-            alone: seed.is_multiple_of(4),
-            renames,
-            seen: Vec::new(),
-            made: BTreeMap::new(),
-            changes: 0,
-            repeated: 0,
+            pending: [const { None }; CLIENT_COUNT],
+            single_client: seed.is_multiple_of(4),
+            rekeys_retries,
+            completed: Vec::new(),
+            change_by_revision: BTreeMap::new(),
+            change_count: 0,
+            retry_count: 0,
         }
     }
 
-    /// One of so many leaders, which may be one that does not know yet that it was replaced.
-    pub(crate) fn pick(&mut self, leaders: usize) -> usize {
-        self.rng.index(leaders)
+    /// Picks a random index among `leader_count` leaders. The chosen leader may already have been deposed.
+    pub(crate) fn pick_leader(&mut self, leader_count: usize) -> usize {
+        self.rng.index(leader_count)
     }
 
-    /// When somebody asks for something again.
-    pub(crate) fn pause(&mut self) -> Time {
-        let longest = if self.alone { 800 * MS } else { 150 * MS };
-        self.rng.of(50 * MS..longest)
+    /// Returns a random delay until the next client request.
+    pub(crate) fn next_request_delay(&mut self) -> Time {
+        let max_delay = if self.single_client { 800 * MS } else { 150 * MS };
+        self.rng.in_range(50 * MS..max_delay)
     }
 
-    /// What a client asks of a leader now, if anything; `request` is its number there. The client that has nothing to wait for begins a change, unless it is late.
-    pub(crate) fn ask(
+    /// Returns the command, if any, that a client now sends to a leader under the ID `request`. An idle client starts a
+    /// new change unless `retries_only` is set.
+    pub(crate) fn next_command(
         &mut self,
         now: Time,
         state: &State,
         request: u64,
-        late: bool,
+        retries_only: bool,
     ) -> Option<Command> {
-        let client = if self.alone { 0 } else { self.rng.index(CLIENTS) };
-        let repeated = self.waiting[client].is_some();
-        if !repeated && !late {
-            self.changes += 1;
-            let name = format!("change-{}", self.changes);
-            let command = self.change(&name, state);
-            let (began, asked, requests) = (now, 0, BTreeSet::new());
-            self.waiting[client] = Some(Waiting { name, command, began, asked, requests });
+        let client = if self.single_client { 0 } else { self.rng.index(CLIENT_COUNT) };
+        let is_retry = self.pending[client].is_some();
+        if !is_retry && !retries_only {
+            self.change_count += 1;
+            let name = format!("change-{}", self.change_count);
+            let command = self.build_change(&name, state);
+            let (began_at, last_sent_at, request_ids) = (now, 0, BTreeSet::new());
+            self.pending[client] =
+                Some(PendingChange { name, command, began_at, last_sent_at, request_ids });
         }
-        let waiting = self.waiting[client].as_mut()?;
-        if repeated && now < waiting.asked + PATIENCE {
+        let pending = self.pending[client].as_mut()?;
+        if is_retry && now < pending.last_sent_at + RETRY_TIMEOUT {
             return None;
         }
-        self.repeated += u64::from(repeated);
-        waiting.asked = now;
-        waiting.requests.insert(request);
-        let request = match self.renames {
-            true => format!("{}-{request}", waiting.name),
-            false => waiting.name.clone(),
+        self.retry_count += u64::from(is_retry);
+        pending.last_sent_at = now;
+        pending.request_ids.insert(request);
+        let request = match self.rekeys_retries {
+            true => format!("{}-{request}", pending.name),
+            false => pending.name.clone(),
         };
         let (author, from, what) = (format!("operator/{client}"), String::new(), String::new());
         let act = AuditRecord { author, from, unix_ms: 0, what, request };
-        Some(Command::Asked { act, command: Some(Box::new(waiting.command.clone())) })
+        Some(Command::Asked { act, command: Some(Box::new(pending.command.clone())) })
     }
 
-    /// A change of which the document tells whose it is. Some are on trial.
-    fn change(&mut self, name: &str, state: &State) -> Command {
-        let document = fleet::marked(&mut self.rng, self.changes);
+    /// Builds a change with a unique document. Some changes await confirmation.
+    fn build_change(&mut self, name: &str, state: &State) -> Command {
+        let document = fleet::unique_document(&mut self.rng, self.change_count);
         let (author, message) = ("operator/sim".to_owned(), name.to_owned());
-        if !self.alone && !self.rng.permille(200) {
+        if !self.single_client && !self.rng.chance_permille(200) {
             let expected_revision = None;
             return Command::Apply(Apply {
                 document,
@@ -130,11 +131,16 @@ impl Clients {
         }
         let amendment = DocumentDelta::between(state.document(), &document);
         let amend = Amend { base: state.revision(), amendment, author, message, unix_ms: 0 };
-        Command::Try(TentativeChange { amend, within_ms: self.rng.of(100..800), well: Vec::new() })
+        Command::Try(TentativeChange {
+            amend,
+            within_ms: self.rng.in_range(100..800),
+            well: Vec::new(),
+        })
     }
 
-    /// A node has applied an entry. If a client asked for it there, it is told, as often as not.
-    pub(crate) fn applied(
+    /// Records an applied entry. If a client sent it to this node, the response is delivered with a probability of 50
+    /// %.
+    pub(crate) fn on_entry_applied(
         &mut self,
         now: Time,
         request: Option<u64>,
@@ -142,23 +148,28 @@ impl Clients {
         state: &State,
     ) -> Result<(), Violation> {
         if let Some(last) = state.history().summaries().next_back() {
-            self.made.entry(last.revision).or_insert_with(|| last.message.clone());
+            self.change_by_revision.entry(last.revision).or_insert_with(|| last.message.clone());
         }
         let Some(request) = request else { return Ok(()) };
-        let asked = |it: &&mut Option<Waiting>| {
-            (**it).as_ref().is_some_and(|waiting| waiting.requests.contains(&request))
+        let sent_request = |it: &&mut Option<PendingChange>| {
+            (**it).as_ref().is_some_and(|pending| pending.request_ids.contains(&request))
         };
-        let Some(client) = self.waiting.iter_mut().find(asked) else { return Ok(()) };
-        if self.rng.permille(500) {
+        let Some(client) = self.pending.iter_mut().find(sent_request) else { return Ok(()) };
+        if self.rng.chance_permille(500) {
             return Ok(());
         }
-        let Some(Waiting { name, began, .. }) = client.take() else { return Ok(()) };
+        let Some(PendingChange { name, began_at, .. }) = client.take() else { return Ok(()) };
         match outcome {
             Outcome::Applied { revision } => {
-                self.seen.push(Seen { began, ended: now, revision: *revision, name });
+                self.completed.push(CompletedOperation {
+                    began_at,
+                    ended_at: now,
+                    revision: *revision,
+                    name,
+                });
                 Ok(())
             }
-            // It was made for another revision.
+            // The change was based on another revision.
             Outcome::Rejected(_) => Ok(()),
             other @ (Outcome::Unchanged { .. }
             | Outcome::Admitted { .. }
@@ -167,38 +178,41 @@ impl Clients {
         }
     }
 
-    /// Somebody reads the revision in force, and its document's author.
-    pub(crate) fn read(&mut self, now: Time, state: &State) {
+    /// Records a read of the current revision.
+    pub(crate) fn record_read(&mut self, now: Time, state: &State) {
         let (revision, name) = (state.revision(), String::new());
-        self.seen.push(Seen { began: now, ended: now, revision, name });
+        self.completed.push(CompletedOperation { began_at: now, ended_at: now, revision, name });
     }
 
-    /// Whether one order of all changes and reads explains what clients were told: each operation took effect at a moment between its beginning and its end
-    /// (Herlihy and Wing). The revisions are that order, so it is enough that none of them goes back in time, and that each change is there once.
-    pub(crate) fn explained(&self) -> Result<(), Violation> {
-        let mut once: BTreeMap<&str, u64> = BTreeMap::new();
-        for (revision, name) in self.made.iter().filter(|(_, name)| name.starts_with("change-")) {
-            if let Some(before) = once.insert(name, *revision) {
-                let what = format!("{name} was made twice: revisions {before} and {revision}");
-                return Err(Violation::new(what));
+    /// Checks that the history is linearizable: each operation took effect at an instant between its start and its end
+    /// (Herlihy and Wing). Revisions give the order, so it suffices that they never go back in time and that each
+    /// change was applied once.
+    pub(crate) fn check_linearizability(&self) -> Result<(), Violation> {
+        let mut revision_by_change: BTreeMap<&str, u64> = BTreeMap::new();
+        for (revision, name) in
+            self.change_by_revision.iter().filter(|(_, name)| name.starts_with("change-"))
+        {
+            if let Some(before) = revision_by_change.insert(name, *revision) {
+                let message = format!("{name} was made twice: revisions {before} and {revision}");
+                return Err(Violation::new(message));
             }
         }
         let mut newest = 0;
-        let mut over = self.seen.iter().peekable();
-        let mut by_beginning: Vec<&Seen> = self.seen.iter().collect();
-        by_beginning.sort_by_key(|seen| seen.began);
-        for Seen { began, revision, name, .. } in by_beginning {
-            while let Some(before) = over.next_if(|before| before.ended < *began) {
+        let mut by_end = self.completed.iter().peekable();
+        let mut by_start: Vec<&CompletedOperation> = self.completed.iter().collect();
+        by_start.sort_by_key(|operation| operation.began_at);
+        for CompletedOperation { began_at, revision, name, .. } in by_start {
+            while let Some(before) = by_end.next_if(|before| before.ended_at < *began_at) {
                 newest = newest.max(before.revision);
             }
-            let writes = !name.is_empty();
-            if *revision < newest || writes && *revision == newest {
-                let what = if writes { name.as_str() } else { "a read" };
+            let is_write = !name.is_empty();
+            if *revision < newest || is_write && *revision == newest {
+                let message = if is_write { name.as_str() } else { "a read" };
                 return Err(Violation::new(format!(
-                    "{what} came to revision {revision}, and began after revision {newest} had been seen"
+                    "{message} came to revision {revision}, and began after revision {newest} had been seen"
                 )));
             }
-            if writes && self.made.get(revision) != Some(name) {
+            if is_write && self.change_by_revision.get(revision) != Some(name) {
                 return Err(Violation::new(format!("revision {revision} is not {name}")));
             }
         }
@@ -211,31 +225,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_that_no_order_explains_are_found() {
-        let explained = |made: &[&str], seen: &[(Time, Time, u64, &str)]| {
+    fn non_linearizable_histories_are_detected() {
+        let violation_for = |changes: &[&str], operations: &[(Time, Time, u64, &str)]| {
             let mut clients = Clients::new(0, false);
-            clients.made = (1..).zip(made.iter().map(|&name| name.to_owned())).collect();
-            let seen = seen.iter().map(|&(began, ended, revision, name)| {
+            clients.change_by_revision =
+                (1..).zip(changes.iter().map(|&name| name.to_owned())).collect();
+            let operations = operations.iter().map(|&(began_at, ended_at, revision, name)| {
                 let name = name.to_owned();
-                Seen { began, ended, revision, name }
+                CompletedOperation { began_at, ended_at, revision, name }
             });
-            clients.seen = seen.collect();
-            clients.explained().map_err(|violation| violation.to_string()).err().unwrap_or_default()
+            clients.completed = operations.collect();
+            clients
+                .check_linearizability()
+                .map_err(|violation| violation.to_string())
+                .err()
+                .unwrap_or_default()
         };
-        let made = ["change-1", "change-2"];
-        let together = [(1, 4, 2, "change-2"), (2, 5, 1, "change-1"), (6, 6, 2, "")];
-        assert_eq!(explained(&made, &together), "");
+        let changes = ["change-1", "change-2"];
+        let overlapping = [(1, 4, 2, "change-2"), (2, 5, 1, "change-1"), (6, 6, 2, "")];
+        assert_eq!(violation_for(&changes, &overlapping), "");
         #[rustfmt::skip]
-        let wrong = [
-            // A read of what was replaced; one order for two changes and another for their clients; the same change twice; another's revision.
-            (&made,                      [(1, 2, 2, "change-2"), (3, 3, 1, "")],         "a read came to revision 1"),
-            (&made,                      [(1, 2, 2, "change-2"), (3, 4, 1, "change-1")], "change-1 came to revision 1"),
+        let invalid_cases = [
+            // A stale read; changes applied against their real-time order; a duplicate change; another change's
+            // revision.
+            (&changes,                      [(1, 2, 2, "change-2"), (3, 3, 1, "")],         "a read came to revision 1"),
+            (&changes,                      [(1, 2, 2, "change-2"), (3, 4, 1, "change-1")], "change-1 came to revision 1"),
             (&["change-1", "change-1"],  [(1, 2, 1, "change-1"), (3, 3, 2, "")],         "change-1 was made twice"),
-            (&made,                      [(1, 2, 1, "change-2"), (3, 3, 2, "")],         "revision 1 is not change-2"),
+            (&changes,                      [(1, 2, 1, "change-2"), (3, 3, 2, "")],         "revision 1 is not change-2"),
         ];
-        for (made, seen, expected) in wrong {
-            let told = explained(made, &seen);
-            assert!(told.starts_with(expected), "{told}");
+        for (changes, operations, expected) in invalid_cases {
+            let message = violation_for(changes, &operations);
+            assert!(message.starts_with(expected), "{message}");
         }
     }
 }

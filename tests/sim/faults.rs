@@ -1,26 +1,26 @@
-//! What goes wrong, when, and for how long: all of it decided at the start.
+//! Transient faults and their schedule, which is generated at the start of a run.
 
 use crate::rng::Rng;
-use crate::world::{HEALED, MS, NODES, Time};
+use crate::world::{HEALED_AT, MS, NODE_COUNT, Time};
 
-/// One thing that goes wrong.
+/// A transient fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nothing gets from one set of nodes to the other. Sets are bits.
+    /// Drops all messages from one set of nodes to another, on the selected planes. The sets are bitmasks.
     Cut { from: u8, to: u8, lease: bool, raft: bool },
     /// The network loses messages.
     Loss { permille: u64 },
-    /// The network is late with messages, and so reorders them.
+    /// Latency spikes delay messages, which also reorders them.
     Spikes { permille: u64 },
     /// Threads wake up late.
     Sluggish { permille: u64 },
-    /// The agent dies, and is started again.
+    /// The agent is killed and later restarted.
     Kill { node: usize },
-    /// The machine dies, with all that was not on its disk, and is started again.
+    /// The machine loses power and all unsynced writes. It later restarts with `offset` as its clock offset.
     PowerCut { node: usize, offset: u64 },
-    /// The next write to the disk fails, and may or may not be there afterwards.
+    /// The next disk write fails: before anything is written if `synced` is set, otherwise at the sync.
     Disk { node: usize, synced: bool },
-    /// The agent is stopped for a while; the clock is not.
+    /// The agent is suspended while its clock keeps running.
     Pause { node: usize },
     /// The VIP's interface has no carrier.
     Carrier { node: usize },
@@ -29,7 +29,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// The node that a trace names; the first where it is about several.
+    /// Returns the node under which the fault is traced, or 0 if the fault affects several nodes.
     pub(crate) fn node(&self) -> usize {
         match self {
             Self::Kill { node }
@@ -43,45 +43,46 @@ impl Fault {
     }
 }
 
-/// When each fault begins and ends. All have ended when the world is mended.
-pub(crate) fn schedule(rng: &mut Rng) -> Vec<(Time, Fault, Time)> {
-    let count = rng.of(4..20);
+/// Generates random faults as (start, fault, end). All of them end before `HEALED_AT`.
+pub(crate) fn random_schedule(rng: &mut Rng) -> Vec<(Time, Fault, Time)> {
+    let count = rng.in_range(4..20);
     (0..count)
         .map(|_| {
-            let (fault, longest) = fault(rng);
-            let at = rng.of(200 * MS..HEALED - 200 * MS);
-            let until = (at + rng.of(10 * MS..longest * MS)).min(HEALED - 1);
+            let (fault, max_duration_ms) = random_fault(rng);
+            let at = rng.in_range(200 * MS..HEALED_AT - 200 * MS);
+            let until = (at + rng.in_range(10 * MS..max_duration_ms * MS)).min(HEALED_AT - 1);
             (at, fault, until)
         })
         .collect()
 }
 
-/// A fault, and how long it lasts at most, in milliseconds.
-fn fault(rng: &mut Rng) -> (Fault, Time) {
-    const ALL: u8 = (1 << NODES) - 1;
-    let node = rng.index(NODES);
-    let one = 1 << node;
+/// Returns a random fault and its maximum duration in milliseconds.
+fn random_fault(rng: &mut Rng) -> (Fault, Time) {
+    const ALL_NODES: u8 = (1 << NODE_COUNT) - 1;
+    let node = rng.index(NODE_COUNT);
+    let node_bit = 1 << node;
     let planes = [(true, true), (true, true), (true, false), (false, true)][rng.index(4)];
     let (lease, raft) = planes;
     let cut = |from, to| Fault::Cut { from, to, lease, raft };
-    let group = u8::try_from(rng.of(1..ALL.into())).unwrap();
-    let pair = one | 1 << ((node + 1 + rng.index(NODES - 1)) % NODES);
-    match rng.of(0..18) {
-        0 => (cut(one, ALL), 1500),
-        1 => (cut(ALL, one), 1500),
-        2 => (cut(one, group), 1500),
-        3 => (cut(group, ALL & !group), 1500),
-        4 => (cut(group | one, group | one), 800),
-        5 => (Fault::Loss { permille: rng.of(50..400) }, 2000),
-        6 => (Fault::Spikes { permille: rng.of(50..400) }, 2000),
-        7 => (Fault::Sluggish { permille: rng.of(50..500) }, 1500),
+    let group = u8::try_from(rng.in_range(1..ALL_NODES.into())).unwrap();
+    let pair = node_bit | 1 << ((node + 1 + rng.index(NODE_COUNT - 1)) % NODE_COUNT);
+    match rng.in_range(0..18) {
+        0 => (cut(node_bit, ALL_NODES), 1500),
+        1 => (cut(ALL_NODES, node_bit), 1500),
+        2 => (cut(node_bit, group), 1500),
+        3 => (cut(group, ALL_NODES & !group), 1500),
+        4 => (cut(group | node_bit, group | node_bit), 800),
+        5 => (Fault::Loss { permille: rng.in_range(50..400) }, 2000),
+        6 => (Fault::Spikes { permille: rng.in_range(50..400) }, 2000),
+        7 => (Fault::Sluggish { permille: rng.in_range(50..500) }, 1500),
         8 | 9 => (Fault::Kill { node }, 1000),
-        10 => (Fault::PowerCut { node, offset: rng.of(1_000_000_000..50_000_000_000) }, 1500),
-        11 => (Fault::Disk { node, synced: rng.permille(500) }, 20),
+        10 => (Fault::PowerCut { node, offset: rng.in_range(1_000_000_000..50_000_000_000) }, 1500),
+        11 => (Fault::Disk { node, synced: rng.chance_permille(500) }, 20),
         12 | 13 => (Fault::Pause { node }, 700),
         14 => (Fault::Carrier { node }, 1500),
-        // Two that do not hear each other, while all others hear both: a promise made to one must bind its voters against the other.
+        // Two nodes cannot reach each other, but all others reach both. A promise to either node must stop its voters
+        // from electing the other.
         15 | 16 => (cut(pair, pair), 1500),
-        _ => (Fault::Move { node, successor: rng.index(NODES) }, 20),
+        _ => (Fault::Move { node, successor: rng.index(NODE_COUNT) }, 20),
     }
 }

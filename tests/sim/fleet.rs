@@ -1,4 +1,4 @@
-//! The fleet that a seed starts with, and the changes that its operators make.
+//! The initial fleet of a run, and the random changes that its operators make.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -15,14 +15,15 @@ use lvsmesh_proto::convert;
 use raft::eraftpb::{ConfState, Snapshot};
 
 use crate::rng::Rng;
-use crate::world::NODES;
+use crate::world::NODE_COUNT;
 
-const FLEET: &str = "sim";
+const FLEET_NAME: &str = "sim";
 
-/// The real server that fails in a [`steady`] fleet.
-pub(crate) const CHECKED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1)), 80);
+/// The real server whose health check fails and recovers in a [`state_with_fixed_document`] fleet.
+pub(crate) const CHECKED_REAL_SERVER: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1)), 80);
 
-pub(crate) fn address(node: usize) -> IpAddr {
+pub(crate) fn node_address(node: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, u8::try_from(node + 1).unwrap()))
 }
 
@@ -30,14 +31,14 @@ fn candidate(node: usize, roles: &[Role]) -> Candidate {
     Candidate {
         name: format!("node-{}", node + 1),
         roles: roles.iter().copied().collect(),
-        addresses: vec![address(node)],
-        grpc: SocketAddr::new(address(node), 7400),
-        lease: SocketAddr::new(address(node), 7401),
+        addresses: vec![node_address(node)],
+        grpc: SocketAddr::new(node_address(node), 7400),
+        lease: SocketAddr::new(node_address(node), 7401),
     }
 }
 
-/// Two to five directors, the rest real servers, one of them both.
-pub(crate) fn members(rng: &mut Rng) -> State {
+/// Builds a state with two to five directors. The last director and all remaining nodes are real servers.
+pub(crate) fn state_with_random_members(rng: &mut Rng) -> State {
     let directors = rng.index(4) + 2;
     let roles = |node: usize| -> &[Role] {
         if node + 1 == directors {
@@ -48,25 +49,26 @@ pub(crate) fn members(rng: &mut Rng) -> State {
             &[Role::RealServer]
         }
     };
-    let mut state = State::init(FLEET, candidate(0, roles(0)));
-    // The floor's state is made outside the log; only its members count.
-    for node in 1..NODES {
+    let mut state = State::init(FLEET_NAME, candidate(0, roles(0)));
+    // The initial snapshot's state is built outside the log. Only its members matter.
+    for node in 1..NODE_COUNT {
         state.apply(node as u64, Command::Admit(candidate(node, roles(node))));
     }
     let parts = lvsmesh_core::state::Parts { applied: FIRST_INDEX, ..state.parts() };
     State::from_parts(parts).unwrap()
 }
 
-/// So many directors, then witnesses, with one document for good: two real servers without agents.
-pub(crate) fn steady(rng: &mut Rng, directors: usize, nodes: usize) -> State {
-    let mut state = State::init(FLEET, candidate(0, &[Role::Director]));
+/// Builds a state with `directors` directors followed by witnesses, and a document with two agentless real servers.
+pub(crate) fn state_with_fixed_document(rng: &mut Rng, directors: usize, nodes: usize) -> State {
+    let mut state = State::init(FLEET_NAME, candidate(0, &[Role::Director]));
     for node in 1..nodes {
         let role = if node < directors { Role::Director } else { Role::RealServer };
         state.apply(node as u64, Command::Admit(candidate(node, &[role])));
     }
-    let mut document = document(rng);
+    let mut document = random_document(rng);
     document.vips[0].preference.clear();
-    let servers = [CHECKED.ip(), [10, 0, 1, 2].into()].map(|it| RealServer::new(it, 80, 1));
+    let servers =
+        [CHECKED_REAL_SERVER.ip(), [10, 0, 1, 2].into()].map(|it| RealServer::new(it, 80, 1));
     document.pools =
         vec![Pool { checks: vec![Check::new(CheckKind::Tcp)], ..Pool::new("web", servers.into()) }];
     let (author, message) = ("operator/sim".to_owned(), String::new());
@@ -76,11 +78,12 @@ pub(crate) fn steady(rng: &mut Rng, directors: usize, nodes: usize) -> State {
     State::from_parts(parts).unwrap()
 }
 
-/// Writes the logs from which a fleet starts: all nodes in place, or the first alone and the others with nothing.
-pub(crate) fn found(disks: &[Disk], state: &State, grown: bool) {
+/// Writes the initial logs. With `all_joined`, every node starts as a Raft member. Otherwise the first node is the only
+/// member, and the other logs are empty.
+pub(crate) fn write_initial_logs(disks: &[Disk], state: &State, all_joined: bool) {
     let voters = membership::voters(state.members());
     let learners = state.members().map(|member| member.id).filter(|id| !voters.contains(id));
-    let conf = if grown {
+    let conf = if all_joined {
         ConfState {
             voters: voters.iter().map(|id| id.0).collect(),
             learners: learners.map(|id| id.0).collect(),
@@ -89,31 +92,31 @@ pub(crate) fn found(disks: &[Disk], state: &State, grown: bool) {
     } else {
         ConfState { voters: vec![1], ..ConfState::default() }
     };
-    let mut floor = Snapshot { data: convert::encode_snapshot(state), ..Snapshot::default() };
-    let meta = floor.mut_metadata();
+    let mut snapshot = Snapshot { data: convert::encode_snapshot(state), ..Snapshot::default() };
+    let meta = snapshot.mut_metadata();
     (meta.index, meta.term) = (FIRST_INDEX, FIRST_TERM);
     meta.set_conf_state(conf);
     for (node, disk) in disks.iter().enumerate() {
-        let from = Some(&floor).filter(|_| grown || node == 0);
-        MemoryStore::open(disk).install(NodeId(node as u64 + 1), from).unwrap();
+        let initial_snapshot = Some(&snapshot).filter(|_| all_joined || node == 0);
+        MemoryStore::open(disk).install(NodeId(node as u64 + 1), initial_snapshot).unwrap();
     }
 }
 
-/// A change that an operator or a probe asks for.
-pub(crate) fn command(rng: &mut Rng, request: u64) -> Command {
-    if rng.permille(300) {
-        let fault = rng.permille(500).then(|| "connection refused".into());
-        let real_server = SocketAddr::new(address(rng.index(NODES)), 80);
+/// Returns a random health result, slow start step or document change.
+pub(crate) fn random_command(rng: &mut Rng, request: u64) -> Command {
+    if rng.chance_permille(300) {
+        let fault = rng.chance_permille(500).then(|| "connection refused".into());
+        let real_server = SocketAddr::new(node_address(rng.index(NODE_COUNT)), 80);
         return Command::Health(vec![HealthChange { pool: "web".to_owned(), real_server, fault }]);
     }
-    if rng.permille(100) {
+    if rng.chance_permille(100) {
         let (pool, real_server) =
-            ("web".to_owned(), SocketAddr::new(address(rng.index(NODES)), 80));
-        let tenths = u8::try_from(rng.of(1..11)).unwrap();
+            ("web".to_owned(), SocketAddr::new(node_address(rng.index(NODE_COUNT)), 80));
+        let tenths = u8::try_from(rng.in_range(1..11)).unwrap();
         return Command::Shares(vec![SlowStartStep { pool, real_server, tenths }]);
     }
     Command::Apply(Apply {
-        document: document(rng),
+        document: random_document(rng),
         expected_revision: None,
         author: "operator/sim".to_owned(),
         message: String::new(),
@@ -121,23 +124,25 @@ pub(crate) fn command(rng: &mut Rng, request: u64) -> Command {
     })
 }
 
-/// A document that no other mark has.
-pub(crate) fn marked(rng: &mut Rng, mark: u32) -> Document {
-    let mut document = document(rng);
+/// Returns a random document that is unique to `mark`.
+pub(crate) fn unique_document(rng: &mut Rng, mark: u32) -> Document {
+    let mut document = random_document(rng);
     let spare = RealServer::new([10, 0, 0, 99].into(), 80, 1 + mark);
     document.pools[1] = Pool::new("spare", vec![spare]);
     document
 }
 
-fn document(rng: &mut Rng) -> Document {
-    let real_servers = (0..NODES)
-        .filter(|_| rng.permille(700))
-        .map(|node| RealServer::new(address(node), 80, 1))
+fn random_document(rng: &mut Rng) -> Document {
+    let real_servers = (0..NODE_COUNT)
+        .filter(|_| rng.chance_permille(700))
+        .map(|node| RealServer::new(node_address(node), 80, 1))
         .collect();
-    let preference =
-        (0..NODES).filter(|_| rng.permille(200)).map(|node| format!("node-{}", node + 1)).collect();
+    let preference = (0..NODE_COUNT)
+        .filter(|_| rng.chance_permille(200))
+        .map(|node| format!("node-{}", node + 1))
+        .collect();
     Document {
-        fleet: Fleet { name: FLEET.to_owned(), ..Fleet::default() },
+        fleet: Fleet { name: FLEET_NAME.to_owned(), ..Fleet::default() },
         vips: vec![Vip {
             prefixes: std::collections::BTreeMap::new(),
             unnumbered: false,
@@ -177,9 +182,9 @@ fn document(rng: &mut Rng) -> Document {
             Pool::new("spare", vec![RealServer::new([10, 0, 0, 99].into(), 80, 1)]),
         ],
         services: vec![Service {
-            scheduler: if rng.permille(500) { Scheduler::Rr } else { Scheduler::Wlc },
+            scheduler: if rng.chance_permille(500) { Scheduler::Rr } else { Scheduler::Wlc },
             persistence: Persistence {
-                timeout: Duration::from_secs(rng.of(0..60)),
+                timeout: Duration::from_secs(rng.in_range(0..60)),
                 ..Persistence::default()
             },
             ..Service::new("web", "main", 80, "web")

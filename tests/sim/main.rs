@@ -1,19 +1,22 @@
-//! Five nodes' worth of the fleet, without threads, sockets or clocks: the lease machine, the Raft node over a log in memory, the replicated
-//! state, the placement and the membership, under one seed.
+//! Deterministic simulation of a five-node fleet, without threads, sockets or real clocks. It runs the production lease
+//! state machine, Raft node (on an in-memory log), replicated state, kernel planner and membership logic from one seed.
 //!
-//! The network loses, delays, repeats and reorders, and cuts links both ways or one way, for both planes or one. Agents are killed and stopped,
-//! machines lose power, disks fail, carriers vanish, clocks run two per cent apart, threads wake up late. After every event: at most one node may
-//! emit; one leader per term; one log; one state after each entry. Once all is mended, the VIPs go where an operator moves them, soon; and at the
-//! end everybody has the newest revision and one director holds.
+//! The network loses, delays, duplicates and reorders messages, and cuts links in one or both directions, on one or
+//! both planes. Agents are killed and paused, machines lose power, disks fail, interfaces lose carrier, clocks drift by
+//! 2 %, and threads wake up late.
 //!
-//! Other runs check liveness: accidents to machines, disks and two client networks stay, under each `no_quorum` policy. See [`liveness`].
-//! Pairs with clean stops and restored disks are in [`restores`], and every pair of faults is in [`pairs`].
+//! After every event, at most one node may emit, each term has one leader, and all nodes agree on the log and on the
+//! state after each entry. After the faults heal, planned moves of the VIPs must complete quickly. At the end, every
+//! node has the newest revision and one director holds.
+//!
+//! [`liveness`] checks lasting faults of machines, disks and two client networks under each `no_quorum` policy.
+//! [`restores`] covers pairs with clean stops and restored disks, and [`pairs`] covers every pair of faults.
 //!
 //! ```text
-//! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with what happens in it
-//! LVSMESH_SEEDS=5000..9000 cargo test -p lvsmesh-tests --test sim          other seeds; prints how far it is
+//! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with a trace
+//! LVSMESH_SEEDS=5000..9000 cargo test -p lvsmesh-tests --test sim          other seeds; prints progress
 //! LVSMESH_FLEET_HOURS=10 cargo test -p lvsmesh-tests --test sim a_fleet -- --nocapture
-//!                                                                         ten more simulated hours, after those that the ledger has
+//!                                                                          ten more simulated hours for the ledger
 //! ```
 #![allow(
     clippy::unwrap_used,
@@ -42,69 +45,69 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use lvsmesh_core::lease::Faults;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_tests::split_brain::MARKER;
-use node::Forgets;
+use node::DiskBug;
 use site::{Accident, DiskFault, Site};
-use world::{Broken, MS, Plan, Summary, Violation, liveness, pairs, restores, run};
+use world::{DisabledRule, MS, RunConfig, Summary, Violation, liveness, pairs, restores, run};
 
-/// What a test run goes through.
-const SEEDS: Range<u64> = 0..5000;
+const DEFAULT_SEEDS: Range<u64> = 0..5000;
 
-fn plan(seed: u64) -> Plan {
-    Plan {
+fn default_config(seed: u64) -> RunConfig {
+    RunConfig {
         seed,
         faults: Faults::default(),
-        forgets: Forgets::Nothing,
-        unvouched: false,
-        renames: false,
+        disk_bug: DiskBug::None,
+        reads_without_lease: false,
+        rekeys_retries: false,
         trace: false,
     }
 }
 
-/// The seeds to run, and whether one of them was asked for by name.
-fn seeds() -> (Range<u64>, bool) {
-    let number = |text: &str| text.trim().parse::<u64>().expect("a seed is a number");
+/// Returns the seeds to run, and whether `LVSMESH_SEED` selected a single seed.
+fn selected_seeds() -> (Range<u64>, bool) {
+    let parse_seed = |text: &str| text.trim().parse::<u64>().expect("a seed is a number");
     if let Ok(seed) = std::env::var("LVSMESH_SEED") {
-        let seed = number(&seed);
+        let seed = parse_seed(&seed);
         return (seed..seed + 1, true);
     }
     match std::env::var("LVSMESH_SEEDS") {
         Ok(range) => {
             let (from, to) = range.split_once("..").expect("LVSMESH_SEEDS=FROM..TO");
-            (number(from)..number(to), false)
+            (parse_seed(from)..parse_seed(to), false)
         }
-        Err(_) => (SEEDS, false),
+        Err(_) => (DEFAULT_SEEDS, false),
     }
 }
 
-/// The seeds in which to look for an injected fault, starting with the one that is known to show it.
-fn search_from(likely_seed: u64) -> impl Iterator<Item = u64> {
+/// Returns the seeds to search for an injected bug, starting with a seed that is known to expose it.
+fn seeds_starting_at(likely_seed: u64) -> impl Iterator<Item = u64> {
     (likely_seed..1000).chain(0..likely_seed)
 }
 
-/// What seeds came to.
 #[derive(Default)]
 struct Results {
     passed: Vec<Summary>,
-    /// The first that failed.
-    failed: Option<(u64, Violation)>,
+    first_failure: Option<(u64, Violation)>,
 }
 
-/// Runs seeds on as many threads as there are cores, in order, until one fails.
-fn run_all(seeds: &Range<u64>, trace: bool) -> Result<Vec<Summary>, (u64, Violation)> {
+/// Runs seeds in order on one thread per core, until a seed fails.
+fn run_seeds_in_parallel(
+    seeds: &Range<u64>,
+    trace: bool,
+) -> Result<Vec<Summary>, (u64, Violation)> {
     let next = AtomicU64::new(seeds.start);
     let results: Mutex<Results> = Mutex::default();
-    let work = || {
+    let worker = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 return;
             }
-            let result = run(Plan { trace, ..plan(seed) });
+            let result = run(RunConfig { trace, ..default_config(seed) });
             let mut results = results.lock().unwrap();
             match result {
                 Ok(summary) => results.passed.push(summary),
                 Err(violation) => {
-                    results.failed.get_or_insert((seed, violation));
+                    results.first_failure.get_or_insert((seed, violation));
                     next.store(seeds.end, Ordering::Relaxed);
                 }
             }
@@ -116,26 +119,26 @@ fn run_all(seeds: &Range<u64>, trace: bool) -> Result<Vec<Summary>, (u64, Violat
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(work);
+            scope.spawn(worker);
         }
     });
-    let Results { passed, failed } = results.into_inner().unwrap();
-    failed.map_or(Ok(passed), Err)
+    let Results { passed, first_failure } = results.into_inner().unwrap();
+    first_failure.map_or(Ok(passed), Err)
 }
 
 #[test]
-fn whatever_checks_find_somebody_gets_new_connections_and_in_the_end_all_directors_agree() {
-    let (seeds, _) = seeds();
+fn health_checks_always_leave_a_destination_and_directors_converge() {
+    let (seeds, _) = selected_seeds();
     seeds.for_each(probes::run);
 }
 
 #[test]
-fn a_fleet_under_every_fault_has_one_holder_one_log_and_comes_back() {
-    if let Some(hours) = long::wanted() {
+fn a_fleet_under_every_fault_keeps_one_holder_and_one_log_and_recovers() {
+    if let Some(hours) = long::requested_hours() {
         return long::run(hours);
     }
-    let (seeds, named) = seeds();
-    let summaries = run_all(&seeds, named).unwrap_or_else(|(seed, violation)| {
+    let (seeds, single_seed) = selected_seeds();
+    let summaries = run_seeds_in_parallel(&seeds, single_seed).unwrap_or_else(|(seed, violation)| {
         panic!(
             "seed {seed}: {violation}\nto see it again: LVSMESH_SEED={seed} cargo test -p lvsmesh-tests --test sim a_fleet -- --nocapture"
         )
@@ -143,112 +146,122 @@ fn a_fleet_under_every_fault_has_one_holder_one_log_and_comes_back() {
     let sum = |field: fn(&Summary) -> u64| summaries.iter().map(field).sum::<u64>();
     let (claims, terms, entries) =
         (sum(|run| run.claims), sum(|run| run.terms), sum(|run| run.entries));
-    let slowest = summaries.iter().map(|run| run.recovery).max().unwrap_or(0);
+    let slowest = summaries.iter().map(|run| run.recovery_time).max().unwrap_or(0);
     println!(
         "{} seeds: {} events, {} crashes, {terms} terms, {claims} claims, {entries} entries, {} reads; at most {} ms from mended to held",
         summaries.len(),
         sum(|run| run.events),
         sum(|run| run.crashes),
-        sum(|run| run.reads),
+        sum(|run| run.answered_reads),
         slowest / MS
     );
     let (moves, slowest) =
         (sum(|run| run.moves), summaries.iter().map(|run| run.slowest_move).max().unwrap_or(0));
-    let diverted = sum(|run| run.diverted);
+    let diverted = sum(|run| run.diverted_moves);
     println!(
         "{moves} planned moves, {diverted} of them diverted; the slowest took {} ms",
         slowest / MS
     );
-    let (longer, shorter) = (sum(|run| run.longer), sum(|run| run.shorter));
+    let (longer, shorter) = (sum(|run| run.promise_increases), sum(|run| run.promise_decreases));
     println!("promises became longer {longer} times and shorter {shorter} times");
-    // A world in which nothing happens would satisfy every claim.
+    // An idle simulation would satisfy every invariant trivially.
     let seeds = summaries.len() as u64;
     assert!(claims > seeds && terms > seeds && entries > 20 * seeds, "too little happens");
-    assert!(sum(|run| run.reads) > 20 * seeds, "too little is read");
-    let (repeated, confirmed, taken_back) =
-        (sum(|run| run.repeated), sum(|run| run.confirmed), sum(|run| run.taken_back));
+    assert!(sum(|run| run.answered_reads) > 20 * seeds, "too little is read");
+    let (retries, confirmed, rolled_back) =
+        (sum(|run| run.retries), sum(|run| run.confirmed), sum(|run| run.rolled_back));
     println!(
-        "{repeated} changes asked for again; {confirmed} on trial stayed, {taken_back} were taken back"
+        "{retries} changes asked for again; {confirmed} on trial stayed, {rolled_back} were taken back"
     );
-    let some = repeated > seeds && confirmed > seeds && taken_back * 8 > seeds;
-    assert!(named || some, "clients hardly ever lose an answer, or nothing is on trial");
+    let enough_client_activity = retries > seeds && confirmed > seeds && rolled_back * 8 > seeds;
+    assert!(
+        single_seed || enough_client_activity,
+        "clients hardly ever lose an answer, or nothing is on trial"
+    );
     assert!(moves > 10 * seeds, "the VIPs are hardly ever moved: {moves} times in {seeds} runs");
-    // In every third fleet.
-    assert!(named || (longer > seeds / 3 && shorter > seeds / 3), "promises hardly ever change");
-    // A disk that takes too long over the candidacy lets another director go first.
+    // Only every third fleet has adaptive timing.
+    assert!(
+        single_seed || (longer > seeds / 3 && shorter > seeds / 3),
+        "promises hardly ever change"
+    );
+    // If the successor's disk is slow to persist its candidacy, another director can win.
     assert!(diverted * 100 < moves, "{diverted} of {moves} moves ended elsewhere");
 }
 
 #[test]
-fn under_lasting_accidents_the_best_director_serves_and_the_vips_come_to_rest() {
+fn under_lasting_accidents_the_best_director_serves_and_vips_stop_moving() {
     /// A seed in which the best director has a slow disk, and loses every election to a faulty one.
-    const SLOW_SUCCESSOR: u64 = 982;
+    const SLOW_SUCCESSOR_SEED: u64 = 982;
 
-    let (seeds, trace) = seeds();
+    let (seeds, trace) = selected_seeds();
     // These runs are three times as long.
-    let mut times: Vec<_> = seeds
+    let mut recovery_times: Vec<_> = seeds
         .take(1000)
-        .chain((!trace).then_some(SLOW_SUCCESSOR))
+        .chain((!trace).then_some(SLOW_SUCCESSOR_SEED))
         .flat_map(|seed| {
-            liveness::run(Plan { trace, ..plan(seed) }).unwrap_or_else(|violation| {
+            liveness::run(RunConfig { trace, ..default_config(seed) }).unwrap_or_else(|violation| {
                 panic!("seed {seed}: {violation}\nto see it again: LVSMESH_SEED={seed} cargo test -p lvsmesh-tests --test sim lasting -- --nocapture")
             })
         })
         .collect();
-    times.sort_unstable();
-    let (median, slowest) = (times[times.len() / 2] / MS, times[times.len() - 1] / MS);
+    recovery_times.sort_unstable();
+    let (median, slowest) = (
+        recovery_times[recovery_times.len() / 2] / MS,
+        recovery_times[recovery_times.len() - 1] / MS,
+    );
     println!(
         "{} accidents and repairs; served after {median} ms in the median, {slowest} ms at most",
-        times.len()
+        recovery_times.len()
     );
 }
 
 #[test]
-fn each_rule_of_availability_is_missed_when_it_is_broken() {
-    let (served, dark) = ("would serve better", "could be served");
-    let fails = |node: usize| Accident::Program { node };
+fn disabling_any_availability_rule_is_detected() {
+    let (suboptimal_holder, unserved) = ("would serve better", "could be served");
+    let failing_program = |node: usize| Accident::Program { node };
     let unplugged = |node: usize| Accident::NoCarrier { node, network: 1 };
     let [full, frozen] =
         [DiskFault::Full, DiskFault::Frozen].map(|fault| Accident::Disk { node: 1, fault });
-    let rules: [(Broken, &str, &[&[Accident]]); 5] = [
-        (Broken::Serving, "ignores its health check", &[&[frozen]]),
-        (Broken::Comparison, served, &[&[fails(0), fails(1)]]),
-        (Broken::Containment, served, &[&[unplugged(0), unplugged(1)]]),
-        (Broken::Recovery, served, &[&[full], &[fails(0)]]),
-        (Broken::Electability, dark, &[&[frozen, unplugged(0)]]),
+    let rules: [(DisabledRule, &str, &[&[Accident]]); 5] = [
+        (DisabledRule::Serving, "ignores its health check", &[&[frozen]]),
+        (DisabledRule::Comparison, suboptimal_holder, &[&[failing_program(0), failing_program(1)]]),
+        (DisabledRule::Containment, suboptimal_holder, &[&[unplugged(0), unplugged(1)]]),
+        (DisabledRule::Recovery, suboptimal_holder, &[&[full], &[failing_program(0)]]),
+        (DisabledRule::Electability, unserved, &[&[frozen, unplugged(0)]]),
     ];
     let pair = Site { directors: 2, voters: 2, policy: Policy::Strict, accidents: [].into() };
     for (rule, symptom, steps) in rules {
-        let run = |seed: u64, broken: Option<Broken>| {
-            liveness::run_steps(plan(seed), &pair, steps, broken)
+        let run = |seed: u64, disabled_rule: Option<DisabledRule>| {
+            liveness::run_steps(default_config(seed), &pair, steps, disabled_rule)
         };
-        let shows =
+        let shows_symptom =
             |seed: &u64| run(*seed, Some(rule)).is_err_and(|it| it.to_string().contains(symptom));
         // The seed decides which director holds first.
-        let seed = (0..20).find(shows).unwrap_or_else(|| panic!("{rule:?}: no seed noticed"));
+        let seed =
+            (0..20).find(shows_symptom).unwrap_or_else(|| panic!("{rule:?}: no seed noticed"));
         assert_eq!(run(seed, None), Ok(()), "{rule:?}: seed {seed} fails with all rules too");
     }
 }
 
 #[test]
-fn a_seed_is_one_history() {
+fn same_seed_gives_identical_run() {
     for seed in [1, 2, 3] {
-        assert_eq!(run(plan(seed)), run(plan(seed)), "seed {seed}");
+        assert_eq!(run(default_config(seed)), run(default_config(seed)), "seed {seed}");
     }
 }
 
-/// Runs seeds with a rule left out until one fails. A node that panics has noticed too. These are the rules whose absence a few hundred seeds
-/// notice; what takes a rarer coincidence is left out in `lease_exhaustive`, which looks at every one.
+/// Runs seeds with an injected bug until one fails or panics, and returns the message. Suits bugs that a few hundred
+/// seeds expose. Bugs that need a rarer interleaving are injected in `lease_exhaustive`, which searches all states.
 #[track_caller]
-fn caught(name: &str, left_out: Plan) -> String {
-    let found = search_from(left_out.seed).find_map(|seed| {
-        let plan = Plan { seed, ..left_out };
-        match std::panic::catch_unwind(|| run(plan)) {
+fn find_violation(name: &str, buggy_config: RunConfig) -> String {
+    let found = seeds_starting_at(buggy_config.seed).find_map(|seed| {
+        let config = RunConfig { seed, ..buggy_config };
+        match std::panic::catch_unwind(|| run(config)) {
             Ok(Ok(_)) => None,
             Ok(Err(violation)) => Some((seed, violation.to_string())),
-            Err(said) => {
-                let said = said.downcast_ref::<String>().map_or("", String::as_str);
-                Some((seed, format!("a node panicked: {said}")))
+            Err(payload) => {
+                let payload = payload.downcast_ref::<String>().map_or("", String::as_str);
+                Some((seed, format!("a node panicked: {payload}")))
             }
         }
     });
@@ -258,120 +271,132 @@ fn caught(name: &str, left_out: Plan) -> String {
 }
 
 #[track_caller]
-fn lets_two_hold(name: &str, faults: Faults) {
-    let violation = caught(name, Plan { faults, ..plan(0) });
+fn assert_causes_split_brain(name: &str, faults: Faults) {
+    let violation = find_violation(name, RunConfig { faults, ..default_config(0) });
     assert!(violation.contains(MARKER), "{name}: {violation}");
 }
 
 #[test]
-fn a_holder_that_does_not_look_at_its_lease_is_caught() {
+fn emission_without_lease_check_is_detected() {
     let faults = Faults { emission_unchecked: true, ..Faults::default() };
-    lets_two_hold("emission unchecked", faults);
+    assert_causes_split_brain("emission unchecked", faults);
 }
 
 #[test]
-fn a_gate_that_passes_everything_is_caught() {
-    lets_two_hold("gate open", Faults { gate_open: true, ..Faults::default() });
+fn open_vote_gate_is_detected() {
+    assert_causes_split_brain("gate open", Faults { gate_open: true, ..Faults::default() });
 }
 
 #[test]
-fn a_lease_that_outlives_its_promise_is_caught() {
+fn lease_that_outlives_its_promise_is_detected() {
     let faults = Faults { lease_outlives_promise: true, ..Faults::default() };
-    lets_two_hold("lease outlives promise", faults);
+    assert_causes_split_brain("lease outlives promise", faults);
 }
 
-/// A leader counts on an entry that the node had acknowledged: the node finds that it is not there.
+/// Asserts that a node detects the loss of an entry that it had acknowledged to the leader.
 #[track_caller]
-fn misses_entries(name: &str, forgets: Forgets) {
-    let violation = caught(name, Plan { forgets, ..plan(0) });
+fn assert_lost_entries_detected(name: &str, disk_bug: DiskBug) {
+    let violation = find_violation(name, RunConfig { disk_bug, ..default_config(0) });
     assert!(violation.contains("has lost entries"), "{name}: {violation}");
 }
 
 #[test]
-fn a_disk_that_lies_about_its_writes_is_caught() {
-    misses_entries("writes forgotten", Forgets::Writes);
+fn disk_that_loses_acknowledged_writes_is_detected() {
+    assert_lost_entries_detected("writes forgotten", DiskBug::LosesWrites);
 }
 
 #[test]
-fn a_damaged_log_that_is_opened_all_the_same_is_caught() {
-    misses_entries("last entry forgotten", Forgets::LastEntry);
+fn opening_a_log_that_lost_its_last_entry_is_detected() {
+    assert_lost_entries_detected("last entry forgotten", DiskBug::LosesLastEntry);
 }
 
 #[test]
-fn a_leader_that_answers_reads_without_a_lease_is_caught() {
-    let violation = caught("read unvouched", Plan { unvouched: true, ..plan(134) });
+fn read_served_without_a_lease_is_detected() {
+    let violation = find_violation(
+        "read unvouched",
+        RunConfig { reads_without_lease: true, ..default_config(134) },
+    );
     assert!(violation.contains("answered a read"), "{violation}");
 }
 
 #[test]
-fn a_change_that_is_made_twice_because_its_answer_was_lost_is_caught() {
-    let violation = caught("renamed", Plan { renames: true, ..plan(0) });
+fn change_applied_twice_after_a_lost_response_is_detected() {
+    let violation =
+        find_violation("renamed", RunConfig { rekeys_retries: true, ..default_config(0) });
     assert!(violation.contains("change-"), "{violation}");
 }
 
-/// A seed in which a restored sole voter would hold beside the other director.
-const RESTORE_SPLITS: u64 = 215;
+/// A seed in which a restored sole voter would hold at the same time as the other director.
+const RESTORE_SPLIT_BRAIN_SEED: u64 = 215;
 /// A seed in which the restored image has committed entries that the other node lacks.
-const RESTORE_KEEPS_MORE: u64 = 444;
+const RESTORED_LOG_AHEAD_SEED: u64 = 444;
 
 #[test]
 fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
-    let ((seeds, trace), mut reported) = (seeds(), 0);
-    for seed in
-        seeds.clone().chain([RESTORE_SPLITS, RESTORE_KEEPS_MORE].into_iter().filter(|_| !trace))
+    let ((seeds, trace), mut reported) = (selected_seeds(), 0);
+    for seed in seeds
+        .clone()
+        .chain([RESTORE_SPLIT_BRAIN_SEED, RESTORED_LOG_AHEAD_SEED].into_iter().filter(|_| !trace))
     {
-        let ending = restores::run(Plan { trace, ..plan(seed) }, false);
+        let ending = restores::run(RunConfig { trace, ..default_config(seed) }, false);
         let ending = ending.unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
-        reported += usize::from(ending == restores::Ending::Reported);
+        reported += usize::from(ending == restores::RunOutcome::RestoreReported);
     }
     println!("seeds {seeds:?}: {reported} ended with a reported fault, the others serving");
 }
 
 #[test]
-fn a_sole_voter_that_trusts_its_disk_is_found() {
+fn sole_voter_campaigning_without_consent_causes_split_brain() {
     let violation = |seed: u64| {
-        restores::run(plan(seed), true).err().map(|it| it.to_string()).unwrap_or_default()
+        restores::run(default_config(seed), true).err().map(|it| it.to_string()).unwrap_or_default()
     };
-    let found = search_from(RESTORE_SPLITS).find(|seed| violation(*seed).contains(MARKER));
+    let found =
+        seeds_starting_at(RESTORE_SPLIT_BRAIN_SEED).find(|seed| violation(*seed).contains(MARKER));
     println!("seed {} has two holders", found.expect("no seed shows two holders"));
 }
 
 /// With fewer than 100 seeds, each pair of kinds is placed on one choice of nodes. `LVSMESH_CASE` traces one case.
-fn survives_every_pair_of_faults(directors: usize, voters: usize) {
-    let ((seeds, _), traced) = (seeds(), std::env::var("LVSMESH_CASE").ok());
+fn assert_survives_every_pair_of_faults(directors: usize, voters: usize) {
+    let ((seeds, _), traced_case) = (selected_seeds(), std::env::var("LVSMESH_CASE").ok());
     let cases = pairs::cases(directors, voters, seeds.start, seeds.end - seeds.start >= 100);
     let (mut stops, mut failures) = (0, Vec::new());
     for (seed, case) in (seeds.start..)
         .zip(&cases)
-        .filter(|(seed, _)| traced.iter().all(|it| *it == seed.to_string()))
+        .filter(|(seed, _)| traced_case.iter().all(|it| *it == seed.to_string()))
     {
-        match pairs::run(Plan { trace: traced.is_some(), ..plan(seed) }, case, None) {
+        match pairs::run(
+            RunConfig { trace: traced_case.is_some(), ..default_config(seed) },
+            case,
+            None,
+        ) {
             Ok(approved) => stops += approved,
             Err(violation) => failures.push(format!("LVSMESH_CASE={seed}: {violation}")),
         }
     }
     println!("{} cases, {stops} approved stops", cases.len());
     assert!(failures.is_empty(), "LVSMESH_SEEDS={seeds:?}\n{}", failures.join("\n"));
-    assert!(traced.is_some() || stops * 4 > cases.len(), "can-stop hardly ever approves");
+    assert!(traced_case.is_some() || stops * 4 > cases.len(), "can-stop hardly ever approves");
 }
 
 #[test]
-fn every_pair_of_faults_in_a_pair() {
-    survives_every_pair_of_faults(2, 2);
+fn two_directors_survive_every_pair_of_faults() {
+    assert_survives_every_pair_of_faults(2, 2);
 }
 
 #[test]
-fn every_pair_of_faults_with_a_witness() {
-    survives_every_pair_of_faults(2, 3);
+fn two_directors_and_a_witness_survive_every_pair_of_faults() {
+    assert_survives_every_pair_of_faults(2, 3);
 }
 
 #[test]
-fn every_pair_of_faults_with_three_directors() {
-    survives_every_pair_of_faults(3, 3);
+fn three_directors_survive_every_pair_of_faults() {
+    assert_survives_every_pair_of_faults(3, 3);
 }
 
 #[test]
-fn a_pair_without_preemption_is_found() {
-    let fails = |case: &pairs::Case| pairs::run(plan(0), case, Some(Broken::Preemption)).is_err();
+fn disabling_preemption_in_a_pair_is_detected() {
+    let fails = |case: &pairs::Case| {
+        pairs::run(default_config(0), case, Some(DisabledRule::Preemption)).is_err()
+    };
     assert!(pairs::cases(2, 2, 0, true).iter().any(fails));
 }

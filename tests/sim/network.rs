@@ -1,44 +1,43 @@
-//! Links between nodes: what they cut, lose, delay and repeat.
+//! The management network: link cuts, and message loss, delay and duplication.
 
 use crate::rng::Rng;
-use crate::world::{MS, NODES, Time};
+use crate::world::{MS, NODE_COUNT, Time};
 
-/// What travels apart: lease datagrams and Raft's streams may fail independently.
+/// A traffic class. Lease datagrams and Raft streams can fail independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plane {
     Lease,
     Raft,
 }
 
-/// The network as it is at a moment.
+/// Current faults of the management network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Network {
-    /// How many faults cut each plane from a node to a node.
-    cuts: [[[u8; NODES]; NODES]; 2],
-    /// Messages lost in a thousand.
-    pub(crate) loss: u64,
-    /// Messages in a thousand that take up to a quarter of a second.
-    pub(crate) spikes: u64,
+    /// Number of active cuts, indexed by plane, sender and receiver.
+    cuts: [[[u8; NODE_COUNT]; NODE_COUNT]; 2],
+    pub(crate) loss_permille: u64,
+    /// Share of messages that are delayed by up to 250 ms.
+    pub(crate) spike_permille: u64,
 }
 
 impl Network {
-    /// Cuts a link, or undoes one cut of it.
-    pub(crate) fn cut(&mut self, plane: Plane, from: usize, to: usize, on: bool) {
+    /// Adds one cut to a link, or removes one.
+    pub(crate) fn set_cut(&mut self, plane: Plane, from: usize, to: usize, active: bool) {
         let count = &mut self.cuts[plane as usize][from][to];
-        *count = if on { *count + 1 } else { *count - 1 };
+        *count = if active { *count + 1 } else { *count - 1 };
     }
 
-    pub(crate) const fn passes(&self, plane: Plane, from: usize, to: usize) -> bool {
+    pub(crate) const fn is_link_up(&self, plane: Plane, from: usize, to: usize) -> bool {
         self.cuts[plane as usize][from][to] == 0
     }
 
-    /// Whether two nodes can call each other.
-    pub(crate) const fn connects(&self, one: usize, other: usize) -> bool {
+    /// Whether the Raft plane works in both directions between two nodes.
+    pub(crate) const fn is_raft_connected(&self, first: usize, second: usize) -> bool {
         let cuts = &self.cuts[Plane::Raft as usize];
-        cuts[one][other] == 0 && cuts[other][one] == 0
+        cuts[first][second] == 0 && cuts[second][first] == 0
     }
 
-    /// When a message that is sent now arrives: never, once, or twice.
+    /// Returns the arrival times of a message sent now: none if it is lost, two if it is duplicated.
     pub(crate) fn send(
         &self,
         now: Time,
@@ -47,16 +46,21 @@ impl Network {
         to: usize,
         rng: &mut Rng,
     ) -> impl Iterator<Item = Time> + use<> {
-        let cut = self.cuts[plane as usize][from][to] > 0 || rng.permille(self.loss);
-        let mut arrival = || {
-            let delay = rng.of(MS / 20..MS);
-            let spike = if rng.permille(self.spikes) { rng.of(0..250 * MS) } else { 0 };
+        let is_lost =
+            self.cuts[plane as usize][from][to] > 0 || rng.chance_permille(self.loss_permille);
+        let mut arrival_time = || {
+            let delay = rng.in_range(MS / 20..MS);
+            let spike = if rng.chance_permille(self.spike_permille) {
+                rng.in_range(0..250 * MS)
+            } else {
+                0
+            };
             now + delay + spike
         };
-        let first = (!cut).then(&mut arrival);
-        let second = first.map(|_| arrival());
-        // Only datagrams are repeated by a network.
-        let repeated = plane == Plane::Lease && rng.permille(10);
-        first.into_iter().chain(second.filter(|_| repeated))
+        let first = (!is_lost).then(&mut arrival_time);
+        let second = first.map(|_| arrival_time());
+        // Only datagrams can be duplicated.
+        let is_duplicated = plane == Plane::Lease && rng.chance_permille(10);
+        first.into_iter().chain(second.filter(|_| is_duplicated))
     }
 }

@@ -1,4 +1,4 @@
-//! One machine: its clock, its disk, and while its agent runs the lease machine, the Raft node and the replicated state.
+//! A simulated machine: its clock, its disk, and its agent (lease state machine, Raft node and replicated state).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,101 +18,97 @@ use lvsmesh_proto::convert::{self, DecodeError};
 
 use crate::world::{Time, Violation};
 
-/// A clock that runs up to 2 % fast or slow, and that started at another moment than the others.
+/// A node's local clock, with its own offset and a rate error of up to 2 %.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     pub(crate) offset: u64,
-    /// Local nanoseconds for every million of true ones.
+    /// Local nanoseconds per million true nanoseconds.
     pub(crate) rate: u64,
 }
 
 impl Clock {
-    pub(crate) fn local(&self, now: Time) -> Mono {
+    pub(crate) fn local_time(&self, now: Time) -> Mono {
         let local = u128::from(now) * u128::from(self.rate) / 1_000_000;
         Mono(self.offset + u64::try_from(local).unwrap())
     }
 
-    /// The first true moment at which the clock shows that or more; `None` if it is too far away to come.
-    pub(crate) fn when(&self, local: Mono) -> Option<Time> {
-        let span = local.0.saturating_sub(self.offset);
-        let time = (u128::from(span) * 1_000_000).div_ceil(u128::from(self.rate));
+    /// Returns the first true time at which the clock reads at least `local`, or `None` if it never will.
+    pub(crate) fn true_time(&self, local: Mono) -> Option<Time> {
+        let elapsed = local.0.saturating_sub(self.offset);
+        let time = (u128::from(elapsed) * 1_000_000).div_ceil(u128::from(self.rate));
         u64::try_from(time).ok().filter(|_| local < Mono(u64::MAX))
     }
 }
 
-/// One machine.
 pub(crate) struct Machine {
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
-    /// What the record of promises says; a power cut loses it.
-    pub(crate) record: Option<Mono>,
-    /// Grows with every start, so that what was meant for an earlier run is dropped.
-    pub(crate) run: u64,
+    /// The promise record: the time until which the node is bound. A power cut loses the record.
+    pub(crate) promise_record: Option<Mono>,
+    /// Incremented on every start and kill, so that events for an earlier agent process are dropped.
+    pub(crate) incarnation: u64,
     pub(crate) agent: Option<Agent>,
-    /// Machines of earlier runs: the addresses that they claimed are still on the interfaces, and count until their leases end.
-    pub(crate) ghosts: Vec<Lease>,
+    /// Lease state machines of killed agents. Their addresses are still on the interfaces, so they count as emitting
+    /// until their leases expire.
+    pub(crate) orphaned_leases: Vec<Lease>,
     pub(crate) paused: bool,
-    pub(crate) carrier: bool,
-    /// What its lease machine asks for, and by when.
-    pub(crate) timing: Timing,
-    /// Leaves a rule out on purpose.
+    pub(crate) has_carrier: bool,
+    pub(crate) lease_timing: Timing,
+    /// Bugs injected into the lease state machine.
     pub(crate) faults: Faults,
-    /// Likewise.
-    pub(crate) forgets: Forgets,
+    pub(crate) disk_bug: DiskBug,
 }
 
-/// What every disk forgets when its agent dies, against the rules of a log store.
+/// Injected bug: data that every disk loses when its agent dies, in violation of the log store's contract.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Forgets {
-    /// Nothing that it said it had written.
+pub(crate) enum DiskBug {
     #[default]
-    Nothing,
-    /// Everything: it says that it has written and has not.
-    Writes,
-    /// The last entry.
-    LastEntry,
+    None,
+    /// The disk acknowledges writes without persisting them.
+    LosesWrites,
+    LosesLastEntry,
 }
 
-/// What runs while the agent runs.
+/// In-memory state of a running agent.
 pub(crate) struct Agent {
     pub(crate) lease: Lease,
-    /// Lent to each step; in a box, because it is large and steps are many.
+    /// Effect buffer reused by every lease step. Boxed because it is large and moved on each step.
     pub(crate) effects: Option<Box<Effects>>,
     pub(crate) raft: Node<MemoryStore>,
     pub(crate) state: State,
-    /// Waits for the lease thread to wake up.
+    /// Inputs queued until the lease thread wakes up.
     pub(crate) lease_inbox: VecDeque<Input>,
-    /// Waits for the raft thread to wake up.
+    /// Inputs queued until the Raft thread wakes up.
     pub(crate) raft_inbox: VecDeque<NodeInput>,
-    pub(crate) lease_awake: bool,
-    pub(crate) raft_awake: bool,
-    /// The raft thread is at its disk until then.
+    pub(crate) lease_wakeup_scheduled: bool,
+    pub(crate) raft_wakeup_scheduled: bool,
+    /// Time until which the Raft thread is blocked on its disk.
     pub(crate) busy_until: Time,
-    /// The next timer that is under way.
-    pub(crate) timer: Time,
-    /// It has claimed the VIPs under its present lease.
+    /// Time of the next scheduled lease timer event, or `Time::MAX`.
+    pub(crate) next_timer_at: Time,
+    /// Whether the agent has claimed the VIPs under its current lease.
     pub(crate) claimed: bool,
-    pub(crate) told: Told,
+    pub(crate) last_lease_inputs: LastLeaseInputs,
     pub(crate) entries_since_snapshot: u64,
-    /// What it remembers of a change on trial.
+    /// Rollback countdown of the change that is awaiting confirmation.
     pub(crate) countdown: Countdown,
 }
 
-/// What the lease machine was told last.
+/// The values most recently queued for the lease state machine.
 #[derive(Default)]
-pub(crate) struct Told {
+pub(crate) struct LastLeaseInputs {
     voters: BTreeSet<NodeId>,
-    /// Told when what Raft applied had been applied to the state.
-    pub(crate) view: RaftView,
+    /// Queued only after Raft's committed entries have been applied to the state.
+    pub(crate) raft_view: RaftView,
     pub(crate) standing: Standing,
-    /// What it has taken in of that: its inputs wait until its thread wakes up.
-    pub(crate) known: Standing,
+    /// The last `standing` that the lease thread has processed. Inputs stay queued until that thread wakes up.
+    pub(crate) processed_standing: Standing,
 }
 
-/// What applying a log entry came to, for comparison between nodes.
+/// An applied log entry and its outcome, for comparison between nodes.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedEntry {
     pub(crate) index: u64,
     pub(crate) term: u64,
     pub(crate) data: Vec<u8>,
@@ -120,36 +116,39 @@ pub(crate) struct Applied {
     pub(crate) request: Option<u64>,
 }
 
-/// What a log entry asks for. Every node reads the same entries, and reading is most of what a fleet does here: what was read lately is remembered.
-fn read(data: &[u8]) -> Result<Command, DecodeError> {
-    const LATELY: usize = 256;
+/// Decodes a log entry. Recent results are cached, because all nodes decode the same entries and decoding dominates the
+/// run time.
+fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
+    const MAX_CACHED_ENTRIES: usize = 256;
     thread_local! {
-        static READ: RefCell<BTreeMap<Vec<u8>, Command>> = const { RefCell::new(BTreeMap::new()) };
+        static CACHE: RefCell<BTreeMap<Vec<u8>, Command>> = const { RefCell::new(BTreeMap::new()) };
     }
-    READ.with_borrow_mut(|lately| {
-        if let Some(command) = lately.get(data) {
+    CACHE.with_borrow_mut(|cache| {
+        if let Some(command) = cache.get(data) {
             return Ok(command.clone());
         }
         let command = convert::decode_entry(data)?.command;
-        if lately.len() >= LATELY {
-            lately.clear();
+        if cache.len() >= MAX_CACHED_ENTRIES {
+            cache.clear();
         }
-        lately.insert(data.to_vec(), command.clone());
+        cache.insert(data.to_vec(), command.clone());
         Ok(command)
     })
 }
 
 impl Machine {
-    /// Starts the agent from what is on the disk. The effects are what the Raft node wants done first.
+    /// Starts the agent from its disk. Returns the Raft node's initial effects.
     pub(crate) fn start(&mut self, now: Time) -> Result<Vec<NodeEffect>, Violation> {
-        self.run += 1;
-        self.disk.hold_syncs(self.forgets == Forgets::Writes);
+        self.incarnation += 1;
+        self.disk.hold_syncs(self.disk_bug == DiskBug::LosesWrites);
         let store = MemoryStore::open(&self.disk);
-        let (raft, effects) = Node::new(store, 0).map_err(|error| Violation::store(&error))?;
-        let mut config = LeaseConfig::new(self.id, self.timing, raft.view().term);
+        let (raft, effects) =
+            Node::new(store, 0).map_err(|error| Violation::from_store_error(&error))?;
+        let mut config = LeaseConfig::new(self.id, self.lease_timing, raft.view().term);
         config.faults = self.faults;
-        let local = self.clock.local(now);
-        let silent_until = self.record.unwrap_or_else(|| local.after(self.timing.promise_max));
+        let local = self.clock.local_time(now);
+        let silent_until =
+            self.promise_record.unwrap_or_else(|| local.after(self.lease_timing.promise_max));
         self.agent = Some(Agent {
             lease: Lease::new(config, silent_until),
             effects: None,
@@ -157,12 +156,12 @@ impl Machine {
             state: State::default(),
             lease_inbox: VecDeque::new(),
             raft_inbox: VecDeque::new(),
-            lease_awake: false,
-            raft_awake: false,
+            lease_wakeup_scheduled: false,
+            raft_wakeup_scheduled: false,
             busy_until: now,
-            timer: Time::MAX,
+            next_timer_at: Time::MAX,
             claimed: false,
-            told: Told::default(),
+            last_lease_inputs: LastLeaseInputs::default(),
             entries_since_snapshot: 0,
             countdown: Countdown::default(),
         });
@@ -170,80 +169,78 @@ impl Machine {
         Ok(effects)
     }
 
-    /// The agent dies. What it claimed stays on the interfaces.
+    /// Kills the agent. Addresses that it claimed stay on the interfaces.
     pub(crate) fn kill(&mut self) {
-        self.run += 1;
+        self.incarnation += 1;
         self.disk.crash();
-        match self.forgets {
-            Forgets::Nothing | Forgets::Writes => {}
-            Forgets::LastEntry => self.disk.forget_last_entry(),
+        match self.disk_bug {
+            DiskBug::None | DiskBug::LosesWrites => {}
+            DiskBug::LosesLastEntry => self.disk.forget_last_entry(),
         }
         if let Some(agent) = self.agent.take() {
-            self.ghosts.push(agent.lease);
+            self.orphaned_leases.push(agent.lease);
         }
     }
 
-    /// The machine loses power: interfaces and records are gone, and its clock starts anew.
+    /// Cuts the power: the addresses and the promise record are lost, and the clock restarts with a new offset.
     pub(crate) fn cut_power(&mut self, offset: u64) {
         self.kill();
-        self.ghosts.clear();
-        self.record = None;
+        self.orphaned_leases.clear();
+        self.promise_record = None;
         self.clock.offset = offset;
     }
 
-    /// Whether anything on this machine answers for the VIP.
-    pub(crate) fn emits(&self, now: Time) -> bool {
-        let local = self.clock.local(now);
+    /// Whether the running agent or an orphaned lease may answer for the VIP.
+    pub(crate) fn may_emit(&self, now: Time) -> bool {
+        let local = self.clock.local_time(now);
         let running = self.agent.as_ref().map(|agent| &agent.lease);
-        running.into_iter().chain(&self.ghosts).any(|lease| lease.may_emit(local))
+        running.into_iter().chain(&self.orphaned_leases).any(|lease| lease.may_emit(local))
     }
 }
 
 impl Agent {
-    /// Queues what the lease machine has not been told of Raft yet.
-    pub(crate) fn tell_lease(&mut self, status: &RaftStatus) {
-        if self.told.voters != status.lease_voters() {
-            self.told.voters = status.lease_voters();
+    /// Queues Raft's applied index for the lease state machine, and the voters and the view if they changed.
+    pub(crate) fn queue_raft_status(&mut self, status: &RaftStatus) {
+        if self.last_lease_inputs.voters != status.lease_voters() {
+            self.last_lease_inputs.voters = status.lease_voters();
             self.lease_inbox.push_back(Input::Voters(status.lease_voters()));
         }
         let view = RaftView { term: status.term, leader: status.leader, settled: status.settled };
-        if self.told.view != view {
-            self.told.view = view;
+        if self.last_lease_inputs.raft_view != view {
+            self.last_lease_inputs.raft_view = view;
             self.lease_inbox.push_back(Input::Raft(view));
         }
         self.lease_inbox.push_back(Input::Applied(status.applied));
     }
 
-    /// Queues how this node may stand for election, if that changed.
-    pub(crate) fn tell_standing(&mut self, id: NodeId, carrier: bool) {
+    /// Queues this node's eligibility and election priority for both threads, if they changed.
+    pub(crate) fn queue_election_priority(&mut self, id: NodeId, has_carrier: bool) {
         let (rank, witness) = kernel_planner::election_rank(&self.state, id);
-        let eligible = !witness && carrier;
+        let eligible = !witness && has_carrier;
         let standing = Standing { eligible, rank, witness };
-        if self.told.standing != standing {
-            self.told.standing = standing;
+        if self.last_lease_inputs.standing != standing {
+            self.last_lease_inputs.standing = standing;
             self.raft_inbox.push_back(NodeInput::SetPriority(priority(standing)));
             self.lease_inbox.push_back(Input::Standing(standing));
         }
     }
 
-    /// Takes over a snapshot.
-    pub(crate) fn restore(&mut self, data: &[u8]) -> Result<(), Violation> {
-        let fault = |error| Violation::new(format!("a snapshot cannot be read: {error}"));
-        self.state = convert::decode_snapshot(data).map_err(fault)?;
+    pub(crate) fn restore_snapshot(&mut self, data: &[u8]) -> Result<(), Violation> {
+        let to_violation = |error| Violation::new(format!("a snapshot cannot be read: {error}"));
+        self.state = convert::decode_snapshot(data).map_err(to_violation)?;
         self.entries_since_snapshot = 0;
         Ok(())
     }
 
-    /// Applies a committed entry.
-    pub(crate) fn apply(
+    pub(crate) fn apply_entry(
         &mut self,
         committed: lvsmesh_agent::raft::node::Committed,
-    ) -> Result<Applied, Violation> {
-        let fault = |error| Violation::new(format!("an entry cannot be read: {error}"));
-        let command = read(&committed.data).map_err(fault)?;
+    ) -> Result<AppliedEntry, Violation> {
+        let to_violation = |error| Violation::new(format!("an entry cannot be read: {error}"));
+        let command = decode_command(&committed.data).map_err(to_violation)?;
         let outcome = self.state.apply(committed.index, command);
         self.entries_since_snapshot += 1;
         let (index, term) = (committed.index, committed.term);
-        Ok(Applied { index, term, data: committed.data, outcome, request: committed.request })
+        Ok(AppliedEntry { index, term, data: committed.data, outcome, request: committed.request })
     }
 }

@@ -1,5 +1,6 @@
-//! The checks of a fleet under one seed: real servers flap and fail all at once, directors are cut off from them or have no processor time, and the leader
-//! changes. The table always has somebody for new connections, and once all is calm everybody knows how things are.
+//! Simulation of a fleet's health checks. Real servers flap or all fail at once, directors lose connectivity to them or
+//! are starved of CPU, and the leader changes. The IPVS table must always have a destination for new connections, and
+//! all directors must agree on the health results once the faults end.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,26 +18,26 @@ use lvsmesh_core::time::Mono;
 
 use crate::rng::Rng;
 
-/// Real servers of the service's own pool, by the last byte of their address.
-const OWN: std::ops::Range<u8> = 1..9;
-/// The one that says sorry, which never fails.
-const SORRY: u8 = 100;
-/// Of the own pool's weight that must be up.
+/// Last address octets of the real servers in the service's main pool.
+const MAIN_POOL_OCTETS: std::ops::Range<u8> = 1..9;
+/// Last address octet of the sorry server, which never fails.
+const SORRY_OCTET: u8 = 100;
+/// Minimum healthy weight of the main pool.
 const QUORUM: u32 = 3;
 const DIRECTORS: usize = 3;
 const TICK: Duration = Duration::from_millis(250);
 
-/// What one director sees.
+/// One director's health check state.
 struct Director {
-    rounds: ProbeScheduler,
-    opinions: HealthViewTracker,
-    /// Real servers that it does not reach.
-    lost: BTreeSet<u8>,
-    /// It has no processor time before that moment.
-    stalls: Mono,
+    scheduler: ProbeScheduler,
+    health_view: HealthViewTracker,
+    /// Real servers that this director cannot reach.
+    unreachable: BTreeSet<u8>,
+    /// Time until which the director gets no CPU.
+    stalled_until: Mono,
 }
 
-struct Site {
+struct HealthSimulation {
     state: Arc<State>,
     now: Mono,
     directors: Vec<Director>,
@@ -44,47 +45,47 @@ struct Site {
     down: BTreeSet<u8>,
 }
 
-fn last(at: IpAddr) -> u8 {
-    match at {
+fn last_octet(ip: IpAddr) -> u8 {
+    match ip {
         IpAddr::V4(address) => address.octets()[3],
-        IpAddr::V6(_) => panic!("{at} is nobody's"),
+        IpAddr::V6(_) => panic!("{ip} is nobody's"),
     }
 }
 
-fn document(floor: u32) -> Document {
-    let real = |last: u8| RealServer::new([10, 0, 0, last].into(), 80, 1);
+fn document(min_healthy: u32) -> Document {
+    let real_server = |octet: u8| RealServer::new([10, 0, 0, octet].into(), 80, 1);
     let checks = || vec![Check { retries: 1, ..Check::new(CheckKind::Tcp) }];
     let sorry = Some(Sorry { quorum: QUORUM, hysteresis: 1, ..Sorry::new("sorry") });
-    let own = Pool::new("web", OWN.map(real).collect());
+    let main_pool = Pool::new("web", MAIN_POOL_OCTETS.map(real_server).collect());
     Document {
         fleet: Fleet { name: "sim".into(), ..Fleet::default() },
         vips: vec![Vip::new("web", "eth0", 51, vec![[10, 0, 0, 200].into()])],
         pools: vec![
-            Pool { checks: checks(), min_healthy: floor, sorry, ..own },
-            Pool { checks: checks(), ..Pool::new("sorry", vec![real(SORRY)]) },
+            Pool { checks: checks(), min_healthy, sorry, ..main_pool },
+            Pool { checks: checks(), ..Pool::new("sorry", vec![real_server(SORRY_OCTET)]) },
         ],
         services: vec![Service::new("web", "web", 80, "web")],
     }
 }
 
-impl Site {
-    fn new(floor: u32) -> Self {
+impl HealthSimulation {
+    fn new(min_healthy: u32) -> Self {
         let address: IpAddr = [10, 0, 0, 250].into();
-        let at = SocketAddr::new(address, 7400);
+        let endpoint = SocketAddr::new(address, 7400);
         let mut state = State::init(
             "sim",
             Candidate {
                 name: "lvs-1".into(),
                 roles: [Role::Director].into(),
                 addresses: vec![address],
-                grpc: at,
-                lease: at,
+                grpc: endpoint,
+                lease: endpoint,
             },
         );
         let outcome = state.apply(
             1,
             Command::Apply(Apply {
-                document: document(floor),
+                document: document(min_healthy),
                 expected_revision: None,
                 author: String::new(),
                 message: String::new(),
@@ -93,126 +94,155 @@ impl Site {
         );
         assert_eq!(outcome, lvsmesh_core::command::Outcome::Applied { revision: 1 });
         let director = |_| Director {
-            rounds: ProbeScheduler::for_standby(usize::MAX),
-            opinions: HealthViewTracker::default(),
-            lost: BTreeSet::new(),
-            stalls: Mono(0),
+            scheduler: ProbeScheduler::for_standby(usize::MAX),
+            health_view: HealthViewTracker::default(),
+            unreachable: BTreeSet::new(),
+            stalled_until: Mono(0),
         };
-        let mut site = Self {
+        let mut simulation = Self {
             state: Arc::new(state),
             now: Mono(1_000_000_000),
             directors: (0..DIRECTORS).map(director).collect(),
             leader: 0,
             down: BTreeSet::new(),
         };
-        site.lead(0);
-        site
+        simulation.set_leader(0);
+        simulation
     }
 
-    /// Another director leads, and knows what the fleet does.
-    fn lead(&mut self, leader: usize) {
-        self.directors[self.leader].rounds = ProbeScheduler::for_standby(usize::MAX);
+    /// Makes another director the leader. Its new scheduler starts from the replicated health state.
+    fn set_leader(&mut self, leader: usize) {
+        self.directors[self.leader].scheduler = ProbeScheduler::for_standby(usize::MAX);
         self.leader = leader;
-        self.directors[leader].rounds = ProbeScheduler::default();
+        self.directors[leader].scheduler = ProbeScheduler::default();
     }
 
-    /// Lets a moment pass.
+    /// Advances time by one `TICK` and runs the probes that are due.
     fn tick(&mut self) {
         self.now = self.now.after(TICK);
-        for (number, director) in self.directors.iter_mut().enumerate() {
-            director.rounds.update(&self.state, self.now);
-            for query in director.rounds.start(self.now, usize::MAX) {
-                let target = last(query.target.ip());
-                if self.now < director.stalls {
-                    director.rounds.postpone(&query, self.now);
-                } else if self.down.contains(&target) || director.lost.contains(&target) {
-                    let _news = director.rounds.record(&query, &Err("refused".into()), self.now);
+        for (index, director) in self.directors.iter_mut().enumerate() {
+            director.scheduler.update(&self.state, self.now);
+            for query in director.scheduler.start(self.now, usize::MAX) {
+                let target = last_octet(query.target.ip());
+                if self.now < director.stalled_until {
+                    director.scheduler.postpone(&query, self.now);
+                } else if self.down.contains(&target) || director.unreachable.contains(&target) {
+                    let _news = director.scheduler.record(&query, &Err("refused".into()), self.now);
                 } else {
-                    let _news = director.rounds.record(&query, &Ok(()), self.now);
+                    let _news = director.scheduler.record(&query, &Ok(()), self.now);
                 }
             }
-            let _opinion = director.opinions.update(&director.rounds, self.now);
-            if number == self.leader && director.rounds.has_pending_changes() {
+            let _opinion = director.health_view.update(&director.scheduler, self.now);
+            if index == self.leader && director.scheduler.has_pending_changes() {
                 let state = Arc::make_mut(&mut self.state);
-                let news = director.rounds.take_pending_changes();
-                let _outcome = state.apply(state.applied() + 1, Command::Health(news));
+                let changes = director.scheduler.take_pending_changes();
+                let _outcome = state.apply(state.applied() + 1, Command::Health(changes));
             }
         }
     }
 
-    /// Who gets new connections.
-    fn served_by(&self) -> BTreeSet<u8> {
+    /// Returns the last octets of the real servers that get new connections.
+    fn serving_real_servers(&self) -> BTreeSet<u8> {
         let table = desired_service_table(&self.state, "web", NodeId(1), true);
-        let all = table.values().flat_map(|service| &service.destinations);
-        all.filter(|(_, it)| it.weight > 0).map(|(at, _)| last(at.ip())).collect()
+        let destinations = table.values().flat_map(|service| &service.destinations);
+        destinations
+            .filter(|(_, it)| it.weight > 0)
+            .map(|(address, _)| last_octet(address.ip()))
+            .collect()
     }
 
-    /// How many of the own pool the fleet holds for up.
-    fn up(&self) -> usize {
-        let is_up = |last: &u8| {
-            let at = SocketAddr::new([10, 0, 0, *last].into(), 80);
-            self.state.health_fault("web", at).is_none()
+    /// Returns the number of main pool servers that are healthy in the replicated state.
+    fn healthy_count(&self) -> usize {
+        let is_healthy = |octet: &u8| {
+            let address = SocketAddr::new([10, 0, 0, *octet].into(), 80);
+            self.state.health_fault("web", address).is_none()
         };
-        OWN.filter(is_up).count()
+        MAIN_POOL_OCTETS.filter(is_healthy).count()
     }
 }
 
-/// Runs one seed.
 pub(crate) fn run(seed: u64) {
     let mut rng = Rng::new(seed);
-    let floor = u32::try_from(rng.of(0..4)).unwrap();
-    let mut site = Site::new(floor);
-    for step in 0..rng.of(200..1200) {
-        let server = |rng: &mut Rng| OWN.start + u8::try_from(rng.index(OWN.len())).unwrap();
-        if rng.permille(60) {
-            let one = server(&mut rng);
-            if !site.down.remove(&one) {
-                site.down.insert(one);
+    let min_healthy = u32::try_from(rng.in_range(0..4)).unwrap();
+    let mut simulation = HealthSimulation::new(min_healthy);
+    for step in 0..rng.in_range(200..1200) {
+        let random_server = |rng: &mut Rng| {
+            MAIN_POOL_OCTETS.start + u8::try_from(rng.index(MAIN_POOL_OCTETS.len())).unwrap()
+        };
+        if rng.chance_permille(60) {
+            let flapping = random_server(&mut rng);
+            if !simulation.down.remove(&flapping) {
+                simulation.down.insert(flapping);
             }
         }
-        if rng.permille(5) {
-            site.down = if rng.permille(500) { OWN.collect() } else { BTreeSet::new() };
+        if rng.chance_permille(5) {
+            simulation.down =
+                if rng.chance_permille(500) { MAIN_POOL_OCTETS.collect() } else { BTreeSet::new() };
         }
-        if rng.permille(10) {
+        if rng.chance_permille(10) {
             let director = rng.index(DIRECTORS);
-            let lost = (0..rng.of(0..9)).map(|_| server(&mut rng)).collect();
-            site.directors[director].lost = lost;
+            let unreachable = (0..rng.in_range(0..9)).map(|_| random_server(&mut rng)).collect();
+            simulation.directors[director].unreachable = unreachable;
         }
-        if rng.permille(10) {
-            let span = Duration::from_millis(rng.of(0..30_000));
-            site.directors[rng.index(DIRECTORS)].stalls = site.now.after(span);
+        if rng.chance_permille(10) {
+            let stall_duration = Duration::from_millis(rng.in_range(0..30_000));
+            simulation.directors[rng.index(DIRECTORS)].stalled_until =
+                simulation.now.after(stall_duration);
         }
-        if rng.permille(5) {
-            site.lead(rng.index(DIRECTORS));
+        if rng.chance_permille(5) {
+            simulation.set_leader(rng.index(DIRECTORS));
         }
-        let (before, stalls) = (site.up(), site.now < site.directors[site.leader].stalls);
-        site.tick();
-        if stalls && site.now < site.directors[site.leader].stalls {
-            assert_eq!(site.up(), before, "seed {seed}, step {step}: nobody has asked");
+        let (healthy_before, leader_stalled) = (
+            simulation.healthy_count(),
+            simulation.now < simulation.directors[simulation.leader].stalled_until,
+        );
+        simulation.tick();
+        if leader_stalled && simulation.now < simulation.directors[simulation.leader].stalled_until
+        {
+            assert_eq!(
+                simulation.healthy_count(),
+                healthy_before,
+                "seed {seed}, step {step}: nobody has asked"
+            );
         }
-        let (served, up) = (site.served_by(), site.up());
-        assert!(!served.is_empty(), "seed {seed}, step {step}: nobody gets new connections");
-        let sorry = served.contains(&SORRY);
-        // Between the two, what was before counts.
+        let (serving, healthy) = (simulation.serving_real_servers(), simulation.healthy_count());
+        assert!(!serving.is_empty(), "seed {seed}, step {step}: nobody gets new connections");
+        let uses_sorry_server = serving.contains(&SORRY_OCTET);
+        // Within the hysteresis band, the result depends on the previous state.
         let quorum = usize::try_from(QUORUM).unwrap();
-        assert!(up < quorum + 1 || !sorry, "seed {seed}, step {step}: {up} are up");
-        assert!(up + 1 >= quorum || sorry, "seed {seed}, step {step}: {up} are up");
-        let least = usize::try_from(floor).unwrap();
-        assert!(sorry || served.len() >= least, "seed {seed}, step {step}: {served:?}");
+        assert!(
+            healthy < quorum + 1 || !uses_sorry_server,
+            "seed {seed}, step {step}: {healthy} are up"
+        );
+        assert!(
+            healthy + 1 >= quorum || uses_sorry_server,
+            "seed {seed}, step {step}: {healthy} are up"
+        );
+        let min_serving = usize::try_from(min_healthy).unwrap();
+        assert!(
+            uses_sorry_server || serving.len() >= min_serving,
+            "seed {seed}, step {step}: {serving:?}"
+        );
     }
 
-    for director in &mut site.directors {
-        (director.lost, director.stalls) = (BTreeSet::new(), Mono(0));
+    for director in &mut simulation.directors {
+        (director.unreachable, director.stalled_until) = (BTreeSet::new(), Mono(0));
     }
     for _ in 0..4 * 120 {
-        site.tick();
+        simulation.tick();
     }
-    let well: BTreeSet<u8> = OWN.filter(|last| !site.down.contains(last)).collect();
-    assert_eq!(site.up(), well.len(), "seed {seed}: the fleet knows who is well");
-    let (leader, now) = (site.leader, site.now);
-    for (number, director) in site.directors.iter_mut().enumerate().filter(|(at, _)| *at != leader)
+    let actually_healthy: BTreeSet<u8> =
+        MAIN_POOL_OCTETS.filter(|octet| !simulation.down.contains(octet)).collect();
+    assert_eq!(
+        simulation.healthy_count(),
+        actually_healthy.len(),
+        "seed {seed}: the fleet knows who is well"
+    );
+    let (leader, now) = (simulation.leader, simulation.now);
+    for (index, director) in
+        simulation.directors.iter_mut().enumerate().filter(|(at, _)| *at != leader)
     {
-        let told = director.opinions.update(&director.rounds, now).describe();
-        assert_eq!(told, None, "seed {seed}: director {number} finds the same");
+        let reported = director.health_view.update(&director.scheduler, now).describe();
+        assert_eq!(reported, None, "seed {seed}: director {index} finds the same");
     }
 }

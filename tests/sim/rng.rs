@@ -1,4 +1,4 @@
-//! The only source of chance: everything that a seed decides comes from here, in one order.
+//! The simulator's seeded random number generator, its only source of randomness.
 
 use std::ops::Range;
 
@@ -19,17 +19,17 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// Any number of the range, which is not empty.
-    pub(crate) fn of(&mut self, range: Range<u64>) -> u64 {
+    /// Returns a random number in `range`, which must not be empty.
+    pub(crate) fn in_range(&mut self, range: Range<u64>) -> u64 {
         range.start + self.next() % (range.end - range.start)
     }
 
     pub(crate) fn index(&mut self, length: usize) -> usize {
-        usize::try_from(self.of(0..length as u64)).unwrap()
+        usize::try_from(self.in_range(0..length as u64)).unwrap()
     }
 
-    /// True that often in a thousand.
-    pub(crate) fn permille(&mut self, often: u64) -> bool {
-        self.of(0..1000) < often
+    /// Returns true with a probability of `permille` in 1000.
+    pub(crate) fn chance_permille(&mut self, permille: u64) -> bool {
+        self.in_range(0..1000) < permille
     }
 }

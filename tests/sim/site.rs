@@ -1,4 +1,5 @@
-//! Accidents that last, and what a fleet owes its clients under them. The expectations use none of the product's rules.
+//! Lasting faults ("accidents"), and the service that a fleet must provide under them. The expectations are independent
+//! of the product's own logic.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +8,16 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use crate::rng::Rng;
 use crate::world::{MS, Time};
 
-/// Client networks. Each has one VIP group and a gateway.
-pub(crate) const NETWORKS: usize = 2;
+/// Number of client networks. Each has one VIP group and a gateway.
+pub(crate) const NETWORK_COUNT: usize = 2;
 
+/// A fault that lasts until the scenario repairs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Accident {
     Off {
         node: usize,
     },
-    /// From the management network.
+    /// The node is disconnected from the management network.
     Isolated {
         node: usize,
     },
@@ -23,7 +25,7 @@ pub(crate) enum Accident {
         node: usize,
         network: usize,
     },
-    /// From a client network, behind a live carrier.
+    /// The node is disconnected from a client network, but still has carrier.
     CutOff {
         node: usize,
         network: usize,
@@ -39,15 +41,15 @@ pub(crate) enum Accident {
         node: usize,
         fault: DiskFault,
     },
-    /// A firewall drops what arrives at its gRPC port.
+    /// A firewall drops traffic to the node's gRPC port.
     TcpBlocked {
         node: usize,
     },
-    /// The same for its lease port.
+    /// A firewall drops traffic to the node's lease port.
     UdpBlocked {
         node: usize,
     },
-    /// The same for VRRP adverts.
+    /// A firewall drops VRRP adverts to the node.
     AdvertsBlocked {
         node: usize,
     },
@@ -56,11 +58,11 @@ pub(crate) enum Accident {
         node: usize,
         other: usize,
     },
-    /// It sends on the first client network, but receives nothing.
+    /// The node can send but not receive on the first client network.
     Deaf {
         node: usize,
     },
-    /// The reverse.
+    /// The node can receive but not send on the first client network.
     Mute {
         node: usize,
     },
@@ -68,24 +70,24 @@ pub(crate) enum Accident {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DiskFault {
-    /// Each write takes so long.
+    /// Each write takes the given time.
     Slow(Time),
-    /// Writes fail: the reserve is used up.
+    /// Writes fail because the reserved space is used up.
     Full,
     /// Writes hang.
     Frozen,
 }
 
-/// Who answers the clients.
+/// The nodes that currently serve clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Service {
-    /// Who has the lease.
+    /// The node that has the lease.
     pub(crate) holder: Option<usize>,
-    /// By network.
-    pub(crate) answering: [Vec<usize>; NETWORKS],
+    /// For each network, the nodes that answer for its VIP.
+    pub(crate) answering: [Vec<usize>; NETWORK_COUNT],
 }
 
-/// The machines and what is wrong with them. Directors come first.
+/// A fleet's topology, `no_quorum` policy and current accidents. Directors have the lowest node indices.
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
     pub(crate) directors: usize,
@@ -95,21 +97,22 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// A pair, a pair with a witness, or three or five directors.
-    pub(crate) fn draw(rng: &mut Rng) -> Self {
+    /// Returns a random site: a pair, a pair with a witness, or three or five directors.
+    pub(crate) fn random(rng: &mut Rng) -> Self {
         let (directors, voters) = [(2, 2), (2, 3), (2, 3), (3, 3), (5, 5)][rng.index(5)];
         let policy = [Policy::Strict, Policy::Strict, Policy::Sticky, Policy::Vrrp, Policy::Vrrp];
         Self { directors, voters, policy: policy[rng.index(5)], accidents: BTreeSet::new() }
     }
 
-    /// What is wrong next: some accidents are repaired, or one or two more happen, to the holder, another machine or all.
-    pub(crate) fn next(&self, rng: &mut Rng, holder: Option<usize>) -> Self {
+    /// Returns the site of the next step. Either some accidents are repaired, or one or two new ones hit the holder, a
+    /// random node or all nodes.
+    pub(crate) fn next_random_step(&self, rng: &mut Rng, holder: Option<usize>) -> Self {
         let mut next = self.clone();
-        if !self.accidents.is_empty() && rng.permille(350) {
-            next.accidents.retain(|_| rng.permille(300));
+        if !self.accidents.is_empty() && rng.chance_permille(350) {
+            next.accidents.retain(|_| rng.chance_permille(300));
             return next;
         }
-        for _ in 0..rng.of(1..3) {
+        for _ in 0..rng.in_range(1..3) {
             let nodes = match (rng.index(5), holder) {
                 (0, _) => 0..self.voters,
                 (1 | 2, Some(holder)) => holder..holder + 1,
@@ -118,9 +121,10 @@ impl Site {
                     node..node + 1
                 }
             };
-            let (kind, network, delay) = (rng.index(10), rng.index(NETWORKS), rng.of(100..1500));
+            let (kind, network, delay) =
+                (rng.index(10), rng.index(NETWORK_COUNT), rng.in_range(100..1500));
             for node in nodes {
-                next.add(match kind {
+                next.add_accident(match kind {
                     0 | 1 => Accident::Off { node },
                     2 => Accident::Isolated { node },
                     3 => Accident::NoCarrier { node, network },
@@ -136,8 +140,9 @@ impl Site {
         next
     }
 
-    /// Leaves out what nobody could tell apart: a director is known to be cut off only if the gateway answers the others.
-    fn add(&mut self, new: Accident) {
+    /// Adds an accident unless the fleet could not diagnose the combination. A director can be identified as cut off
+    /// only if the gateway answers the other directors.
+    fn add_accident(&mut self, new: Accident) {
         let network = |accident: Accident| match accident {
             Accident::CutOff { network, .. } => Some((network, true)),
             Accident::NoCarrier { network, .. } | Accident::GatewayDown { network } => {
@@ -154,116 +159,139 @@ impl Site {
             | Accident::Deaf { .. }
             | Accident::Mute { .. } => None,
         };
-        let hides = |old: &Accident| {
+        let masks_new = |old: &Accident| {
             network(*old)
                 .zip(network(new))
                 .is_some_and(|(old, new)| old.0 == new.0 && (old.1 || new.1))
         };
-        let second_disk = matches!(new, Accident::Disk { node, .. } if self.disk(node).is_some());
-        if !second_disk && !self.accidents.iter().any(hides) {
+        let second_disk =
+            matches!(new, Accident::Disk { node, .. } if self.disk_fault(node).is_some());
+        if !second_disk && !self.accidents.iter().any(masks_new) {
             self.accidents.insert(new);
         }
     }
 
-    pub(crate) fn has(&self, accident: Accident) -> bool {
+    pub(crate) fn has_accident(&self, accident: Accident) -> bool {
         self.accidents.contains(&accident)
     }
 
-    pub(crate) fn disk(&self, of: usize) -> Option<DiskFault> {
+    pub(crate) fn disk_fault(&self, target: usize) -> Option<DiskFault> {
         self.accidents.iter().find_map(|accident| {
             let Accident::Disk { node, fault } = *accident else { return None };
-            (node == of).then_some(fault)
+            (node == target).then_some(fault)
         })
     }
 
-    pub(crate) fn writes(&self, node: usize) -> bool {
-        !matches!(self.disk(node), Some(DiskFault::Full | DiskFault::Frozen))
+    pub(crate) fn can_write(&self, node: usize) -> bool {
+        !matches!(self.disk_fault(node), Some(DiskFault::Full | DiskFault::Frozen))
     }
 
-    /// Whether it runs, and is on the management network.
-    pub(crate) fn is_managed(&self, node: usize) -> bool {
-        !self.has(Accident::Off { node }) && !self.has(Accident::Isolated { node })
+    /// Whether the node is running and connected to the management network.
+    pub(crate) fn is_on_management_network(&self, node: usize) -> bool {
+        !self.has_accident(Accident::Off { node })
+            && !self.has_accident(Accident::Isolated { node })
     }
 
     pub(crate) fn has_carrier(&self, node: usize, network: usize) -> bool {
-        node < self.directors && !self.has(Accident::NoCarrier { node, network })
+        node < self.directors && !self.has_accident(Accident::NoCarrier { node, network })
     }
 
-    pub(crate) fn sends(&self, node: usize, network: usize) -> bool {
-        self.is_attached(node, network) && (network > 0 || !self.has(Accident::Mute { node }))
+    pub(crate) fn can_send(&self, node: usize, network: usize) -> bool {
+        self.is_attached(node, network)
+            && (network > 0 || !self.has_accident(Accident::Mute { node }))
     }
 
-    pub(crate) fn receives(&self, node: usize, network: usize) -> bool {
-        self.is_attached(node, network) && (network > 0 || !self.has(Accident::Deaf { node }))
+    pub(crate) fn can_receive(&self, node: usize, network: usize) -> bool {
+        self.is_attached(node, network)
+            && (network > 0 || !self.has_accident(Accident::Deaf { node }))
     }
 
     pub(crate) fn reaches_clients(&self, node: usize, network: usize) -> bool {
-        self.sends(node, network) && self.receives(node, network)
+        self.can_send(node, network) && self.can_receive(node, network)
     }
 
     fn is_attached(&self, node: usize, network: usize) -> bool {
         self.has_carrier(node, network)
-            && !self.has(Accident::Off { node })
-            && !self.has(Accident::CutOff { node, network })
+            && !self.has_accident(Accident::Off { node })
+            && !self.has_accident(Accident::CutOff { node, network })
     }
 
     pub(crate) fn reaches_gateway(&self, node: usize, network: usize) -> bool {
-        self.reaches_clients(node, network) && !self.has(Accident::GatewayDown { network })
+        self.reaches_clients(node, network) && !self.has_accident(Accident::GatewayDown { network })
     }
 
-    /// How well a director would serve. Greater is better.
-    fn merit(&self, node: usize) -> (bool, bool, usize, bool) {
-        let networks = (0..NETWORKS).filter(|it| self.reaches_clients(node, *it)).count();
-        (networks > 0, !self.has(Accident::Program { node }), networks, self.writes(node))
+    /// Returns a director's rank as (reaches any network, tracked program passes, networks reached, disk writable).
+    /// Greater is better.
+    fn serving_rank(&self, node: usize) -> (bool, bool, usize, bool) {
+        let networks = (0..NETWORK_COUNT).filter(|it| self.reaches_clients(node, *it)).count();
+        (
+            networks > 0,
+            !self.has_accident(Accident::Program { node }),
+            networks,
+            self.can_write(node),
+        )
     }
 
-    /// The part of its merit that clients notice.
-    fn quality(&self, node: usize) -> (bool, bool, usize) {
-        let (any, programs, networks, _) = self.merit(node);
-        (any, programs, networks)
+    /// Returns the components of `serving_rank` that affect clients.
+    fn client_visible_rank(&self, node: usize) -> (bool, bool, usize) {
+        let (reaches_any, program_passes, networks, _) = self.serving_rank(node);
+        (reaches_any, program_passes, networks)
     }
 
-    pub(crate) fn is_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
-        (0..self.voters).filter(|node| counts(*node)).count() > self.voters / 2
+    pub(crate) fn is_majority(&self, predicate: impl Fn(usize) -> bool) -> bool {
+        (0..self.voters).filter(|node| predicate(*node)).count() > self.voters / 2
     }
 
-    /// What the service lacks, given how it was before the last accidents.
-    pub(crate) fn shortfall(&self, before: &Service, now: &Service) -> Option<String> {
-        if let Some(all) = now.answering.iter().find(|all| all.len() > 1) {
-            return Some(format!("nodes {all:?} answer for one VIP"));
+    /// Describes how `current` falls short of the required service, if it does. `before` is the service before the
+    /// latest accidents.
+    pub(crate) fn find_shortfall(&self, before: &Service, current: &Service) -> Option<String> {
+        if let Some(nodes) = current.answering.iter().find(|nodes| nodes.len() > 1) {
+            return Some(format!("nodes {nodes:?} answer for one VIP"));
         }
-        let votes = |node| self.is_managed(node) && self.writes(node);
-        let electable = (0..self.directors).filter(|node| votes(*node) && self.is_majority(votes));
-        let best = electable.max_by_key(|node| self.merit(*node)).filter(|it| self.merit(*it).0);
+        let can_vote = |node| self.is_on_management_network(node) && self.can_write(node);
+        let electable =
+            (0..self.directors).filter(|node| can_vote(*node) && self.is_majority(can_vote));
+        let best = electable
+            .max_by_key(|node| self.serving_rank(*node))
+            .filter(|it| self.serving_rank(*it).0);
         if let Some(best) = best {
-            let good = now.holder.is_some_and(|holder| self.merit(holder) >= self.merit(best));
-            // A director that cannot be elected may have preempted it.
-            let serves = |node: &usize| now.answering.iter().flatten().any(|it| it == node);
+            let holder_is_best = current
+                .holder
+                .is_some_and(|holder| self.serving_rank(holder) >= self.serving_rank(best));
+            // A director that cannot be elected may have preempted the best electable director.
+            let serves = |node: &usize| current.answering.iter().flatten().any(|it| it == node);
             let preempted = self.policy == Policy::Vrrp
-                && (0..self.directors)
-                    .filter(serves)
-                    .any(|it| !votes(it) && self.quality(it) >= self.quality(best));
-            return (!good && !preempted).then(|| format!("node {best} would serve better"));
+                && (0..self.directors).filter(serves).any(|it| {
+                    !can_vote(it) && self.client_visible_rank(it) >= self.client_visible_rank(best)
+                });
+            return (!holder_is_best && !preempted)
+                .then(|| format!("node {best} would serve better"));
         }
         // A lease needs no disk.
-        let renewed =
-            |node: &usize| self.is_managed(*node) && self.is_majority(|it| self.is_managed(it));
-        let kept = before.holder.filter(renewed).filter(|holder| self.merit(*holder).0);
-        // Under a lease the groups stay together, so none is left with a director that is worse than the holder.
-        let outranked = |node: usize| {
-            now.holder.is_some_and(|holder| self.quality(holder) > self.quality(node))
+        let can_renew = |node: &usize| {
+            self.is_on_management_network(*node)
+                && self.is_majority(|it| self.is_on_management_network(it))
         };
-        let owed = |network: &usize| match (kept, self.policy) {
+        let surviving_holder =
+            before.holder.filter(can_renew).filter(|holder| self.serving_rank(*holder).0);
+        // Under a lease all groups stay together, so no group is left with a director that ranks below the holder.
+        let is_outranked = |node: usize| {
+            current.holder.is_some_and(|holder| {
+                self.client_visible_rank(holder) > self.client_visible_rank(node)
+            })
+        };
+        let must_be_served = |network: &usize| match (surviving_holder, self.policy) {
             (Some(holder), _) => self.reaches_clients(holder, *network),
             (None, Policy::Strict) => false,
             (None, Policy::Sticky) => {
                 before.answering[*network].iter().any(|it| self.reaches_clients(*it, *network))
             }
-            (None, Policy::Vrrp) => {
-                (0..self.directors).any(|it| self.reaches_clients(it, *network) && !outranked(it))
-            }
+            (None, Policy::Vrrp) => (0..self.directors)
+                .any(|it| self.reaches_clients(it, *network) && !is_outranked(it)),
         };
-        let dark = (0..NETWORKS).filter(owed).find(|network| now.answering[*network].is_empty());
-        dark.map(|network| format!("network {network} could be served"))
+        let unserved = (0..NETWORK_COUNT)
+            .filter(must_be_served)
+            .find(|network| current.answering[*network].is_empty());
+        unserved.map(|network| format!("network {network} could be served"))
     }
 }

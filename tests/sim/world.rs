@@ -1,4 +1,4 @@
-//! The simulated world: one true time, five machines, a network between them, and whatever goes wrong.
+//! The discrete-event simulation: a global true time, five machines, the network between them, and injected faults.
 
 mod asking;
 mod controllers;
@@ -24,64 +24,64 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_tests::split_brain::MARKER;
 use raft::eraftpb::Message;
 
-use crate::check::Check;
+use crate::check::InvariantChecker;
 use crate::clients::Clients;
 use crate::faults::{self, Fault};
 use crate::fleet;
 use crate::network::Network;
-use crate::node::{Clock, Forgets, Machine};
+use crate::node::{Clock, DiskBug, Machine};
 use crate::rng::Rng;
-use crate::trials::Trials;
-pub(crate) use duties::Broken;
-use duties::Duties;
-use moves::Journey;
+use crate::trials::RollbackChecker;
+pub(crate) use duties::DisabledRule;
+use duties::LivenessState;
+use moves::PlannedMoves;
 
 /// True time in nanoseconds since the simulation's start.
 pub(crate) type Time = u64;
 
 pub(crate) const MS: Time = 1_000_000;
-pub(crate) const NODES: usize = 5;
+pub(crate) const NODE_COUNT: usize = 5;
 
-/// Nothing goes wrong after this. What takes longest to mend by itself is a snapshot whose confirmation was lost: after five seconds the leader
-/// sends another.
-pub(crate) const HEALED: Time = 4_500 * MS;
-/// Nobody changes anything after this.
-const SETTLED: Time = 8_500 * MS;
-/// The simulation's end: by then every node must have the newest revision, and somebody must hold.
-pub(crate) const END: Time = 10_000 * MS;
+/// Time by which all faults have ended. The slowest recovery is from a lost snapshot confirmation, because the leader
+/// resends the snapshot only after five seconds.
+pub(crate) const HEALED_AT: Time = 4_500 * MS;
+/// Time after which operators start no more changes or moves.
+const CHANGES_END_AT: Time = 8_500 * MS;
+/// End of the simulation. By then every node must have the newest revision, and a director must hold.
+pub(crate) const END_AT: Time = 10_000 * MS;
 
-/// Operators begin to move the VIPs there and back. All that was broken is mended by then, and what still catches up is not asked to hold.
-const MOVES: Time = 6_500 * MS;
+/// Time at which planned moves of the VIPs begin. All faults have healed by then, and a node that is still catching up
+/// is not chosen as successor.
+const MOVES_START_AT: Time = 6_500 * MS;
 
 const RAFT_TICK: Time = 10 * MS;
 const SNAPSHOT_ENTRIES: u64 = 40;
 
-/// What a simulated run is to show.
+/// The seed and the injected bugs of one run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct RunConfig {
     pub(crate) seed: u64,
-    /// Rules left out of the lease machines.
+    /// Bugs injected into the lease state machines.
     pub(crate) faults: Faults,
-    /// Rules that the disks break.
-    pub(crate) forgets: Forgets,
-    /// Leaders answer reads without a lease.
-    pub(crate) unvouched: bool,
-    /// Clients repeat their changes under new names.
-    pub(crate) renames: bool,
-    /// Prints what happens.
+    pub(crate) disk_bug: DiskBug,
+    /// Injected bug: leaders answer reads without a lease.
+    pub(crate) reads_without_lease: bool,
+    /// Injected bug: clients use a new idempotency key for each retry.
+    pub(crate) rekeys_retries: bool,
+    /// Whether to print a trace of the run.
     pub(crate) trace: bool,
 }
 
-/// A claim that did not hold.
+/// Description of a violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation(String);
 
 impl Violation {
-    pub(crate) fn new(what: impl Into<String>) -> Self {
-        Self(what.into())
+    pub(crate) fn new(message: impl Into<String>) -> Self {
+        Self(message.into())
     }
 
-    pub(crate) fn store(error: &StoreError) -> Self {
+    pub(crate) fn from_store_error(error: &StoreError) -> Self {
         Self(format!("a store cannot be opened: {error}"))
     }
 }
@@ -92,33 +92,31 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// What a run came to.
+/// Statistics of a completed run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) events: u64,
     pub(crate) claims: u64,
     pub(crate) terms: u64,
     pub(crate) entries: u64,
-    /// Reads that were answered.
-    pub(crate) reads: u64,
-    /// Changes that clients asked for again.
-    pub(crate) repeated: u64,
-    /// Changes on trial that stayed, and that were taken back.
+    pub(crate) answered_reads: u64,
+    pub(crate) retries: u64,
+    /// Changes awaiting confirmation that were confirmed.
     pub(crate) confirmed: u64,
-    pub(crate) taken_back: u64,
+    pub(crate) rolled_back: u64,
     pub(crate) crashes: u64,
-    /// Nanoseconds after healing until somebody held.
-    pub(crate) recovery: Time,
-    /// Planned moves, once all was mended.
+    /// Nanoseconds from `HEALED_AT` until a director held.
+    pub(crate) recovery_time: Time,
+    /// Planned moves completed after the faults healed.
     pub(crate) moves: u64,
-    /// Those that ended with another director than the one that was named.
-    pub(crate) diverted: u64,
-    /// Nanoseconds that the slowest of them took.
+    /// Planned moves that ended on a director other than the requested one.
+    pub(crate) diverted_moves: u64,
+    /// Duration of the slowest planned move, in nanoseconds.
     pub(crate) slowest_move: Time,
-    /// Times that a node came to ask for longer promises, and for shorter ones.
-    pub(crate) longer: u64,
-    pub(crate) shorter: u64,
-    /// A number that any difference between two runs changes.
+    /// Number of times that a node increased its requested promise duration.
+    pub(crate) promise_increases: u64,
+    pub(crate) promise_decreases: u64,
+    /// Hash of the time and the holder after every event, for checking determinism.
     pub(crate) digest: u64,
 }
 
@@ -132,58 +130,54 @@ enum Event {
         to: usize,
         message: Box<Message>,
     },
-    /// A stream between two nodes broke, and its sender notices.
-    Broken {
+    /// The sender notices that its Raft stream to another node broke.
+    StreamBroken {
         from: usize,
         to: usize,
     },
-    LeaseWakes {
+    LeaseWakeup {
         node: usize,
-        run: u64,
+        incarnation: u64,
     },
-    RaftWakes {
+    RaftWakeup {
         node: usize,
-        run: u64,
+        incarnation: u64,
     },
-    Timer {
+    LeaseTimer {
         node: usize,
-        run: u64,
+        incarnation: u64,
         at: Time,
     },
-    Tick {
+    RaftTick {
         node: usize,
-        run: u64,
+        incarnation: u64,
     },
-    /// The raft thread is back from its disk.
-    Written {
+    RaftWriteCompleted {
         node: usize,
-        run: u64,
+        incarnation: u64,
         effects: Vec<NodeEffect>,
     },
     TableReady {
         node: usize,
-        run: u64,
+        incarnation: u64,
         epoch: u64,
     },
-    Change,
+    ProposeChange,
     Read,
-    /// A client has something to do.
-    Client,
-    /// Nodes look at the change on trial.
-    Trial,
-    /// A node is to ask for promises of another length.
-    Ask,
-    Membership,
-    Move,
-    Fault(Fault),
+    StepClient,
+    StepAutoRollback,
+    ChangePromiseDuration,
+    StepMembership,
+    PlannedMove,
+    FaultBegins(Fault),
     FaultEnds(Fault),
-    Start {
+    StartAgent {
         node: usize,
     },
     Heal,
 }
 
-/// The world at a moment.
+/// The complete state of a simulation.
 pub(crate) struct World {
     now: Time,
     queue: BinaryHeap<Reverse<(Time, u64)>>,
@@ -192,74 +186,75 @@ pub(crate) struct World {
     rng: Rng,
     pub(crate) machines: Vec<Machine>,
     network: Network,
-    check: Check,
+    checker: InvariantChecker,
     clients: Clients,
-    trials: Trials,
-    /// Streams that broke without their senders' knowing yet, as bits of the receivers.
-    broken: [u8; NODES],
-    /// What reaches a paused machine waits here.
+    rollback_checker: RollbackChecker,
+    /// For each sender, a bitmask of receivers whose stream has broken without the sender noticing yet.
+    broken_streams: [u8; NODE_COUNT],
+    /// For each machine, the events that arrived while it was paused.
     backlog: Vec<Vec<Event>>,
-    /// Threads are this much slower to wake up, in thousandths of the time.
-    sluggish: u64,
-    requests: u64,
-    /// How many times rarer changes are than in a busy fleet. Where little changes, nodes that were cut off can be elected all the same.
-    calm: u64,
-    journey: Journey,
-    /// Only in runs with lasting accidents.
-    duties: Option<Duties>,
-    /// Only in runs with clean stops and restored disks.
-    pair: Option<restores::Pair>,
-    unvouched: bool,
+    /// Probability, per thousand, that a thread wakes up late.
+    late_wakeup_permille: u64,
+    last_request_id: u64,
+    /// Multiplier for the interval between changes. With few changes, a node that was partitioned can still be elected.
+    change_interval_factor: u64,
+    planned_moves: PlannedMoves,
+    /// Set only in runs with lasting accidents.
+    liveness_state: Option<LivenessState>,
+    /// Set only in runs with clean stops and restored disks.
+    pair_state: Option<restores::PairState>,
+    reads_without_lease: bool,
     trace: bool,
     summary: Summary,
 }
 
-/// Every third fleet chooses its promises by itself, and in a hurry, so that they grow longer and shorter within ten seconds. Besides, its nodes are told to
-/// ask for any length, by [`Event::Ask`].
-fn timing(seed: u64) -> Timing {
+/// Returns the lease timing for a seed. Every third fleet uses adaptive timing, tuned so that promises both grow and
+/// shrink within ten seconds. Its nodes also get random durations from [`Event::ChangePromiseDuration`].
+fn timing_for_seed(seed: u64) -> Timing {
     let limits = Adaptive {
         floor: Duration::from_millis(100),
         ceiling: Duration::from_millis(600),
         quiet: Duration::from_millis(150),
     };
     let adaptive = Some(limits).filter(|_| seed.is_multiple_of(3));
-    // As with addresses on interfaces, and as without.
+    // Covers both cases: with `attach: address`, which needs a release margin, and without.
     let release_margin = if seed.is_multiple_of(2) { 10 * MS } else { 0 };
     let release_margin = Duration::from_nanos(release_margin);
     Timing { adaptive, release_margin, ..Profile::Default.timing() }
 }
 
-/// Runs a seed to its end.
-pub(crate) fn run(plan: Plan) -> Result<Summary, Violation> {
-    let mut world = World::new(plan);
-    world.begin()?;
+/// Runs the simulation for one seed.
+pub(crate) fn run(config: RunConfig) -> Result<Summary, Violation> {
+    let mut world = World::new(config);
+    world.initialize()?;
     let result = world.run();
-    result.map_err(|Violation(what)| Violation(format!("after {} ms: {what}", world.now / MS)))
+    result
+        .map_err(|Violation(message)| Violation(format!("after {} ms: {message}", world.now / MS)))
 }
 
 impl World {
-    fn new(plan: Plan) -> Self {
-        let mut rng = Rng::new(plan.seed);
-        let machines = (0..NODES)
+    fn new(config: RunConfig) -> Self {
+        let mut rng = Rng::new(config.seed);
+        let machines = (0..NODE_COUNT)
             .map(|node| Machine {
                 id: NodeId(node as u64 + 1),
                 clock: Clock {
-                    offset: rng.of(10_000_000_000..1_000_000_000_000),
-                    rate: rng.of(980_000..1_020_001),
+                    offset: rng.in_range(10_000_000_000..1_000_000_000_000),
+                    rate: rng.in_range(980_000..1_020_001),
                 },
                 disk: Disk::default(),
-                record: Some(Mono(0)),
-                run: 0,
+                promise_record: Some(Mono(0)),
+                incarnation: 0,
                 agent: None,
-                ghosts: Vec::new(),
+                orphaned_leases: Vec::new(),
                 paused: false,
-                carrier: true,
-                timing: timing(plan.seed),
-                faults: plan.faults,
-                forgets: plan.forgets,
+                has_carrier: true,
+                lease_timing: timing_for_seed(config.seed),
+                faults: config.faults,
+                disk_bug: config.disk_bug,
             })
             .collect();
-        let clients = Clients::new(plan.seed, plan.renames);
+        let clients = Clients::new(config.seed, config.rekeys_retries);
         Self {
             now: 0,
             queue: BinaryHeap::new(),
@@ -267,46 +262,50 @@ impl World {
             sequence: 0,
             machines,
             network: Network::default(),
-            check: Check::default(),
-            trials: Trials::default(),
-            broken: [0; NODES],
-            backlog: vec![Vec::new(); NODES],
-            sluggish: 0,
-            requests: 0,
-            calm: if rng.permille(500) || clients.alone { 20 } else { 1 },
+            checker: InvariantChecker::default(),
+            rollback_checker: RollbackChecker::default(),
+            broken_streams: [0; NODE_COUNT],
+            backlog: vec![Vec::new(); NODE_COUNT],
+            late_wakeup_permille: 0,
+            last_request_id: 0,
+            change_interval_factor: if rng.chance_permille(500) || clients.single_client {
+                20
+            } else {
+                1
+            },
             clients,
             rng,
-            journey: Journey::default(),
-            duties: None,
-            pair: None,
-            unvouched: plan.unvouched,
-            trace: plan.trace,
+            planned_moves: PlannedMoves::default(),
+            liveness_state: None,
+            pair_state: None,
+            reads_without_lease: config.reads_without_lease,
+            trace: config.trace,
             summary: Summary::default(),
         }
     }
 
-    fn begin(&mut self) -> Result<(), Violation> {
-        let state = fleet::members(&mut self.rng);
+    fn initialize(&mut self) -> Result<(), Violation> {
+        let state = fleet::state_with_random_members(&mut self.rng);
         let disks: Vec<Disk> = self.machines.iter().map(|machine| machine.disk.clone()).collect();
-        let grown = self.rng.permille(700);
-        fleet::found(&disks, &state, grown);
-        for node in 0..NODES {
-            self.start(node)?;
+        let all_joined = self.rng.chance_permille(700);
+        fleet::write_initial_logs(&disks, &state, all_joined);
+        for node in 0..NODE_COUNT {
+            self.start_agent(node)?;
         }
-        for (at, fault, until) in faults::schedule(&mut self.rng) {
-            self.schedule(at, Event::Fault(fault));
+        for (at, fault, until) in faults::random_schedule(&mut self.rng) {
+            self.schedule(at, Event::FaultBegins(fault));
             self.schedule(until, Event::FaultEnds(fault));
         }
-        self.schedule(HEALED, Event::Heal);
-        self.schedule(50 * MS, Event::Change);
+        self.schedule(HEALED_AT, Event::Heal);
+        self.schedule(50 * MS, Event::ProposeChange);
         self.schedule(60 * MS, Event::Read);
-        self.schedule(80 * MS, Event::Client);
-        self.schedule(90 * MS, Event::Trial);
-        if self.machines.iter().any(|machine| machine.timing.adaptive.is_some()) {
-            self.schedule(70 * MS, Event::Ask);
+        self.schedule(80 * MS, Event::StepClient);
+        self.schedule(90 * MS, Event::StepAutoRollback);
+        if self.machines.iter().any(|machine| machine.lease_timing.adaptive.is_some()) {
+            self.schedule(70 * MS, Event::ChangePromiseDuration);
         }
-        self.schedule(100 * MS, Event::Membership);
-        self.schedule(MOVES, Event::Move);
+        self.schedule(100 * MS, Event::StepMembership);
+        self.schedule(MOVES_START_AT, Event::PlannedMove);
         Ok(())
     }
 
@@ -318,24 +317,24 @@ impl World {
             self.now = time;
             let event = self.events.remove(&sequence).expect("every queued event is kept");
             self.summary.events += 1;
-            self.happen(event)?;
-            self.look()?;
+            self.handle_event(event)?;
+            self.check_invariants()?;
         }
         self.now = end;
         Ok(())
     }
 
     fn run(&mut self) -> Result<Summary, Violation> {
-        self.run_until(END)?;
-        self.check.at_the_end(&self.machines, END)?;
-        self.trials.at_the_end()?;
-        self.clients.explained()?;
-        self.summary.repeated = self.clients.repeated;
-        self.summary.confirmed = self.trials.confirmed;
-        self.summary.taken_back = self.trials.taken_back;
-        self.summary.terms = self.check.terms();
-        self.summary.entries = self.check.entries();
-        self.summary.reads = self.check.reads();
+        self.run_until(END_AT)?;
+        self.checker.check_final_state(&self.machines, END_AT)?;
+        self.rollback_checker.check_final_state()?;
+        self.clients.check_linearizability()?;
+        self.summary.retries = self.clients.retry_count;
+        self.summary.confirmed = self.rollback_checker.confirmed;
+        self.summary.rolled_back = self.rollback_checker.rolled_back;
+        self.summary.terms = self.checker.term_count();
+        self.summary.entries = self.checker.entry_count();
+        self.summary.answered_reads = self.checker.read_count();
         Ok(self.summary)
     }
 
@@ -345,42 +344,42 @@ impl World {
         self.events.insert(self.sequence, event);
     }
 
-    fn note(&self, node: usize, what: impl FnOnce() -> String) {
+    fn trace_event(&self, node: usize, message: impl FnOnce() -> String) {
         if self.trace {
             let (ms, us) = (self.now / MS, self.now % MS / 1000);
-            println!("{ms:>6}.{us:03} node {}: {}", node + 1, what());
+            println!("{ms:>6}.{us:03} node {}: {}", node + 1, message());
         }
     }
 
-    /// The claims that must hold at every moment.
-    fn look(&mut self) -> Result<(), Violation> {
+    /// Checks the invariants that must hold after every event, and updates the summary.
+    fn check_invariants(&mut self) -> Result<(), Violation> {
         let emitting: Vec<usize> =
-            (0..NODES).filter(|node| self.machines[*node].emits(self.now)).collect();
+            (0..NODE_COUNT).filter(|node| self.machines[*node].may_emit(self.now)).collect();
         if let [first, second, ..] = emitting[..] {
-            let what = format!("{MARKER}: nodes {} and {} may both emit", first + 1, second + 1);
-            return Err(Violation(what));
+            let message = format!("{MARKER}: nodes {} and {} may both emit", first + 1, second + 1);
+            return Err(Violation(message));
         }
-        if self.now >= HEALED && self.summary.recovery == 0 && !emitting.is_empty() {
-            self.summary.recovery = self.now - HEALED + 1;
+        if self.now >= HEALED_AT && self.summary.recovery_time == 0 && !emitting.is_empty() {
+            self.summary.recovery_time = self.now - HEALED_AT + 1;
         }
-        self.under_way()?;
-        let seen = emitting.first().map_or(0, |node| *node as u64 + 1);
-        let digest = (self.summary.digest ^ seen).wrapping_mul(0x0100_0000_01b3);
+        self.check_planned_move()?;
+        let holder_id = emitting.first().map_or(0, |node| *node as u64 + 1);
+        let digest = (self.summary.digest ^ holder_id).wrapping_mul(0x0100_0000_01b3);
         self.summary.digest = digest ^ self.now;
         Ok(())
     }
 
     // ---- events ----
 
-    fn happen(&mut self, event: Event) -> Result<(), Violation> {
+    fn handle_event(&mut self, event: Event) -> Result<(), Violation> {
         if let Event::RaftMessage { to, message } = &event
             && self.machines[*to].agent.is_none()
         {
-            self.break_stream(index(NodeId(message.from)), *to);
+            self.break_stream(node_index(NodeId(message.from)), *to);
         }
-        if let Some((node, run)) = self.addressee(&event) {
+        if let Some((node, run)) = self.event_target(&event) {
             if self.machines[node].agent.is_none()
-                || run.is_some_and(|run| run != self.machines[node].run)
+                || run.is_some_and(|run| run != self.machines[node].incarnation)
             {
                 return Ok(());
             }
@@ -390,134 +389,137 @@ impl World {
             }
         }
         match event {
-            Event::Datagram { to, datagram } => self.datagram(to, &datagram),
+            Event::Datagram { to, datagram } => self.receive_datagram(to, &datagram),
             Event::RaftMessage { to, message } => {
-                self.raft_input(to, NodeInput::Message(message));
+                self.queue_raft_input(to, NodeInput::Message(message));
             }
-            Event::Broken { from, to } => {
-                self.broken[from] &= !(1 << to);
-                self.raft_input(from, NodeInput::Unreachable(self.machines[to].id));
+            Event::StreamBroken { from, to } => {
+                self.broken_streams[from] &= !(1 << to);
+                self.queue_raft_input(from, NodeInput::Unreachable(self.machines[to].id));
             }
-            Event::LeaseWakes { node, .. } => self.lease_wakes(node)?,
-            Event::RaftWakes { node, .. } => self.raft_wakes(node)?,
-            Event::Timer { node, at, .. } => {
+            Event::LeaseWakeup { node, .. } => self.run_lease_thread(node)?,
+            Event::RaftWakeup { node, .. } => self.run_raft_thread(node)?,
+            Event::LeaseTimer { node, at, .. } => {
                 let agent = self.machines[node].agent.as_mut().expect("checked above");
-                if agent.timer == at {
-                    agent.timer = Time::MAX;
+                if agent.next_timer_at == at {
+                    agent.next_timer_at = Time::MAX;
                 }
-                self.lease_input(node, Input::Timer);
+                self.queue_lease_input(node, Input::Timer);
             }
-            Event::Tick { node, run } => {
-                self.schedule(self.now + RAFT_TICK, Event::Tick { node, run });
-                // A thread that has waited long for its disk does not catch up on ticks.
+            Event::RaftTick { node, incarnation } => {
+                self.schedule(self.now + RAFT_TICK, Event::RaftTick { node, incarnation });
+                // A thread that is blocked on its disk for long does not catch up on ticks.
                 let agent = self.machines[node].agent.as_ref().expect("checked above");
                 if agent.busy_until < self.now + 100 * MS {
-                    self.raft_input(node, NodeInput::Tick);
+                    self.queue_raft_input(node, NodeInput::Tick);
                 }
             }
-            Event::Written { node, effects, .. } => self.carry_out(node, effects)?,
+            Event::RaftWriteCompleted { node, effects, .. } => {
+                self.handle_raft_effects(node, effects)?
+            }
             Event::TableReady { node, epoch, .. } => {
-                self.lease_input(node, Input::TableReady { epoch });
+                self.queue_lease_input(node, Input::TableReady { epoch });
             }
-            Event::Change => self.change(),
-            Event::Read => self.read()?,
-            Event::Client => self.client(),
-            Event::Trial => self.trial(),
-            Event::Ask => self.ask(),
-            Event::Membership => self.membership(),
-            Event::Move => self.planned_move(),
-            Event::Fault(fault) => self.fault(fault)?,
-            Event::FaultEnds(fault) => self.fault_ends(fault)?,
-            Event::Start { node } => {
+            Event::ProposeChange => self.propose_random_change(),
+            Event::Read => self.read_from_leaders()?,
+            Event::StepClient => self.step_client(),
+            Event::StepAutoRollback => self.step_auto_rollback(),
+            Event::ChangePromiseDuration => self.request_random_promise_duration(),
+            Event::StepMembership => self.step_membership(),
+            Event::PlannedMove => self.start_planned_move(),
+            Event::FaultBegins(fault) => self.begin_fault(fault)?,
+            Event::FaultEnds(fault) => self.end_fault(fault)?,
+            Event::StartAgent { node } => {
                 if self.machines[node].agent.is_none() {
-                    self.start(node)?;
+                    self.start_agent(node)?;
                 }
             }
-            Event::Heal => self.heal()?,
+            Event::Heal => self.heal_all_nodes()?,
         }
         Ok(())
     }
 
-    /// Whose event it is, and of which run; `None` for the world's own.
-    fn addressee(&self, event: &Event) -> Option<(usize, Option<u64>)> {
+    /// Returns the node that an event is for and the incarnation that it requires, or `None` for a global event.
+    fn event_target(&self, event: &Event) -> Option<(usize, Option<u64>)> {
         match event {
             Event::Datagram { to, .. } | Event::RaftMessage { to, .. } => Some((*to, None)),
-            Event::LeaseWakes { node, run }
-            | Event::RaftWakes { node, run }
-            | Event::Timer { node, run, .. }
-            | Event::Tick { node, run }
-            | Event::Written { node, run, .. }
-            | Event::TableReady { node, run, .. } => Some((*node, Some(*run))),
-            // A stream's end is noticed by whoever runs by then.
-            Event::Broken { .. }
-            | Event::Change
+            Event::LeaseWakeup { node, incarnation }
+            | Event::RaftWakeup { node, incarnation }
+            | Event::LeaseTimer { node, incarnation, .. }
+            | Event::RaftTick { node, incarnation }
+            | Event::RaftWriteCompleted { node, incarnation, .. }
+            | Event::TableReady { node, incarnation, .. } => Some((*node, Some(*incarnation))),
+            // Whichever agent is running by then notices the broken stream.
+            Event::StreamBroken { .. }
+            | Event::ProposeChange
             | Event::Read
-            | Event::Client
-            | Event::Trial
-            | Event::Ask
-            | Event::Membership
-            | Event::Move
-            | Event::Fault(_)
+            | Event::StepClient
+            | Event::StepAutoRollback
+            | Event::ChangePromiseDuration
+            | Event::StepMembership
+            | Event::PlannedMove
+            | Event::FaultBegins(_)
             | Event::FaultEnds(_)
-            | Event::Start { .. }
+            | Event::StartAgent { .. }
             | Event::Heal => None,
         }
     }
 
-    fn ask(&mut self) {
-        let node = self.rng.index(NODES);
-        let promise = Duration::from_millis(self.rng.of(60..600));
-        self.lease_input(node, Input::Ask(Span::from_promise(promise)));
-        let next = self.now + self.rng.of(10 * MS..200 * MS);
-        self.schedule(next, Event::Ask);
+    fn request_random_promise_duration(&mut self) {
+        let node = self.rng.index(NODE_COUNT);
+        let promise = Duration::from_millis(self.rng.in_range(60..600));
+        self.queue_lease_input(node, Input::Ask(Span::from_promise(promise)));
+        let next = self.now + self.rng.in_range(10 * MS..200 * MS);
+        self.schedule(next, Event::ChangePromiseDuration);
     }
 
-    fn start(&mut self, node: usize) -> Result<(), Violation> {
+    fn start_agent(&mut self, node: usize) -> Result<(), Violation> {
         let effects = self.machines[node].start(self.now)?;
-        self.note(node, || "agent started".to_owned());
-        let run = self.machines[node].run;
-        let first = self.now + self.rng.of(0..RAFT_TICK);
-        self.schedule(first, Event::Tick { node, run });
-        self.check.restarted(node);
-        self.start_duties(node);
-        self.carry_out(node, effects)?;
-        self.start_in_pair(node)?;
+        self.trace_event(node, || "agent started".to_owned());
+        let incarnation = self.machines[node].incarnation;
+        let first_tick_at = self.now + self.rng.in_range(0..RAFT_TICK);
+        self.schedule(first_tick_at, Event::RaftTick { node, incarnation });
+        self.checker.record_restart(node);
+        self.start_agent_tasks(node);
+        self.handle_raft_effects(node, effects)?;
+        self.initialize_sole_voter(node)?;
         let machine = &mut self.machines[node];
         let status = machine.agent.as_ref().expect("just started").raft.view().clone();
         let agent = machine.agent.as_mut().expect("just started");
-        agent.tell_lease(&status);
-        agent.tell_standing(machine.id, machine.carrier);
-        self.wake_lease(node);
+        agent.queue_raft_status(&status);
+        agent.queue_election_priority(machine.id, machine.has_carrier);
+        self.wake_lease_thread(node);
         Ok(())
     }
 
-    fn kill(&mut self, node: usize) {
+    fn kill_agent(&mut self, node: usize) {
         if self.machines[node].agent.is_some() {
-            self.note(node, || "agent killed".to_owned());
+            self.trace_event(node, || "agent killed".to_owned());
             self.summary.crashes += 1;
             self.machines[node].kill();
             self.backlog[node].clear();
-            for peer in (0..NODES).filter(|peer| *peer != node) {
+            for peer in (0..NODE_COUNT).filter(|peer| *peer != node) {
                 self.break_stream(peer, node);
             }
         }
     }
 
-    /// Raft's messages travel in streams: one that is lost means that the stream is gone, which its sender learns a little later.
+    /// Breaks a Raft stream. Raft messages travel in streams, so a lost message implies a broken stream, which the
+    /// sender notices after a delay.
     fn break_stream(&mut self, from: usize, to: usize) {
-        if self.broken[from] & 1 << to == 0 {
-            self.broken[from] |= 1 << to;
-            let at = self.now + self.rng.of(5 * MS..200 * MS);
-            self.schedule(at, Event::Broken { from, to });
+        if self.broken_streams[from] & 1 << to == 0 {
+            self.broken_streams[from] |= 1 << to;
+            let at = self.now + self.rng.in_range(5 * MS..200 * MS);
+            self.schedule(at, Event::StreamBroken { from, to });
         }
     }
 }
 
-/// The members' state of a machine whose agent runs.
-pub(crate) fn state_of(machine: &Machine) -> Option<&State> {
+/// Returns the machine's replicated state, if its agent is running.
+pub(crate) fn replicated_state(machine: &Machine) -> Option<&State> {
     machine.agent.as_ref().map(|agent| &agent.state)
 }
 
-fn index(id: NodeId) -> usize {
+fn node_index(id: NodeId) -> usize {
     usize::try_from(id.0 - 1).unwrap()
 }

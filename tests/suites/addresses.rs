@@ -7,7 +7,7 @@ use lvsmesh_core::plan::{Action, Address, HostAction, Sysctl};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Errno, Kernel, Linux, Scope, sysctl};
 
-use crate::{namespace, perform, refused};
+use crate::{assert_fails_with, namespace, perform_all};
 
 #[tokio::test]
 async fn fake_addresses_are_added_listed_and_removed() {
@@ -25,20 +25,32 @@ async fn addresses_are_added_listed_and_removed<K: Kernel>(kernel: &mut K) {
     for (text, prefix) in [("192.0.2.100", 32), ("2001:db8::100", 128)] {
         let address: IpAddr = text.parse().unwrap();
         let expected = Address { interface: "lo".into(), address, prefix, marked: true };
-        let before = observed(kernel).await;
+        let before = observed_addresses(kernel).await;
 
-        perform(kernel, [add("lo", address)]).await;
-        let with: BTreeSet<_> = before.iter().cloned().chain([expected]).collect();
-        assert_eq!(observed(kernel).await, with, "{text}: added, with our mark, and nothing else");
+        perform_all(kernel, [add_address("lo", address)]).await;
+        let with_address: BTreeSet<_> = before.iter().cloned().chain([expected]).collect();
+        assert_eq!(
+            observed_addresses(kernel).await,
+            with_address,
+            "{text}: added, with our mark, and nothing else"
+        );
 
-        refused("added twice", kernel.perform(&add("lo", address)).await, Errno::EEXIST);
-        assert_eq!(observed(kernel).await, with, "{text}: a refusal changes nothing");
+        assert_fails_with(
+            "added twice",
+            kernel.perform(&add_address("lo", address)).await,
+            Errno::EEXIST,
+        );
+        assert_eq!(
+            observed_addresses(kernel).await,
+            with_address,
+            "{text}: a refusal changes nothing"
+        );
 
-        perform(kernel, [remove("lo", address)]).await;
-        assert_eq!(observed(kernel).await, before, "{text}: removed, and nothing else");
+        perform_all(kernel, [remove_address("lo", address)]).await;
+        assert_eq!(observed_addresses(kernel).await, before, "{text}: removed, and nothing else");
 
-        let again = kernel.perform(&remove("lo", address)).await;
-        refused("removed twice", again, Errno::EADDRNOTAVAIL);
+        let again = kernel.perform(&remove_address("lo", address)).await;
+        assert_fails_with("removed twice", again, Errno::EADDRNOTAVAIL);
     }
 }
 
@@ -49,8 +61,8 @@ fn linux_addresses_have_the_current_name_of_their_interface() {
         let mut name_after = async |commands: &str| {
             let status = std::process::Command::new("sh").args(["-ec", commands]).status();
             assert!(status.unwrap().success(), "{commands}");
-            let mut all = observed(&mut kernel).await.into_iter();
-            all.find(|it| it.address == IpAddr::from([192, 0, 2, 7])).map(|it| it.interface)
+            let mut addresses = observed_addresses(&mut kernel).await.into_iter();
+            addresses.find(|it| it.address == IpAddr::from([192, 0, 2, 7])).map(|it| it.interface)
         };
         let labelled =
             "ip link add one index 70 type bridge; ip address add 192.0.2.7/24 dev one label one:x";
@@ -58,25 +70,27 @@ fn linux_addresses_have_the_current_name_of_their_interface() {
         assert_eq!(name_after("ip link set one name two").await.unwrap(), "two");
         let latin_1 = r"ip address flush dev two; name=$(printf 'caf\351'); ip link set two name $name; ip address add 2001:db8::7/64 dev $name";
         assert_eq!(name_after(latin_1).await, None);
-        assert!(observed(&mut kernel).await.iter().any(|it| it.interface == "(index 70)"));
+        assert!(
+            observed_addresses(&mut kernel).await.iter().any(|it| it.interface == "(index 70)")
+        );
     });
 }
 
 #[tokio::test]
-async fn fake_an_interface_that_is_not_there_is_named() {
-    an_interface_that_is_not_there_is_named(&mut FakeKernel::new(&[])).await;
+async fn fake_missing_interface_is_named_in_the_error() {
+    missing_interface_is_named_in_the_error(&mut FakeKernel::new(&[])).await;
 }
 
 #[test]
-fn linux_an_interface_that_is_not_there_is_named() {
+fn linux_missing_interface_is_named_in_the_error() {
     namespace::run(|| async {
-        an_interface_that_is_not_there_is_named(&mut Linux::open().unwrap()).await;
+        missing_interface_is_named_in_the_error(&mut Linux::open().unwrap()).await;
     });
 }
 
-async fn an_interface_that_is_not_there_is_named<K: Kernel>(kernel: &mut K) {
+async fn missing_interface_is_named_in_the_error<K: Kernel>(kernel: &mut K) {
     let address = "192.0.2.100".parse().unwrap();
-    for action in [add("nosuch0", address), remove("nosuch0", address)] {
+    for action in [add_address("nosuch0", address), remove_address("nosuch0", address)] {
         let error = kernel.perform(&action).await.unwrap_err();
         assert_eq!(error.errno(), Some(Errno::ENODEV), "{action:?}");
         assert!(error.to_string().ends_with("address 192.0.2.100 on nosuch0"), "{error}");
@@ -104,44 +118,50 @@ async fn sysctls_are_set_and_read_back<K: Kernel>(kernel: &mut K) {
         ..Scope::default()
     };
 
-    perform(kernel, [set(&ignore, 0), set(&announce, 0)]).await;
-    perform(kernel, [set(&ignore, 1), set(&announce, 2)]).await;
-    let read = kernel.observe(&scope).await.unwrap().sysctls;
+    perform_all(kernel, [set_sysctl(&ignore, 0), set_sysctl(&announce, 0)]).await;
+    perform_all(kernel, [set_sysctl(&ignore, 1), set_sysctl(&announce, 2)]).await;
+    let values = kernel.observe(&scope).await.unwrap().sysctls;
     let expected = [(ignore.clone(), 1), (announce, 2)].into_iter().collect();
-    assert_eq!(read, expected, "the one that does not exist is absent");
+    assert_eq!(values, expected, "the one that does not exist is absent");
 
-    refused("no such interface", kernel.perform(&set(&missing, 1)).await, Errno::ENOENT);
+    assert_fails_with(
+        "no such interface",
+        kernel.perform(&set_sysctl(&missing, 1)).await,
+        Errno::ENOENT,
+    );
 
-    let only = Scope { sysctls: [ignore.clone()].into_iter().collect(), ..Scope::default() };
-    let read = kernel.observe(&only).await.unwrap().sysctls;
-    assert_eq!(read, [(ignore, 1)].into_iter().collect(), "nothing that was not asked for");
+    let narrow_scope =
+        Scope { sysctls: [ignore.clone()].into_iter().collect(), ..Scope::default() };
+    let values = kernel.observe(&narrow_scope).await.unwrap().sysctls;
+    assert_eq!(values, [(ignore, 1)].into_iter().collect(), "nothing that was not asked for");
 }
 
 #[tokio::test]
-async fn fake_a_fault_hits_the_operation_that_it_was_set_for() {
+async fn fake_injected_fault_fails_only_the_selected_operation() {
     let kernel = FakeKernel::new(&[]);
     let mut agent = kernel.clone();
-    let [one, two] = ["192.0.2.1", "192.0.2.2"].map(|text| add("lo", text.parse().unwrap()));
+    let [first, second] =
+        ["192.0.2.1", "192.0.2.2"].map(|text| add_address("lo", text.parse().unwrap()));
 
     kernel.fail(2, Errno::EPERM);
-    perform(&mut agent, [one.clone()]).await;
-    refused("the second", agent.perform(&two).await, Errno::EPERM);
-    assert_eq!(kernel.state().performed, [one], "a failed operation changed nothing");
-    perform(&mut agent, [two]).await;
+    perform_all(&mut agent, [first.clone()]).await;
+    assert_fails_with("the second", agent.perform(&second).await, Errno::EPERM);
+    assert_eq!(kernel.state().performed, [first], "a failed operation changed nothing");
+    perform_all(&mut agent, [second]).await;
 }
 
-async fn observed<K: Kernel>(kernel: &mut K) -> BTreeSet<Address> {
+async fn observed_addresses<K: Kernel>(kernel: &mut K) -> BTreeSet<Address> {
     kernel.observe(&Scope::default()).await.unwrap().addresses
 }
 
-fn add(interface: &str, address: IpAddr) -> Action {
+fn add_address(interface: &str, address: IpAddr) -> Action {
     HostAction::AddAddress { interface: interface.into(), address }.into()
 }
 
-fn remove(interface: &str, address: IpAddr) -> Action {
+fn remove_address(interface: &str, address: IpAddr) -> Action {
     HostAction::RemoveAddress { interface: interface.into(), address }.into()
 }
 
-fn set(name: &Sysctl, value: i64) -> Action {
+fn set_sysctl(name: &Sysctl, value: i64) -> Action {
     HostAction::SetSysctl { name: name.clone(), value }.into()
 }

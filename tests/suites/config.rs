@@ -1,4 +1,4 @@
-//! Timeouts, daemons and the counters' zero, as Linux and ipvsadm have them.
+//! IPVS timeouts, sync daemons and counter resets, compared with ipvsadm on Linux.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,15 +7,15 @@ use lvsmesh_core::plan::{Destination, Method, TableAction};
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::ipvs::{Ipvs, SyncDaemon, SyncRole, Timeouts};
 
-use crate::ipvs::{routed, spec, tcp};
+use crate::ipvs::{dr_destination, service_spec, tcp_service};
 use crate::ipvsadm::ipvsadm;
-use crate::{at, namespace, refused};
+use crate::{assert_fails_with, namespace, socket_addr};
 
-async fn open() -> Ipvs {
+async fn open_ipvs() -> Ipvs {
     Ipvs::open().await.unwrap()
 }
 
-fn daemon(role: SyncRole) -> SyncDaemon {
+fn sample_daemon(role: SyncRole) -> SyncDaemon {
     SyncDaemon {
         role,
         interface: "lo".into(),
@@ -28,23 +28,27 @@ fn daemon(role: SyncRole) -> SyncDaemon {
 }
 
 #[test]
-fn ipvs_timeouts_are_set_and_one_that_is_zero_stays() {
+fn ipvs_timeouts_are_set_and_zero_leaves_a_timeout_unchanged() {
     namespace::run(|| async {
-        let mut ipvs = open().await;
-        let first = Timeouts { tcp: 900, tcp_fin: 120, udp: 300 };
-        assert_eq!(ipvs.timeouts().await.unwrap(), first, "what a new namespace starts with");
+        let mut ipvs = open_ipvs().await;
+        let defaults = Timeouts { tcp: 900, tcp_fin: 120, udp: 300 };
+        assert_eq!(ipvs.timeouts().await.unwrap(), defaults, "what a new namespace starts with");
 
         ipvs.set_timeouts(Timeouts { tcp: 1000, tcp_fin: 0, udp: 77 }).await.unwrap();
-        let then = Timeouts { tcp: 1000, tcp_fin: 120, udp: 77 };
-        assert_eq!(ipvs.timeouts().await.unwrap(), then);
+        let updated = Timeouts { tcp: 1000, tcp_fin: 120, udp: 77 };
+        assert_eq!(ipvs.timeouts().await.unwrap(), updated);
         assert_eq!(ipvsadm(&["-Ln", "--timeout"]), "Timeout (tcp tcpfin udp): 1000 120 77\n");
 
         ipvsadm(&["--set", "900", "60", "0"]);
         let edited = Timeouts { tcp: 900, tcp_fin: 60, udp: 77 };
         assert_eq!(ipvs.timeouts().await.unwrap(), edited, "what ipvsadm sets is read");
 
-        let endless = Timeouts { udp: 5, tcp: u32::MAX, tcp_fin: 0 };
-        refused("beyond the kernel's clock", ipvs.set_timeouts(endless).await, Errno::EINVAL);
+        let too_long = Timeouts { udp: 5, tcp: u32::MAX, tcp_fin: 0 };
+        assert_fails_with(
+            "beyond the kernel's clock",
+            ipvs.set_timeouts(too_long).await,
+            Errno::EINVAL,
+        );
         assert_eq!(ipvs.timeouts().await.unwrap(), edited, "and then none is set");
     });
 }
@@ -52,7 +56,7 @@ fn ipvs_timeouts_are_set_and_one_that_is_zero_stays() {
 #[test]
 fn ipvs_daemons_are_started_listed_and_stopped() {
     namespace::run(|| async {
-        let mut ipvs = open().await;
+        let mut ipvs = open_ipvs().await;
         assert_eq!(ipvs.daemons().await.unwrap(), []);
 
         let backup = SyncDaemon {
@@ -60,18 +64,18 @@ fn ipvs_daemons_are_started_listed_and_stopped() {
             group: Some([224, 0, 0, 82].into()),
             port: 8849,
             ttl: 3,
-            ..daemon(SyncRole::Backup)
+            ..sample_daemon(SyncRole::Backup)
         };
         ipvs.start_daemon(&backup).await.unwrap();
-        ipvs.start_daemon(&daemon(SyncRole::Master)).await.unwrap();
-        let chosen = SyncDaemon {
+        ipvs.start_daemon(&sample_daemon(SyncRole::Master)).await.unwrap();
+        let master_with_defaults = SyncDaemon {
             max_length: 1472,
             group: Some([224, 0, 0, 81].into()),
             port: 8848,
             ttl: 1,
-            ..daemon(SyncRole::Master)
+            ..sample_daemon(SyncRole::Master)
         };
-        assert_eq!(ipvs.daemons().await.unwrap(), [chosen, backup.clone()]);
+        assert_eq!(ipvs.daemons().await.unwrap(), [master_with_defaults, backup.clone()]);
         assert_eq!(
             ipvsadm(&["-Ln", "--daemon"]),
             "master sync daemon (mcast=lo, syncid=5, maxlen=1472, group=224.0.0.81, port=8848, ttl=1)\n\
@@ -90,17 +94,25 @@ fn ipvs_daemons_are_started_listed_and_stopped() {
 }
 
 #[test]
-fn ipvs_daemons_are_refused_by_name() {
+fn ipvs_invalid_sync_daemon_requests_fail_with_the_expected_errno() {
     namespace::run(|| async {
-        let mut ipvs = open().await;
-        let master = daemon(SyncRole::Master);
-        refused("none runs", ipvs.stop_daemon(SyncRole::Master).await, Errno::ESRCH);
-        let nowhere = SyncDaemon { interface: "nosuch".into(), ..master.clone() };
-        refused("no such interface", ipvs.start_daemon(&nowhere).await, Errno::ENODEV);
-        let one = SyncDaemon { group: Some([10, 0, 0, 1].into()), ..master.clone() };
-        refused("no multicast address", ipvs.start_daemon(&one).await, Errno::EINVAL);
-        let long = SyncDaemon { interface: "sixteen-letters-".into(), ..master.clone() };
-        refused("a name too long", ipvs.start_daemon(&long).await, Errno::EINVAL);
+        let mut ipvs = open_ipvs().await;
+        let master = sample_daemon(SyncRole::Master);
+        assert_fails_with("none runs", ipvs.stop_daemon(SyncRole::Master).await, Errno::ESRCH);
+        let unknown_interface = SyncDaemon { interface: "nosuch".into(), ..master.clone() };
+        assert_fails_with(
+            "no such interface",
+            ipvs.start_daemon(&unknown_interface).await,
+            Errno::ENODEV,
+        );
+        let unicast_group = SyncDaemon { group: Some([10, 0, 0, 1].into()), ..master.clone() };
+        assert_fails_with(
+            "no multicast address",
+            ipvs.start_daemon(&unicast_group).await,
+            Errno::EINVAL,
+        );
+        let long_name = SyncDaemon { interface: "sixteen-letters-".into(), ..master.clone() };
+        assert_fails_with("a name too long", ipvs.start_daemon(&long_name).await, Errno::EINVAL);
 
         ipvs.start_daemon(&master).await.unwrap();
         let error = ipvs.start_daemon(&master).await.unwrap_err();
@@ -108,20 +120,21 @@ fn ipvs_daemons_are_refused_by_name() {
         assert_eq!(error.to_string(), "cannot start master sync daemon on lo");
         ipvs.stop_daemon(SyncRole::Master).await.unwrap();
 
-        let key = tcp("192.0.2.100:80");
-        ipvs.add_service(key, &spec("rr")).await.unwrap();
-        let tunnel = Destination { method: Method::Tunnel(Encapsulation::Ipip), ..routed(1) };
-        let mixed = TableAction::AddDestination(key, at("[2001:db8::1]:80"), tunnel);
+        let key = tcp_service("192.0.2.100:80");
+        ipvs.add_service(key, &service_spec("rr")).await.unwrap();
+        let tunnel =
+            Destination { method: Method::Tunnel(Encapsulation::Ipip), ..dr_destination(1) };
+        let mixed = TableAction::AddDestination(key, socket_addr("[2001:db8::1]:80"), tunnel);
         ipvs.perform(&mixed.into()).await.unwrap();
-        refused("mixed families", ipvs.start_daemon(&master).await, Errno::EINVAL);
+        assert_fails_with("mixed families", ipvs.start_daemon(&master).await, Errno::EINVAL);
     });
 }
 
 #[test]
-fn ipvs_a_daemon_is_stopped_before_its_thread_has_run() {
+fn ipvs_sync_daemon_can_be_stopped_before_its_thread_has_run() {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        // They keep the daemon's thread waiting.
+        // Busy threads keep the daemon's kernel thread from being scheduled.
         for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
             scope.spawn(|| {
                 while !done.load(Ordering::Relaxed) {
@@ -129,29 +142,29 @@ fn ipvs_a_daemon_is_stopped_before_its_thread_has_run() {
                 }
             });
         }
-        let tried = std::panic::catch_unwind(|| {
+        let result = std::panic::catch_unwind(|| {
             namespace::run(|| async {
-                let mut ipvs = open().await;
+                let mut ipvs = open_ipvs().await;
                 for _ in 0..50 {
-                    ipvs.start_daemon(&daemon(SyncRole::Master)).await.unwrap();
+                    ipvs.start_daemon(&sample_daemon(SyncRole::Master)).await.unwrap();
                     ipvs.stop_daemon(SyncRole::Master).await.unwrap();
                     assert_eq!(ipvs.daemons().await.unwrap(), []);
                 }
             });
         });
         done.store(true, Ordering::Relaxed);
-        tried.unwrap();
+        result.unwrap();
     });
 }
 
 #[test]
-fn ipvs_the_counters_of_no_service_cannot_be_zeroed() {
+fn ipvs_zeroing_counters_of_an_unknown_service_fails() {
     namespace::run(|| async {
-        let mut ipvs = open().await;
+        let mut ipvs = open_ipvs().await;
         ipvs.zero(None).await.unwrap();
-        let key = tcp("192.0.2.100:80");
-        refused("no such service", ipvs.zero(Some(key)).await, Errno::ESRCH);
-        ipvs.add_service(key, &spec("rr")).await.unwrap();
+        let key = tcp_service("192.0.2.100:80");
+        assert_fails_with("no such service", ipvs.zero(Some(key)).await, Errno::ESRCH);
+        ipvs.add_service(key, &service_spec("rr")).await.unwrap();
         ipvs.zero(Some(key)).await.unwrap();
     });
 }

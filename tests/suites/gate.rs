@@ -1,4 +1,4 @@
-//! The deadline in the packet path, as the kernel keeps it between two machines.
+//! The eBPF egress filter's deadlines, tested with real frames between two network namespaces.
 
 use std::io::Read as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,74 +17,74 @@ use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_tests::{eventually, link};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::lease_plane::{Pair, index_of};
+use super::lease_plane::{VethPair, interface_index};
 
-const OWN: Mac = [2, 0, 0, 0, 0, 1];
+const OWN_MAC: Mac = [2, 0, 0, 0, 0, 1];
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 100);
-const OTHER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 101);
+const OTHER_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 101);
 const VIP_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100);
-const OTHER_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x101);
-const FOR_EVER: Mono = Mono(u64::MAX / 2);
+const OTHER_ADDRESS_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x101);
+const FAR_FUTURE: Mono = Mono(u64::MAX / 2);
 
-/// A machine with a gate, and another that hears everything that leaves it.
-struct Scene {
-    pair: Pair,
+/// A machine with an egress filter, and a peer that captures every frame that leaves it.
+struct FilterTestbed {
+    pair: VethPair,
     interface: &'static str,
-    gate: EgressFilter,
+    filter: EgressFilter,
     slot: Slot,
-    ears: Socket,
-    frames: FrameSender,
-    arp: LinkTarget,
-    ipv6: LinkTarget,
+    capture: Socket,
+    sender: FrameSender,
+    arp_target: LinkTarget,
+    ipv6_target: LinkTarget,
 }
 
-impl Scene {
+impl FilterTestbed {
     fn new() -> Self {
-        Self::on(Pair::new(), "eth0")
+        Self::on_interface(VethPair::new(), "eth0")
     }
 
-    fn on(pair: Pair, interface: &'static str) -> Self {
-        let mut gate = EgressFilter::load().unwrap();
-        let slot = gate.allocate_slot().unwrap();
-        let (frames, arp, ipv6) = pair.here.run_inside(|| {
-            let index = index_of(interface);
-            gate.program().attach(&mut RouteSocket::open().unwrap(), index).unwrap();
+    fn on_interface(pair: VethPair, interface: &'static str) -> Self {
+        let mut filter = EgressFilter::load().unwrap();
+        let slot = filter.allocate_slot().unwrap();
+        let (sender, arp_target, ipv6_target) = pair.local.run_inside(|| {
+            let index = interface_index(interface);
+            filter.program().attach(&mut RouteSocket::open().unwrap(), index).unwrap();
             let targets = (LinkTarget::new(index).unwrap(), LinkTarget::ipv6(index).unwrap());
             (FrameSender::open().unwrap(), targets.0, targets.1)
         });
-        let everything = Protocol::from(i32::from(0x0003_u16.to_be()));
-        let ears =
-            pair.there.run_inside(|| Socket::new(Domain::PACKET, Type::RAW, Some(everything)));
-        let ears = ears.unwrap();
-        ears.set_nonblocking(true).unwrap();
-        Self { pair, interface, gate, slot, ears, frames, arp, ipv6 }
+        let all_protocols = Protocol::from(i32::from(0x0003_u16.to_be()));
+        let capture =
+            pair.peer.run_inside(|| Socket::new(Domain::PACKET, Type::RAW, Some(all_protocols)));
+        let capture = capture.unwrap();
+        capture.set_nonblocking(true).unwrap();
+        Self { pair, interface, filter, slot, capture, sender, arp_target, ipv6_target }
     }
 
-    fn index(&self) -> u32 {
-        self.pair.here.run_inside(|| index_of(self.interface))
+    fn ifindex(&self) -> u32 {
+        self.pair.local.run_inside(|| interface_index(self.interface))
     }
 
-    fn address(&self, address: impl Into<IpAddr>) -> Guarded {
-        Guarded::Address { address: address.into(), ifindex: self.index() }
+    fn guarded_address(&self, address: impl Into<IpAddr>) -> Guarded {
+        Guarded::Address { address: address.into(), ifindex: self.ifindex() }
     }
 
-    fn guard(&self, what: Guarded) {
-        self.gate.guard(&self.slot, what).unwrap();
+    fn add_to_filter(&self, entry: Guarded) {
+        self.filter.guard(&self.slot, entry).unwrap();
     }
 
-    /// Whether the other machine gets what is sent. A frame that nothing stops comes after it, so that waiting is for that one.
-    fn arrives(&self, frame: &[u8], send: impl FnOnce() -> Result<(), Errno>) -> bool {
-        // A packet socket is told that its frame was stopped (`ENOBUFS`), a raw socket is not.
+    /// Whether `frame` reaches the peer after `send`. An unfiltered marker frame follows it and ends the wait.
+    fn reaches_peer(&self, frame: &[u8], send: impl FnOnce() -> Result<(), Errno>) -> bool {
+        // A packet socket reports a dropped frame as `ENOBUFS`. A raw socket reports no error.
         let _ = send();
-        let marker = arp::gratuitous(OWN, Ipv4Addr::new(192, 0, 2, 250));
-        self.frames.send(&self.arp, &marker).unwrap();
+        let marker = arp::gratuitous(OWN_MAC, Ipv4Addr::new(192, 0, 2, 250));
+        self.sender.send(&self.arp_target, &marker).unwrap();
         let mut arrived = false;
         let mut buffer = [0; 2048];
         loop {
-            let until = raw_now().after(Duration::from_secs(20));
-            let mut fds = [PollFd::new(self.ears.as_fd(), PollFlags::POLLIN)];
-            assert!(poll::until(&mut fds, Some(until)).unwrap() > 0, "the marker is lost");
-            let length = (&self.ears).read(&mut buffer).unwrap();
+            let deadline = raw_now().after(Duration::from_secs(20));
+            let mut fds = [PollFd::new(self.capture.as_fd(), PollFlags::POLLIN)];
+            assert!(poll::until(&mut fds, Some(deadline)).unwrap() > 0, "the marker is lost");
+            let length = (&self.capture).read(&mut buffer).unwrap();
             if buffer[..length] == marker {
                 return arrived;
             }
@@ -92,128 +92,154 @@ impl Scene {
         }
     }
 
-    fn frame(&self, frame: &[u8]) -> bool {
-        self.arrives(frame, || {
+    fn frame_reaches_peer(&self, frame: &[u8]) -> bool {
+        self.reaches_peer(frame, || {
             let ipv6 = frame[12..14] == [0x86, 0xdd];
-            self.frames.send(if ipv6 { &self.ipv6 } else { &self.arp }, frame)
+            self.sender.send(if ipv6 { &self.ipv6_target } else { &self.arp_target }, frame)
         })
     }
 
-    /// What is sent in these ways is passed until the deadline and stopped after it.
-    fn obeys(&self, what: &str, passes: impl Fn() -> bool) {
-        let stopped = self.gate.dropped_packets();
-        self.gate.close(&self.slot);
-        assert!(!passes(), "{what} is stopped");
-        assert_eq!(self.gate.dropped_packets(), stopped + 1, "{what} is counted");
-        self.gate.open_until(&self.slot, FOR_EVER);
-        assert!(passes(), "{what} passes");
-        self.gate.open_until(&self.slot, raw_now());
-        assert!(!passes(), "{what} is stopped when its time is over");
-        assert_eq!(self.gate.dropped_packets(), stopped + 2);
+    /// Asserts that the traffic sent by `passes` is let through before the deadline, and dropped and counted after it.
+    fn assert_filtered(&self, description: &str, passes: impl Fn() -> bool) {
+        let dropped = self.filter.dropped_packets();
+        self.filter.close(&self.slot);
+        assert!(!passes(), "{description} is stopped");
+        assert_eq!(self.filter.dropped_packets(), dropped + 1, "{description} is counted");
+        self.filter.open_until(&self.slot, FAR_FUTURE);
+        assert!(passes(), "{description} passes");
+        self.filter.open_until(&self.slot, raw_now());
+        assert!(!passes(), "{description} is stopped when its time is over");
+        assert_eq!(self.filter.dropped_packets(), dropped + 2);
     }
 
-    fn ignores(&self, what: &str, passes: impl Fn() -> bool) {
-        self.gate.close(&self.slot);
-        let stopped = self.gate.dropped_packets();
-        assert!(passes(), "{what} passes");
-        assert_eq!(self.gate.dropped_packets(), stopped, "{what}");
+    fn assert_not_filtered(&self, description: &str, passes: impl Fn() -> bool) {
+        self.filter.close(&self.slot);
+        let dropped = self.filter.dropped_packets();
+        assert!(passes(), "{description} passes");
+        assert_eq!(self.filter.dropped_packets(), dropped, "{description}");
     }
 }
 
 #[test]
-fn linux_a_claim_leaves_until_its_deadline() {
-    let scene = Scene::new();
-    let claim = arp::gratuitous(OWN, VIP);
-    scene.ignores("what nobody guards", || scene.frame(&claim));
-    scene.guard(scene.address(VIP));
-    scene.guard(scene.address(VIP_V6));
-    scene.obeys("gratuitous ARP", || scene.frame(&claim));
-    let said = |operation, sender| Packet {
+fn linux_arp_and_ndp_for_a_vip_pass_only_until_the_deadline() {
+    let testbed = FilterTestbed::new();
+    let announcement = arp::gratuitous(OWN_MAC, VIP);
+    testbed.assert_not_filtered("what nobody guards", || testbed.frame_reaches_peer(&announcement));
+    testbed.add_to_filter(testbed.guarded_address(VIP));
+    testbed.add_to_filter(testbed.guarded_address(VIP_V6));
+    testbed.assert_filtered("gratuitous ARP", || testbed.frame_reaches_peer(&announcement));
+    let arp_packet = |operation, sender| Packet {
         operation,
-        sender_mac: OWN,
+        sender_mac: OWN_MAC,
         sender,
         target_mac: [2, 0, 0, 0, 0, 9],
         target: Ipv4Addr::new(192, 0, 2, 9),
     };
-    let reply = said(Operation::Reply, VIP).encode([2, 0, 0, 0, 0, 9]);
-    scene.obeys("an ARP reply", || scene.frame(&reply));
-    let request = said(Operation::Request, VIP).encode(arp::BROADCAST);
-    scene.obeys("an ARP request from the address", || scene.frame(&request));
-    let other = said(Operation::Reply, OTHER).encode([2, 0, 0, 0, 0, 9]);
-    scene.ignores("an answer for another address", || scene.frame(&other));
-    scene.ignores("a question for the address", || scene.frame(&arp::probe(OWN, VIP)));
+    let reply = arp_packet(Operation::Reply, VIP).encode([2, 0, 0, 0, 0, 9]);
+    testbed.assert_filtered("an ARP reply", || testbed.frame_reaches_peer(&reply));
+    let request = arp_packet(Operation::Request, VIP).encode(arp::BROADCAST);
+    testbed.assert_filtered("an ARP request from the address", || {
+        testbed.frame_reaches_peer(&request)
+    });
+    let other = arp_packet(Operation::Reply, OTHER_ADDRESS).encode([2, 0, 0, 0, 0, 9]);
+    testbed.assert_not_filtered("an answer for another address", || {
+        testbed.frame_reaches_peer(&other)
+    });
+    testbed.assert_not_filtered("a question for the address", || {
+        testbed.frame_reaches_peer(&arp::probe(OWN_MAC, VIP))
+    });
 
-    let claim = ndp::unsolicited(OWN, VIP_V6, false);
-    scene.obeys("a neighbour advertisement", || scene.frame(&claim));
-    let group = ndp::solicited_node(OTHER_V6);
-    let from_it = ndp::solicitation(OWN, VIP_V6, group, OTHER_V6);
-    scene.obeys("a solicitation from the address", || scene.frame(&from_it));
-    let other = ndp::unsolicited(OWN, OTHER_V6, false);
-    scene.ignores("an advertisement for another address", || scene.frame(&other));
-    scene.ignores("a question over IPv6", || scene.frame(&ndp::probe(OWN, VIP_V6)));
+    let announcement = ndp::unsolicited(OWN_MAC, VIP_V6, false);
+    testbed
+        .assert_filtered("a neighbour advertisement", || testbed.frame_reaches_peer(&announcement));
+    let group = ndp::solicited_node(OTHER_ADDRESS_V6);
+    let solicitation = ndp::solicitation(OWN_MAC, VIP_V6, group, OTHER_ADDRESS_V6);
+    testbed.assert_filtered("a solicitation from the address", || {
+        testbed.frame_reaches_peer(&solicitation)
+    });
+    let other = ndp::unsolicited(OWN_MAC, OTHER_ADDRESS_V6, false);
+    testbed.assert_not_filtered("an advertisement for another address", || {
+        testbed.frame_reaches_peer(&other)
+    });
+    testbed.assert_not_filtered("a question over IPv6", || {
+        testbed.frame_reaches_peer(&ndp::probe(OWN_MAC, VIP_V6))
+    });
 
-    // One of a link is another on the next link.
-    let of_a_link = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x100);
-    let claim = ndp::unsolicited(OWN, of_a_link, false);
-    let elsewhere = scene.index() + 1;
-    scene.guard(Guarded::Address { address: of_a_link.into(), ifindex: elsewhere });
-    scene.ignores("the address of another link", || scene.frame(&claim));
-    scene.guard(scene.address(of_a_link));
-    scene.obeys("an advertisement for a link's address", || scene.frame(&claim));
-    scene.guard(Guarded::Address { address: OTHER_V6.into(), ifindex: elsewhere });
-    let claim = ndp::unsolicited(OWN, OTHER_V6, false);
-    scene.obeys("any other address is one on all links", || scene.frame(&claim));
+    // A link-local address is specific to its interface.
+    let link_local = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x100);
+    let announcement = ndp::unsolicited(OWN_MAC, link_local, false);
+    let other_ifindex = testbed.ifindex() + 1;
+    testbed.add_to_filter(Guarded::Address { address: link_local.into(), ifindex: other_ifindex });
+    testbed.assert_not_filtered("the address of another link", || {
+        testbed.frame_reaches_peer(&announcement)
+    });
+    testbed.add_to_filter(testbed.guarded_address(link_local));
+    testbed.assert_filtered("an advertisement for a link's address", || {
+        testbed.frame_reaches_peer(&announcement)
+    });
+    testbed.add_to_filter(Guarded::Address {
+        address: OTHER_ADDRESS_V6.into(),
+        ifindex: other_ifindex,
+    });
+    let announcement = ndp::unsolicited(OWN_MAC, OTHER_ADDRESS_V6, false);
+    testbed.assert_filtered("any other address is one on all links", || {
+        testbed.frame_reaches_peer(&announcement)
+    });
 
-    scene.gate.release(scene.address(VIP)).unwrap();
-    scene.gate.release(scene.address(VIP)).unwrap();
-    scene.ignores("what is not guarded any more", || scene.frame(&arp::gratuitous(OWN, VIP)));
+    testbed.filter.release(testbed.guarded_address(VIP)).unwrap();
+    testbed.filter.release(testbed.guarded_address(VIP)).unwrap();
+    testbed.assert_not_filtered("what is not guarded any more", || {
+        testbed.frame_reaches_peer(&arp::gratuitous(OWN_MAC, VIP))
+    });
 }
 
 #[test]
-fn linux_an_advert_leaves_until_its_deadline_and_one_that_gives_up_always() {
-    let scene = Scene::new();
-    let ifindex = scene.index();
-    // Version 3, priority, one address, one second, no checksum: nobody reads it.
+fn linux_advert_passes_only_until_the_deadline_but_priority_0_always_passes() {
+    let testbed = FilterTestbed::new();
+    let ifindex = testbed.ifindex();
+    // VRRPv3 with one address and a 1 s interval. It has no checksum because no receiver parses it.
     let advert = |vrid: u8, priority: u8| [0x31, vrid, priority, 1, 0, 100, 0, 0, 192, 0, 2, 100];
-    let here =
-        scene.pair.here.run_inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
-    let v4 = |advert: [u8; 12]| scene.arrives(&advert, || here.send(&advert));
+    let socket = testbed
+        .pair
+        .local
+        .run_inside(|| VrrpSocket::open("eth0", interface_index("eth0"), None).unwrap());
+    let passes_v4 = |advert: [u8; 12]| testbed.reaches_peer(&advert, || socket.send(&advert));
     let link_local = eventually("a link-local address", Duration::from_secs(20), || {
-        let all = link::all_addresses(&scene.pair.here, "eth0");
-        all.into_iter().find_map(|address| match address {
+        let addresses = link::all_addresses(&testbed.pair.local, "eth0");
+        addresses.into_iter().find_map(|address| match address {
             IpAddr::V6(address) if address.is_unicast_link_local() => Some(address),
             IpAddr::V4(_) | IpAddr::V6(_) => None,
         })
     });
-    let here_v6 = eventually("it is usable", Duration::from_secs(20), || {
-        let open = || VrrpSocketV6::open("eth0", index_of("eth0"), link_local).ok();
-        scene.pair.here.run_inside(open)
+    let socket_v6 = eventually("it is usable", Duration::from_secs(20), || {
+        let open = || VrrpSocketV6::open("eth0", interface_index("eth0"), link_local).ok();
+        testbed.pair.local.run_inside(open)
     });
-    let v6 = |advert: [u8; 12]| {
-        // The kernel writes the checksum of a raw socket for ICMPv6 alone.
-        scene.arrives(&advert, || here_v6.send(&advert))
+    let passes_v6 = |advert: [u8; 12]| {
+        // The kernel fills in a raw socket's checksum only for ICMPv6.
+        testbed.reaches_peer(&advert, || socket_v6.send(&advert))
     };
-    scene.guard(Guarded::Router { ifindex, vrid: 51, ipv6: false });
-    scene.obeys("an advert", || v4(advert(51, 100)));
-    scene.ignores("an advert that gives up", || v4(advert(51, 0)));
-    scene.ignores("another router's advert", || v4(advert(52, 100)));
-    scene.ignores("the same number over IPv6", || v6(advert(51, 100)));
-    scene.guard(Guarded::Router { ifindex, vrid: 51, ipv6: true });
-    scene.obeys("an advert over IPv6", || v6(advert(51, 100)));
-    scene.ignores("one that gives up over IPv6", || v6(advert(51, 0)));
-    scene.gate.release(Guarded::Router { ifindex, vrid: 51, ipv6: false }).unwrap();
-    scene.ignores("an advert that is not guarded", || v4(advert(51, 100)));
-    scene.guard(Guarded::Router { ifindex: ifindex + 1, vrid: 51, ipv6: false });
-    scene.ignores("that number on another interface", || v4(advert(51, 100)));
+    testbed.add_to_filter(Guarded::Router { ifindex, vrid: 51, ipv6: false });
+    testbed.assert_filtered("an advert", || passes_v4(advert(51, 100)));
+    testbed.assert_not_filtered("an advert that gives up", || passes_v4(advert(51, 0)));
+    testbed.assert_not_filtered("another router's advert", || passes_v4(advert(52, 100)));
+    testbed.assert_not_filtered("the same number over IPv6", || passes_v6(advert(51, 100)));
+    testbed.add_to_filter(Guarded::Router { ifindex, vrid: 51, ipv6: true });
+    testbed.assert_filtered("an advert over IPv6", || passes_v6(advert(51, 100)));
+    testbed.assert_not_filtered("one that gives up over IPv6", || passes_v6(advert(51, 0)));
+    testbed.filter.release(Guarded::Router { ifindex, vrid: 51, ipv6: false }).unwrap();
+    testbed.assert_not_filtered("an advert that is not guarded", || passes_v4(advert(51, 100)));
+    testbed.add_to_filter(Guarded::Router { ifindex: ifindex + 1, vrid: 51, ipv6: false });
+    testbed.assert_not_filtered("that number on another interface", || passes_v4(advert(51, 100)));
 }
 
-/// Where the card does not tag by itself, room for the tag puts what a packet socket sends four bytes further on. Needs a kernel with VLANs, which the one of the
-/// virtual machine is.
+/// Without VLAN offload, the space for the tag shifts a packet socket's frame by four bytes. Needs a kernel with VLAN
+/// support, such as the virtual machine's.
 #[test]
-fn ipvs_kernel_a_claim_leaves_a_vlan_until_its_deadline() {
+fn ipvs_kernel_announcements_on_a_vlan_pass_only_until_the_deadline() {
     for reorder in ["on", "off"] {
-        let pair = Pair::new();
-        pair.here.run_inside(|| {
+        let pair = VethPair::new();
+        pair.local.run_inside(|| {
             for line in [
                 "ethtool -K eth0 txvlan off".to_owned(),
                 format!("ip link add link eth0 name lan type vlan id 5 reorder_hdr {reorder}"),
@@ -226,113 +252,127 @@ fn ipvs_kernel_a_claim_leaves_a_vlan_until_its_deadline() {
                 assert!(status.success(), "{line}");
             }
         });
-        let scene = Scene::on(pair, "lan");
-        let ifindex = scene.index();
-        scene.guard(scene.address(VIP));
-        scene.guard(scene.address(VIP_V6));
-        scene.guard(Guarded::Router { ifindex, vrid: 51, ipv6: false });
-        scene.obeys("gratuitous ARP", || scene.frame(&arp::gratuitous(OWN, VIP)));
-        scene.ignores("of another address", || scene.frame(&arp::gratuitous(OWN, OTHER)));
-        let claim = ndp::unsolicited(OWN, VIP_V6, false);
-        scene.obeys("a neighbour advertisement", || scene.frame(&claim));
+        let testbed = FilterTestbed::on_interface(pair, "lan");
+        let ifindex = testbed.ifindex();
+        testbed.add_to_filter(testbed.guarded_address(VIP));
+        testbed.add_to_filter(testbed.guarded_address(VIP_V6));
+        testbed.add_to_filter(Guarded::Router { ifindex, vrid: 51, ipv6: false });
+        testbed.assert_filtered("gratuitous ARP", || {
+            testbed.frame_reaches_peer(&arp::gratuitous(OWN_MAC, VIP))
+        });
+        testbed.assert_not_filtered("of another address", || {
+            testbed.frame_reaches_peer(&arp::gratuitous(OWN_MAC, OTHER_ADDRESS))
+        });
+        let announcement = ndp::unsolicited(OWN_MAC, VIP_V6, false);
+        testbed.assert_filtered("a neighbour advertisement", || {
+            testbed.frame_reaches_peer(&announcement)
+        });
         let advert = [0x31, 51, 100, 1, 0, 100, 0, 0, 192, 0, 2, 100];
-        let here = scene.pair.here.run_inside(|| VrrpSocket::open("lan", ifindex, None).unwrap());
-        scene.obeys("an advert", || scene.arrives(&advert, || here.send(&advert)));
+        let socket =
+            testbed.pair.local.run_inside(|| VrrpSocket::open("lan", ifindex, None).unwrap());
+        testbed.assert_filtered("an advert", || {
+            testbed.reaches_peer(&advert, || socket.send(&advert))
+        });
     }
 }
 
-/// What it is for: an address in the kernel, whose kernel answers and asks nobody.
+/// The filter's main purpose: the kernel answers ARP for an address on an interface without checking the lease.
 #[test]
-fn linux_the_kernel_stops_answering_by_itself() {
-    let scene = Scene::new();
-    link::add_address(&scene.pair.here, "eth0", VIP);
-    scene.guard(scene.address(VIP));
-    let (sender, target) = scene
-        .pair
-        .there
-        .run_inside(|| (FrameSender::open().unwrap(), LinkTarget::new(index_of("eth0")).unwrap()));
-    let question = Packet {
+fn linux_kernel_arp_replies_stop_at_the_deadline_without_the_agent() {
+    let testbed = FilterTestbed::new();
+    link::add_address(&testbed.pair.local, "eth0", VIP);
+    testbed.add_to_filter(testbed.guarded_address(VIP));
+    let (sender, target) = testbed.pair.peer.run_inside(|| {
+        (FrameSender::open().unwrap(), LinkTarget::new(interface_index("eth0")).unwrap())
+    });
+    let request = Packet {
         operation: Operation::Request,
-        sender_mac: link::mac(&scene.pair.there),
+        sender_mac: link::mac(&testbed.pair.peer),
         sender: Ipv4Addr::new(192, 0, 2, 2),
         target_mac: [0; 6],
         target: VIP,
     };
-    // The kernel answers in any case; the answer either comes or is counted.
-    let answers = || {
-        let stopped = scene.gate.dropped_packets();
-        sender.send(&target, &question.encode(arp::BROADCAST)).unwrap();
+    // The kernel always replies. The reply either arrives or is counted as dropped.
+    let is_answered = || {
+        let dropped = testbed.filter.dropped_packets();
+        sender.send(&target, &request.encode(arp::BROADCAST)).unwrap();
         eventually("an answer, or none", Duration::from_secs(20), || {
             let mut buffer = [0; 2048];
-            while let Ok(length) = (&scene.ears).read(&mut buffer) {
-                let said = Packet::decode(&buffer[..length]);
-                if said.is_ok_and(|said| said.operation == Operation::Reply && said.sender == VIP) {
+            while let Ok(length) = (&testbed.capture).read(&mut buffer) {
+                let packet = Packet::decode(&buffer[..length]);
+                if packet.is_ok_and(|packet| {
+                    packet.operation == Operation::Reply && packet.sender == VIP
+                }) {
                     return Some(true);
                 }
             }
-            (scene.gate.dropped_packets() > stopped).then_some(false)
+            (testbed.filter.dropped_packets() > dropped).then_some(false)
         })
     };
-    assert!(!answers(), "closed");
-    let stopped = scene.gate.dropped_packets();
-    assert!(stopped > 0);
-    scene.gate.open_until(&scene.slot, FOR_EVER);
-    assert!(answers(), "open");
-    // Nobody does anything from here on.
-    scene.gate.open_until(&scene.slot, raw_now().after(Duration::from_millis(300)));
+    assert!(!is_answered(), "closed");
+    let dropped = testbed.filter.dropped_packets();
+    assert!(dropped > 0);
+    testbed.filter.open_until(&testbed.slot, FAR_FUTURE);
+    assert!(is_answered(), "open");
+    // The filter must close at this deadline without any further call.
+    testbed.filter.open_until(&testbed.slot, raw_now().after(Duration::from_millis(300)));
     std::thread::sleep(Duration::from_millis(300));
-    assert!(!answers(), "it is silent by its deadline");
-    assert!(scene.gate.dropped_packets() > stopped);
+    assert!(!is_answered(), "it is silent by its deadline");
+    assert!(testbed.filter.dropped_packets() > dropped);
 
-    // Another process's gate takes the place of this one, which then has no say any more; and without any there is none.
-    scene.pair.here.run_inside(|| {
+    // Another process's filter replaces this one, which then has no effect. After a detach, nothing is filtered.
+    testbed.pair.local.run_inside(|| {
         let mut routes = RouteSocket::open().unwrap();
-        EgressFilter::load().unwrap().program().attach(&mut routes, index_of("eth0")).unwrap();
-        assert!(answers(), "nothing is guarded by the new one");
-        scene.gate.program().attach(&mut routes, index_of("eth0")).unwrap();
-        assert!(!answers(), "and by this one it is");
-        Program::detach(&mut routes, index_of("eth0")).unwrap();
-        assert!(answers(), "without a gate");
-        Program::detach(&mut routes, index_of("eth0")).unwrap();
+        EgressFilter::load()
+            .unwrap()
+            .program()
+            .attach(&mut routes, interface_index("eth0"))
+            .unwrap();
+        assert!(is_answered(), "nothing is guarded by the new one");
+        testbed.filter.program().attach(&mut routes, interface_index("eth0")).unwrap();
+        assert!(!is_answered(), "and by this one it is");
+        Program::detach(&mut routes, interface_index("eth0")).unwrap();
+        assert!(is_answered(), "without a gate");
+        Program::detach(&mut routes, interface_index("eth0")).unwrap();
         Program::detach(&mut routes, 9999).unwrap();
-        let error = scene.gate.program().attach(&mut routes, 9999).unwrap_err();
+        let error = testbed.filter.program().attach(&mut routes, 9999).unwrap_err();
         assert_eq!(error.errno(), Some(Errno::ENODEV), "{error}");
     });
 }
 
-/// It would take the filter for what comes in, and say nothing.
+/// An `ingress` qdisc would silently apply the filter to incoming packets.
 #[test]
-fn linux_an_ingress_queue_is_no_place_for_it() {
-    let pair = Pair::new();
-    pair.here.run_inside(|| {
+fn linux_attach_fails_when_an_ingress_qdisc_is_present() {
+    let pair = VethPair::new();
+    pair.local.run_inside(|| {
         let tc = |arguments: &str| {
             let arguments = arguments.split(' ');
             let status = std::process::Command::new("tc").args(arguments).status().unwrap();
             assert!(status.success());
         };
         tc("qdisc add dev eth0 ingress");
-        let (gate, mut routes) = (EgressFilter::load().unwrap(), RouteSocket::open().unwrap());
-        let error = gate.program().attach(&mut routes, index_of("eth0")).unwrap_err();
+        let (filter, mut routes) = (EgressFilter::load().unwrap(), RouteSocket::open().unwrap());
+        let error = filter.program().attach(&mut routes, interface_index("eth0")).unwrap_err();
         assert_eq!(error.errno(), Some(Errno::EINVAL), "{error}");
         tc("qdisc del dev eth0 ingress");
         tc("qdisc add dev eth0 clsact");
-        // Twice: the second time everything is there.
+        // The second attach finds the filter already in place.
         for _ in 0..2 {
-            gate.program().attach(&mut routes, index_of("eth0")).unwrap();
+            filter.program().attach(&mut routes, interface_index("eth0")).unwrap();
         }
     });
 }
 
 #[test]
-fn linux_there_are_256_deadlines_and_each_starts_closed() {
-    let mut gate = EgressFilter::load().unwrap();
-    let mut slots: Vec<Slot> = std::iter::from_fn(|| gate.allocate_slot()).collect();
+fn linux_filter_has_256_reusable_deadline_slots() {
+    let mut filter = EgressFilter::load().unwrap();
+    let mut slots: Vec<Slot> = std::iter::from_fn(|| filter.allocate_slot()).collect();
     assert_eq!(slots.len(), 256);
     let slot = slots.pop().unwrap();
-    gate.open_until(&slot, FOR_EVER);
-    gate.free_slot(slot);
-    assert!(gate.allocate_slot().is_some());
-    assert!(gate.allocate_slot().is_none());
+    filter.open_until(&slot, FAR_FUTURE);
+    filter.free_slot(slot);
+    assert!(filter.allocate_slot().is_some());
+    assert!(filter.allocate_slot().is_none());
 }
 
 /// Without `CAP_PERFMON` the verifier is stricter. Runs `test` again with only the packaged unit's capabilities.
@@ -362,7 +402,7 @@ fn linux_loads_the_filter_with_the_units_capabilities() {
     load_with_the_units_capabilities("gate::linux_loads_the_filter");
 }
 
-/// The same on the virtual machine's kernel.
+/// Runs on the virtual machine's kernel.
 #[test]
 fn ipvs_kernel_loads_the_filter_with_the_units_capabilities() {
     load_with_the_units_capabilities("gate::ipvs_kernel_loads_the_filter");

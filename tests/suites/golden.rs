@@ -1,5 +1,5 @@
-//! Every command of ipvsadm that makes something, once by ipvsadm in one namespace and once by this code in another: what ipvsadm then
-//! lists is the same, byte for byte.
+//! Runs every creating ipvsadm command in one namespace, and the equivalent calls of the kernel crate in another.
+//! ipvsadm must then list identical output in both.
 
 use std::net::SocketAddr;
 use std::sync::mpsc;
@@ -8,9 +8,9 @@ use lvsmesh_core::model::{Encapsulation, Protocol, TunnelChecksum};
 use lvsmesh_core::plan::{Action, Destination, Method, ServiceKey, ServiceSpec, TableAction};
 use lvsmesh_kernel::ipvs::{Ipvs, SyncDaemon, SyncRole, Timeouts};
 
-use crate::ipvs::{routed, spec, tcp};
+use crate::ipvs::{dr_destination, service_spec, tcp_service};
 use crate::ipvsadm::ipvsadm;
-use crate::{at, done, namespace};
+use crate::{assert_succeeded, namespace, socket_addr};
 
 const SERVICES: [&str; 9] = [
     "-A -t 10.9.0.100:80 -s wlc -p 300",
@@ -53,107 +53,109 @@ const LISTINGS: [&str; 11] = [
     "-Lnc",
 ];
 
-/// What ipvsadm prints of everything.
-fn listed() -> Vec<(&'static str, String)> {
-    LISTINGS.iter().map(|command| (*command, run(command))).collect()
+/// Returns the output of every command in [`LISTINGS`].
+fn all_listings() -> Vec<(&'static str, String)> {
+    LISTINGS.iter().map(|command| (*command, run_ipvsadm(command))).collect()
 }
 
-fn run(command: &str) -> String {
+fn run_ipvsadm(command: &str) -> String {
     ipvsadm(&command.split(' ').collect::<Vec<_>>())
 }
 
-/// Runs `make` in a namespace of its own and returns what ipvsadm lists there.
-fn after<F: Future<Output = ()>>(
-    make: impl FnOnce() -> F + Send + 'static,
+/// Runs `set_up` in a new namespace and returns ipvsadm's listings there.
+fn listings_after<F: Future<Output = ()>>(
+    set_up: impl FnOnce() -> F + Send + 'static,
 ) -> Vec<(&'static str, String)> {
     let (sender, receiver) = mpsc::channel();
     namespace::run(move || async move {
-        make().await;
-        sender.send(listed()).unwrap();
+        set_up().await;
+        sender.send(all_listings()).unwrap();
     });
     receiver.recv().unwrap()
 }
 
 #[test]
-fn ipvs_what_we_program_is_what_ipvsadms_own_commands_program() {
-    let theirs = after(|| async {
+fn ipvs_kernel_crate_and_ipvsadm_program_identical_state() {
+    let by_ipvsadm = listings_after(|| async {
         for command in SERVICES.iter().chain(&DESTINATIONS).chain(&CONFIGURATION) {
-            run(command);
+            run_ipvsadm(command);
         }
     });
-    let ours = after(|| async {
+    let by_lvsmesh = listings_after(|| async {
         let mut ipvs = Ipvs::open().await.unwrap();
-        for action in services().into_iter().chain(destinations()) {
+        for action in service_actions().into_iter().chain(destination_actions()) {
             let outcome = ipvs.perform(&action).await;
-            done(&action, outcome);
+            assert_succeeded(&action, outcome);
         }
         configure(&mut ipvs).await;
     });
-    for ((command, theirs), (_, ours)) in theirs.iter().zip(&ours) {
-        assert_eq!(ours, theirs, "ipvsadm {command}");
+    for ((command, by_ipvsadm), (_, by_lvsmesh)) in by_ipvsadm.iter().zip(&by_lvsmesh) {
+        assert_eq!(by_lvsmesh, by_ipvsadm, "ipvsadm {command}");
     }
-    let table = &ours[0].1;
+    let table = &by_lvsmesh[0].1;
     assert_eq!(table.lines().count(), 3 + SERVICES.len() + DESTINATIONS.len(), "{table}");
 }
 
-/// The same as [`SERVICES`].
-fn services() -> Vec<Action> {
+/// Returns the actions equivalent to [`SERVICES`].
+fn service_actions() -> Vec<Action> {
     let persistent = |timeout, netmask, scheduler| ServiceSpec {
         flags: ServiceSpec::PERSISTENT,
         timeout,
         netmask,
-        ..spec(scheduler)
+        ..service_spec(scheduler)
     };
-    let flags = |flags, scheduler| ServiceSpec { flags, ..spec(scheduler) };
+    let flags = |flags, scheduler| ServiceSpec { flags, ..service_spec(scheduler) };
     let sip = ServiceSpec {
         flags: ServiceSpec::PERSISTENT | ServiceSpec::ONE_PACKET,
         timeout: 60,
         engine: Some("sip".into()),
-        ..spec("rr")
+        ..service_spec("rr")
     };
     let mark = |mark, ipv6| ServiceKey::Mark { ipv6, mark };
-    let of = |protocol, text: &str| {
-        let at: SocketAddr = at(text);
+    let service_key = |protocol, text: &str| {
+        let at: SocketAddr = socket_addr(text);
         ServiceKey::Address { protocol, address: at.ip(), port: at.port() }
     };
     [
-        (tcp("10.9.0.100:80"), persistent(300, u32::MAX, "wlc")),
-        (of(Protocol::Udp, "10.9.0.100:53"), flags(ServiceSpec::ONE_PACKET, "rr")),
-        (tcp("10.9.0.101:443"), flags(0x18, "mh")),
-        (tcp("10.9.0.102:443"), flags(0x18, "sh")),
-        (of(Protocol::Udp, "10.9.0.103:5060"), sip),
+        (tcp_service("10.9.0.100:80"), persistent(300, u32::MAX, "wlc")),
+        (service_key(Protocol::Udp, "10.9.0.100:53"), flags(ServiceSpec::ONE_PACKET, "rr")),
+        (tcp_service("10.9.0.101:443"), flags(0x18, "mh")),
+        (tcp_service("10.9.0.102:443"), flags(0x18, "sh")),
+        (service_key(Protocol::Udp, "10.9.0.103:5060"), sip),
         (mark(7, false), persistent(60, 0xffff_ff00, "wrr")),
-        (mark(8, true), ServiceSpec { netmask: 128, ..spec("rr") }),
-        (tcp("[2001:db8::1]:80"), persistent(100, 64, "rr")),
-        (of(Protocol::Sctp, "10.9.0.104:5000"), spec("rr")),
+        (mark(8, true), ServiceSpec { netmask: 128, ..service_spec("rr") }),
+        (tcp_service("[2001:db8::1]:80"), persistent(100, 64, "rr")),
+        (service_key(Protocol::Sctp, "10.9.0.104:5000"), service_spec("rr")),
     ]
     .into_iter()
     .map(|(key, spec)| TableAction::AddService(key, spec).into())
     .collect()
 }
 
-/// The same as [`DESTINATIONS`].
-fn destinations() -> Vec<Action> {
-    let web = tcp("10.9.0.100:80");
-    let tunnel = |kind| Destination { method: Method::Tunnel(kind), ..routed(1) };
+/// Returns the actions equivalent to [`DESTINATIONS`].
+fn destination_actions() -> Vec<Action> {
+    let web = tcp_service("10.9.0.100:80");
+    let tunnel = |kind| Destination { method: Method::Tunnel(kind), ..dr_destination(1) };
     let gue = Encapsulation::Gue { port: 6080, checksum: TunnelChecksum::Remcsum };
     let gre = Encapsulation::Gre { checksum: TunnelChecksum::Csum };
     [
-        (web, "10.9.0.3:80", Destination { upper: 1000, lower: 800, ..routed(5) }),
-        (web, "10.9.0.2:80", routed(1)),
-        (web, "10.9.0.4:8080", Destination { method: Method::Masq, ..routed(0) }),
+        (web, "10.9.0.3:80", Destination { upper: 1000, lower: 800, ..dr_destination(5) }),
+        (web, "10.9.0.2:80", dr_destination(1)),
+        (web, "10.9.0.4:8080", Destination { method: Method::Masq, ..dr_destination(0) }),
         (web, "10.9.0.5:80", tunnel(Encapsulation::Ipip)),
         (web, "10.9.0.6:80", tunnel(gue)),
         (web, "10.9.0.7:80", tunnel(gre)),
-        (ServiceKey::Mark { ipv6: false, mark: 7 }, "10.9.0.8:0", routed(1)),
-        (tcp("[2001:db8::1]:80"), "[2001:db8::7]:80", routed(1)),
+        (ServiceKey::Mark { ipv6: false, mark: 7 }, "10.9.0.8:0", dr_destination(1)),
+        (tcp_service("[2001:db8::1]:80"), "[2001:db8::7]:80", dr_destination(1)),
     ]
     .into_iter()
-    .map(|(key, real, settings)| TableAction::AddDestination(key, at(real), settings).into())
+    .map(|(key, real, settings)| {
+        TableAction::AddDestination(key, socket_addr(real), settings).into()
+    })
     .collect()
 }
 
-/// The same as [`CONFIGURATION`].
+/// Applies the settings equivalent to [`CONFIGURATION`].
 async fn configure(ipvs: &mut Ipvs) {
     ipvs.set_timeouts(Timeouts { tcp: 901, tcp_fin: 121, udp: 301 }).await.unwrap();
     let master = SyncDaemon {

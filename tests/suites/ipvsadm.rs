@@ -1,15 +1,17 @@
-//! What ipvsadm makes of what this code wrote, and this code of what ipvsadm wrote: an implementation that shares nothing with ours.
+//! Cross-checks with ipvsadm, an independent implementation: each side reads the table that the other wrote.
 
 use std::process::Command;
 
 use lvsmesh_core::model::{Encapsulation, TunnelChecksum};
 use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, TableAction};
 
-use crate::ipvs::{kinds_of_service, linux_with_ipvs, routed, spec, table, tcp};
-use crate::{at, namespace, perform};
+use crate::ipvs::{
+    dr_destination, kinds_of_service, linux_with_ipvs, read_table, service_spec, tcp_service,
+};
+use crate::{namespace, perform_all, socket_addr};
 
-/// The same table in ipvsadm's own words, as `ipvsadm -Sn` of ipvsadm 1.31 prints it.
-const SAVED: &str = "\
+/// The table of [`reference_actions`], as `ipvsadm -Sn` of ipvsadm 1.31 prints it.
+const SAVED_TABLE: &str = "\
 -A -t 192.0.2.100:80 -s rr
 -a -t 192.0.2.100:80 -r 198.51.100.1:80 -g -w 3
 -a -t 192.0.2.100:80 -r 198.51.100.2:8080 -m -w 0
@@ -33,27 +35,27 @@ const SAVED: &str = "\
 ";
 
 #[test]
-fn ipvs_what_we_write_ipvsadm_reads() {
+fn ipvs_table_written_by_lvsmesh_is_read_by_ipvsadm() {
     namespace::run(|| async {
         let mut kernel = linux_with_ipvs().await;
-        perform(&mut kernel, reference()).await;
-        assert_eq!(lines(&ipvsadm(&["-Sn"])), lines(SAVED));
+        perform_all(&mut kernel, reference_actions()).await;
+        assert_eq!(sorted_lines(&ipvsadm(&["-Sn"])), sorted_lines(SAVED_TABLE));
     });
 }
 
 #[test]
-fn ipvs_what_ipvsadm_writes_we_read() {
+fn ipvs_table_written_by_ipvsadm_is_read_by_lvsmesh() {
     namespace::run(|| async {
-        let mut ours = linux_with_ipvs().await;
-        perform(&mut ours, reference()).await;
-        let written_by_us = table(&mut ours).await;
+        let mut kernel = linux_with_ipvs().await;
+        perform_all(&mut kernel, reference_actions()).await;
+        let written_by_us = read_table(&mut kernel).await;
         ipvsadm(&["-C"]);
-        assert!(table(&mut ours).await.is_empty(), "ipvsadm -C is seen");
+        assert!(read_table(&mut kernel).await.is_empty(), "ipvsadm -C is seen");
 
-        for line in SAVED.lines() {
+        for line in SAVED_TABLE.lines() {
             ipvsadm(&line.split(' ').collect::<Vec<_>>());
         }
-        assert_eq!(table(&mut ours).await, written_by_us);
+        assert_eq!(read_table(&mut kernel).await, written_by_us);
     });
 }
 
@@ -61,30 +63,34 @@ fn ipvs_what_ipvsadm_writes_we_read() {
 fn ipvs_thresholds_and_weights_are_listed_by_ipvsadm() {
     namespace::run(|| async {
         let mut kernel = linux_with_ipvs().await;
-        let key = tcp("192.0.2.100:80");
-        let limited = Destination { upper: 1000, lower: 800, ..routed(5) };
-        perform(
+        let key = tcp_service("192.0.2.100:80");
+        let limited = Destination { upper: 1000, lower: 800, ..dr_destination(5) };
+        perform_all(
             &mut kernel,
             [
-                TableAction::AddService(key, spec("wlc")),
-                TableAction::AddDestination(key, at("198.51.100.1:80"), limited),
+                TableAction::AddService(key, service_spec("wlc")),
+                TableAction::AddDestination(key, socket_addr("198.51.100.1:80"), limited),
             ],
         )
         .await;
-        // -S leaves thresholds out (ipvsadm 1.31), so the listing has to show them.
+        // `-S` omits thresholds (ipvsadm 1.31), so check the listing instead.
         assert_eq!(
-            ipvsadm(&["-Ln", "--thresholds"]).lines().skip(3).map(words).collect::<Vec<_>>(),
+            ipvsadm(&["-Ln", "--thresholds"])
+                .lines()
+                .skip(3)
+                .map(normalize_whitespace)
+                .collect::<Vec<_>>(),
             ["TCP 192.0.2.100:80 wlc", "-> 198.51.100.1:80 1000 800 0 0"]
         );
         assert_eq!(
-            ipvsadm(&["-Ln"]).lines().skip(3).map(words).collect::<Vec<_>>(),
+            ipvsadm(&["-Ln"]).lines().skip(3).map(normalize_whitespace).collect::<Vec<_>>(),
             ["TCP 192.0.2.100:80 wlc", "-> 198.51.100.1:80 Route 5 0 0"]
         );
     });
 }
 
 #[test]
-fn ipvs_tunnels_of_every_kind_are_read_as_what_they_are() {
+fn ipvs_gue_and_gre_tunnels_written_by_ipvsadm_are_decoded() {
     namespace::run(|| async {
         ipvsadm(&["-A", "-t", "192.0.2.100:80", "-s", "rr"]);
         for line in [
@@ -94,42 +100,49 @@ fn ipvs_tunnels_of_every_kind_are_read_as_what_they_are() {
             ipvsadm(&line.split(' ').collect::<Vec<_>>());
         }
         let mut kernel = linux_with_ipvs().await;
-        let service = table(&mut kernel).await.remove(&tcp("192.0.2.100:80")).unwrap();
-        let tunnel = |kind| Destination { method: Method::Tunnel(kind), ..routed(1) };
+        let service = read_table(&mut kernel).await.remove(&tcp_service("192.0.2.100:80")).unwrap();
+        let tunnel = |kind| Destination { method: Method::Tunnel(kind), ..dr_destination(1) };
         let gue = Encapsulation::Gue { port: 6080, checksum: TunnelChecksum::Remcsum };
         let gre = Encapsulation::Gre { checksum: TunnelChecksum::Csum };
-        let expected = [(at("198.51.100.1:80"), tunnel(gue)), (at("198.51.100.2:80"), tunnel(gre))];
+        let expected = [
+            (socket_addr("198.51.100.1:80"), tunnel(gue)),
+            (socket_addr("198.51.100.2:80"), tunnel(gre)),
+        ];
         assert_eq!(service.destinations, expected.into_iter().collect());
     });
 }
 
-/// The table of [`SAVED`].
-fn reference() -> Vec<TableAction> {
+/// Returns the actions that build [`SAVED_TABLE`].
+fn reference_actions() -> Vec<TableAction> {
     let mut actions: Vec<TableAction> = kinds_of_service()
         .into_iter()
         .map(|(_, key, spec): (_, ServiceKey, ServiceSpec)| TableAction::AddService(key, spec))
         .collect();
-    let v4 = tcp("192.0.2.100:80");
+    let v4 = tcp_service("192.0.2.100:80");
     let mark = ServiceKey::Mark { ipv6: false, mark: 7 };
     actions.extend([
-        TableAction::AddDestination(v4, at("198.51.100.1:80"), routed(3)),
+        TableAction::AddDestination(v4, socket_addr("198.51.100.1:80"), dr_destination(3)),
         TableAction::AddDestination(
             v4,
-            at("198.51.100.2:8080"),
-            Destination { method: Method::Masq, ..routed(0) },
+            socket_addr("198.51.100.2:8080"),
+            Destination { method: Method::Masq, ..dr_destination(0) },
         ),
         TableAction::AddDestination(
             v4,
-            at("198.51.100.3:80"),
-            Destination { method: Method::Tunnel(Encapsulation::Ipip), ..routed(1) },
+            socket_addr("198.51.100.3:80"),
+            Destination { method: Method::Tunnel(Encapsulation::Ipip), ..dr_destination(1) },
         ),
-        TableAction::AddDestination(tcp("[2001:db8::100]:80"), at("[2001:db8::1]:80"), routed(2)),
-        TableAction::AddDestination(mark, at("198.51.100.1:0"), routed(2)),
+        TableAction::AddDestination(
+            tcp_service("[2001:db8::100]:80"),
+            socket_addr("[2001:db8::1]:80"),
+            dr_destination(2),
+        ),
+        TableAction::AddDestination(mark, socket_addr("198.51.100.1:0"), dr_destination(2)),
     ]);
     actions
 }
 
-/// Runs ipvsadm in the namespace of this thread, which a child process inherits.
+/// Runs ipvsadm in this thread's network namespace, which the child process inherits.
 #[track_caller]
 pub(crate) fn ipvsadm(arguments: &[&str]) -> String {
     let output = Command::new("ipvsadm").args(arguments).output().expect("ipvsadm is installed");
@@ -138,14 +151,13 @@ pub(crate) fn ipvsadm(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("ipvsadm prints ASCII")
 }
 
-/// Lines in an order of their own: a destination's line names its service, so none loses its place.
-fn lines(text: &str) -> Vec<&str> {
+/// Returns the lines in sorted order. No information is lost, because each destination line names its service.
+fn sorted_lines(text: &str) -> Vec<&str> {
     let mut lines: Vec<&str> = text.lines().map(str::trim_end).collect();
     lines.sort_unstable();
     lines
 }
 
-/// A line with its columns one blank apart.
-fn words(line: &str) -> String {
+fn normalize_whitespace(line: &str) -> String {
     line.split_whitespace().collect::<Vec<_>>().join(" ")
 }

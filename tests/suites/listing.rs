@@ -1,16 +1,16 @@
-//! What the kernel counts and says of itself.
+//! IPVS version information and connection counters.
 
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use lvsmesh_core::plan::{HostAction, TableAction};
 
-use crate::ipvs::{linux_with_ipvs, routed, spec, tcp};
+use crate::ipvs::{dr_destination, linux_with_ipvs, service_spec, tcp_service};
 use crate::ipvsadm::ipvsadm;
-use crate::{at, namespace, perform};
+use crate::{namespace, perform_all, socket_addr};
 
 #[test]
-fn ipvs_version_and_table_size_are_ipvsadms() {
+fn ipvs_version_and_table_size_match_ipvsadm() {
     namespace::run(|| async {
         let mut kernel = linux_with_ipvs().await;
         let info = kernel.ipvs().await.unwrap().info().await.unwrap();
@@ -25,19 +25,19 @@ fn ipvs_version_and_table_size_are_ipvsadms() {
 fn ipvs_connections_are_counted_for_the_real_server_that_got_them() {
     namespace::run(|| async {
         let mut kernel = linux_with_ipvs().await;
-        let key = tcp("192.0.2.100:80");
-        let (served, drained) = (at("192.0.2.1:80"), at("192.0.2.2:80"));
+        let key = tcp_service("192.0.2.100:80");
+        let (served, drained) = (socket_addr("192.0.2.1:80"), socket_addr("192.0.2.2:80"));
         let on_lo = |text: &str| HostAction::AddAddress {
             interface: "lo".into(),
             address: text.parse().unwrap(),
         };
-        perform(&mut kernel, ["192.0.2.1", "192.0.2.2", "192.0.2.100"].map(on_lo)).await;
-        perform(
+        perform_all(&mut kernel, ["192.0.2.1", "192.0.2.2", "192.0.2.100"].map(on_lo)).await;
+        perform_all(
             &mut kernel,
             [
-                TableAction::AddService(key, spec("rr")),
-                TableAction::AddDestination(key, served, routed(1)),
-                TableAction::AddDestination(key, drained, routed(0)),
+                TableAction::AddService(key, service_spec("rr")),
+                TableAction::AddDestination(key, served, dr_destination(1)),
+                TableAction::AddDestination(key, drained, dr_destination(0)),
             ],
         )
         .await;
@@ -46,7 +46,8 @@ fn ipvs_connections_are_counted_for_the_real_server_that_got_them() {
             .map(|_| (TcpStream::connect("192.0.2.100:80").unwrap(), listener.accept().unwrap()))
             .collect();
 
-        // The count of connections scheduled comes from the kernel's estimator, which runs every two seconds and tells nobody.
+        // Poll, because the connection count comes from the kernel's estimator, which runs every two seconds and sends
+        // no notification.
         let counted = async {
             loop {
                 let listing = kernel.ipvs().await.unwrap().list().await.unwrap();

@@ -1,7 +1,8 @@
-//! One suite for everything that calls itself a kernel: the one in memory, so that tests built on it mean something, and Linux.
+//! Conformance tests for both `Kernel` implementations: Linux, and the in-memory fake that other tests rely on.
 //!
-//! Linux is asked inside a network namespace of the test's own, on a thread of its own. Names tell what a test needs of the machine:
-//! `fake_` nothing, `linux_` root, `ipvs_` root and a kernel with IPVS: without it they fail, so the runner selects them where there is one.
+//! Each Linux test runs on its own thread in its own network namespace. A test's prefix states its requirements:
+//! `fake_` none, `linux_` root, and `ipvs_` root and a kernel with IPVS. The `ipvs_` tests fail without IPVS, so the
+//! runner selects them only where it is available.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, in its helpers too")]
 
 mod addresses;
@@ -23,32 +24,32 @@ use std::net::SocketAddr;
 use lvsmesh_core::plan::Action;
 use lvsmesh_kernel::{Errno, Kernel, KernelError};
 
-/// Performs an action that must succeed.
+/// Panics if `action` failed.
 #[track_caller]
-fn done(action: &Action, outcome: Result<(), KernelError>) {
+fn assert_succeeded(action: &Action, outcome: Result<(), KernelError>) {
     if let Err(error) = outcome {
         panic!("{action:?}: {}", lvsmesh_kernel::chain(&error));
     }
 }
 
-/// Checks that an action was refused, and how.
+/// Asserts that an action failed with `errno`.
 #[track_caller]
-fn refused(why: &str, outcome: Result<(), KernelError>, errno: Errno) {
+fn assert_fails_with(description: &str, outcome: Result<(), KernelError>, errno: Errno) {
     match outcome {
-        Ok(()) => panic!("{why}: the kernel took it; expected {errno}"),
-        Err(error) => assert_eq!(error.errno(), Some(errno), "{why}: {error}"),
+        Ok(()) => panic!("{description}: the kernel took it; expected {errno}"),
+        Err(error) => assert_eq!(error.errno(), Some(errno), "{description}: {error}"),
     }
 }
 
-/// Performs actions that must all succeed, in order.
-async fn perform<K: Kernel>(kernel: &mut K, actions: impl IntoIterator<Item: Into<Action>>) {
+/// Performs the actions in order. Panics if one fails.
+async fn perform_all<K: Kernel>(kernel: &mut K, actions: impl IntoIterator<Item: Into<Action>>) {
     for action in actions {
         let action = action.into();
         let outcome = kernel.perform(&action).await;
-        done(&action, outcome);
+        assert_succeeded(&action, outcome);
     }
 }
 
-fn at(text: &str) -> SocketAddr {
+fn socket_addr(text: &str) -> SocketAddr {
     text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
 }

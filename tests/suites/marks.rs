@@ -1,4 +1,4 @@
-//! Marks, as the kernel in memory and Linux have them.
+//! nftables rules for firewall marks, on the fake kernel and on Linux.
 
 use std::process::Command;
 
@@ -8,9 +8,9 @@ use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, ObservedMarks};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Kernel, Linux, Scope};
 
-use crate::{namespace, perform};
+use crate::{namespace, perform_all};
 
-fn rule(mark: u32, addresses: &[&str], protocol: Protocol, ports: &[(u16, u16)]) -> MarkRule {
+fn mark_rule(mark: u32, addresses: &[&str], protocol: Protocol, ports: &[(u16, u16)]) -> MarkRule {
     MarkRule {
         mark,
         addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
@@ -19,32 +19,35 @@ fn rule(mark: u32, addresses: &[&str], protocol: Protocol, ports: &[(u16, u16)])
     }
 }
 
-async fn seen<K: Kernel>(kernel: &mut K) -> ObservedMarks {
+async fn observed_marks<K: Kernel>(kernel: &mut K) -> ObservedMarks {
     kernel.observe(&Scope { marks: true, ..Scope::default() }).await.unwrap().marks
 }
 
 async fn marks_are_replaced_as_a_whole<K: Kernel>(mut kernel: K) {
-    assert_eq!(seen(&mut kernel).await, ObservedMarks::Absent);
-    // One and several of everything: nft writes single ones in another way.
+    assert_eq!(observed_marks(&mut kernel).await, ObservedMarks::Absent);
+    // Cover both single values and sets, because nft prints them differently.
     for marks in [
-        Marks::from([rule(7, &["192.0.2.1"], Protocol::Tcp, &[(80, 80)])]),
+        Marks::from([mark_rule(7, &["192.0.2.1"], Protocol::Tcp, &[(80, 80)])]),
         Marks::from([
-            rule(
+            mark_rule(
                 7,
                 &["192.0.2.1", "192.0.2.2"],
                 Protocol::Tcp,
                 &[(80, 80), (443, 443), (8000, 8099)],
             ),
-            rule(u32::MAX, &["2001:db8::1", "2001:db8::2"], Protocol::Udp, &[(1, 65535)]),
-            rule(9, &["2001:db8::3"], Protocol::Sctp, &[(5060, 5061)]),
+            mark_rule(u32::MAX, &["2001:db8::1", "2001:db8::2"], Protocol::Udp, &[(1, 65535)]),
+            mark_rule(9, &["2001:db8::3"], Protocol::Sctp, &[(5060, 5061)]),
         ]),
         Marks::new(),
     ] {
-        perform(&mut kernel, [MarksAction::Set(marks.clone())]).await;
-        assert_eq!(seen(&mut kernel).await, ObservedMarks::Present { rules: Some(marks) });
+        perform_all(&mut kernel, [MarksAction::Set(marks.clone())]).await;
+        assert_eq!(
+            observed_marks(&mut kernel).await,
+            ObservedMarks::Present { rules: Some(marks) }
+        );
     }
-    perform(&mut kernel, [MarksAction::Clear]).await;
-    assert_eq!(seen(&mut kernel).await, ObservedMarks::Absent);
+    perform_all(&mut kernel, [MarksAction::Clear]).await;
+    assert_eq!(observed_marks(&mut kernel).await, ObservedMarks::Absent);
     assert!(kernel.perform(&MarksAction::Clear.into()).await.is_err(), "there is nothing left");
 }
 
@@ -59,10 +62,10 @@ fn linux_marks_are_replaced_as_a_whole() {
 }
 
 #[test]
-fn linux_what_others_did_to_the_table_is_seen() {
+fn linux_external_changes_to_the_nftables_table_are_detected() {
     namespace::run(|| async {
         let mut kernel = Linux::open().unwrap();
-        let marks = Marks::from([rule(7, &["192.0.2.1"], Protocol::Tcp, &[(80, 80)])]);
+        let marks = Marks::from([mark_rule(7, &["192.0.2.1"], Protocol::Tcp, &[(80, 80)])]);
         for tampering in [
             "add rule inet lvsmesh prerouting tcp dport 81 drop",
             "insert rule inet lvsmesh prerouting accept",
@@ -70,11 +73,11 @@ fn linux_what_others_did_to_the_table_is_seen() {
             "add chain inet lvsmesh other",
             "chain inet lvsmesh prerouting { policy drop; }",
         ] {
-            perform(&mut kernel, [MarksAction::Set(marks.clone())]).await;
-            let done = Command::new("nft").args(tampering.split(' ')).status().unwrap();
-            assert!(done.success(), "{tampering}");
+            perform_all(&mut kernel, [MarksAction::Set(marks.clone())]).await;
+            let status = Command::new("nft").args(tampering.split(' ')).status().unwrap();
+            assert!(status.success(), "{tampering}");
             assert_ne!(
-                seen(&mut kernel).await,
+                observed_marks(&mut kernel).await,
                 ObservedMarks::Present { rules: Some(marks.clone()) },
                 "{tampering}"
             );

@@ -6,10 +6,10 @@ use nix::sched::{CloneFlags, unshare};
 use rtnetlink::LinkUnspec;
 use tokio::runtime;
 
-/// Runs `test` on a new thread, in a new network namespace that ends with it, on a runtime of that thread alone.
+/// Runs `test` on a new thread with its own runtime, in a new network namespace that ends with the thread.
 ///
-/// The namespace has `lo`, which is up. Sockets and `/proc/sys/net` belong to the namespace of the thread that opens them, and the
-/// runtime's worker and blocking threads are children of this one, so nothing of the test sees the machine's own network.
+/// `lo` is up in the namespace. The test cannot see the host's network, because sockets and `/proc/sys/net` belong to
+/// the namespace of the opening thread, and the runtime's worker and blocking threads inherit that namespace.
 #[track_caller]
 pub(crate) fn run<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
     let thread = std::thread::spawn(move || {
@@ -17,7 +17,7 @@ pub(crate) fn run<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'sta
             .expect("this test makes a network namespace: run it as root");
         runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(
             async {
-                lo_up().await;
+                set_loopback_up().await;
                 test().await;
             },
         );
@@ -27,12 +27,12 @@ pub(crate) fn run<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'sta
     }
 }
 
-async fn lo_up() {
-    const LO: u32 = 1; // the first interface of every namespace
+async fn set_loopback_up() {
+    const LO_INDEX: u32 = 1; // the first interface of every namespace
 
     let (connection, handle, _) = rtnetlink::new_connection().expect("a netlink socket");
     let connection = tokio::spawn(connection);
-    let up = LinkUnspec::new_with_index(LO).up().build();
+    let up = LinkUnspec::new_with_index(LO_INDEX).up().build();
     handle.link().set(up).execute().await.expect("lo comes up");
     connection.abort();
 }

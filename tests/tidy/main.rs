@@ -1,4 +1,4 @@
-//! Rules of the repository that no compiler checks.
+//! Repository rules that the compiler does not check.
 
 mod manual;
 mod quickstart;
@@ -12,15 +12,15 @@ use std::process::Command;
 
 use lvsmesh_tests::process::binary_path;
 
-fn root() -> PathBuf {
+fn workspace_root() -> PathBuf {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     std::fs::canonicalize(root).expect("the workspace is where its tests were built")
 }
 
-/// Files of a kind, `target` and hidden directories left out, with their text.
-fn files(extension: &str) -> Vec<(PathBuf, String)> {
+/// Returns the path and text of every file with `extension`, except in `target` and hidden directories.
+fn read_files(extension: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
-    let mut directories = vec![root()];
+    let mut directories = vec![workspace_root()];
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(&directory)
             .expect("the workspace is readable")
@@ -40,17 +40,17 @@ fn files(extension: &str) -> Vec<(PathBuf, String)> {
             }
         }
     }
-    assert!(!found.is_empty(), "no file *.{extension} in {}", root().display());
+    assert!(!found.is_empty(), "no file *.{extension} in {}", workspace_root().display());
     found
 }
 
-fn shown(path: &Path) -> String {
-    path.strip_prefix(root()).unwrap_or(path).display().to_string()
+fn relative_path(path: &Path) -> String {
+    path.strip_prefix(workspace_root()).unwrap_or(path).display().to_string()
 }
 
-/// What a member of the workspace depends on, build and test dependencies left out.
+/// Returns a workspace member's dependencies, excluding build and dev dependencies.
 fn dependencies(member: &str) -> BTreeSet<String> {
-    let manifest = root().join(member).join("Cargo.toml");
+    let manifest = workspace_root().join(member).join("Cargo.toml");
     let text = std::fs::read_to_string(&manifest)
         .unwrap_or_else(|error| panic!("{}: {error}", manifest.display()));
     let section = text.split("\n[").find_map(|section| section.strip_prefix("dependencies]"));
@@ -64,7 +64,7 @@ fn dependencies(member: &str) -> BTreeSet<String> {
 
 #[test]
 fn crates_depend_on_each_other_in_one_direction() {
-    let ours = |member: &str| -> BTreeSet<String> {
+    let internal_dependencies = |member: &str| -> BTreeSet<String> {
         dependencies(member).into_iter().filter(|name| name.starts_with("lvsmesh-")).collect()
     };
     let set = |names: &[&str]| {
@@ -73,21 +73,21 @@ fn crates_depend_on_each_other_in_one_direction() {
     for (member, allowed) in [
         ("core", set(&[])),
         ("common", set(&["core"])),
-        // `common` only for the paths of earlier releases.
+        // `common` is needed only for the paths of earlier releases.
         ("proto", set(&["core", "common"])),
         ("kernel", set(&["core"])),
         ("interop", set(&["core", "common", "proto"])),
         ("agent", set(&["commit", "core", "common", "proto", "kernel"])),
         ("ctl", set(&["commit", "core", "common", "proto", "interop"])),
     ] {
-        let excess: Vec<_> = ours(member).difference(&allowed).cloned().collect();
+        let excess: Vec<_> = internal_dependencies(member).difference(&allowed).cloned().collect();
         assert_eq!(excess, Vec::<String>::new(), "{member} must not depend on these");
     }
 }
 
 #[test]
-fn the_core_has_no_way_out() {
-    // `http` for what a URL is, not for asking anybody.
+fn core_crate_has_no_io_dependencies() {
+    // `http` is used only for its URL types, not for requests.
     let allowed: BTreeSet<String> =
         ["http", "ipnet", "regex-lite", "thiserror"].iter().map(ToString::to_string).collect();
     let excess: Vec<_> = dependencies("core").difference(&allowed).cloned().collect();
@@ -99,65 +99,68 @@ fn the_core_has_no_way_out() {
 }
 
 #[test]
-fn no_file_is_longer_than_a_reader_can_hold() {
-    // A table, a codec or recorded data may have a reason; it is named here.
-    let excused = [
-        // Its first two hundred lines are the inputs and effects, which are read as one list; the rest is one round of raft-rs's protocol.
+fn no_source_file_exceeds_700_lines() {
+    // Tables, codecs and recorded data may be exempt. Each entry gives its reason.
+    let exempt = [
+        // The first 200 lines list the inputs and effects. The rest is one round of the raft-rs protocol.
         "agent/src/raft/node.rs",
-        // One table of conversations with the node above.
+        // One table of message exchanges with that node.
         "agent/src/raft/node/tests.rs",
     ];
-    let long: Vec<_> = files("rs")
+    let long: Vec<_> = read_files("rs")
         .iter()
         .filter(|(path, text)| {
-            text.lines().count() > 700 && !excused.contains(&shown(path).as_str())
+            text.lines().count() > 700 && !exempt.contains(&relative_path(path).as_str())
         })
-        .map(|(path, text)| format!("{}: {} lines", shown(path), text.lines().count()))
+        .map(|(path, text)| format!("{}: {} lines", relative_path(path), text.lines().count()))
         .collect();
     assert_eq!(long, Vec::<String>::new(), "split these where they have two reasons to change");
 }
 
 #[test]
-fn what_is_left_to_do_has_a_number() {
-    // In two pieces, so that this file does not find itself.
-    let word = concat!("TO", "DO");
-    let nameless: Vec<_> = ["rs", "proto", "toml", "md"]
+fn every_todo_has_an_issue_number() {
+    // Split in two so that this file does not match.
+    let marker = concat!("TO", "DO");
+    let unnumbered: Vec<_> = ["rs", "proto", "toml", "md"]
         .into_iter()
-        .flat_map(files)
+        .flat_map(read_files)
         .flat_map(|(path, text)| {
             let lines = text.lines().enumerate().filter(|(_, line)| {
-                line.match_indices(word).any(|(at, _)| !line[at + word.len()..].starts_with("(#"))
+                line.match_indices(marker)
+                    .any(|(at, _)| !line[at + marker.len()..].starts_with("(#"))
             });
-            lines.map(|(number, _)| format!("{}:{}", shown(&path), number + 1)).collect::<Vec<_>>()
+            lines
+                .map(|(number, _)| format!("{}:{}", relative_path(&path), number + 1))
+                .collect::<Vec<_>>()
         })
         .collect();
-    assert_eq!(nameless, Vec::<String>::new(), "write {word}(#42), with the issue's number");
+    assert_eq!(unnumbered, Vec::<String>::new(), "write {marker}(#42), with the issue's number");
 }
 
 #[test]
-fn tests_are_never_left_out() {
+fn no_test_is_ignored_or_expected_to_panic() {
     let marks = [concat!("#[", "ignore"), concat!("#[", "should_panic")];
-    let marked: Vec<_> = files("rs")
+    let marked: Vec<_> = read_files("rs")
         .iter()
         .filter(|(_, text)| marks.iter().any(|mark| text.contains(mark)))
-        .map(|(path, _)| shown(path))
+        .map(|(path, _)| relative_path(path))
         .collect();
     assert_eq!(marked, Vec::<String>::new());
 }
 
-/// A row of the table that no test shows is a promise.
+/// Every row of the table in `tests/recovery.md` must name at least one test, and all named tests must exist.
 #[test]
-fn every_case_of_a_disaster_names_tests_that_there_are() {
-    let file = root().join("tests/recovery.md");
+fn every_recovery_case_names_existing_tests() {
+    let file = workspace_root().join("tests/recovery.md");
     let text = std::fs::read_to_string(&file)
         .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     let tests: BTreeSet<String> =
-        files("rs").iter().flat_map(|(_, text)| test_functions(text)).collect();
+        read_files("rs").iter().flat_map(|(_, text)| test_functions(text)).collect();
     let rows: Vec<&str> = text.lines().filter(|line| line.starts_with("| **")).collect();
     assert!(rows.len() >= 10, "only {} cases", rows.len());
     for row in rows {
-        let shown_by = row.trim_end_matches(" |").rsplit(" | ").next().unwrap_or_default();
-        let names: Vec<&str> = shown_by.split('`').skip(1).step_by(2).collect();
+        let tests_cell = row.trim_end_matches(" |").rsplit(" | ").next().unwrap_or_default();
+        let names: Vec<&str> = tests_cell.split('`').skip(1).step_by(2).collect();
         assert!(!names.is_empty(), "nothing shows: {row}");
         for name in names {
             assert!(tests.contains(name), "no test is named {name}");
@@ -171,7 +174,7 @@ fn every_case_of_a_disaster_names_tests_that_there_are() {
     }
 }
 
-/// The names of functions that have an attribute `test` or `tokio::test`, or that `proptest!` makes tests of.
+/// Returns the names of functions marked `test` or `tokio::test`, including those inside `proptest!`.
 fn test_functions(text: &str) -> Vec<String> {
     let mut marked = false;
     let mut names = Vec::new();
@@ -189,14 +192,14 @@ fn test_functions(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn only_functions_that_are_tests_count() {
+fn test_functions_returns_only_functions_with_a_test_attribute() {
     let text = "#[test]\n#[track_caller]\nfn one() {\n}\nfn two() {}\n    #[tokio::test(start_paused = true)]\n    async fn three() {}\n";
     assert_eq!(test_functions(text), ["one", "three"]);
 }
 
 #[test]
-fn the_commented_configuration_is_the_one_that_the_agent_prints() {
-    let file = root().join("deploy/config/agent.toml");
+fn packaged_agent_toml_matches_print_default_config() {
+    let file = workspace_root().join("deploy/config/agent.toml");
     let text = std::fs::read_to_string(&file)
         .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     let output = Command::new(binary_path("lvs-agent"))
@@ -215,7 +218,7 @@ fn both_programs_report_the_same_commit() {
     });
     assert_eq!(agent, client);
     let head = Command::new("git")
-        .env("GIT_DIR", root().join(".git"))
+        .env("GIT_DIR", workspace_root().join(".git"))
         .args(["rev-parse", "HEAD"])
         .output();
     if head.is_ok_and(|head| head.status.success()) {
@@ -224,7 +227,7 @@ fn both_programs_report_the_same_commit() {
 }
 
 #[test]
-fn scripts_can_be_run_and_stop_at_their_first_fault() {
+fn scripts_are_executable_bash_and_use_pipefail() {
     for script in [
         ".ci/run",
         "tests/run",
@@ -239,7 +242,7 @@ fn scripts_can_be_run_and_stop_at_their_first_fault() {
         "deploy/quickstart",
         "deploy/release",
     ] {
-        let file = root().join(script);
+        let file = workspace_root().join(script);
         let text =
             std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{script}: {error}"));
         let mode = std::os::unix::fs::PermissionsExt::mode(

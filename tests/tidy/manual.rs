@@ -1,4 +1,4 @@
-//! The manual matches the programs: its tables are compared with them, and every link, path and command in it must exist.
+//! Checks the manual against the programs: its tables must match them, and every link, path and command must exist.
 
 mod commands;
 mod keys;
@@ -12,54 +12,55 @@ use lvsmesh_agent::metrics::{self, Kind};
 use lvsmesh_core::doctor::Check;
 use lvsmesh_core::model::ipvs::SETTINGS;
 
-use super::{files, root, shown};
-use markdown::{blocks, spans};
+use super::{read_files, relative_path, workspace_root};
+use markdown::{code_spans, fenced_blocks};
 
-fn read(page: &str) -> String {
-    std::fs::read_to_string(root().join(page)).unwrap_or_else(|error| panic!("{page}: {error}"))
+fn read_page(page: &str) -> String {
+    std::fs::read_to_string(workspace_root().join(page))
+        .unwrap_or_else(|error| panic!("{page}: {error}"))
 }
 
-/// The pages that people read: those at the top, in `docs/` and in `deploy/`.
-fn pages() -> Vec<(PathBuf, String)> {
-    files("md")
+/// Returns the path and text of every Markdown file in the workspace.
+fn markdown_pages() -> Vec<(PathBuf, String)> {
+    read_files("md")
 }
 
-/// Rows of the tables between a heading and the next one of the same or a higher level, without head and rule.
-fn rows(text: &str, heading: &str) -> Vec<Vec<String>> {
+/// Returns the body rows of all tables in the section under `heading`.
+fn table_rows(text: &str, heading: &str) -> Vec<Vec<String>> {
     let section =
         markdown::section(text, heading).unwrap_or_else(|| panic!("no heading `{heading}`"));
     let lines: Vec<&str> = section.lines().collect();
-    let is_rule = |line: &str| line.starts_with("|---");
+    let is_separator = |line: &str| line.starts_with("|---");
     let rows = lines.iter().enumerate().filter(|(number, line)| {
-        let next = lines.get(number + 1).is_some_and(|next| is_rule(next));
-        line.starts_with('|') && !is_rule(line) && !next
+        let is_header = lines.get(number + 1).is_some_and(|is_header| is_separator(is_header));
+        line.starts_with('|') && !is_separator(line) && !is_header
     });
-    let rows: Vec<_> = rows.map(|(_, line)| markdown::cells(line)).collect();
+    let rows: Vec<_> = rows.map(|(_, line)| markdown::table_cells(line)).collect();
     assert!(!rows.is_empty(), "`{heading}` has no table");
     rows
 }
 
-/// What stands in backticks in the first cell of each row.
-fn names(rows: &[Vec<String>]) -> BTreeSet<String> {
-    rows.iter().flat_map(|row| row.first()).flat_map(|cell| spans(cell)).collect()
+/// Returns the code spans in the first cell of each row.
+fn first_column_names(rows: &[Vec<String>]) -> BTreeSet<String> {
+    rows.iter().flat_map(|row| row.first()).flat_map(|cell| code_spans(cell)).collect()
 }
 
 #[track_caller]
-fn same(what: &str, page: &BTreeSet<String>, program: &BTreeSet<String>) {
-    let missing: Vec<_> = program.difference(page).collect();
-    let excess: Vec<_> = page.difference(program).collect();
+fn assert_same_items(subject: &str, documented: &BTreeSet<String>, implemented: &BTreeSet<String>) {
+    let missing: Vec<_> = implemented.difference(documented).collect();
+    let excess: Vec<_> = documented.difference(implemented).collect();
     assert!(
         missing.is_empty() && excess.is_empty(),
-        "{what}: the page lacks {missing:?}, and the program has no {excess:?}"
+        "{subject}: the page lacks {missing:?}, and the program has no {excess:?}"
     );
 }
 
 #[test]
 fn every_exit_code_is_in_the_reference() {
-    let sources = files("rs");
-    let source = sources
-        .iter()
-        .find(|(path, text)| shown(path).starts_with("ctl/") && text.contains("enum Exit {"));
+    let sources = read_files("rs");
+    let source = sources.iter().find(|(path, text)| {
+        relative_path(path).starts_with("ctl/") && text.contains("enum Exit {")
+    });
     let (_, text) = source.expect("lvsctl has an enum of exit codes");
     let (_, codes) = text.split_once("fn code(self) -> u8 {").expect("each has a number");
     let (codes, _) = codes.split_once("\n    }").expect("the function ends");
@@ -69,17 +70,17 @@ fn every_exit_code_is_in_the_reference() {
         .map(|(_, code)| code.to_owned())
         .collect();
     assert!(codes.len() > 5, "these are not all: {codes:?}");
-    let rows = rows(&read("docs/reference/lvsctl.md"), "## Exit codes");
+    let rows = table_rows(&read_page("docs/reference/lvsctl.md"), "## Exit codes");
     let listed = rows.iter().flat_map(|row| row.first()).cloned().collect();
-    same("exit codes", &listed, &codes);
+    assert_same_items("exit codes", &listed, &codes);
 }
 
 #[test]
-fn everything_that_the_doctor_finds_is_in_the_reference() {
-    let rows = rows(&read("docs/troubleshooting.md"), "## Doctor findings");
+fn every_doctor_finding_is_in_the_reference() {
+    let rows = table_rows(&read_page("docs/troubleshooting.md"), "## Doctor findings");
     let listed = rows.iter().flat_map(|row| row.first()).cloned();
     let checks = Check::ALL.iter().map(|check| check.name().to_owned());
-    same("findings", &listed.collect(), &checks.collect());
+    assert_same_items("findings", &listed.collect(), &checks.collect());
 }
 
 #[test]
@@ -93,9 +94,10 @@ fn every_metric_is_in_the_reference() {
         let total = if measure.kind == Kind::Counter { "_total" } else { "" };
         format!("lvsmesh_{}{unit}{total}", measure.name.replace('.', "_"))
     });
-    let listed = names(&rows(&read("docs/reference/metrics.md"), "# Metrics"));
-    let bare = |name: &String| name.split('{').next().unwrap_or_default().to_owned();
-    same("metrics", &listed.iter().map(bare).collect(), &measures.collect());
+    let listed =
+        first_column_names(&table_rows(&read_page("docs/reference/metrics.md"), "# Metrics"));
+    let without_labels = |name: &String| name.split('{').next().unwrap_or_default().to_owned();
+    assert_same_items("metrics", &listed.iter().map(without_labels).collect(), &measures.collect());
 }
 
 #[test]
@@ -110,21 +112,22 @@ fn every_sysctl_of_ipvs_is_in_the_reference() {
             setting.kernel_default_text()
         )
     });
-    let rows = rows(&read("docs/reference/sysctls.md"), "# IPVS sysctls");
+    let rows = table_rows(&read_page("docs/reference/sysctls.md"), "# IPVS sysctls");
     let listed = rows.iter().map(|row| match row.as_slice() {
         [name, range, default, recommended, _] => {
             format!("{name} {range}, {default}, {recommended}")
         }
         _ => panic!("not five cells: {row:?}"),
     });
-    same("IPVS sysctls", &listed.collect(), &settings.collect());
+    assert_same_items("IPVS sysctls", &listed.collect(), &settings.collect());
 }
 
-/// With its default, where the file that the agent prints has one.
+/// Also compares the defaults with those that `lvs-agent --print-default-config` prints.
 #[test]
 fn every_key_of_the_agents_configuration_is_in_the_reference() {
-    let text = String::from_utf8(commands::output("lvs-agent", &["--print-default-config"]))
-        .expect("the file is text");
+    let text =
+        String::from_utf8(commands::program_output("lvs-agent", &["--print-default-config"]))
+            .expect("the file is text");
     let mut section = String::new();
     let mut printed = BTreeMap::new();
     for line in text.lines() {
@@ -134,22 +137,23 @@ fn every_key_of_the_agents_configuration_is_in_the_reference() {
         } else if let Some((key, value)) = bare.split_once(" = ")
             && !bare.starts_with(' ')
         {
-            // Of `script.NAME` the name is the user's.
+            // In `script.NAME`, the user chooses the name.
             let key = key.split('.').next().unwrap_or(key);
             printed.insert(format!("{section}{key}"), (line.starts_with('#'), value.to_owned()));
         }
     }
-    let rows = rows(&read("docs/reference/agent-toml.md"), "# agent.toml");
-    same("agent.toml", &names(&rows), &printed.keys().cloned().collect());
+    let rows = table_rows(&read_page("docs/reference/agent-toml.md"), "# agent.toml");
+    assert_same_items("agent.toml", &first_column_names(&rows), &printed.keys().cloned().collect());
     for row in &rows {
         let [key, default, ..] = row.as_slice() else { panic!("not three cells: {row:?}") };
-        for key in spans(key) {
+        for key in code_spans(key) {
             let (optional, value) = &printed[&key];
             assert_eq!(default == "required", !optional, "{key}: required or not");
-            for said in
-                spans(default).iter().filter(|said| !said.contains('.') || said.contains('"'))
+            for documented in code_spans(default)
+                .iter()
+                .filter(|documented| !documented.contains('.') || documented.contains('"'))
             {
-                assert_eq!(said, value, "the default of {key}");
+                assert_eq!(documented, value, "the default of {key}");
             }
         }
     }
@@ -157,22 +161,23 @@ fn every_key_of_the_agents_configuration_is_in_the_reference() {
 
 #[test]
 fn every_alert_has_a_runbook_entry() {
-    let rules = read("deploy/prometheus/alerts.yml");
+    let rules = read_page("deploy/prometheus/alerts.yml");
     let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let listed = names(&rows(&read("docs/troubleshooting.md"), "## Alerts"));
-    same("alerts", &listed, &alerts.map(str::to_owned).collect());
+    let listed =
+        first_column_names(&table_rows(&read_page("docs/troubleshooting.md"), "## Alerts"));
+    assert_same_items("alerts", &listed, &alerts.map(str::to_owned).collect());
 }
 
 #[test]
 fn generated_files_are_current() {
     let fresh = tempfile::tempdir().expect("a temporary directory");
-    commands::output("pages", &["--reference", &fresh.path().to_string_lossy()]);
+    commands::program_output("pages", &["--reference", &fresh.path().to_string_lossy()]);
     let files = std::fs::read_dir(fresh.path().join("docs/reference")).expect("it was generated");
     let files: Vec<PathBuf> = files.map(|file| file.expect("it is readable").path()).collect();
     assert_ne!(files.len(), 0);
     for file in files {
         let page = file.strip_prefix(fresh.path()).expect("it is below").to_string_lossy();
-        let current = std::fs::read_to_string(&file).expect("it is text") == read(&page);
+        let current = std::fs::read_to_string(&file).expect("it is text") == read_page(&page);
         assert!(current, "{page} is outdated: run `cargo run --bin pages -- --reference .`");
     }
 }
@@ -182,10 +187,10 @@ fn complete_documents_in_the_pages_are_valid() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("document.yaml");
     let mut checked = 0;
-    for block in pages().iter().flat_map(|(_, text)| blocks(text, Some("yaml"))) {
+    for block in markdown_pages().iter().flat_map(|(_, text)| fenced_blocks(text, Some("yaml"))) {
         if block.starts_with("fleet:") && block.contains("\nservices:") {
             std::fs::write(&file, block).expect("it is writable");
-            commands::output("lvsctl", &["lint", "-f", &file.to_string_lossy()]);
+            commands::program_output("lvsctl", &["lint", "-f", &file.to_string_lossy()]);
             checked += 1;
         }
     }
@@ -193,21 +198,21 @@ fn complete_documents_in_the_pages_are_valid() {
 }
 
 #[test]
-fn links_between_pages_lead_somewhere() {
+fn links_between_pages_resolve() {
     let mut checked = 0;
-    for (path, text) in pages() {
+    for (path, text) in markdown_pages() {
         let directory = path.parent().unwrap_or(Path::new("/"));
-        for link in markdown::links(&text) {
+        for link in markdown::link_targets(&text) {
             if link.contains("://") {
                 continue;
             }
             let (file, anchor) = link.split_once('#').unwrap_or((&link, ""));
             let target = if file.is_empty() { path.clone() } else { directory.join(file) };
-            assert!(target.exists(), "{}: nothing is at {link}", shown(&path));
+            assert!(target.exists(), "{}: nothing is at {link}", relative_path(&path));
             if !anchor.is_empty() {
                 let text = std::fs::read_to_string(&target).expect("an anchor is in a page");
                 let anchors = markdown::anchors(&text);
-                assert!(anchors.contains(anchor), "{}: no heading is {link}", shown(&path));
+                assert!(anchors.contains(anchor), "{}: no heading is {link}", relative_path(&path));
             }
             checked += 1;
         }
@@ -215,38 +220,39 @@ fn links_between_pages_lead_somewhere() {
     assert!(checked > 50, "only {checked} links were found");
 }
 
-/// Source files are named without their `.rs` where a module is meant.
+/// A path without `.rs` may refer to a module's source file.
 #[test]
-fn paths_in_the_pages_are_in_the_tree() {
+fn paths_in_the_docs_exist() {
     let folders =
         ["agent", "common", "core", "ctl", "deploy", "docs", "interop", "kernel", "proto", "tests"];
-    let mut wrong = Vec::new();
+    let mut missing = Vec::new();
     let mut checked = 0;
-    for (page, text) in pages() {
-        let code = spans(&text).into_iter().chain(blocks(&text, None));
+    for (page, text) in markdown_pages() {
+        let code = code_spans(&text).into_iter().chain(fenced_blocks(&text, None));
         for word in code.flat_map(|code| {
-            let breaks = |c: char| c.is_whitespace() || "'\"()|,;:".contains(c);
-            code.split(breaks).map(str::to_owned).collect::<Vec<_>>()
+            let is_separator = |c: char| c.is_whitespace() || "'\"()|,;:".contains(c);
+            code.split(is_separator).map(str::to_owned).collect::<Vec<_>>()
         }) {
             let word = word.trim_start_matches("./").trim_end_matches(['.', '/']);
-            let inside = word.split_once('/').is_some_and(|(first, _)| folders.contains(&first));
-            if !inside || word.contains(['{', '*', '<', '…']) {
+            let is_repository_path =
+                word.split_once('/').is_some_and(|(first, _)| folders.contains(&first));
+            if !is_repository_path || word.contains(['{', '*', '<', '…']) {
                 continue;
             }
             checked += 1;
-            let path = root().join(word);
+            let path = workspace_root().join(word);
             if !path.exists() && !path.with_extension("rs").exists() {
-                wrong.push(format!("{}: {word}", shown(&page)));
+                missing.push(format!("{}: {word}", relative_path(&page)));
             }
         }
     }
     assert!(checked > 50, "only {checked} paths were found");
-    assert_eq!(wrong, Vec::<String>::new(), "nothing is there");
+    assert_eq!(missing, Vec::<String>::new(), "nothing is there");
 }
 
 #[test]
 fn the_readme_fits_on_two_screens() {
-    let text = read("README.md");
+    let text = read_page("README.md");
     let wide: Vec<_> = text.lines().filter(|line| line.chars().count() > 120).collect();
     assert_eq!(wide, [""; 0], "at most 120 characters");
     assert!(text.lines().count() <= 100, "{} lines", text.lines().count());
@@ -255,17 +261,18 @@ fn the_readme_fits_on_two_screens() {
 /// A table row cannot continue on the next line.
 #[test]
 fn no_table_row_is_wrapped() {
-    for (page, text) in pages() {
+    for (page, text) in markdown_pages() {
         let wrapped = text.lines().find(|line| line.starts_with('|') && line.ends_with(", |"));
-        assert_eq!(wrapped, None, "{}", shown(&page));
+        assert_eq!(wrapped, None, "{}", relative_path(&page));
     }
 }
 
-/// They run for minutes, so each is asked for its usage, which has to name every argument. `tests/netns/releases/readme.rs` runs the other commands.
+/// The scripts run for minutes, so this only checks that their usage text lists every argument.
+/// `tests/netns/releases/readme.rs` runs the other commands.
 #[test]
-fn scripts_in_the_readme_take_the_arguments_that_it_gives_them() {
-    let text = read("README.md");
-    let lines: Vec<String> = blocks(&text, Some("sh"))
+fn script_arguments_in_the_readme_appear_in_the_scripts_usage() {
+    let text = read_page("README.md");
+    let lines: Vec<String> = fenced_blocks(&text, Some("sh"))
         .iter()
         .flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>())
         .filter(|line| line.starts_with("deploy/") || line.starts_with("tests/"))
@@ -277,12 +284,12 @@ fn scripts_in_the_readme_take_the_arguments_that_it_gives_them() {
         let command = line.split('#').next().unwrap_or_default();
         let mut words = command.split_whitespace();
         let script = words.next().unwrap_or_default();
-        let asked = Command::new(root().join(script))
+        let output = Command::new(workspace_root().join(script))
             .arg("--no-such-option")
             .output()
             .unwrap_or_else(|error| panic!("README.md: {script}: {error}"));
-        let usage = String::from_utf8_lossy(&asked.stderr);
-        assert_eq!(asked.status.code(), Some(2), "{script} takes what does not exist: {usage}");
+        let usage = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{script} takes what does not exist: {usage}");
         for word in words {
             let known = usage.split(|c: char| c.is_whitespace() || "[]|".contains(c));
             assert!(known.clone().any(|known| known == word), "{script} {word}: {usage}");

@@ -1,6 +1,6 @@
-//! What `deploy/release` refuses, and what must agree on the version.
+//! Release checks: the tags that `deploy/release` rejects, and the files that must agree on the version.
 
-use super::runner::run;
+use super::runner::run_script;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -13,7 +13,7 @@ fn the_ansible_collection_has_the_version_of_the_programs() {
 #[test]
 fn a_tag_of_another_version_is_refused() {
     for command in ["build v0.0.1", "publish v0.0.1 example.org/lvsmesh"] {
-        let (code, output) = run(&[], &format!(r#""$0/deploy/release" {command}"#));
+        let (code, output) = run_script(&[], &format!(r#""$0/deploy/release" {command}"#));
         assert_eq!(code, Some(1), "{output}");
         assert!(output.contains(&format!("invalid tag v0.0.1: expected v{VERSION}")), "{output}");
     }
@@ -22,7 +22,8 @@ fn a_tag_of_another_version_is_refused() {
 #[test]
 fn each_crate_states_that_it_is_internal() {
     for name in ["agent", "common", "core", "ctl", "interop", "kernel", "proto"] {
-        let text = std::fs::read_to_string(super::root().join(name).join("src/lib.rs")).unwrap();
+        let text =
+            std::fs::read_to_string(super::workspace_root().join(name).join("src/lib.rs")).unwrap();
         assert!(
             text.contains("This crate is internal to lvsmesh; the supported API is gRPC"),
             "{name}"

@@ -1,12 +1,14 @@
-//! What imports what: a room imports only rooms below it.
+//! Checks module layering: a top-level module may import only modules below it in [`ROOMS`].
 //!
-//! A room is a file at the top of a crate's `src`, with the folder of the same name.
+//! A top-level module, called a room in the failure message, is a file directly in a crate's `src` together with the
+//! directory of the same name.
 
 mod source;
 
-use source::{Files, Imports, imports};
+use source::{Files, Imports, find_imports};
 
-/// The rooms of each crate, from the top down. A new one stands below all that import it, and above all that it imports.
+/// Each crate's top-level modules, highest layer first. List a new module below all that import it and above all that
+/// it imports.
 #[rustfmt::skip]
 const ROOMS: [(&str, &[&str]); 6] = [
     ("core", &[
@@ -31,62 +33,65 @@ const ROOMS: [(&str, &[&str]); 6] = [
     ]),
 ];
 
-/// Rooms that import one above them: who, and whom. To be put right, and taken off this list.
-const EXCUSED_ROOMS: &[(&str, &str)] = &[];
+/// Known violations as (importer, imported). Fix them and remove them from this list.
+const ALLOWED_VIOLATIONS: &[(&str, &str)] = &[];
 
 #[test]
-fn a_room_imports_only_rooms_below_it() {
-    let mut faults = String::new();
-    for (name, rooms) in ROOMS {
+fn modules_import_only_from_lower_layers() {
+    let mut violations = String::new();
+    for (name, layers) in ROOMS {
         let imports = crate_imports(name);
-        for (from, to, names) in upward(&imports, name, rooms) {
-            if !EXCUSED_ROOMS.contains(&(from.as_str(), to.as_str())) {
-                faults += &names;
+        for (from, to, message) in upward_imports(&imports, name, layers) {
+            if !ALLOWED_VIOLATIONS.contains(&(from.as_str(), to.as_str())) {
+                violations += &message;
             }
         }
     }
     assert!(
-        faults.is_empty(),
-        "\nA room imports one that stands above it, or is missing, in the table ROOMS of tests/tidy/rooms.rs.\n{faults}"
+        violations.is_empty(),
+        "\nA room imports one that stands above it, or is missing, in the table ROOMS of tests/tidy/rooms.rs.\n{violations}"
     );
 }
 
-/// Who imports whom in a crate, by paths from the root of the repository.
+/// Returns the imports between a crate's files, with paths relative to the repository root.
 fn crate_imports(name: &str) -> Imports {
-    let src = super::root().join(name).join("src");
-    let files: Files = super::files("rs")
+    let src = super::workspace_root().join(name).join("src");
+    let files: Files = super::read_files("rs")
         .into_iter()
         .filter_map(|(path, text)| {
             Some((path.strip_prefix(&src).ok()?.display().to_string(), text))
         })
         .collect();
     let path = |file: String| format!("{name}/src/{file}");
-    imports(&files).into_iter().map(|((from, to), names)| ((path(from), path(to)), names)).collect()
+    find_imports(&files)
+        .into_iter()
+        .map(|((from, to), names)| ((path(from), path(to)), names))
+        .collect()
 }
 
-fn line(imports: &Imports, from: &str, to: &str) -> String {
+fn describe_import(imports: &Imports, from: &str, to: &str) -> String {
     let names = imports.get(&(from.to_owned(), to.to_owned())).into_iter().flatten();
     let names: Vec<&str> = names.map(String::as_str).collect();
     format!("  {from} takes from {to}: {}\n", names.join(", "))
 }
 
-/// Every import of a room that does not stand below the importing one: the two rooms, and what to say.
-fn upward(imports: &Imports, name: &str, rooms: &[&str]) -> Vec<(String, String, String)> {
-    let room = |file: &str| {
-        let below = file.trim_start_matches(&format!("{name}/src/"));
-        below.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned()
+/// Returns every import from a module that is not below the importer, as (importer, imported, message).
+fn upward_imports(imports: &Imports, name: &str, layers: &[&str]) -> Vec<(String, String, String)> {
+    let top_module = |file: &str| {
+        let relative = file.trim_start_matches(&format!("{name}/src/"));
+        relative.split('/').next().unwrap_or_default().trim_end_matches(".rs").to_owned()
     };
-    let place = |file: &str| rooms.iter().position(|known| *known == room(file));
+    let layer_index = |file: &str| layers.iter().position(|known| *known == top_module(file));
     imports
         .keys()
-        .filter(|(from, to)| room(from) != room(to))
-        .filter(|(from, to)| match (place(from), place(to)) {
+        .filter(|(from, to)| top_module(from) != top_module(to))
+        .filter(|(from, to)| match (layer_index(from), layer_index(to)) {
             (Some(from), Some(to)) => from > to,
             (None, _) | (_, None) => true,
         })
         .map(|(from, to)| {
-            let path = |file| format!("{name}/src/{}", room(file));
-            (path(from), path(to), line(imports, from, to))
+            let path = |file| format!("{name}/src/{}", top_module(file));
+            (path(from), path(to), describe_import(imports, from, to))
         })
         .collect()
 }

@@ -1,35 +1,36 @@
-//! Directors that are real servers too, behind tunnels and translation: each serves its share, whichever of the two holds.
+//! Dual-role nodes (director and real server) with tunnels and NAT: each serves its share of connections, whichever
+//! node holds.
 
 use lvsmesh_core::model::{Role, Scheduler};
 use lvsmesh_tests::{Lab, link};
 
-use super::site::{Site, Way, v4};
+use super::site::{ForwardingVariant, Site, v4};
 
-const BOTH: &[Role] = &[Role::Director, Role::RealServer];
+const BOTH_ROLES: &[Role] = &[Role::Director, Role::RealServer];
 
-/// Two dual-role machines, of which first one holds and then the other.
-fn serve_their_share_whoever_holds(way: Way) {
+/// Alternates the holder between two dual-role machines, and asserts that both serve each time.
+fn assert_both_serve_with_either_holder(variant: ForwardingVariant) {
     Lab::require_ipvs();
-    let mode = way.name();
-    let mut site = Site::build(way, [BOTH, BOTH, &[Role::RealServer]], [1, 2]);
-    site.claim(1);
-    site.want(Scheduler::Rr, [1, 1]);
+    let mode = variant.name();
+    let mut site = Site::build(variant, [BOTH_ROLES, BOTH_ROLES, &[Role::RealServer]], [1, 2]);
+    site.claim_vips(1);
+    site.set_document(Scheduler::Rr, [1, 1]);
     for (holder, standby) in [(1, 2), (2, 1), (1, 2)] {
         site.reconcile(standby, false);
         site.reconcile(holder, true);
         // Once more, now that both have confirmed.
         site.reconcile(standby, false);
         site.reconcile(holder, true);
-        let answers = site.answers(6, false).unwrap_or_else(|error| {
+        let answers = site.connect_repeatedly(6, false).unwrap_or_else(|error| {
             panic!("{mode}, machine {holder} holds: {error}");
         });
         assert!(
             answers.windows(2).all(|pair| pair[0] != pair[1]),
             "{mode}, machine {holder} holds: {answers:?}"
         );
-        // The other one takes over: VIPs first away, then there, and neighbours learn it.
-        site.release(holder);
-        site.claim(standby);
+        // Fail over: release the VIPs, claim them on the standby, and clear the neighbours' cache entries.
+        site.release_vips(holder);
+        site.claim_vips(standby);
         for number in [0, holder] {
             for vip in [100, 200] {
                 let std::net::IpAddr::V4(vip) = v4(vip) else { unreachable!("it is IPv4") };
@@ -39,34 +40,34 @@ fn serve_their_share_whoever_holds(way: Way) {
             }
         }
     }
-    site.leave();
+    site.tear_down();
 }
 
-const fn over_ipv4(mode: &'static str) -> Way {
-    Way::new(mode, false, false)
-}
-
-#[test]
-fn tunnel() {
-    serve_their_share_whoever_holds(over_ipv4("ipip"));
+const fn over_ipv4(mode: &'static str) -> ForwardingVariant {
+    ForwardingVariant::new(mode, false, false)
 }
 
 #[test]
-fn nat_with_a_gateway() {
-    serve_their_share_whoever_holds(over_ipv4("nat"));
+fn both_nodes_serve_with_ipip_tunnel() {
+    assert_both_serve_with_either_holder(over_ipv4("ipip"));
 }
 
 #[test]
-fn direct_routing_answered_by_the_agent() {
-    serve_their_share_whoever_holds(over_ipv4("dr").answered());
+fn both_nodes_serve_with_nat_gateway() {
+    assert_both_serve_with_either_holder(over_ipv4("nat"));
 }
 
 #[test]
-fn tunnel_answered_by_the_agent() {
-    serve_their_share_whoever_holds(over_ipv4("ipip").answered());
+fn both_nodes_serve_with_direct_routing_and_arp_responder() {
+    assert_both_serve_with_either_holder(over_ipv4("dr").with_responder());
 }
 
 #[test]
-fn nat_with_a_gateway_answered_by_the_agent() {
-    serve_their_share_whoever_holds(over_ipv4("nat").answered());
+fn both_nodes_serve_with_ipip_tunnel_and_arp_responder() {
+    assert_both_serve_with_either_holder(over_ipv4("ipip").with_responder());
+}
+
+#[test]
+fn both_nodes_serve_with_nat_gateway_and_arp_responder() {
+    assert_both_serve_with_either_holder(over_ipv4("nat").with_responder());
 }

@@ -1,4 +1,4 @@
-//! Four machines on one network, and the plans that make a service of them.
+//! Test site of four machines on one network, configured by applying the agents' plans directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -29,37 +29,37 @@ use nix::net::if_::if_nametoindex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncBufReadExt as _;
 
-/// Where the service is.
-const PORT: u16 = 80;
-/// Where real servers answer what was translated.
-const TRANSLATED: u16 = 8080;
-const GUE: u16 = 6080;
-const NAMES: [&str; 4] = ["client", "director", "rs-1", "rs-2"];
+const SERVICE_PORT: u16 = 80;
+/// Port of the real servers with NAT.
+const NAT_PORT: u16 = 8080;
+const GUE_PORT: u16 = 6080;
+const MACHINE_NAMES: [&str; 4] = ["client", "director", "rs-1", "rs-2"];
 
-pub(super) fn v4(last: u8) -> IpAddr {
-    Ipv4Addr::new(10, 77, 0, last).into()
+pub(super) fn v4(last_octet: u8) -> IpAddr {
+    Ipv4Addr::new(10, 77, 0, last_octet).into()
 }
 
-pub(super) fn v6(last: u8) -> IpAddr {
-    Ipv6Addr::new(0xfd00, 0x77, 0, 0, 0, 0, 0, last.into()).into()
+pub(super) fn v6(last_octet: u8) -> IpAddr {
+    Ipv6Addr::new(0xfd00, 0x77, 0, 0, 0, 0, 0, last_octet.into()).into()
 }
 
-/// A way of forwarding, and the IP versions of VIP and real servers.
+/// A forwarding method, the IP versions of the VIP and the real servers, and the attach mode.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Way {
+pub(super) struct ForwardingVariant {
     mode: &'static str,
     vip_ipv6: bool,
     real_ipv6: bool,
     attach: Attach,
 }
 
-impl Way {
+impl ForwardingVariant {
     pub(super) const fn new(mode: &'static str, vip_ipv6: bool, real_ipv6: bool) -> Self {
         Self { mode, vip_ipv6, real_ipv6, attach: Attach::Address }
     }
 
-    /// The same, with VIPs on the directors' `lo`, for which not the kernel answers.
-    pub(super) const fn answered(self) -> Self {
+    /// Returns this variant with `attach: responder`: the VIPs are on the directors' `lo`, and the kernel does not
+    /// answer ARP for them.
+    pub(super) const fn with_responder(self) -> Self {
         Self { attach: Attach::Responder, ..self }
     }
 
@@ -70,12 +70,12 @@ impl Way {
     }
 
     pub(super) fn forwarding(self) -> Forwarding {
-        let checksum = super::checksum(self.real_ipv6);
+        let checksum = super::tunnel_checksum(self.real_ipv6);
         match self.mode {
             "dr" => Forwarding::Dr,
             "nat" => Forwarding::Nat,
             "ipip" => Forwarding::Tunnel(Encapsulation::Ipip),
-            "gue" => Forwarding::Tunnel(Encapsulation::Gue { port: GUE, checksum }),
+            "gue" => Forwarding::Tunnel(Encapsulation::Gue { port: GUE_PORT, checksum }),
             "gre" => Forwarding::Tunnel(Encapsulation::Gre { checksum }),
             other => panic!("no way of forwarding is called {other}"),
         }
@@ -90,115 +90,131 @@ impl Way {
     }
 
     fn real_port(self) -> u16 {
-        if self.forwarding() == Forwarding::Nat { TRANSLATED } else { PORT }
+        if self.forwarding() == Forwarding::Nat { NAT_PORT } else { SERVICE_PORT }
     }
 }
 
-/// The machines, the fleet's state, and what each machine's record says.
+/// The machines, the fleet's state, and each machine's record of the kernel objects that it owns.
 pub(super) struct Site {
     pub(super) lab: Lab,
     pub(super) state: State,
-    way: Way,
-    /// Ports that the director marks; none: the service is at a port and has no mark.
-    marked: Vec<PortRange>,
-    /// Numbers in the lab of the real servers, in the pool's order.
+    variant: ForwardingVariant,
+    /// Ports that the director marks. If empty, the service uses a single port and no firewall mark.
+    marked_ports: Vec<PortRange>,
+    /// Machine numbers of the real servers, in pool order.
     real_servers: [usize; 2],
     owned: BTreeMap<usize, Owned>,
-    /// Machines that answer for the VIPs.
-    answering: Mutex<BTreeMap<usize, Answering>>,
-    index: u64,
+    /// Running ARP and NDP responders, by machine number.
+    responders: Mutex<BTreeMap<usize, Responder>>,
+    log_index: u64,
 }
 
 impl Site {
-    /// A director and two real servers that are nothing else.
-    pub(super) fn new(way: Way) -> Self {
-        let site =
-            Self::build(way, [&[Role::Director], &[Role::RealServer], &[Role::RealServer]], [2, 3]);
-        site.claim(1);
+    /// Builds a site with one director, which holds the VIPs, and two dedicated real servers.
+    pub(super) fn new(variant: ForwardingVariant) -> Self {
+        let site = Self::build(
+            variant,
+            [&[Role::Director], &[Role::RealServer], &[Role::RealServer]],
+            [2, 3],
+        );
+        site.claim_vips(1);
         site
     }
 
-    /// Machines 1 to 3 with these roles.
-    pub(super) fn build(way: Way, roles: [&[Role]; 3], real_servers: [usize; 2]) -> Self {
-        let addresses = [9, 1, 11, 12];
-        let machines: Vec<(&str, Ipv4Addr)> = NAMES
+    /// Builds a site in which machines 1 to 3 have the given roles. Machine 0 is the client.
+    pub(super) fn build(
+        variant: ForwardingVariant,
+        roles: [&[Role]; 3],
+        real_servers: [usize; 2],
+    ) -> Self {
+        let last_octets = [9, 1, 11, 12];
+        let machines: Vec<(&str, Ipv4Addr)> = MACHINE_NAMES
             .iter()
-            .zip(addresses)
-            .map(|(name, last)| (*name, Ipv4Addr::new(10, 77, 0, last)))
+            .zip(last_octets)
+            .map(|(name, octet)| (*name, Ipv4Addr::new(10, 77, 0, octet)))
             .collect();
         let lab = Lab::new(&machines);
-        for (node, last) in lab.nodes().iter().zip(addresses) {
-            enable_ipv6(node, last);
+        for (node, octet) in lab.nodes().iter().zip(last_octets) {
+            enable_ipv6(node, octet);
         }
         let candidate = |number: usize, roles: &[Role]| Candidate {
-            name: NAMES[number].into(),
+            name: MACHINE_NAMES[number].into(),
             roles: roles.iter().copied().collect(),
-            addresses: vec![v4(addresses[number]), v6(addresses[number])],
-            grpc: SocketAddr::new(v4(addresses[number]), 7400),
-            lease: SocketAddr::new(v4(addresses[number]), 7401),
+            addresses: vec![v4(last_octets[number]), v6(last_octets[number])],
+            grpc: SocketAddr::new(v4(last_octets[number]), 7400),
+            lease: SocketAddr::new(v4(last_octets[number]), 7401),
         };
         let state = State::init("modes", candidate(1, roles[0]));
         let owned = BTreeMap::new();
-        let answering = Mutex::default();
-        let mut site =
-            Self { lab, state, way, marked: vec![], real_servers, owned, answering, index: 0 };
-        site.run(Command::Admit(candidate(2, roles[1])));
-        site.run(Command::Admit(candidate(3, roles[2])));
+        let responders = Mutex::default();
+        let mut site = Self {
+            lab,
+            state,
+            variant,
+            marked_ports: vec![],
+            real_servers,
+            owned,
+            responders,
+            log_index: 0,
+        };
+        site.apply_command(Command::Admit(candidate(2, roles[1])));
+        site.apply_command(Command::Admit(candidate(3, roles[2])));
         for number in [1, 2, 3] {
             let node = site.node(number);
             // The worst case for tunnels: reverse-path checks on everywhere.
             for (name, value) in [("all/rp_filter", 1), ("default/rp_filter", 1)] {
-                write(node, &format!("net/ipv4/conf/{name}"), value);
+                write_sysctl(node, &format!("net/ipv4/conf/{name}"), value);
             }
-            serve(node, PORT);
-            serve(node, TRANSLATED);
+            start_identity_server(node, SERVICE_PORT);
+            start_identity_server(node, NAT_PORT);
         }
         site
     }
 
-    /// Makes the service one of a firewall mark that the director gives to packets for the ports on which real servers listen.
-    pub(super) fn mark(&mut self) {
-        self.marked = [PORT, TRANSLATED].map(|port| PortRange { first: port, last: port }).into();
+    /// Switches the service to a firewall mark, which the director sets on packets for the real servers' ports.
+    pub(super) fn use_firewall_mark(&mut self) {
+        self.marked_ports =
+            [SERVICE_PORT, NAT_PORT].map(|port| PortRange { first: port, last: port }).into();
     }
 
-    fn run(&mut self, command: Command) {
-        self.index += 1;
-        let outcome = self.state.apply(self.index, command);
+    fn apply_command(&mut self, command: Command) {
+        self.log_index += 1;
+        let outcome = self.state.apply(self.log_index, command);
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
 
     pub(super) fn node(&self, number: usize) -> &Node {
-        self.lab.node(NAMES[number])
+        self.lab.node(MACHINE_NAMES[number])
     }
 
-    /// Puts the VIPs onto that machine's interface, or has it answer for them, as its lease thread would.
-    pub(super) fn claim(&self, number: usize) {
-        if self.way.attach == Attach::Responder {
-            let answering = Answering::start(self.node(number), self.vips());
-            self.answering.lock().expect("nobody panics with it").insert(number, answering);
+    /// Adds the VIPs to a machine's interface or starts its responder, as the lease thread would.
+    pub(super) fn claim_vips(&self, number: usize) {
+        if self.variant.attach == Attach::Responder {
+            let responder = Responder::start(self.node(number), self.vips());
+            self.responders.lock().expect("nobody panics with it").insert(number, responder);
             return;
         }
-        self.perform(number, |address| HostAction::AddAddress {
+        self.perform_for_each_vip(number, |address| HostAction::AddAddress {
             interface: "eth0".into(),
             address,
         });
     }
 
-    /// Takes them off, or has it answer no more.
-    pub(super) fn release(&self, number: usize) {
-        if self.way.attach == Attach::Responder {
-            self.answering.lock().expect("nobody panics with it").remove(&number);
+    /// Removes the VIPs from a machine's interface or stops its responder.
+    pub(super) fn release_vips(&self, number: usize) {
+        if self.variant.attach == Attach::Responder {
+            self.responders.lock().expect("nobody panics with it").remove(&number);
             return;
         }
-        self.perform(number, |address| HostAction::RemoveAddress {
+        self.perform_for_each_vip(number, |address| HostAction::RemoveAddress {
             interface: "eth0".into(),
             address,
         });
     }
 
-    fn perform(&self, number: usize, action: fn(IpAddr) -> HostAction) {
+    fn perform_for_each_vip(&self, number: usize, action: fn(IpAddr) -> HostAction) {
         let vips = self.vips();
-        inside(self.node(number), async |kernel| {
+        with_kernel(self.node(number), async |kernel| {
             for action in vips.map(action) {
                 let outcome = kernel.perform(&action.clone().into()).await;
                 outcome.unwrap_or_else(|error| panic!("{action}: {}", chain(&error)));
@@ -207,14 +223,14 @@ impl Site {
     }
 
     fn vips(&self) -> [IpAddr; 2] {
-        [self.way.vip(), self.way.gateway()]
+        [self.variant.vip(), self.variant.gateway()]
     }
 
-    /// The schedulers that this kernel has, found out by asking for each.
-    pub(super) fn schedulers(&self) -> Vec<Scheduler> {
-        inside(self.node(1), async |kernel| {
+    /// Returns the schedulers that the kernel supports, found by adding a service with each.
+    pub(super) fn available_schedulers(&self) -> Vec<Scheduler> {
+        with_kernel(self.node(1), async |kernel| {
             let key = ServiceKey::Address { protocol: Protocol::Tcp, address: v4(77), port: 7 };
-            let mut offered = Vec::new();
+            let mut available = Vec::new();
             for scheduler in Scheduler::ALL {
                 let spec = ServiceSpec {
                     scheduler: scheduler.name().into(),
@@ -229,17 +245,17 @@ impl Site {
                             .perform(&TableAction::RemoveService(key).into())
                             .await
                             .expect("it is there");
-                        offered.push(scheduler);
+                        available.push(scheduler);
                     }
                     Err(error) => assert_eq!(error.errno(), Some(Errno::ENOENT), "{error}"),
                 }
             }
-            offered
+            available
         })
     }
 
     fn document(&self, scheduler: Scheduler, weights: [u32; 2]) -> Document {
-        let way = self.way;
+        let variant = self.variant;
         let vip = |name: &str, vrid, address| Vip {
             prefixes: BTreeMap::new(),
             unnumbered: false,
@@ -250,7 +266,7 @@ impl Site {
             addresses: vec![address],
             interface: "eth0".into(),
             excluded: 0,
-            attach: way.attach,
+            attach: variant.attach,
             garp: lvsmesh_core::model::Garp::default(),
             arbiters: Vec::new(),
             preference: vec![],
@@ -267,15 +283,16 @@ impl Site {
             },
             routed: Default::default(),
         };
-        let last = [9, 1, 11, 12];
+        let last_octets = [9, 1, 11, 12];
         let real_servers = self.real_servers.iter().zip(weights).map(|(&number, weight)| {
-            let address = if way.real_ipv6 { v6(last[number]) } else { v4(last[number]) };
-            let port = if self.marked.is_empty() { way.real_port() } else { 0 };
+            let address =
+                if variant.real_ipv6 { v6(last_octets[number]) } else { v4(last_octets[number]) };
+            let port = if self.marked_ports.is_empty() { variant.real_port() } else { 0 };
             RealServer::new(address, port, weight)
         });
         let pool = Pool::new("web", real_servers.collect());
-        let listen = match self.marked.as_slice() {
-            [] => Listen::Port { protocol: Protocol::Tcp, port: PORT },
+        let listen = match self.marked_ports.as_slice() {
+            [] => Listen::Port { protocol: Protocol::Tcp, port: SERVICE_PORT },
             ports => {
                 let marking = Marking { protocol: Protocol::Tcp, ports: ports.to_vec() };
                 Listen::Mark { mark: 7, marking: Some(marking) }
@@ -284,33 +301,33 @@ impl Site {
         let service = Service {
             listen,
             scheduler,
-            forwarding: way.forwarding(),
-            gateway: (way.forwarding() == Forwarding::Nat).then(|| "inside".into()),
-            ..Service::new("web", "web", PORT, "web")
+            forwarding: variant.forwarding(),
+            gateway: (variant.forwarding() == Forwarding::Nat).then(|| "inside".into()),
+            ..Service::new("web", "web", SERVICE_PORT, "web")
         };
         Document {
             fleet: Fleet { name: "modes".into(), ..Fleet::default() },
-            vips: vec![vip("web", 51, way.vip()), vip("inside", 52, way.gateway())],
+            vips: vec![vip("web", 51, variant.vip()), vip("inside", 52, variant.gateway())],
             pools: vec![pool],
             services: vec![service],
         }
     }
 
-    /// Gives the fleet its document and carries out every machine's plan, machine 1 holding.
-    pub(super) fn apply(&mut self, scheduler: Scheduler, weights: [u32; 2]) {
-        self.want(scheduler, weights);
+    /// Sets the document and reconciles every machine, with machine 1 as the holder.
+    pub(super) fn deploy_service(&mut self, scheduler: Scheduler, weights: [u32; 2]) {
+        self.set_document(scheduler, weights);
         for number in [2, 3, 1] {
             self.reconcile(number, number == 1);
         }
-        // Directors forward to those that have confirmed.
+        // Directors forward only to real servers that have confirmed readiness.
         self.reconcile(1, true);
-        let ready = lvsmesh_core::kernel_planner::explain(&self.state);
-        assert!(ready.iter().all(|service| service.ready() == 2), "{ready:#?}");
+        let services = lvsmesh_core::kernel_planner::explain(&self.state);
+        assert!(services.iter().all(|service| service.ready() == 2), "{services:#?}");
     }
 
-    pub(super) fn want(&mut self, scheduler: Scheduler, weights: [u32; 2]) {
+    pub(super) fn set_document(&mut self, scheduler: Scheduler, weights: [u32; 2]) {
         let document = self.document(scheduler, weights);
-        self.run(Command::Apply(Apply {
+        self.apply_command(Command::Apply(Apply {
             document,
             expected_revision: None,
             author: "operator/ann".into(),
@@ -320,16 +337,17 @@ impl Site {
     }
 
     fn plan(&self, number: usize, holding: bool) -> NodePlan {
-        plan_node(&self.state, id(number), holding)
+        plan_node(&self.state, node_id(number), holding)
     }
 
-    /// Does what an agent's rounds do: observe, plan, perform, read back, report; a second time if the first has made something possible.
+    /// Reconciles a machine as its agent would: observe, plan, apply, read back and report. Runs two passes, because
+    /// the first can enable further changes.
     pub(super) fn reconcile(&mut self, number: usize, holding: bool) {
         let plan = self.plan(number, holding);
         let mut owned = self.owned.remove(&number).unwrap_or_default();
-        let member = self.state.member(id(number)).expect("it was admitted");
+        let member = self.state.member(node_id(number)).expect("it was admitted");
         let (director, real_server) = (member.is_director(), member.is_real_server());
-        let after = inside(self.node(number), async |kernel| {
+        let after = with_kernel(self.node(number), async |kernel| {
             let scope = Scope::for_plan(director, &plan, &owned);
             for _ in 0..2 {
                 let observed = kernel.observe(&scope).await;
@@ -344,18 +362,27 @@ impl Site {
                 owned = work.settled;
             }
             let after = kernel.observe(&scope).await.unwrap_or_else(|e| panic!("{}", chain(&e)));
-            let left = diff(&after, &plan, &owned);
-            assert_eq!((left.ops, left.withheld), (vec![], vec![]), "it is read back as planned");
+            let remaining = diff(&after, &plan, &owned);
+            assert_eq!(
+                (remaining.ops, remaining.withheld),
+                (vec![], vec![]),
+                "it is read back as planned"
+            );
             after
         });
         self.owned.insert(number, owned);
-        assert_eq!(director_fault(&after, &plan.director), None, "{} may hold", NAMES[number]);
+        assert_eq!(
+            director_fault(&after, &plan.director),
+            None,
+            "{} may hold",
+            MACHINE_NAMES[number]
+        );
         if real_server {
             let fault = real_server_fault(&after, &plan.real_server);
-            assert_eq!(fault, None, "{} is ready", NAMES[number]);
+            assert_eq!(fault, None, "{} is ready", MACHINE_NAMES[number]);
             let digest = plan.real_server.digest();
-            self.run(Command::Ready(Readiness {
-                node: id(number),
+            self.apply_command(Command::Ready(Readiness {
+                node: node_id(number),
                 digest,
                 fault: None,
                 items: None,
@@ -363,14 +390,14 @@ impl Site {
         }
     }
 
-    /// Undoes everything on every machine, as `lvs-agent leave` does.
-    pub(super) fn leave(&mut self) {
+    /// Reverts all changes on every machine, as `lvs-agent leave` does.
+    pub(super) fn tear_down(&mut self) {
         for (number, owned) in std::mem::take(&mut self.owned) {
-            inside(self.node(number), async |kernel| {
+            with_kernel(self.node(number), async |kernel| {
                 let scope = Scope::for_plan(true, &NodePlan::default(), &owned);
                 let observed = kernel.observe(&scope).await.expect("it can be read");
                 let work = teardown(
-                    &Observed { addresses: without_claims(&observed), ..observed },
+                    &Observed { addresses: unclaimed_addresses(&observed), ..observed },
                     &owned,
                 );
                 for op in &work.ops {
@@ -382,7 +409,7 @@ impl Site {
         }
     }
 
-    /// Everything that a plan for this site could touch, on every machine.
+    /// Reads all kernel state that a plan for this site could change, on machines 1 to 3.
     pub(super) fn observe_all(&self) -> Vec<Observed> {
         let sysctls = [
             "net/ipv4/ip_forward",
@@ -405,33 +432,41 @@ impl Site {
             ..Scope::default()
         };
         let observe = |number| {
-            inside(self.node(number), async |kernel| {
-                let mut seen =
+            with_kernel(self.node(number), async |kernel| {
+                let mut observed =
                     kernel.observe(&scope).await.unwrap_or_else(|e| panic!("{}", chain(&e)));
-                // Whether the module is loaded is no matter of a namespace's.
-                seen.paths.ports.get_or_insert_default();
-                seen
+                // Whether the module is loaded is global, not specific to the namespace.
+                observed.paths.ports.get_or_insert_default();
+                observed
             })
         };
         [1, 2, 3].into_iter().map(observe).collect()
     }
 
-    /// Connects to the service again and again; returns which real servers answered, by their place in the pool.
-    pub(super) fn answers(&self, count: usize, open: bool) -> io::Result<Vec<usize>> {
-        self.answers_at(&vec![PORT; count], open)
+    /// Makes `count` connections to the service. Returns the pool index of the real server that answered each.
+    pub(super) fn connect_repeatedly(
+        &self,
+        count: usize,
+        keep_open: bool,
+    ) -> io::Result<Vec<usize>> {
+        self.connect_to_ports(&vec![SERVICE_PORT; count], keep_open)
     }
 
-    /// The same, of one port after another.
-    pub(super) fn answers_at(&self, ports: &[u16], open: bool) -> io::Result<Vec<usize>> {
-        let vip = self.way.vip();
-        let names = self.client(move || {
-            let mut kept = Vec::new();
+    /// Connects to each of `ports` in turn. Returns the pool index of the real server that answered each connection.
+    pub(super) fn connect_to_ports(
+        &self,
+        ports: &[u16],
+        keep_open: bool,
+    ) -> io::Result<Vec<usize>> {
+        let vip = self.variant.vip();
+        let names = self.run_on_client(move || {
+            let mut open_connections = Vec::new();
             let mut names = Vec::new();
             for port in ports {
-                let (name, connection) = ask(SocketAddr::new(vip, *port))?;
+                let (name, connection) = connect_and_read_name(SocketAddr::new(vip, *port))?;
                 names.push(name);
-                if open {
-                    kept.push(connection);
+                if keep_open {
+                    open_connections.push(connection);
                 }
             }
             Ok::<_, io::Error>(names)
@@ -439,78 +474,87 @@ impl Site {
         Ok(names
             .iter()
             .map(|name| {
-                let place = self.real_servers.iter().position(|&number| NAMES[number] == *name);
-                place.unwrap_or_else(|| panic!("{name} answered, which is no real server"))
+                let pool_index =
+                    self.real_servers.iter().position(|&number| MACHINE_NAMES[number] == *name);
+                pool_index.unwrap_or_else(|| panic!("{name} answered, which is no real server"))
             })
             .collect())
     }
 
     /// Opens a connection, and leaves it idle until the real server's kernel has answered a keepalive.
-    pub(super) fn idle(&self) -> io::Result<()> {
-        let (_, connection) = self.client(|| ask(SocketAddr::new(self.way.vip(), PORT)))?;
+    pub(super) fn idle_until_keepalive(&self) -> io::Result<()> {
+        let (_, connection) = self.run_on_client(|| {
+            connect_and_read_name(SocketAddr::new(self.variant.vip(), SERVICE_PORT))
+        })?;
         let second = Duration::from_secs(1);
         SockRef::from(&connection).set_tcp_keepalive(&TcpKeepalive::new().with_time(second))?;
         std::thread::sleep(second * 2);
         Ok(())
     }
 
-    /// Connects from the director to the VIP on each real server, past its own IPVS and its own VIP, as checks do.
+    /// Connects from the director to the VIP on each real server, as health checks do. This bypasses the director's own
+    /// IPVS and VIP.
     pub(super) fn probe_through_the_vip(&self) {
-        let (vip, forwarding) = (self.way.vip(), self.way.forwarding());
-        if forwarding == Forwarding::Nat || self.way.vip_ipv6 != self.way.real_ipv6 {
+        let (vip, forwarding) = (self.variant.vip(), self.variant.forwarding());
+        if forwarding == Forwarding::Nat || self.variant.vip_ipv6 != self.variant.real_ipv6 {
             return;
         }
         for number in self.real_servers {
-            let last = [9, 1, 11, 12][number];
-            let real_server = if self.way.real_ipv6 { v6(last) } else { v4(last) };
-            let name = inside(self.node(1), async |_| {
+            let last_octet = [9, 1, 11, 12][number];
+            let real_server = if self.variant.real_ipv6 { v6(last_octet) } else { v4(last_octet) };
+            let name = with_kernel(self.node(1), async |_| {
                 let passages = ProbeChannels::default();
-                let way = lvsmesh_core::health_probes::ForwardingPath { vip, forwarding };
-                let passage = passages.open(way, real_server).await.expect("it is a way");
+                let path = lvsmesh_core::health_probes::ForwardingPath { vip, forwarding };
+                let passage = passages.open(path, real_server).await.expect("it is a way");
                 let passage = passage.expect("the director is no real server");
-                let to = SocketAddr::new(vip, PORT);
+                let to = SocketAddr::new(vip, SERVICE_PORT);
                 let mut line = String::new();
-                let talk = async {
+                let exchange = async {
                     let stream = Stream::connect(passage, to, 1).await?;
                     tokio::io::BufReader::new(stream).read_line(&mut line).await
                 };
-                let patience = scaled(Duration::from_secs(5));
-                let said = tokio::time::timeout(patience, talk).await;
-                said.expect("it answers in time").expect("it answers");
+                let timeout = scaled(Duration::from_secs(5));
+                let result = tokio::time::timeout(timeout, exchange).await;
+                result.expect("it answers in time").expect("it answers");
                 line
             });
-            assert_eq!(name.trim_end(), NAMES[number], "{} through the VIP", self.way.name());
+            assert_eq!(
+                name.trim_end(),
+                MACHINE_NAMES[number],
+                "{} through the VIP",
+                self.variant.name()
+            );
         }
     }
 
-    /// What the machines' kernels counted: where packets went, and where they got lost.
-    pub(super) fn counters(&self) -> String {
+    /// Returns each machine's interface and IPv6 counters, to diagnose packet loss.
+    pub(super) fn packet_counters(&self) -> String {
         let mut text = String::new();
-        for (number, name) in NAMES.iter().enumerate() {
+        for (number, name) in MACHINE_NAMES.iter().enumerate() {
             let lines = self.node(number).namespace.run_inside(|| {
                 let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
                 let devices = read("dev").unwrap_or_default();
                 let snmp = read("snmp6").unwrap_or_default();
-                let counted = snmp.lines().filter(|line| !line.ends_with("\t0"));
-                devices.lines().skip(2).chain(counted).map(str::to_owned).collect::<Vec<_>>()
+                let nonzero = snmp.lines().filter(|line| !line.ends_with("\t0"));
+                devices.lines().skip(2).chain(nonzero).map(str::to_owned).collect::<Vec<_>>()
             });
             text += &format!("--- {name}\n{}\n", lines.join("\n"));
         }
         text
     }
 
-    fn client<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    fn run_on_client<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.node(0).namespace.run_inside(work)
     }
 }
 
-/// Answers ARP requests and neighbour solicitations for the VIPs on `eth0` of a machine, until it is dropped.
-struct Answering {
+/// Answers ARP requests and neighbour solicitations for the VIPs on a machine's `eth0` until dropped.
+struct Responder {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Answering {
+impl Responder {
     fn start(node: &Node, vips: [IpAddr; 2]) -> Self {
         let (mut v4, mut v6) = (vec![], vec![]);
         for vip in vips {
@@ -537,15 +581,16 @@ impl Answering {
             while !stopped.load(Ordering::Relaxed) {
                 while let Ok(Some(frame)) = arp.receive(&mut buffer) {
                     let mac = arp.hardware_address().expect("it has one").expect("of Ethernet");
-                    let asked = arp::Packet::decode(frame).expect("the kernel passes nothing else");
-                    if let Some(answer) = asked.answer(mac) {
+                    let request =
+                        arp::Packet::decode(frame).expect("the kernel passes nothing else");
+                    if let Some(answer) = request.answer(mac) {
                         arp.send(&answer).expect("eth0 is up");
                     }
                 }
                 while let Ok(Some(frame)) = ndp.receive(&mut buffer) {
                     let mac = ndp.hardware_address().expect("it has one").expect("of Ethernet");
-                    let asked = ndp::Solicitation::decode(frame).expect("a right one");
-                    ndp.send(&asked.answer(mac, true)).expect("eth0 is up");
+                    let request = ndp::Solicitation::decode(frame).expect("a right one");
+                    ndp.send(&request.answer(mac, true)).expect("eth0 is up");
                 }
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -554,7 +599,7 @@ impl Answering {
     }
 }
 
-impl Drop for Answering {
+impl Drop for Responder {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -563,17 +608,17 @@ impl Drop for Answering {
     }
 }
 
-fn id(number: usize) -> NodeId {
+fn node_id(number: usize) -> NodeId {
     NodeId(number as u64)
 }
 
-/// The addresses without those that the test itself has claimed.
-fn without_claims(observed: &Observed) -> BTreeSet<lvsmesh_core::plan::Address> {
+/// Returns the observed addresses, except those on `eth0`, where the test itself claims the VIPs.
+fn unclaimed_addresses(observed: &Observed) -> BTreeSet<lvsmesh_core::plan::Address> {
     observed.addresses.iter().filter(|address| address.interface != "eth0").cloned().collect()
 }
 
-/// Runs requests to a machine's kernel.
-fn inside<T: Send, F>(node: &Node, work: F) -> T
+/// Runs `work` with a kernel handle in the node's network namespace.
+fn with_kernel<T: Send, F>(node: &Node, work: F) -> T
 where
     F: AsyncFnOnce(&mut Linux) -> T + Send,
 {
@@ -589,22 +634,22 @@ where
     })
 }
 
-fn write(node: &Node, name: &str, value: i64) {
+fn write_sysctl(node: &Node, name: &str, value: i64) {
     node.namespace.run_inside(|| {
         std::fs::write(format!("/proc/sys/{name}"), value.to_string())
             .unwrap_or_else(|error| panic!("{name}: {error}"));
     });
 }
 
-/// Gives a machine an IPv6 address at once, without the wait for another one that might have it.
-fn enable_ipv6(node: &Node, last: u8) {
+/// Enables IPv6 and adds an address, without waiting for duplicate address detection.
+fn enable_ipv6(node: &Node, last_octet: u8) {
     for interface in ["all", "default", "eth0"] {
-        write(node, &format!("net/ipv6/conf/{interface}/accept_dad"), 0);
+        write_sysctl(node, &format!("net/ipv6/conf/{interface}/accept_dad"), 0);
     }
     for interface in ["default", "all", "lo", "eth0"] {
-        write(node, &format!("net/ipv6/conf/{interface}/disable_ipv6"), 0);
+        write_sysctl(node, &format!("net/ipv6/conf/{interface}/disable_ipv6"), 0);
     }
-    let address = v6(last);
+    let address = v6(last_octet);
     link::request(&node.namespace, "add an IPv6 address", async |handle| {
         use futures_util::TryStreamExt as _;
         let eth0 = handle.link().get().match_name("eth0".to_owned()).execute().try_next().await?;
@@ -613,14 +658,14 @@ fn enable_ipv6(node: &Node, last: u8) {
     });
 }
 
-/// Tells everybody who connects the machine's name, and keeps the connection until the other end closes it.
-fn serve(node: &Node, port: u16) {
+/// Starts a server that sends the machine's name on each connection, and keeps the connection until the peer closes it.
+fn start_identity_server(node: &Node, port: u16) {
     let listener = node
         .namespace
         .run_inside(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)))
         .unwrap_or_else(|error| panic!("listen on port {port} of {}: {error}", node.name));
     let name = node.name.clone();
-    // Ends with the test program: what it holds is a descriptor.
+    // The thread runs until the test process exits. It holds only a file descriptor.
     std::thread::spawn(move || {
         for connection in listener.incoming() {
             let Ok(mut connection) = connection else { return };
@@ -635,11 +680,11 @@ fn serve(node: &Node, port: u16) {
     });
 }
 
-/// The name of the machine that answered, and the connection.
-fn ask(to: SocketAddr) -> io::Result<(String, TcpStream)> {
-    let patience = scaled(Duration::from_secs(2));
-    let mut connection = TcpStream::connect_timeout(&to, patience)?;
-    connection.set_read_timeout(Some(patience))?;
+/// Connects to `to`. Returns the name of the machine that answered, and the connection.
+fn connect_and_read_name(to: SocketAddr) -> io::Result<(String, TcpStream)> {
+    let timeout = scaled(Duration::from_secs(2));
+    let mut connection = TcpStream::connect_timeout(&to, timeout)?;
+    connection.set_read_timeout(Some(timeout))?;
     let mut name = Vec::new();
     let mut byte = [0];
     loop {

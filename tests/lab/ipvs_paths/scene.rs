@@ -13,9 +13,9 @@ use lvsmesh_tests::{Fleet, Lab};
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
 
-const REMOTE: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
+const REMOTE_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
 
-const FUNCTIONS: &str = r#"cd /proc/sys/net/ipv4/conf
+const SHELL_FUNCTIONS: &str = r#"cd /proc/sys/net/ipv4/conf
 vip() { echo 1 >all/arp_ignore; echo 2 >all/arp_announce; ip address replace $VIP dev lo; }
 tunnel() { vip; ip link add t0 up type ipip local $SERVER; ip address add $VIP dev t0; }
 filter() { echo $1 >all/rp_filter; }
@@ -23,10 +23,12 @@ gateway() { ip route add $CLIENT via $VIP dev eth0 onlink; }
 drop() { h=$1; shift; nft "table ip t$PORT { chain c { type filter hook $h priority 0; $* drop; }; }"; }
 allow() { nft delete table ip t$PORT; }"#;
 
-/// A service's name, more of its keys, and lines that run on its real server, or on the machine before `: `.
+/// A test case: the service's name, its extra YAML keys, and a setup script. A script line runs on the service's real
+/// server, or on the machine named by a `MACHINE: ` prefix.
 ///
-/// Parts of the name: `v6`; `mark` (fwmark); `far` (the server is behind the router); `agent` or `director` (it is that
-/// node); `bound` (it listens on its own address only); `neighbor` (the client is in its subnet); `idle` (no clients).
+/// Substrings of the name select options: `v6`; `mark` (fwmark); `far` (the server is behind the router); `agent` or
+/// `director` (the server runs on that node); `bound` (it listens only on its own address); `neighbor` (the client is
+/// in its subnet); `idle` (no clients).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Case(pub(super) &'static str, pub(super) &'static str, pub(super) &'static str);
 
@@ -34,7 +36,7 @@ struct Service {
     case: Case,
     machine: String,
     server: IpAddr,
-    at: SocketAddr,
+    endpoint: SocketAddr,
 }
 
 impl Service {
@@ -45,32 +47,32 @@ impl Service {
             name if name.contains("far") => (format!("s{number}"), [10, 8, 0, number].into()),
             _ => (format!("s{number}"), [192, 168, 3, number].into()),
         };
-        let family = |it: Ipv4Addr| {
+        let to_family = |it: Ipv4Addr| {
             if case.0.contains("v6") { ipv6_address(it).into() } else { IpAddr::V4(it) }
         };
         Self {
             case: *case,
             machine,
-            server: family(server),
-            at: (family(VIP), 8000 + u16::from(number)).into(),
+            server: to_family(server),
+            endpoint: (to_family(VIP), 8000 + u16::from(number)).into(),
         }
     }
 
-    fn is(&self, part: &str) -> bool {
-        self.case.0.contains(part)
+    fn has_option(&self, option: &str) -> bool {
+        self.case.0.contains(option)
     }
 
-    fn run(&self, lab: &Lab, lines: &str) {
+    fn run_script(&self, lab: &Lab, script: &str) {
         let variables = format!(
-            "VIP={} PORT={} SERVER={} CLIENT={REMOTE}",
-            self.at.ip(),
-            self.at.port(),
+            "VIP={} PORT={} SERVER={} CLIENT={REMOTE_CLIENT}",
+            self.endpoint.ip(),
+            self.endpoint.port(),
             self.server
         );
         for (machine, line) in
-            lines.lines().map(|it| it.split_once(": ").unwrap_or((&self.machine, it)))
+            script.lines().map(|it| it.split_once(": ").unwrap_or((&self.machine, it)))
         {
-            lab.run_on(machine, &format!("{variables}\n{FUNCTIONS}\n{line}"));
+            lab.run_on(machine, &format!("{variables}\n{SHELL_FUNCTIONS}\n{line}"));
         }
     }
 
@@ -78,16 +80,16 @@ impl Service {
         let listener = lab
             .node(&self.machine)
             .namespace
-            .run_inside(|| TcpListener::bind((address, self.at.port())));
+            .run_inside(|| TcpListener::bind((address, self.endpoint.port())));
         let listener = listener.expect("the port is free");
         std::thread::spawn(move || listener.incoming().for_each(drop));
     }
 
-    /// Its pool, and itself.
+    /// Returns the YAML entries of the service's pool and of the service.
     fn yaml(&self) -> (String, String) {
         let (Case(name, keys, _), server, vip, port) =
-            (self.case, self.server, self.at.ip(), self.at.port());
-        let listen = if self.is("mark") {
+            (self.case, self.server, self.endpoint.ip(), self.endpoint.port());
+        let listen = if self.has_option("mark") {
             format!("fwmark: {port}, ports: [{port}]")
         } else {
             format!("port: {port}")
@@ -104,22 +106,23 @@ impl Service {
     }
 }
 
-pub(super) struct Scene {
+pub(super) struct PathTestbed {
     pub(super) fleet: Fleet,
     services: Vec<Service>,
 }
 
-fn network(services: &[Service]) -> Lab {
-    let own = (20..).zip(services).filter(|(_, it)| it.machine.starts_with('s'));
-    let own = own.map(|(number, it)| (it.machine.as_str(), Ipv4Addr::new(192, 168, 3, number)));
+fn build_lab(services: &[Service]) -> Lab {
+    let dedicated_servers = (20..).zip(services).filter(|(_, it)| it.machine.starts_with('s'));
+    let dedicated_servers = dedicated_servers
+        .map(|(number, it)| (it.machine.as_str(), Ipv4Addr::new(192, 168, 3, number)));
     let lab = Lab::dual_stack(&Vec::from_iter(
-        [LVS_1, LVS_2, RS_1, ROUTER, CLIENT].into_iter().chain(own),
+        [LVS_1, LVS_2, RS_1, ROUTER, CLIENT].into_iter().chain(dedicated_servers),
     ));
     for node in lab.nodes() {
         let routes = match node.name.as_str() {
-            "client" => format!("echo 2 >all/arp_announce; ip address add {REMOTE} dev lo"),
+            "client" => format!("echo 2 >all/arp_announce; ip address add {REMOTE_CLIENT} dev lo"),
             "router" => format!(
-                "echo 1 >all/forwarding; ip address add 10.8.0.254/24 dev eth0; ip route add {REMOTE} via {}",
+                "echo 1 >all/forwarding; ip address add 10.8.0.254/24 dev eth0; ip route add {REMOTE_CLIENT} via {}",
                 CLIENT.1
             ),
             _ => format!("ip route add default via {}", ROUTER.1),
@@ -132,32 +135,32 @@ fn network(services: &[Service]) -> Lab {
         );
     }
     for service in services {
-        if service.is("far") {
-            service.run(
+        if service.has_option("far") {
+            service.run_script(
                 &lab,
                 "ip -4 address flush eth0; ip address add $SERVER/24 dev eth0; \
                  ip route replace default via 10.8.0.254",
             );
         }
-        service.run(&lab, service.case.2);
+        service.run_script(&lab, service.case.2);
         service.listen(
             &lab,
-            if service.is("bound") { service.server } else { Ipv6Addr::UNSPECIFIED.into() },
+            if service.has_option("bound") { service.server } else { Ipv6Addr::UNSPECIFIED.into() },
         );
     }
     lab
 }
 
-impl Scene {
+impl PathTestbed {
     pub(super) fn start(cases: &[Case]) -> Self {
         Lab::require_ipvs();
         let services: Vec<Service> = (20..).zip(cases).map(Service::new).collect();
-        let fleet = Fleet::start_on(network(&services), &Options::default());
-        let (pools, listed): (String, String) = services.iter().map(Service::yaml).unzip();
+        let fleet = Fleet::start_on(build_lab(&services), &Options::default());
+        let (pools, service_entries): (String, String) = services.iter().map(Service::yaml).unzip();
         let document = format!(
             "fleet: {{ name: {FLEET} }}\nvips:\n\
              - {{ name: web, addresses: [{VIP}, '{}'], interface: eth0, vrrp: {{ vrid: 51, version: 3 }} }}\n\
-             pools:\n{pools}services:\n{listed}",
+             pools:\n{pools}services:\n{service_entries}",
             ipv6_address(VIP)
         );
         let _applied = fleet.ctl.apply(&document, &["--yes", "--wait", "ready"]).expect_success();
@@ -169,42 +172,45 @@ impl Scene {
         self.fleet.ctl.run(&Vec::from_iter(command.split(' ')))
     }
 
-    pub(super) fn repair(&self, case: Case, lines: &str) {
+    pub(super) fn repair(&self, case: Case, script: &str) {
         for service in self.services.iter().filter(|it| it.case == case) {
-            service.run(&self.fleet.lab, lines);
-            if service.is("bound") {
-                service.listen(&self.fleet.lab, service.at.ip());
+            service.run_script(&self.fleet.lab, script);
+            if service.has_option("bound") {
+                service.listen(&self.fleet.lab, service.endpoint.ip());
             }
         }
     }
 
-    /// Opens `count` connections, and closes all but the one that it returns.
+    /// Opens `count` connections, closes all but the last, and returns that one.
     pub(super) fn connect(&self, case: Case, count: usize) -> TcpStream {
         let service = self.services.iter().find(|it| it.case == case).expect("a known case");
-        let connect = || TcpStream::connect(service.at).expect("the service accepts");
+        let connect = || TcpStream::connect(service.endpoint).expect("the service accepts");
         self.fleet.client().namespace.run_inside(|| {
             (1..count).for_each(|_| drop(connect()));
             connect()
         })
     }
 
-    /// Connects to each service once. Returns those that have not accepted after two seconds.
-    pub(super) fn failing_clients(&self) -> BTreeSet<String> {
+    /// Connects once to each service that has clients. Returns the services that have not accepted after two seconds.
+    pub(super) fn unreachable_services(&self) -> BTreeSet<String> {
         let connect = |service: &Service| {
-            let socket =
-                Socket::new(Domain::for_address(service.at), Type::STREAM.nonblocking(), None)
-                    .expect("a socket");
-            if service.at.is_ipv4() && !service.is("neighbor") {
+            let socket = Socket::new(
+                Domain::for_address(service.endpoint),
+                Type::STREAM.nonblocking(),
+                None,
+            )
+            .expect("a socket");
+            if service.endpoint.is_ipv4() && !service.has_option("neighbor") {
                 socket
-                    .bind(&SocketAddr::from((REMOTE, 0)).into())
+                    .bind(&SocketAddr::from((REMOTE_CLIENT, 0)).into())
                     .expect("the client has that address");
             }
-            let _in_progress = socket.connect(&service.at.into());
+            let _in_progress = socket.connect(&service.endpoint.into());
             (service.case.0.to_owned(), socket)
         };
-        let used = self.services.iter().filter(|it| !it.is("idle"));
+        let active_services = self.services.iter().filter(|it| !it.has_option("idle"));
         let sockets: Vec<_> =
-            self.fleet.client().namespace.run_inside(|| used.map(connect).collect());
+            self.fleet.client().namespace.run_inside(|| active_services.map(connect).collect());
         std::thread::sleep(Duration::from_secs(2));
         sockets
             .into_iter()
@@ -213,8 +219,8 @@ impl Scene {
             .collect()
     }
 
-    /// The services with another verdict than `serving`.
-    pub(super) fn not_serving(&self) -> BTreeSet<String> {
+    /// Returns the services whose verdict is not `serving`.
+    pub(super) fn services_not_serving(&self) -> BTreeSet<String> {
         let status: Value =
             serde_json::from_str(&self.lvsctl("status -o json").out).expect("a status");
         let services = status["services"].as_array().expect("services").iter();

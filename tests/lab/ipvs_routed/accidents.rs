@@ -1,4 +1,4 @@
-//! What fails on one director moves its traffic; what fails on all of them moves nothing.
+//! A failure on one director moves its traffic to the others. A failure on all directors moves no traffic.
 
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
@@ -8,43 +8,46 @@ use lvsmesh_tests::routed::{CLIENT, RoutedFleet, SERVICE, VIP, director, documen
 use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
 
-use super::{ALL, SOON, equal, lvsctl, open, start, weighs};
+use super::{
+    ALL_DIRECTORS, TIMEOUT, equal_weights, lvsctl, open_connections, start_routed_fleet,
+    wait_for_weight,
+};
 
 const CHECK: &str = ", check: { kind: tcp, interval: 1s }";
 
-/// New connections are served, and the router has a route, until no director is ready any more.
-fn serves_until_all_are_spare(fleet: &RoutedFleet) {
-    eventually("no director is ready", SOON, || {
+/// Waits until no director is ready, asserting meanwhile that the router has a route and new connections are served.
+fn assert_served_until_all_spare(fleet: &RoutedFleet) {
+    eventually("no director is ready", TIMEOUT, || {
         assert!(!fleet.network.next_hops(VIP).is_empty(), "the route went");
-        open(fleet, 5);
+        open_connections(fleet, 5);
         (!fleet.network.router.birdc("show route all").contains("BGP.med: 100")).then_some(())
     });
     fleet.network.wait_for_next_hops(&[1, 2, 3]);
-    open(fleet, 30);
+    open_connections(fleet, 30);
 }
 
 #[test]
-fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
-    let mut fleet = start(3, "[track.file.well]\npath = \"NAME/well\"\n");
-    let write = |fleet: &RoutedFleet, names: &[&str], value: &str| {
+fn route_survives_loss_of_all_agents_of_quorum_or_of_a_tracked_file() {
+    let mut fleet = start_routed_fleet(3, "[track.file.well]\npath = \"NAME/well\"\n");
+    let write_tracked_file = |fleet: &RoutedFleet, names: &[&str], value: &str| {
         names.iter().for_each(|name| {
             std::fs::write(fleet.network.lab.directory(name).join("well"), value).unwrap();
         });
     };
-    write(&fleet, &ALL, "0");
-    fleet.apply(&document("", "", CHECK, equal(3)));
+    write_tracked_file(&fleet, &ALL_DIRECTORS, "0");
+    fleet.apply(&document("", "", CHECK, equal_weights(3)));
     fleet.wait_until_ready();
-    let (mut connections, servers) = open(&fleet, 60);
+    let (mut connections, servers) = open_connections(&fleet, 60);
 
-    write(&fleet, &["lvs-2"], "1");
+    write_tracked_file(&fleet, &["lvs-2"], "1");
     fleet.network.wait_for_next_hops(&[1, 3]);
-    write(&fleet, &["lvs-3"], "1");
+    write_tracked_file(&fleet, &["lvs-3"], "1");
     fleet.wait_for_director_states(&["ready", "spare", "spare"]);
     let stop = fleet.ctl.run(&["node", "can-stop", "lvs-1"]);
     assert!(stop.code == 3 && stop.out.contains("of VIP group web is ready"), "{stop:?}");
-    write(&fleet, &ALL, "1");
-    serves_until_all_are_spare(&fleet);
-    write(&fleet, &ALL, "0");
+    write_tracked_file(&fleet, &ALL_DIRECTORS, "1");
+    assert_served_until_all_spare(&fleet);
+    write_tracked_file(&fleet, &ALL_DIRECTORS, "0");
     fleet.wait_until_ready();
 
     fleet.network.isolate_agent("lvs-3");
@@ -58,40 +61,41 @@ fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
     assert_eq!(connections.count_survivors(&servers), 60, "with a stopped agent");
     fleet.agent(3).stop_with(Signal::SIGKILL);
     fleet.agent(2).stop_with(Signal::SIGKILL);
-    serves_until_all_are_spare(&fleet);
+    assert_served_until_all_spare(&fleet);
     assert_eq!(connections.count_survivors(&servers), 60, "without a majority");
 
-    // Without the log, the last agent goes by its own checks, and keeps the real server's place in the hash.
+    // Without the log, the last agent uses its own health checks and keeps the real server's position in the hash
+    // table.
     fleet.network.lab.cut_off("rs-2");
-    weighs(&fleet, &["lvs-1"], 2, 0);
+    wait_for_weight(&fleet, &["lvs-1"], 2, 0);
     fleet.network.lab.reconnect("rs-2");
-    weighs(&fleet, &["lvs-1"], 2, 1);
+    wait_for_weight(&fleet, &["lvs-1"], 2, 1);
 
     fleet.agent(1).stop_with(Signal::SIGKILL);
     pace::assert_no_fault_for("the route stays", Duration::from_secs(7), || {
         (fleet.network.next_hops(VIP).len() != 3).then(|| "a next hop went".to_owned())
     });
-    open(&fleet, 30);
+    open_connections(&fleet, 30);
     (1..=3).for_each(|number| fleet.agent(number).start());
     fleet.wait_until_ready();
     assert_eq!(connections.count_survivors(&servers), 60, "after everything");
 }
 
 #[test]
-fn a_leader_that_is_cut_off_from_the_real_servers_withdraws_and_removes_none() {
-    let fleet = start(2, "");
-    fleet.apply(&document("", "", CHECK, equal(2)));
+fn leader_cut_off_from_real_servers_withdraws_route_and_keeps_the_pool() {
+    let fleet = start_routed_fleet(2, "");
+    fleet.apply(&document("", "", CHECK, equal_weights(2)));
     fleet.wait_until_ready();
     lvsctl(&fleet, "failover --to lvs-1");
-    let (mut connections, servers) = open(&fleet, 60);
+    let (mut connections, servers) = open_connections(&fleet, 60);
     let (first, second) = (real_server(1).1, real_server(2).1);
     fleet.network.lab.run_on("lvs-1", &format!("nft 'add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; add rule ip cut in ip saddr {{ {first}, {second} }} drop'"));
-    eventually("the leader has no traffic", SOON, || {
+    eventually("the leader has no traffic", TIMEOUT, || {
         assert_eq!(connections.count_survivors(&servers), 60);
         (fleet.network.next_hops(VIP).len() == 2).then_some(())
     });
     fleet.network.wait_for_next_hops(&[2, 3]);
-    open(&fleet, 30);
+    open_connections(&fleet, 30);
     let status = fleet.ctl.run(&["status"]);
     assert!(
         status.code == 3 && status.out.contains("does not reach 2 of 2 real servers of pool web"),
@@ -100,15 +104,15 @@ fn a_leader_that_is_cut_off_from_the_real_servers_withdraws_and_removes_none() {
 
     // A real server that no director reaches is still removed.
     fleet.network.lab.cut_off("rs-2");
-    eventually("rs-2 is removed", SOON, || {
+    eventually("rs-2 is removed", TIMEOUT, || {
         (!fleet.network.shell_output("lvs-3", "ipvsadm -Sn").contains(&second.to_string()))
             .then_some(())
     });
-    weighs(&fleet, &["lvs-2", "lvs-3"], 1, 1);
-    weighs(&fleet, &["lvs-1"], 1, 0);
+    wait_for_weight(&fleet, &["lvs-2", "lvs-3"], 1, 1);
+    wait_for_weight(&fleet, &["lvs-1"], 1, 0);
 
     fleet.network.lab.reconnect("rs-2");
-    eventually("rs-2 is back", SOON, || {
+    eventually("rs-2 is back", TIMEOUT, || {
         fleet
             .network
             .shell_output("lvs-3", "ipvsadm -Sn")
@@ -121,7 +125,7 @@ fn a_leader_that_is_cut_off_from_the_real_servers_withdraws_and_removes_none() {
 }
 
 /// Cuts lvs-2 off from a real server as a broken VLAN would: neither probes nor forwarded packets arrive.
-fn cut(fleet: &RoutedFleet, number: u8) {
+fn cut_lvs_2_from_server(fleet: &RoutedFleet, number: u8) {
     let address = real_server(number).1;
     fleet.network.lab.run_on(
         "lvs-2",
@@ -130,47 +134,47 @@ fn cut(fleet: &RoutedFleet, number: u8) {
 }
 
 #[test]
-fn a_lost_quorum_sends_no_traffic_to_a_director_that_reaches_no_real_server() {
-    let mut fleet = start(1, "");
-    fleet.apply(&document("", "", CHECK, equal(1)));
+fn director_without_reachable_servers_gets_no_traffic_after_quorum_loss() {
+    let mut fleet = start_routed_fleet(1, "");
+    fleet.apply(&document("", "", CHECK, equal_weights(1)));
     fleet.wait_until_ready();
-    cut(&fleet, 1);
+    cut_lvs_2_from_server(&fleet, 1);
     fleet.network.wait_for_next_hops(&[1, 3]);
     for number in [1, 3] {
         fleet.agent(number).stop_with(Signal::SIGKILL);
     }
     pace::assert_no_fault_for("clients are served", Duration::from_secs(30), || {
-        open(&fleet, 5);
+        open_connections(&fleet, 5);
         Some(fleet.network.next_hops(VIP).join(" ")).filter(|hops| hops.contains("lvs-2"))
     });
     fleet.network.lab.run_on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
     fleet.network.wait_for_next_hops(&[1, 2, 3]);
-    open(&fleet, 30);
+    open_connections(&fleet, 30);
 }
 
 #[test]
-fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
-    let mut fleet = start(3, "");
-    fleet.apply(&document("", "", CHECK, equal(3)));
+fn director_sets_weight_0_for_servers_that_only_it_cannot_reach() {
+    let mut fleet = start_routed_fleet(3, "");
+    fleet.apply(&document("", "", CHECK, equal_weights(3)));
     fleet.wait_until_ready();
-    cut(&fleet, 1);
-    weighs(&fleet, &["lvs-2"], 1, 0);
-    weighs(&fleet, &["lvs-1", "lvs-3"], 1, 1);
+    cut_lvs_2_from_server(&fleet, 1);
+    wait_for_weight(&fleet, &["lvs-2"], 1, 0);
+    wait_for_weight(&fleet, &["lvs-1", "lvs-3"], 1, 1);
     fleet.network.wait_for_next_hops(&[1, 2, 3]);
-    open(&fleet, 120);
-    eventually("status names the director", SOON, || {
+    open_connections(&fleet, 120);
+    eventually("status names the director", TIMEOUT, || {
         let status = fleet.ctl.run(&["status"]).out;
         status.contains("director lvs-2 does not reach 1 of 3 real servers").then_some(())
     });
 
     fleet.agent(2).restart();
     pace::assert_no_fault_for("a restart keeps the weight at 0", Duration::from_secs(8), || {
-        open(&fleet, 10);
+        open_connections(&fleet, 10);
         Some(fleet.network.shell_output("lvs-2", "ipvsadm -Sn"))
             .filter(|table| !table.contains("-w 0"))
     });
 
-    cut(&fleet, 2);
+    cut_lvs_2_from_server(&fleet, 2);
     fleet.network.wait_for_next_hops(&[1, 3]);
     fleet.agent(2).stop_with(Signal::SIGKILL);
     fleet.agent(2).start();
@@ -180,21 +184,21 @@ fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
 
     fleet.network.lab.run_on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
     fleet.wait_until_ready();
-    weighs(&fleet, &ALL, 1, 1);
+    wait_for_weight(&fleet, &ALL_DIRECTORS, 1, 1);
 }
 
 #[test]
-fn a_drain_loses_nothing_and_outlasts_a_reboot_and_unserved_addresses_are_withdrawn() {
-    let mut fleet = start(2, "");
-    fleet.apply(&document("", ", routed: { unserved: withdraw }", CHECK, equal(2)));
+fn director_drain_is_lossless_survives_reboot_and_unserved_vip_is_withdrawn() {
+    let mut fleet = start_routed_fleet(2, "");
+    fleet.apply(&document("", ", routed: { unserved: withdraw }", CHECK, equal_weights(2)));
     fleet.wait_until_ready();
-    let (mut connections, servers) = open(&fleet, 90);
+    let (mut connections, servers) = open_connections(&fleet, 90);
     let mut drain = fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait"]);
-    let ended = eventually("the drain ends", SOON, || {
+    let exit_status = eventually("the drain ends", TIMEOUT, || {
         assert_eq!(connections.count_survivors(&servers), 90);
         drain.try_wait()
     });
-    assert!(ended.success(), "{}", drain.output());
+    assert!(exit_status.success(), "{}", drain.output());
     let top = lvsctl(&fleet, "top --once");
     assert!(top.contains("! withdrawn") && top.contains("▲ announces"), "{top}");
     let packets = fleet.network.forwarded_packets("lvs-2", VIP);
@@ -221,65 +225,69 @@ fn a_drain_loses_nothing_and_outlasts_a_reboot_and_unserved_addresses_are_withdr
     fleet.network.wait_for_next_hops(&[]);
     fleet.network.lab.reconnect("rs-1");
     fleet.network.wait_for_next_hops(&[1, 2, 3]);
-    open(&fleet, 30);
+    open_connections(&fleet, 30);
 }
 
 #[test]
 fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
-    let fleet = start(2, "");
-    fleet.apply(&document("", "", "", equal(2)));
+    let fleet = start_routed_fleet(2, "");
+    fleet.apply(&document("", "", "", equal_weights(2)));
     fleet.wait_until_ready();
     // Like a router that ignores the withdrawal.
     fleet.network.lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
-    let times_out = |reason: &str| {
+    let assert_drain_times_out = |reason: &str| {
         let mut drain =
             fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait", "--deadline", "12s"]);
-        let ended = eventually("the drain ends", SOON, || {
-            open(&fleet, 1);
+        let exit_status = eventually("the drain ends", TIMEOUT, || {
+            open_connections(&fleet, 1);
             drain.try_wait()
         });
-        assert!(ended.code() == Some(8) && drain.output().contains(reason), "{}", drain.output());
+        assert!(
+            exit_status.code() == Some(8) && drain.output().contains(reason),
+            "{}",
+            drain.output()
+        );
     };
-    let estimation = |value: u8| {
+    let set_run_estimation = |value: u8| {
         fleet
             .network
             .lab
             .run_on("lvs-2", &format!("echo {value} >/proc/sys/net/ipv4/vs/run_estimation"));
     };
-    times_out("it still gets packets");
+    assert_drain_times_out("it still gets packets");
     // The router may have no other route.
     assert!(
         fleet.network.shell_output("lvs-2", "ip address show lvs-spare").contains(&VIP.to_string())
     );
-    estimation(0);
-    times_out("`run_estimation` is 0");
-    estimation(1);
+    set_run_estimation(0);
+    assert_drain_times_out("`run_estimation` is 0");
+    set_run_estimation(1);
     lvsctl(&fleet, "drain --director lvs-2 --wait --deadline 1m");
 }
 
 #[test]
-fn the_route_stays_when_a_track_script_fails_everywhere_or_all_ready_agents_are_killed() {
+fn route_survives_track_script_failing_everywhere_and_killed_agents() {
     let script = r#"commands.well = ["/usr/bin/test", "!", "-e", "NAME/../broken"]"#;
-    let mut fleet = start(2, &format!("[track]\nuser = \"root\"\n{script}\n"));
-    fleet.apply(&document("", "", CHECK, equal(2)));
+    let mut fleet = start_routed_fleet(2, &format!("[track]\nuser = \"root\"\n{script}\n"));
+    fleet.apply(&document("", "", CHECK, equal_weights(2)));
     fleet.wait_until_ready();
-    let (mut connections, servers) = open(&fleet, 60);
+    let (mut connections, servers) = open_connections(&fleet, 60);
     let marker = fleet.network.lab.root().join("broken");
     std::fs::write(&marker, "").unwrap();
-    serves_until_all_are_spare(&fleet);
+    assert_served_until_all_spare(&fleet);
     std::fs::remove_file(&marker).unwrap();
     fleet.wait_until_ready();
 
     for number in 1..=3 {
         fleet.agent(number).stop_with(Signal::SIGKILL);
     }
-    serves_until_all_are_spare(&fleet);
+    assert_served_until_all_spare(&fleet);
     assert_eq!(connections.count_survivors(&servers), 60);
 }
 
 #[test]
 fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
-    let mut fleet = start(2, "");
+    let mut fleet = start_routed_fleet(2, "");
     let disks = [1, 2, 3].map(|number| {
         let agent = fleet.agent(number);
         agent.stop_with(Signal::SIGTERM);
@@ -289,7 +297,7 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
         agent.start();
         disk
     });
-    let plain = document("", "", CHECK, equal(2));
+    let plain = document("", "", CHECK, equal_weights(2));
     fleet.apply(&plain);
     fleet.wait_until_ready();
     disks.iter().for_each(SmallDisk::fill);
@@ -302,48 +310,48 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
         fleet.ctl.apply(&plain.replace("pools:\n", &pools), &["--yes"]).code != 0
     };
     assert!((1..=100).any(is_refused));
-    serves_until_all_are_spare(&fleet);
+    assert_served_until_all_spare(&fleet);
 
     fleet.network.lab.cut_off("rs-2");
-    weighs(&fleet, &ALL, 2, 0);
-    open(&fleet, 60);
+    wait_for_weight(&fleet, &ALL_DIRECTORS, 2, 0);
+    open_connections(&fleet, 60);
     fleet.network.lab.reconnect("rs-2");
     disks.iter().for_each(|disk| disk.resize(64 << 10));
     fleet.wait_until_ready();
-    weighs(&fleet, &ALL, 2, 1);
+    wait_for_weight(&fleet, &ALL_DIRECTORS, 2, 1);
 }
 
 #[test]
 fn clients_are_served_through_restarts_of_each_agent_and_of_bird() {
-    let mut fleet = start(2, "");
-    fleet.apply(&document("", "", CHECK, equal(2)));
+    let mut fleet = start_routed_fleet(2, "");
+    fleet.apply(&document("", "", CHECK, equal_weights(2)));
     fleet.wait_until_ready();
-    let (mut connections, servers) = open(&fleet, 30);
-    let mut served = |fleet: &RoutedFleet| {
+    let (mut connections, servers) = open_connections(&fleet, 30);
+    let mut assert_served = |fleet: &RoutedFleet| {
         assert_eq!(connections.count_survivors(&servers), 30);
-        open(fleet, 10);
+        open_connections(fleet, 10);
     };
-    for (number, name) in (1..).zip(ALL) {
+    for (number, name) in (1..).zip(ALL_DIRECTORS) {
         fleet.agent(number).stop_with(Signal::SIGTERM);
-        served(&fleet);
+        assert_served(&fleet);
         fleet.agent(number).start();
-        served(&fleet);
+        assert_served(&fleet);
         fleet.network.stop_daemon(name);
-        served(&fleet);
+        assert_served(&fleet);
         fleet.network.start_daemon(name);
         fleet.wait_until_ready();
-        served(&fleet);
+        assert_served(&fleet);
     }
 }
 
 #[test]
 fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
-    let fleet = start(1, "");
+    let fleet = start_routed_fleet(1, "");
     let sync = ", ipvs: { sync: { interface: eth0, id: 7 }, sysctls: { profile: recommended } }";
-    fleet.apply(&document(sync, "", "", equal(1)));
+    fleet.apply(&document(sync, "", "", equal_weights(1)));
     fleet.wait_until_ready();
     fleet.network.lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(1).1));
-    let mut served = vec![open(&fleet, 1)];
+    let mut connections = vec![open_connections(&fleet, 1)];
     assert!(!lvsctl(&fleet, "probe http").contains("unknown"));
     fleet.network.lab.run_on(
         "lvs-3",
@@ -356,8 +364,8 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
         "{probe:?}"
     );
     for command in ["status", "events"] {
-        eventually(command, 3 * SOON, || {
-            served.push(open(&fleet, 1));
+        eventually(command, 3 * TIMEOUT, || {
+            connections.push(open_connections(&fleet, 1));
             std::thread::sleep(Duration::from_secs(1));
             lvsctl(&fleet, command).contains("via lvs-3, probes fail").then_some(())
         });
@@ -368,18 +376,18 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
 
 #[test]
 fn failing_clients_of_a_drained_director_are_reported() {
-    let fleet = start(1, "");
-    fleet.apply(&document("", "", "", equal(1)));
+    let fleet = start_routed_fleet(1, "");
+    fleet.apply(&document("", "", "", equal_weights(1)));
     fleet.wait_until_ready();
     // Like a router that accepts no other route.
     fleet.network.lab.run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
-    open(&fleet, 1);
+    open_connections(&fleet, 1);
     lvsctl(&fleet, "drain --director lvs-2");
     fleet.network.lab.run_on(
         "rs-1",
         "nft 'table ip t { chain c { type filter hook input priority 0; tcp dport 80 drop; }; }'",
     );
-    let status = eventually("status reports the clients", SOON, || {
+    let status = eventually("status reports the clients", TIMEOUT, || {
         let connect = || TcpStream::connect_timeout(&SERVICE, Duration::from_millis(500));
         assert!(fleet.network.client().namespace.run_inside(connect).is_err());
         let status = fleet.ctl.run(&["status"]);
@@ -389,19 +397,19 @@ fn failing_clients_of_a_drained_director_are_reported() {
 }
 
 #[test]
-fn steady_udp_flows_leave_a_dead_server() {
-    let fleet = start(2, "");
+fn long_lived_udp_flows_move_off_a_dead_server() {
+    let fleet = start_routed_fleet(2, "");
     let udp = format!(
         "- {{ name: udp, vip: web, addresses: [{VIP}], port: 80, protocol: udp, pool: web }}\n"
     );
     let sync = ", ipvs: { sync: { interface: eth0, id: 1 } }";
-    fleet.apply(&(document(sync, ", routed: { warm_up: 1s }", CHECK, equal(2)) + &udp));
+    fleet.apply(&(document(sync, ", routed: { warm_up: 1s }", CHECK, equal_weights(2)) + &udp));
     fleet.wait_until_ready();
     let bind =
         |_| UdpSocket::bind("0.0.0.0:0").inspect(|it| it.set_nonblocking(true).unwrap()).unwrap();
     let flows: [UdpSocket; 160] =
         fleet.network.client().namespace.run_inside(|| std::array::from_fn(bind));
-    let answers = || {
+    let server_per_flow = || {
         flows.iter().for_each(|flow| _ = flow.send_to(b"?", SERVICE).unwrap());
         std::thread::sleep(Duration::from_secs(1));
         flows.each_ref().map(|flow| {
@@ -410,14 +418,17 @@ fn steady_udp_flows_leave_a_dead_server() {
             server[0]
         })
     };
-    let before = eventually("all flows are answered", SOON, || {
-        Some(answers()).filter(|it| !it.contains(&0))
+    let before = eventually("all flows are answered", TIMEOUT, || {
+        Some(server_per_flow()).filter(|it| !it.contains(&0))
     });
     assert!(before.contains(&22));
     fleet.network.lab.cut_off("rs-2");
-    eventually("all flows use rs-1", SOON, || {
-        let now = answers();
-        assert!(before.iter().zip(now).all(|(before, now)| *before == 22 || now == 21), "{now:?}");
-        (now == [21; 160]).then_some(())
+    eventually("all flows use rs-1", TIMEOUT, || {
+        let current = server_per_flow();
+        assert!(
+            before.iter().zip(current).all(|(before, current)| *before == 22 || current == 21),
+            "{current:?}"
+        );
+        (current == [21; 160]).then_some(())
     });
 }

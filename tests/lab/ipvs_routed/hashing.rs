@@ -7,26 +7,29 @@ use std::time::Duration;
 use lvsmesh_tests::routed::{CLIENT, RoutedFleet, SERVICE, VIP, director, document, real_server};
 use lvsmesh_tests::{eventually, pace, scaled};
 
-use super::{ALL, SOON, equal, lvsctl, open, start, weighs};
+use super::{
+    ALL_DIRECTORS, TIMEOUT, equal_weights, lvsctl, open_connections, start_routed_fleet,
+    wait_for_weight,
+};
 
-/// Three ready directors whose order of real servers differs from that of a new table.
-fn fleet_with_history() -> RoutedFleet {
-    let fleet = start(20, "");
+/// Starts three ready directors whose real server order differs from that of a freshly built table.
+fn fleet_with_reordered_servers() -> RoutedFleet {
+    let fleet = start_routed_fleet(20, "");
     let weighted = |count| (1..=count).map(|number| (number, 10 + u32::from(number) * 7 % 31));
     fleet.apply(&document("", "", "", weighted(20).skip(8)));
     fleet.apply(&document("", "", "", weighted(20)));
     lvsctl(&fleet, &format!("drain {}", real_server(5).1));
-    weighs(&fleet, &ALL, 5, 0);
+    wait_for_weight(&fleet, &ALL_DIRECTORS, 5, 0);
     fleet.wait_until_ready();
     fleet
 }
 
 #[test]
-fn connections_survive_a_death_and_a_return_without_sync() {
-    let mut fleet = fleet_with_history();
-    let (mut connections, servers) = open(&fleet, 300);
-    for name in ALL {
-        eventually(&format!("{name} carries traffic"), SOON, || {
+fn connections_survive_director_failure_and_return_without_sync() {
+    let mut fleet = fleet_with_reordered_servers();
+    let (mut connections, servers) = open_connections(&fleet, 300);
+    for name in ALL_DIRECTORS {
+        eventually(&format!("{name} carries traffic"), TIMEOUT, || {
             (fleet.network.forwarded_packets(name, VIP) > 0).then_some(())
         });
     }
@@ -35,7 +38,7 @@ fn connections_survive_a_death_and_a_return_without_sync() {
     fleet.network.wait_for_next_hops(&[2, 3]);
     assert_eq!(connections.count_survivors(&servers), 300, "after the death");
     fleet.power_on(1);
-    eventually("it has a route, and had its table before", SOON, || {
+    eventually("it has a route, and had its table before", TIMEOUT, || {
         let routed = fleet
             .network
             .shell_output("lvs-1", "ip address show up")
@@ -50,9 +53,9 @@ fn connections_survive_a_death_and_a_return_without_sync() {
 }
 
 #[test]
-fn a_rebooted_director_is_not_followed_while_the_log_still_lists_it_as_ready() {
-    let mut fleet = fleet_with_history();
-    // Afterwards lvs-1 has been ready longest.
+fn server_order_of_rebooted_director_is_ignored_while_log_lists_it_ready() {
+    let mut fleet = fleet_with_reordered_servers();
+    // Makes lvs-1 the director that has been ready longest.
     for name in ["lvs-2", "lvs-3"] {
         lvsctl(&fleet, &format!("drain --director {name}"));
     }
@@ -61,13 +64,13 @@ fn a_rebooted_director_is_not_followed_while_the_log_still_lists_it_as_ready() {
         lvsctl(&fleet, &format!("undrain --director {name}"));
     }
     fleet.wait_until_ready();
-    let (mut connections, servers) = open(&fleet, 300);
-    let order = |fleet: &RoutedFleet, name: &str| {
+    let (mut connections, servers) = open_connections(&fleet, 300);
+    let server_order = |fleet: &RoutedFleet, name: &str| {
         fleet.network.shell_output(name, "awk '/Route/ { print $2 }' /proc/net/ip_vs")
     };
-    let in_use = order(&fleet, "lvs-3");
+    let order_in_use = server_order(&fleet, "lvs-3");
 
-    // lvs-1 answers calls but cannot make any, so there is no quorum and the log stays as it is.
+    // lvs-1 accepts gRPC connections but cannot open any, so there is no quorum and the log does not change.
     fleet.power_off(2);
     fleet.power_off(1);
     fleet.network.lab.run_on(
@@ -75,13 +78,13 @@ fn a_rebooted_director_is_not_followed_while_the_log_still_lists_it_as_ready() {
         "nft 'add table ip cut; add chain ip cut out { type filter hook output priority 0; }; add rule ip cut out tcp dport 7400 drop'",
     );
     fleet.power_on(1);
-    weighs(&fleet, &["lvs-1"], 5, 0);
-    assert_ne!(order(&fleet, "lvs-1"), in_use);
+    wait_for_weight(&fleet, &["lvs-1"], 5, 0);
+    assert_ne!(server_order(&fleet, "lvs-1"), order_in_use);
     pace::assert_no_fault_for("lvs-3 keeps its order", Duration::from_secs(30), || {
-        Some(order(&fleet, "lvs-3")).filter(|now| *now != in_use)
+        Some(server_order(&fleet, "lvs-3")).filter(|current| *current != order_in_use)
     });
 
-    // With the quorum back, none is ready at first.
+    // When the quorum returns, no director is ready at first.
     fleet.network.reconnect_agent("lvs-1");
     fleet.power_on(2);
     fleet.wait_until_ready();
@@ -89,76 +92,76 @@ fn a_rebooted_director_is_not_followed_while_the_log_still_lists_it_as_ready() {
 }
 
 #[test]
-fn with_sync_they_also_survive_a_pool_change() {
-    let mut fleet = start(7, "");
+fn synced_connections_survive_pool_change_and_director_reboot() {
+    let mut fleet = start_routed_fleet(7, "");
     let settings =
         ", ipvs: { sync: { interface: eth0, id: 7 }, sysctls: { profile: recommended } }";
-    fleet.apply(&document(settings, "", "", equal(6)));
+    fleet.apply(&document(settings, "", "", equal_weights(6)));
     fleet.wait_until_ready();
-    let (mut connections, servers) = open(&fleet, 300);
+    let (mut connections, servers) = open_connections(&fleet, 300);
     // The kernel sends a sync message that is not full only after 2 to 3 s.
-    eventually("every director knows every connection", SOON, || {
-        let known = ALL.map(|name| {
+    eventually("every director knows every connection", TIMEOUT, || {
+        let counts = ALL_DIRECTORS.map(|name| {
             fleet
                 .network
                 .shell_output(name, "cat /proc/net/ip_vs_conn")
                 .matches("ESTABLISHED")
                 .count()
         });
-        println!("connections on each director: {known:?}");
-        (known == [300; 3]).then_some(())
+        println!("connections on each director: {counts:?}");
+        (counts == [300; 3]).then_some(())
     });
-    let over = AtomicBool::new(false);
-    let fewest = std::thread::scope(|scope| {
-        let talk = scope.spawn(|| {
-            let mut fewest = 300;
-            while !over.load(Ordering::Relaxed) && fewest == 300 {
+    let done = AtomicBool::new(false);
+    let min_survivors = std::thread::scope(|scope| {
+        let traffic = scope.spawn(|| {
+            let mut min_survivors = 300;
+            while !done.load(Ordering::Relaxed) && min_survivors == 300 {
                 std::thread::sleep(Duration::from_secs(2));
-                fewest = connections.count_survivors(&servers);
+                min_survivors = connections.count_survivors(&servers);
             }
-            fewest
+            min_survivors
         });
         let steps = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            fleet.apply(&document(settings, "", "", equal(7)));
+            fleet.apply(&document(settings, "", "", equal_weights(7)));
             lvsctl(&fleet, &format!("drain {}", real_server(2).1));
-            weighs(&fleet, &ALL, 2, 0);
+            wait_for_weight(&fleet, &ALL_DIRECTORS, 2, 0);
             fleet.power_off(3);
             fleet.network.wait_for_next_hops(&[1, 2]);
             fleet.power_on(3);
             fleet.wait_for_director_states(&["ready", "ready", "spare"]);
             fleet.wait_until_ready();
         }));
-        over.store(true, Ordering::Relaxed);
+        done.store(true, Ordering::Relaxed);
         steps.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        talk.join().unwrap()
+        traffic.join().unwrap()
     });
-    assert_eq!((fewest, connections.count_survivors(&servers)), (300, 300));
+    assert_eq!((min_survivors, connections.count_survivors(&servers)), (300, 300));
 }
 
-/// The real server of each of 3,000 flows through that director.
-fn choices(fleet: &RoutedFleet, number: u8) -> Vec<u8> {
+/// Returns the real server that director `number` selects for each of 3,000 flows.
+fn server_per_flow(fleet: &RoutedFleet, number: u8) -> Vec<u8> {
     fleet
         .network
         .lab
         .run_on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(number).1));
-    let ask = |port: u16| -> std::io::Result<u8> {
+    let send_request = |port: u16| -> std::io::Result<u8> {
         let (socket, mut name) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?, [0]);
         socket.set_read_timeout(Some(scaled(Duration::from_secs(1))))?;
         socket.send_to(b"?", SERVICE)?;
         socket.recv(&mut name)?;
         Ok(name[0])
     };
-    let all = fleet
+    let servers = fleet
         .network
         .client()
         .namespace
-        .run_inside(|| (20_000..23_000).map(ask).collect::<Result<_, _>>());
-    all.expect("every datagram is answered")
+        .run_inside(|| (20_000..23_000).map(send_request).collect::<Result<_, _>>());
+    servers.expect("every datagram is answered")
 }
 
 #[test]
-fn directors_choose_alike_after_random_changes_and_a_reboot() {
-    let mut fleet = start(12, "");
+fn directors_hash_identically_after_random_changes_and_a_reboot() {
+    let mut fleet = start_routed_fleet(12, "");
     let mut seed: u32 = 33;
     let mut random = |below: u32| {
         seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -192,10 +195,10 @@ fn directors_choose_alike_after_random_changes_and_a_reboot() {
         }
     }
     fleet.wait_until_ready();
-    // Slow starts end, and the last change may have reached the directors in different batches.
-    let agreed = pace::poll_until(SOON, || {
-        let first = choices(&fleet, 1);
-        [2, 3].iter().all(|number| choices(&fleet, *number) == first).then_some(first)
+    // Retry because slow starts must end, and the last change may have reached the directors in different batches.
+    let agreed = pace::poll_until(TIMEOUT, || {
+        let first = server_per_flow(&fleet, 1);
+        [2, 3].iter().all(|number| server_per_flow(&fleet, *number) == first).then_some(first)
     });
     let used: std::collections::BTreeSet<u8> =
         agreed.expect("the directors choose alike").into_iter().collect();

@@ -9,10 +9,10 @@ use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{eventually, pace};
 
 use super::{A, B};
-use crate::releases::readme::markdown::blocks;
+use crate::releases::readme::markdown::fenced_blocks;
 
 fn block(language: &str, index: usize) -> String {
-    blocks(include_str!("../../../docs/guides/floating-ip.md"), Some(language)).remove(index)
+    fenced_blocks(include_str!("../../../docs/guides/floating-ip.md"), Some(language)).remove(index)
 }
 
 fn append(text: &str) -> String {

@@ -8,7 +8,7 @@ use lvsmesh_tests::pace;
 use lvsmesh_tests::probe::probe_once;
 
 use super::{A, B};
-use crate::releases::readme::markdown::{blocks, section};
+use crate::releases::readme::markdown::{fenced_blocks, section};
 
 const PAIR: Scenario = Scenario {
     config: r"
@@ -87,7 +87,7 @@ fn the_vip_does_not_fail_back_until_keepalived_has_stopped() {
     let bench = side_by_side(&PAIR);
     bench.machines[B].run_ok("! grep MASTER /run/calls");
     let steps = section(include_str!("../../../docs/migrate.md"), "### Take over the VIP").unwrap();
-    for (block, holder) in blocks(steps, Some("sh")).iter().zip([B, A]) {
+    for (block, holder) in fenced_blocks(steps, Some("sh")).iter().zip([B, A]) {
         for (command, name) in block.lines().map(|line| line.split_once("# on ").unwrap()) {
             bench.machines[name]
                 .run_ok(&command.replace("take web", "take web; lvsctl vip take six"));

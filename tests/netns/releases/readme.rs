@@ -12,7 +12,7 @@ use lvsmesh_tests::pace::{eventually, poll_until};
 use lvsmesh_tests::routed;
 use lvsmesh_tests::site::{ROLES, Site};
 
-use markdown::{blocks, section};
+use markdown::{fenced_blocks, section};
 
 fn page(name: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are in the tree");
@@ -22,7 +22,7 @@ fn page(name: &str) -> String {
 /// The README's block about installing and running a fleet.
 fn commands(readme: &str) -> String {
     let part = section(readme, "## Install and run").expect("the README says how to install");
-    let [commands] = &blocks(part, Some("sh"))[..] else { panic!("not one block: {part}") };
+    let [commands] = &fenced_blocks(part, Some("sh"))[..] else { panic!("not one block: {part}") };
     commands.clone()
 }
 
@@ -31,7 +31,7 @@ fn a_fleet_is_installed_and_run_as_the_readme_says() {
     let readme = page("README.md");
     let commands = commands(&readme);
     // What else there is are scripts, which `tests/tidy` looks at.
-    let all = blocks(&readme, Some("sh")).into_iter().filter(|block| *block != commands);
+    let all = fenced_blocks(&readme, Some("sh")).into_iter().filter(|block| *block != commands);
     let others: Vec<String> = all
         .flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>())
         .filter(|line| !line.starts_with("deploy/") && !line.starts_with("tests/"))
@@ -60,7 +60,7 @@ fn the_packaged_agent_reads_bird_as_the_guide_says() {
     let site = Site::boot(Path::new("/"));
     let director = site.machine(LVS_1.0);
     site.run_commands("apt install ./lvsmesh_*.deb # on lvs-1\nlvs-agent init --fleet routed && systemctl enable --now lvs-agent # on lvs-1");
-    let guide = blocks(&page("docs/guides/routed.md"), Some("sh")).remove(0);
+    let guide = fenced_blocks(&page("docs/guides/routed.md"), Some("sh")).remove(0);
     director
         .run_ok(guide.strip_prefix("apt install bird2\n").expect("the machine has BIRD already"));
     // On a kernel without dummy devices, empty bridges do the same.
@@ -100,7 +100,7 @@ fn a_program_that_hangs_is_killed(site: &Site) {
 fn an_operator_comes_and_goes(site: &Site) {
     let security = page("docs/security.md");
     let part = section(&security, "## Operators").expect("it says how to get one");
-    let [make, take, withdraw] = &blocks(part, Some("sh"))[..] else {
+    let [make, take, withdraw] = &fenced_blocks(part, Some("sh"))[..] else {
         panic!("not three blocks: {part}")
     };
     let (director, hers) = (site.machine(LVS_1.0), site.machine(RS_1.0));
@@ -144,10 +144,12 @@ fn a_fleet_runs_with_certificates_from_files_as_the_manual_says() {
     let (install, run) = commands.split_once('\n').expect("several lines");
     let security = page("docs/security.md");
     let part = section(&security, "## Certificates from files").expect("it says how to make them");
-    let [make, give, operator] = &blocks(part, Some("sh"))[..] else {
+    let [make, give, operator] = &fenced_blocks(part, Some("sh"))[..] else {
         panic!("not three blocks: {part}")
     };
-    let [configuration] = &blocks(part, Some("toml"))[..] else { panic!("not one file: {part}") };
+    let [configuration] = &fenced_blocks(part, Some("toml"))[..] else {
+        panic!("not one file: {part}")
+    };
 
     let site = Site::boot(Path::new("/"));
     let first = site.machine(LVS_1.0);

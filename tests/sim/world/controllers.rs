@@ -1,4 +1,4 @@
-//! Drives the production [`Controller`] and [`Handover`]. Only what a node observes, and how late, is modelled here.
+//! Drives the production [`Controller`] and [`Handover`]. Only each node's observations and their delays are modelled.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,137 +18,153 @@ use lvsmesh_core::time::{Mono, nanos};
 use raft::Storage as _;
 
 use super::segments::Group;
-use super::{Broken, MS, NODES, Time, World, index};
+use super::{DisabledRule, MS, NODE_COUNT, Time, World, node_index};
 use crate::network::Plane;
-use crate::site::{Accident, DiskFault, NETWORKS};
+use crate::site::{Accident, DiskFault, NETWORK_COUNT};
 
-/// How long an agent takes to notice a silent gateway, an interface that receives nothing, and a closed port.
-const GATEWAY_TEST: Time = 1400 * MS;
-const RECEPTION_TEST: Time = 3000 * MS;
-const LINK_TEST: Time = 4000 * MS;
+/// Times for an agent to detect an unresponsive gateway, an interface that receives nothing, and a blocked port.
+const GATEWAY_DETECTION_TIME: Time = 1400 * MS;
+const NO_RECEPTION_DETECTION_TIME: Time = 3000 * MS;
+const BLOCKED_PORT_DETECTION_TIME: Time = 4000 * MS;
 
-/// Its subject, sequence number and content.
+/// A fitness report: the node that it describes, its sequence number and its content.
 type Report = (NodeId, u64, NodeView);
 
-pub(super) struct Failover {
+pub(super) struct FailoverState {
     controller: Controller,
     reports: Reports<Report>,
     posture: Posture,
-    /// What it would answer to a status request.
+    /// The node's response to a status request.
     status: NodeView,
-    moving: Option<Moving>,
-    /// When each gateway last answered, each interface last received, and each node was last called.
-    gateways: [Time; NETWORKS],
-    received: [Time; NETWORKS],
-    called: [Time; NODES],
-    disk_tested: Time,
+    handover: Option<PendingHandover>,
+    gateway_answered_at: [Time; NETWORK_COUNT],
+    last_received_at: [Time; NETWORK_COUNT],
+    peer_reached_at: [Time; NODE_COUNT],
+    disk_tested_at: Time,
     pub(super) stopping: bool,
 }
 
-struct Moving {
+struct PendingHandover {
     machine: Handover,
-    /// The index of the entry that gives the reason.
-    entry: u64,
-    /// When each voter's test write ends.
-    writes: BTreeMap<NodeId, Time>,
+    /// Index of the log entry that records the reason for the handover.
+    reason_index: u64,
+    /// Completion time of each voter's test write.
+    test_write_ends_at: BTreeMap<NodeId, Time>,
 }
 
-impl Failover {
+impl FailoverState {
     pub(super) fn new(id: NodeId, local: Mono, now: Time) -> Self {
         Self {
             controller: Controller::new(id, Duration::from_secs(1), local),
             reports: Reports::default(),
             posture: Posture::default(),
             status: NodeView::default(),
-            moving: None,
-            gateways: [now; NETWORKS],
-            received: [now; NETWORKS],
-            called: [now; NODES],
-            disk_tested: now,
+            handover: None,
+            gateway_answered_at: [now; NETWORK_COUNT],
+            last_received_at: [now; NETWORK_COUNT],
+            peer_reached_at: [now; NODE_COUNT],
+            disk_tested_at: now,
             stopping: false,
         }
     }
 }
 
 impl World {
-    pub(super) fn raft(&self, node: usize) -> &RaftStatus {
+    pub(super) fn raft_status(&self, node: usize) -> &RaftStatus {
         self.machines[node].agent.as_ref().expect("it runs").raft.view()
     }
 
-    pub(super) fn reaches(&self, plane: Plane, from: usize, to: usize) -> bool {
-        self.machines[to].agent.is_some() && (from == to || self.network.passes(plane, from, to))
+    pub(super) fn can_reach(&self, plane: Plane, from: usize, to: usize) -> bool {
+        self.machines[to].agent.is_some()
+            && (from == to || self.network.is_link_up(plane, from, to))
     }
 
     fn fleet_view(&self, node: usize, nodes: BTreeMap<NodeId, NodeView>) -> FleetView {
         let state = &self.machines[node].agent.as_ref().expect("it runs").state;
         FleetView {
-            groups: (0..NETWORKS).map(|network| network.to_string()).collect(),
-            policy: self.duties().site.policy,
-            preemptive: !self.ignores(Broken::Preemption),
-            ..FleetView::new(state, &self.raft(node).voters, nodes)
+            groups: (0..NETWORK_COUNT).map(|network| network.to_string()).collect(),
+            policy: self.liveness_state().site.policy,
+            preemptive: !self.is_rule_disabled(DisabledRule::Preemption),
+            ..FleetView::new(state, &self.raft_status(node).voters, nodes)
         }
     }
 
-    /// What `lvsctl status` sees on that node.
+    /// Returns the fleet as `lvsctl status` would show it on `node`.
     pub(super) fn status_view(&self, node: usize) -> FleetView {
-        let answering =
-            (0..self.duties().site.voters).filter(|other| self.reaches(Plane::Raft, node, *other));
+        let answering = (0..self.liveness_state().site.voters)
+            .filter(|other| self.can_reach(Plane::Raft, node, *other));
         let status = |other: usize| {
-            let status =
-                self.duties().agents[other].as_ref().expect("it runs").failover.status.clone();
+            let status = self.liveness_state().agents[other]
+                .as_ref()
+                .expect("it runs")
+                .failover
+                .status
+                .clone();
             (self.machines[other].id, status)
         };
         self.fleet_view(node, answering.map(status).collect())
     }
 
-    fn observe(&mut self, node: usize) -> (NodeView, Local) {
-        let (now, local, id, site) =
-            (self.now, self.local(node), self.machines[node].id, self.duties().site.clone());
-        let RaftStatus { voters, commit, leader, .. } = self.raft(node).clone();
-        let callable: Vec<usize> =
-            (0..site.voters).filter(|other| self.reaches(Plane::Raft, node, *other)).collect();
-        let (has_lease, log) = (self.has_lease(node), self.log_fails(node).then(String::new));
-        let tasks = self.tasks(node);
+    fn observe_node(&mut self, node: usize) -> (NodeView, Local) {
+        let (now, local, id, site) = (
+            self.now,
+            self.local_time(node),
+            self.machines[node].id,
+            self.liveness_state().site.clone(),
+        );
+        let RaftStatus { voters, commit, leader, .. } = self.raft_status(node).clone();
+        let reachable: Vec<usize> =
+            (0..site.voters).filter(|other| self.can_reach(Plane::Raft, node, *other)).collect();
+        let (has_lease, log_error) =
+            (self.has_lease(node), self.has_log_failed(node).then(String::new));
+        let tasks = self.tasks_mut(node);
         let (failover, groups) = (&mut tasks.failover, &tasks.groups);
-        let mut fitness = Fitness { log, ..Fitness::default() };
-        for network in 0..NETWORKS {
+        let mut fitness = Fitness { log: log_error, ..Fitness::default() };
+        for network in 0..NETWORK_COUNT {
             if site.reaches_gateway(node, network) {
-                failover.gateways[network] = now;
+                failover.gateway_answered_at[network] = now;
             }
-            if site.receives(node, network) {
-                failover.received[network] = now;
+            if site.can_receive(node, network) {
+                failover.last_received_at[network] = now;
             }
-            fitness
-                .connected
-                .insert(network.to_string(), now < failover.gateways[network] + GATEWAY_TEST);
+            fitness.connected.insert(
+                network.to_string(),
+                now < failover.gateway_answered_at[network] + GATEWAY_DETECTION_TIME,
+            );
             fitness.unclaimable.extend(
                 (!site.has_carrier(node, network)).then(|| (network.to_string(), String::new())),
             );
         }
-        if site.has(Accident::Program { node }) {
+        if site.has_accident(Accident::Program { node }) {
             fitness.programs = Programs::Fail(String::new());
         }
-        callable.into_iter().for_each(|other| failover.called[other] = now);
+        reachable.into_iter().for_each(|other| failover.peer_reached_at[other] = now);
         failover.reports.expire(local);
-        let unleased =
-            if groups.iter().any(|group| group.claims(false)) { Hold::Unleased } else { Hold::No };
-        let own = NodeView {
-            ineligible: (fitness.unclaimable.len() == NETWORKS).then(String::new),
+        let unleased = if groups.iter().any(|group| group.is_claimed(false)) {
+            Hold::Unleased
+        } else {
+            Hold::No
+        };
+        let own_view = NodeView {
+            ineligible: (fitness.unclaimable.len() == NETWORK_COUNT).then(String::new),
             hold: if has_lease { Hold::Leased } else { unleased },
             yielding: groups.iter().any(Group::is_yielding),
             unreachable: voters
                 .iter()
                 .copied()
-                .filter(|id| now >= failover.called[index(*id)] + LINK_TEST)
+                .filter(|id| {
+                    now >= failover.peer_reached_at[node_index(*id)] + BLOCKED_PORT_DETECTION_TIME
+                })
                 .collect(),
             unheard: failover.reports.unheard(id, &voters),
             fitness,
             commit,
             ..NodeView::default()
         };
-        let deaf = failover.received.iter().any(|at| now >= at + RECEPTION_TEST);
+        let deaf =
+            failover.last_received_at.iter().any(|at| now >= at + NO_RECEPTION_DETECTION_TIME);
         (
-            own,
+            own_view,
             Local {
                 leader,
                 deaf,
@@ -158,138 +174,148 @@ impl World {
     }
 
     pub(super) fn step_controller(&mut self, node: usize) {
-        if self.now >= self.tasks(node).failover.disk_tested + nanos(DISK_TEST_INTERVAL)
-            && !self.ignores(Broken::Electability)
+        if self.now >= self.tasks_mut(node).failover.disk_tested_at + nanos(DISK_TEST_INTERVAL)
+            && !self.is_rule_disabled(DisabledRule::Electability)
         {
-            self.tasks(node).failover.disk_tested = self.now;
-            self.test_write(node);
+            self.tasks_mut(node).failover.disk_tested_at = self.now;
+            self.start_test_write(node);
         }
-        let (now, id, (mut own, local)) =
-            (self.local(node), self.machines[node].id, self.observe(node));
-        if (self.ignores(Broken::Containment) && !own.fitness.unclaimable.is_empty())
-            || (self.ignores(Broken::Comparison) && !own.fitness.is_flawless())
+        let (now, id, (mut own_view, local)) =
+            (self.local_time(node), self.machines[node].id, self.observe_node(node));
+        if (self.is_rule_disabled(DisabledRule::Containment)
+            && !own_view.fitness.unclaimable.is_empty())
+            || (self.is_rule_disabled(DisabledRule::Comparison) && !own_view.fitness.is_flawless())
         {
-            own.ineligible = Some(String::new());
+            own_view.ineligible = Some(String::new());
         }
-        let eligible = own.ineligible.is_none();
-        if self.tasks(node).failover.stopping {
-            own.ineligible = Some(String::new());
+        let eligible = own_view.ineligible.is_none();
+        if self.tasks_mut(node).failover.stopping {
+            own_view.ineligible = Some(String::new());
         }
         let others =
-            self.tasks(node).failover.reports.iter().map(|(id, report)| (id, report.2.clone()));
-        let nodes = others.chain([(id, own.clone())]).collect();
+            self.tasks_mut(node).failover.reports.iter().map(|(id, report)| (id, report.2.clone()));
+        let nodes = others.chain([(id, own_view.clone())]).collect();
         let view = self.fleet_view(node, nodes);
-        let decision = self.tasks(node).failover.controller.step(now, &view, local);
+        let decision = self.tasks_mut(node).failover.controller.step(now, &view, local);
         let posture = decision.posture;
-        if posture != self.tasks(node).failover.posture {
-            self.note(node, || format!("{posture:?}"));
+        if posture != self.tasks_mut(node).failover.posture {
+            self.trace_event(node, || format!("{posture:?}"));
         }
-        self.take_posture(node, &posture, eligible);
-        self.carrier(node, eligible && !posture.defers);
+        self.apply_takeover_policy(node, &posture, eligible);
+        self.set_carrier(node, eligible && !posture.defers);
         // Deferring does not change Raft's priority, and holding without a lease raises it.
-        let standing = self.machines[node].agent.as_ref().expect("it runs").told.standing;
-        let usual = priority(Standing { eligible, ..standing });
-        self.raft_input(
+        let standing =
+            self.machines[node].agent.as_ref().expect("it runs").last_lease_inputs.standing;
+        let base_priority = priority(Standing { eligible, ..standing });
+        self.queue_raft_input(
             node,
-            NodeInput::SetPriority(if own.hold == Hold::Unleased { 1000 } else { usual }),
+            NodeInput::SetPriority(if own_view.hold == Hold::Unleased {
+                1000
+            } else {
+                base_priority
+            }),
         );
         if let Some(planned) = decision.start {
-            self.note(node, || format!("{planned:?}"));
+            self.trace_event(node, || format!("{planned:?}"));
             let machine = Handover::new(now, planned.to, planned.route, view.voters.len());
             self.begin_handover(
                 node,
-                if self.ignores(Broken::Electability) {
+                if self.is_rule_disabled(DisabledRule::Electability) {
                     machine.without_disk_test()
                 } else {
                     machine
                 },
             );
         }
-        (own.lowered, own.obstacle) = (posture.is_lowered(), decision.lagging.then(String::new));
-        self.send_reports(node, &(id, now.0, own.clone()), &view);
-        let failover = &mut self.tasks(node).failover;
-        (failover.posture, failover.status) = (posture, own);
+        (own_view.lowered, own_view.obstacle) =
+            (posture.is_lowered(), decision.lagging.then(String::new));
+        self.send_reports(node, &(id, now.0, own_view.clone()), &view);
+        let failover = &mut self.tasks_mut(node).failover;
+        (failover.posture, failover.status) = (posture, own_view);
     }
 
-    fn send_reports(&mut self, node: usize, own: &Report, view: &FleetView) {
-        for &to in view.voters.iter().filter(|id| **id != own.0) {
-            if !self.reaches(Plane::Lease, node, index(to)) {
+    fn send_reports(&mut self, node: usize, own_report: &Report, view: &FleetView) {
+        for &to in view.voters.iter().filter(|id| **id != own_report.0) {
+            if !self.can_reach(Plane::Lease, node, node_index(to)) {
                 continue;
             }
-            let now = self.local(index(to));
+            let now = self.local_time(node_index(to));
             let reports: Vec<Report> = self
-                .tasks(node)
+                .tasks_mut(node)
                 .failover
                 .reports
                 .missed_by(to, view)
-                .chain([own])
+                .chain([own_report])
                 .cloned()
                 .collect();
             for report in reports {
-                self.tasks(index(to)).failover.reports.insert(
+                self.tasks_mut(node_index(to)).failover.reports.insert(
                     now,
                     report.0,
                     report.1,
-                    report.0 != own.0,
+                    report.0 != own_report.0,
                     report,
                 );
             }
         }
     }
 
-    /// Returns when the write ends, if it does.
-    fn test_write(&mut self, node: usize) -> Option<Time> {
+    /// Starts a test write. Returns its completion time, or `None` if it never completes.
+    fn start_test_write(&mut self, node: usize) -> Option<Time> {
         match self.disk_fault(node) {
             None => Some(self.now),
             Some(DiskFault::Slow(delay)) => Some(self.now + delay),
             Some(DiskFault::Full | DiskFault::Frozen) => {
-                self.stick(node, Vec::new());
+                self.block_raft_thread(node, Vec::new());
                 None
             }
         }
     }
 
     pub(super) fn begin_handover(&mut self, node: usize, machine: Handover) {
-        self.submit(node, &Command::Health(Vec::new()));
-        let entry =
+        self.propose_untracked(node, &Command::Health(Vec::new()));
+        let reason_index =
             self.machines[node].agent.as_ref().expect("it runs").raft.store().last_index().unwrap()
                 + 1;
-        self.tasks(node).failover.moving = Some(Moving { machine, entry, writes: BTreeMap::new() });
+        self.tasks_mut(node).failover.handover =
+            Some(PendingHandover { machine, reason_index, test_write_ends_at: BTreeMap::new() });
     }
 
-    pub(super) fn hand_over(&mut self, node: usize) {
-        let Some(mut moving) = self.tasks(node).failover.moving.take() else { return };
-        let RaftStatus { commit, matched, voters, .. } = self.raft(node).clone();
-        let synced = moving
-            .writes
+    pub(super) fn step_handover(&mut self, node: usize) {
+        let Some(mut handover) = self.tasks_mut(node).failover.handover.take() else { return };
+        let RaftStatus { commit, matched, voters, .. } = self.raft_status(node).clone();
+        let synced = handover
+            .test_write_ends_at
             .iter()
             .filter(|(_, end)| **end <= self.now)
             .map(|(id, _)| (*id, true))
             .collect();
         let progress = Progress {
-            explained: commit >= moving.entry,
+            explained: commit >= handover.reason_index,
             synced,
             commit,
             matched,
-            log_failed: self.log_fails(node),
+            log_failed: self.has_log_failed(node),
         };
-        match moving.machine.step(self.local(node), &progress) {
+        match handover.machine.step(self.local_time(node), &progress) {
             Step::Wait(_) => {}
             Step::SyncLogs => {
                 for id in voters {
-                    if self.reaches(Plane::Raft, node, index(id)) {
-                        moving.writes.extend(self.test_write(index(id)).map(|end| (id, end)));
+                    if self.can_reach(Plane::Raft, node, node_index(id)) {
+                        handover
+                            .test_write_ends_at
+                            .extend(self.start_test_write(node_index(id)).map(|end| (id, end)));
                     }
                 }
             }
             end @ (Step::Abdicate(_) | Step::Refuse(_)) => {
-                self.note(node, || format!("{end:?}"));
+                self.trace_event(node, || format!("{end:?}"));
                 if let Step::Abdicate(next) = end {
-                    self.lease_input(node, Input::Abdicate { successor: Some(next) });
+                    self.queue_lease_input(node, Input::Abdicate { successor: Some(next) });
                 }
-                return self.tasks(node).failover.controller.move_ended();
+                return self.tasks_mut(node).failover.controller.move_ended();
             }
         }
-        self.tasks(node).failover.moving = Some(moving);
+        self.tasks_mut(node).failover.handover = Some(handover);
     }
 }

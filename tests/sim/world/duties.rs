@@ -1,4 +1,4 @@
-//! What agents do beside the lease and Raft, in runs with lasting accidents: their disks and health checks.
+//! Agent tasks other than the lease and Raft, in runs with lasting accidents: disk faults and health checks.
 
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
@@ -7,23 +7,23 @@ use lvsmesh_core::membership::UnavailableMembers;
 use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 
-use super::controllers::Failover;
+use super::controllers::FailoverState;
 use super::segments::Group;
 use super::{Event, MS, Time, World};
-use crate::fleet::CHECKED;
-use crate::site::{DiskFault, NETWORKS, Site};
+use crate::fleet::CHECKED_REAL_SERVER;
+use crate::site::{DiskFault, NETWORK_COUNT, Site};
 
-/// As in the agent: between two steps of the controllers; the wait for a commit; after which a write hangs.
-const LOOK: Time = 250 * MS;
-const PATIENCE: Time = 500 * MS;
-const HANGS: Time = 4000 * MS;
+/// As in the agent: the controllers' step interval, the wait for a commit, and the time until a write counts as hung.
+const CONTROLLER_INTERVAL: Time = 250 * MS;
+const COMMIT_TIMEOUT: Time = 500 * MS;
+const HUNG_WRITE_TIMEOUT: Time = 4000 * MS;
 
-/// A rule of ADR 0013 that agents ignore.
+/// Injected bug: an availability rule of ADR 0013 that the agents ignore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broken {
+pub(crate) enum DisabledRule {
     /// Health checks wait for the log.
     Serving,
-    /// A holder with a fault steps down, whatever the others have.
+    /// A holder with a fault steps down even if no other director is better.
     Comparison,
     /// One VIP group without a carrier makes a director ineligible.
     Containment,
@@ -35,92 +35,108 @@ pub(crate) enum Broken {
     Preemption,
 }
 
-pub(super) struct Duties {
+/// Additional state of a run with lasting accidents.
+pub(super) struct LivenessState {
     pub(super) site: Site,
     pub(super) real_server_down: bool,
     pub(super) away: UnavailableMembers,
-    broken: Option<Broken>,
-    pub(super) agents: Vec<Option<Tasks>>,
+    disabled_rule: Option<DisabledRule>,
+    pub(super) agents: Vec<Option<AgentTasks>>,
 }
 
-/// Of one running agent.
-pub(super) struct Tasks {
-    pub(super) groups: [Group; NETWORKS],
-    pub(super) failover: Failover,
-    pub(super) look_at: Time,
+/// Controller and VIP group state of one running agent.
+pub(super) struct AgentTasks {
+    pub(super) groups: [Group; NETWORK_COUNT],
+    pub(super) failover: FailoverState,
+    pub(super) next_step_at: Time,
     journal: Journal,
-    /// When a result was proposed that is not committed yet.
-    proposed: Option<Time>,
-    forwards: bool,
-    /// Since when the raft thread waits for its disk, and what it does afterwards.
-    stuck: Option<(Time, Vec<NodeEffect>)>,
+    /// Time at which the uncommitted health result was proposed.
+    proposed_at: Option<Time>,
+    forwards_to_real_server: bool,
+    /// Start time of the write that blocks the Raft thread, and the effects that wait for it.
+    blocked_write: Option<(Time, Vec<NodeEffect>)>,
 }
 
-impl Duties {
-    pub(super) fn new(site: Site, broken: Option<Broken>) -> Self {
+impl LivenessState {
+    pub(super) fn new(site: Site, disabled_rule: Option<DisabledRule>) -> Self {
         let agents = std::iter::repeat_with(|| None).take(site.voters).collect();
-        Self { site, real_server_down: false, away: UnavailableMembers::default(), broken, agents }
+        Self {
+            site,
+            real_server_down: false,
+            away: UnavailableMembers::default(),
+            disabled_rule,
+            agents,
+        }
     }
 
     pub(super) fn forwards_to_real_server(&self, node: usize) -> bool {
-        self.agents[node].as_ref().is_some_and(|tasks| tasks.forwards)
+        self.agents[node].as_ref().is_some_and(|tasks| tasks.forwards_to_real_server)
     }
 }
 
 impl World {
-    pub(super) fn duties(&self) -> &Duties {
-        self.duties.as_ref().expect("this run has lasting accidents")
+    pub(super) fn liveness_state(&self) -> &LivenessState {
+        self.liveness_state.as_ref().expect("this run has lasting accidents")
     }
 
-    pub(super) fn duties_mut(&mut self) -> &mut Duties {
-        self.duties.as_mut().expect("this run has lasting accidents")
+    pub(super) fn liveness_state_mut(&mut self) -> &mut LivenessState {
+        self.liveness_state.as_mut().expect("this run has lasting accidents")
     }
 
-    pub(super) fn tasks(&mut self, node: usize) -> &mut Tasks {
-        self.duties_mut().agents[node].as_mut().expect("the agent runs")
+    pub(super) fn tasks_mut(&mut self, node: usize) -> &mut AgentTasks {
+        self.liveness_state_mut().agents[node].as_mut().expect("the agent runs")
     }
 
-    pub(super) fn ignores(&self, rule: Broken) -> bool {
-        self.duties().broken == Some(rule)
+    pub(super) fn is_rule_disabled(&self, rule: DisabledRule) -> bool {
+        self.liveness_state().disabled_rule == Some(rule)
     }
 
-    pub(super) fn start_duties(&mut self, node: usize) {
-        let (Some(duties), machine) = (&mut self.duties, &self.machines[node]) else { return };
-        let local = machine.clock.local(self.now);
-        duties.agents[node] = Some(Tasks {
+    pub(super) fn start_agent_tasks(&mut self, node: usize) {
+        let (Some(liveness_state), machine) = (&mut self.liveness_state, &self.machines[node])
+        else {
+            return;
+        };
+        let local = machine.clock.local_time(self.now);
+        liveness_state.agents[node] = Some(AgentTasks {
             groups: std::array::from_fn(|_| {
-                Group::new(&duties.site, node, machine.timing.longest().promise, local)
+                Group::new(
+                    &liveness_state.site,
+                    node,
+                    machine.lease_timing.longest().promise,
+                    local,
+                )
             }),
-            failover: Failover::new(machine.id, local, self.now),
-            look_at: self.now + self.rng.of(0..LOOK),
+            failover: FailoverState::new(machine.id, local, self.now),
+            next_step_at: self.now + self.rng.in_range(0..CONTROLLER_INTERVAL),
             journal: Journal::default(),
-            proposed: None,
-            forwards: true,
-            stuck: None,
+            proposed_at: None,
+            forwards_to_real_server: true,
+            blocked_write: None,
         });
     }
 
     pub(super) fn has_lease(&self, node: usize) -> bool {
-        self.machines[node].agent.is_some() && self.machines[node].emits(self.now)
+        self.machines[node].agent.is_some() && self.machines[node].may_emit(self.now)
     }
 
-    /// With or without a lease.
-    pub(super) fn claims(&self, node: usize, network: usize) -> bool {
-        let tasks =
-            self.duties().agents[node].as_ref().filter(|_| self.machines[node].agent.is_some());
-        tasks.is_some_and(|tasks| tasks.groups[network].claims(self.has_lease(node)))
+    /// Whether the node claims the network's VIP group, with or without a lease.
+    pub(super) fn claims_group(&self, node: usize, network: usize) -> bool {
+        let tasks = self.liveness_state().agents[node]
+            .as_ref()
+            .filter(|_| self.machines[node].agent.is_some());
+        tasks.is_some_and(|tasks| tasks.groups[network].is_claimed(self.has_lease(node)))
     }
 
-    pub(super) fn do_duties(&mut self) {
-        for node in 0..self.duties().site.voters {
+    pub(super) fn step_agent_tasks(&mut self) {
+        for node in 0..self.liveness_state().site.voters {
             if self.machines[node].agent.is_none() {
                 continue;
             }
             self.retry_write(node);
-            self.wake_groups(node);
-            self.hand_over(node);
-            if self.now >= self.tasks(node).look_at {
-                self.tasks(node).look_at = self.now + LOOK;
+            self.step_groups(node);
+            self.step_handover(node);
+            if self.now >= self.tasks_mut(node).next_step_at {
+                self.tasks_mut(node).next_step_at = self.now + CONTROLLER_INTERVAL;
                 self.check_health(node);
                 self.step_controller(node);
             }
@@ -130,88 +146,103 @@ impl World {
     // ---- disks ----
 
     pub(super) fn disk_fault(&self, node: usize) -> Option<DiskFault> {
-        self.duties.as_ref()?.site.disk(node)
+        self.liveness_state.as_ref()?.site.disk_fault(node)
     }
 
-    /// The raft thread has begun a write that does not end.
-    pub(super) fn stick(&mut self, node: usize, effects: Vec<NodeEffect>) {
+    /// Blocks the Raft thread on a write that does not complete.
+    pub(super) fn block_raft_thread(&mut self, node: usize, effects: Vec<NodeEffect>) {
         let now = self.now;
-        self.tasks(node).stuck.get_or_insert((now, effects));
+        self.tasks_mut(node).blocked_write.get_or_insert((now, effects));
         self.machines[node].agent.as_mut().expect("it writes").busy_until = Time::MAX;
     }
 
     fn retry_write(&mut self, node: usize) {
-        if self.duties().site.writes(node)
-            && !self.ignores(Broken::Recovery)
-            && let Some((_, effects)) = self.tasks(node).stuck.take()
+        if self.liveness_state().site.can_write(node)
+            && !self.is_rule_disabled(DisabledRule::Recovery)
+            && let Some((_, effects)) = self.tasks_mut(node).blocked_write.take()
         {
             let machine = &mut self.machines[node];
-            let (run, agent) = (machine.run, machine.agent.as_mut().expect("it runs"));
-            (agent.busy_until, agent.raft_awake) = (self.now, false);
-            self.schedule(self.now, Event::Written { node, run, effects });
-            self.wake_raft(node);
+            let (incarnation, agent) =
+                (machine.incarnation, machine.agent.as_mut().expect("it runs"));
+            (agent.busy_until, agent.raft_wakeup_scheduled) = (self.now, false);
+            self.schedule(self.now, Event::RaftWriteCompleted { node, incarnation, effects });
+            self.wake_raft_thread(node);
         }
     }
 
-    /// Whether the agent knows that it cannot write.
-    pub(super) fn log_fails(&self, node: usize) -> bool {
-        let stuck = self.duties().agents[node].as_ref().and_then(|tasks| tasks.stuck.as_ref());
-        stuck.is_some_and(|(since, _)| {
-            self.disk_fault(node) == Some(DiskFault::Full) || self.now >= since + HANGS
+    /// Whether the agent has detected that it cannot write its log.
+    pub(super) fn has_log_failed(&self, node: usize) -> bool {
+        let blocked_write = self.liveness_state().agents[node]
+            .as_ref()
+            .and_then(|tasks| tasks.blocked_write.as_ref());
+        blocked_write.is_some_and(|(since, _)| {
+            self.disk_fault(node) == Some(DiskFault::Full) || self.now >= since + HUNG_WRITE_TIMEOUT
         })
     }
 
     // ---- health checks ----
 
     fn check_health(&mut self, node: usize) {
-        let (now, down, id) = (self.now, self.duties().real_server_down, self.machines[node].id);
-        let holds = (0..NETWORKS).any(|network| self.claims(node, network));
-        let local = holds && !self.ignores(Broken::Serving);
+        let (now, down, id) =
+            (self.now, self.liveness_state().real_server_down, self.machines[node].id);
+        let holds = (0..NETWORK_COUNT).any(|network| self.claims_group(node, network));
+        let applies_locally = holds && !self.is_rule_disabled(DisabledRule::Serving);
         let agent = self.machines[node].agent.as_ref().expect("it runs");
-        let commits = agent.told.view.settled && agent.raft.view().backed && !self.log_fails(node);
+        let can_commit = agent.last_lease_inputs.raft_view.settled
+            && agent.raft.view().backed
+            && !self.has_log_failed(node);
         let state = agent.state.clone();
-        let is_down = |state: &State| state.health_fault("web", CHECKED).is_some();
-        let result = |down: bool| {
+        let is_down = |state: &State| state.health_fault("web", CHECKED_REAL_SERVER).is_some();
+        let health_command = |down: bool| {
             let fault = down.then(|| "connection refused".into());
             Command::Health(vec![HealthChange {
                 pool: "web".to_owned(),
-                real_server: CHECKED,
+                real_server: CHECKED_REAL_SERVER,
                 fault,
             }])
         };
 
-        let tasks = self.tasks(node);
-        if !holds && !commits {
+        let tasks = self.tasks_mut(node);
+        if !holds && !can_commit {
             tasks.journal.forget_observations();
         }
         while let Some(first) =
-            tasks.journal.first().filter(|it| it.command == result(is_down(&state)))
+            tasks.journal.first().filter(|it| it.command == health_command(is_down(&state)))
         {
             tasks.journal.committed(first.number);
         }
         let mut view = tasks.journal.view(&state);
-        let overdue = tasks.proposed.is_some_and(|at| now >= at + PATIENCE);
+        let overdue = tasks.proposed_at.is_some_and(|at| now >= at + COMMIT_TIMEOUT);
         let pending = tasks.journal.first().is_some();
-        if is_down(&view) != down && local && (overdue || pending || !commits) {
-            tasks.journal.push(&state, &mut view, 0, result(down));
+        if is_down(&view) != down && applies_locally && (overdue || pending || !can_commit) {
+            tasks.journal.push(&state, &mut view, 0, health_command(down));
         }
         let table = kernel_planner::plan_node(&view, id, true).table;
-        tasks.forwards = table.values().any(|service| service.destinations.contains_key(&CHECKED));
+        tasks.forwards_to_real_server =
+            table.values().any(|service| service.destinations.contains_key(&CHECKED_REAL_SERVER));
 
         let first = tasks.journal.first().map(|first| first.command.clone());
-        let Some(command) = first.or_else(|| (is_down(&view) != down).then(|| result(down))) else {
-            tasks.proposed = None;
+        let Some(command) =
+            first.or_else(|| (is_down(&view) != down).then(|| health_command(down)))
+        else {
+            tasks.proposed_at = None;
             return;
         };
-        if commits && tasks.proposed.is_none_or(|at| now >= at + HANGS) {
-            tasks.proposed = Some(now);
-            self.submit(node, &command);
+        if can_commit && tasks.proposed_at.is_none_or(|at| now >= at + HUNG_WRITE_TIMEOUT) {
+            tasks.proposed_at = Some(now);
+            self.propose_untracked(node, &command);
         }
     }
 
-    pub(super) fn submit(&mut self, node: usize, command: &Command) {
-        self.requests += 1;
-        let data = convert::encode_entry(command, "", self.machines[node].run, self.requests);
-        self.raft_input(node, NodeInput::Propose { request: self.requests, data });
+    /// Proposes a command without recording it for the linearizability check.
+    pub(super) fn propose_untracked(&mut self, node: usize, command: &Command) {
+        self.last_request_id += 1;
+        let data = convert::encode_entry(
+            command,
+            "",
+            self.machines[node].incarnation,
+            self.last_request_id,
+        );
+        self.queue_raft_input(node, NodeInput::Propose { request: self.last_request_id, data });
     }
 }

@@ -1,161 +1,182 @@
-//! Runs in which accidents stay. After each, the fleet must serve as well as it can within a bound, and then leave the VIPs where they are.
+//! Runs with lasting accidents. After each step, the fleet must reach the best possible service within a time limit,
+//! and then stop moving the VIPs.
 
 use lvsmesh_core::lease::Profile;
 
-use super::duties::{Broken, Duties};
-use super::{Event, MS, NODES, Plan, Time, Violation, World};
+use super::duties::{DisabledRule, LivenessState};
+use super::{Event, MS, NODE_COUNT, RunConfig, Time, Violation, World};
 use crate::faults::Fault;
 use crate::fleet;
-use crate::site::{Accident, NETWORKS, Service, Site};
+use crate::site::{Accident, NETWORK_COUNT, Service, Site};
 
-/// Accidents and repairs of one run. What is broken after the last stays so.
-const STEPS: usize = 3;
+/// Number of accident or repair steps in a run. Accidents that remain after the last step are never repaired.
+const STEP_COUNT: usize = 3;
 
-/// A hanging write is noticed after 4 s, repeated moves are damped, and an election takes several writes of up to 1.5 s each.
-const BOUND: Time = 30_000 * MS;
+/// Maximum recovery time. A hung write is detected after 4 s, repeated moves are damped, and an election takes several
+/// writes of up to 1.5 s each.
+const RECOVERY_TIMEOUT: Time = 30_000 * MS;
 
-/// Longer than a hanging write and a move take together.
-const QUIET: Time = 6_000 * MS;
+/// Time for which the service must stay unchanged. Longer than detecting a hung write plus a move.
+const STABLE_PERIOD: Time = 6_000 * MS;
 
-/// The lease may be won so often in one step: by the preferred director, by the best, and again if that one's disk turns out to be frozen.
-const MOST_CLAIMS: u64 = 4;
+/// Maximum number of lease acquisitions in one step: by the preferred director, by the best director, and again if the
+/// best director's disk turns out to be frozen.
+const MAX_CLAIMS_PER_STEP: u64 = 4;
 
-pub(super) const POLL: Time = 10 * MS;
+pub(super) const POLL_INTERVAL: Time = 10 * MS;
 
-/// Runs a seed. Returns how long each step took until the fleet served as it should.
-pub(crate) fn run(plan: Plan) -> Result<Vec<Time>, Violation> {
-    let mut world = World::new(plan);
-    let result = world.endure();
-    result.map_err(|Violation(what)| Violation(format!("after {} ms: {what}", world.now / MS)))
+/// Runs one seed. Returns the recovery time of each step.
+pub(crate) fn run(config: RunConfig) -> Result<Vec<Time>, Violation> {
+    let mut world = World::new(config);
+    let result = world.run_random_accidents();
+    result
+        .map_err(|Violation(message)| Violation(format!("after {} ms: {message}", world.now / MS)))
 }
 
-/// Runs given steps instead of random ones. Each step lists all accidents that last during it.
+/// Runs the given steps instead of random ones. Each step lists all accidents that are active during it.
 pub(crate) fn run_steps(
-    plan: Plan,
+    config: RunConfig,
     site: &Site,
     steps: &[&[Accident]],
-    broken: Option<Broken>,
+    disabled_rule: Option<DisabledRule>,
 ) -> Result<(), Violation> {
-    let mut world = World::new(plan);
-    world.set_up(site.clone(), broken)?;
-    let (mut service, _) = world.recover(&Service::default(), QUIET / 6)?;
+    let mut world = World::new(config);
+    world.set_up_site(site.clone(), disabled_rule)?;
+    let (mut service, _) = world.wait_for_recovery(&Service::default(), STABLE_PERIOD / 6)?;
     for step in steps {
-        world.suffer(Site { accidents: step.iter().copied().collect(), ..site.clone() })?;
-        (service, _) = world.recover(&service, QUIET)?;
+        world
+            .apply_accidents(Site { accidents: step.iter().copied().collect(), ..site.clone() })?;
+        (service, _) = world.wait_for_recovery(&service, STABLE_PERIOD)?;
     }
     Ok(())
 }
 
 impl World {
-    pub(super) fn set_up(&mut self, site: Site, broken: Option<Broken>) -> Result<(), Violation> {
-        let state = fleet::steady(&mut self.rng, site.directors, site.voters);
+    pub(super) fn set_up_site(
+        &mut self,
+        site: Site,
+        disabled_rule: Option<DisabledRule>,
+    ) -> Result<(), Violation> {
+        let state = fleet::state_with_fixed_document(&mut self.rng, site.directors, site.voters);
         let disks: Vec<_> = self.machines[..site.voters].iter().map(|it| it.disk.clone()).collect();
-        fleet::found(&disks, &state, true);
+        fleet::write_initial_logs(&disks, &state, true);
         let voters = site.voters;
-        self.duties = Some(Duties::new(site, broken));
+        self.liveness_state = Some(LivenessState::new(site, disabled_rule));
         for node in 0..voters {
-            self.machines[node].timing = Profile::Default.timing();
-            self.start(node)?;
+            self.machines[node].lease_timing = Profile::Default.timing();
+            self.start_agent(node)?;
         }
-        self.schedule(100 * MS, Event::Membership);
+        self.schedule(100 * MS, Event::StepMembership);
         Ok(())
     }
 
-    pub(super) fn advance(&mut self) -> Result<(), Violation> {
-        self.run_until(self.now + POLL)?;
-        self.do_duties();
+    pub(super) fn advance_one_interval(&mut self) -> Result<(), Violation> {
+        self.run_until(self.now + POLL_INTERVAL)?;
+        self.step_agent_tasks();
         Ok(())
     }
 
-    fn endure(&mut self) -> Result<Vec<Time>, Violation> {
-        let site = Site::draw(&mut self.rng);
-        self.set_up(site, None)?;
-        let (mut service, _) = self.recover(&Service::default(), QUIET / 6)?;
-        let mut times = Vec::new();
-        for _ in 0..STEPS {
-            let next = self.duties().site.clone().next(&mut self.rng, service.holder);
-            self.note(0, || format!("{next:?}"));
-            self.suffer(next)?;
-            let (after, took) = self.recover(&service, QUIET)?;
+    fn run_random_accidents(&mut self) -> Result<Vec<Time>, Violation> {
+        let site = Site::random(&mut self.rng);
+        self.set_up_site(site, None)?;
+        let (mut service, _) = self.wait_for_recovery(&Service::default(), STABLE_PERIOD / 6)?;
+        let mut recovery_times = Vec::new();
+        for _ in 0..STEP_COUNT {
+            let next =
+                self.liveness_state().site.clone().next_random_step(&mut self.rng, service.holder);
+            self.trace_event(0, || format!("{next:?}"));
+            self.apply_accidents(next)?;
+            let (after, recovery_time) = self.wait_for_recovery(&service, STABLE_PERIOD)?;
             service = after;
-            times.push(took);
+            recovery_times.push(recovery_time);
         }
-        Ok(times)
+        Ok(recovery_times)
     }
 
-    /// Begins and ends accidents. A real server fails or recovers at the same time.
-    pub(super) fn suffer(&mut self, next: Site) -> Result<(), Violation> {
-        let duties = self.duties_mut();
-        duties.real_server_down ^= true;
-        let old = std::mem::replace(&mut duties.site, next.clone());
+    /// Starts and ends accidents to match `next`. Also toggles the health of the checked real server.
+    pub(super) fn apply_accidents(&mut self, next: Site) -> Result<(), Violation> {
+        let liveness_state = self.liveness_state_mut();
+        liveness_state.real_server_down ^= true;
+        let old = std::mem::replace(&mut liveness_state.site, next.clone());
         for accident in old.accidents.symmetric_difference(&next.accidents) {
-            let begins = next.has(*accident);
+            let begins = next.has_accident(*accident);
             if let Accident::Off { node } = *accident {
-                let fault = Fault::PowerCut { node, offset: self.rng.of(1_000 * MS..50_000 * MS) };
-                if begins { self.fault(fault)? } else { self.fault_ends(fault)? }
+                let fault =
+                    Fault::PowerCut { node, offset: self.rng.in_range(1_000 * MS..50_000 * MS) };
+                if begins { self.begin_fault(fault)? } else { self.end_fault(fault)? }
             } else if let Accident::Isolated { node } = *accident {
-                let (one, all) = (1 << node, (1 << NODES) - 1);
-                for (from, to) in [(one, all), (all, one)] {
-                    self.cut(Fault::Cut { from, to, lease: true, raft: true }, begins);
+                let (node_bit, all) = (1 << node, (1 << NODE_COUNT) - 1);
+                for (from, to) in [(node_bit, all), (all, node_bit)] {
+                    self.set_cut(Fault::Cut { from, to, lease: true, raft: true }, begins);
                 }
             } else if let Accident::TcpBlocked { node } | Accident::UdpBlocked { node } = *accident
             {
                 let raft = matches!(accident, Accident::TcpBlocked { .. });
-                self.cut(
-                    Fault::Cut { from: (1 << NODES) - 1, to: 1 << node, lease: !raft, raft },
+                self.set_cut(
+                    Fault::Cut { from: (1 << NODE_COUNT) - 1, to: 1 << node, lease: !raft, raft },
                     begins,
                 );
             } else if let Accident::Apart { node, other } = *accident {
                 let both = 1 << node | 1 << other;
-                self.cut(Fault::Cut { from: both, to: both, lease: true, raft: true }, begins);
+                self.set_cut(Fault::Cut { from: both, to: both, lease: true, raft: true }, begins);
             }
         }
         Ok(())
     }
 
-    /// Goes on until the service has been right and unchanged for `quiet`. Returns it, and how long it took to begin.
-    fn recover(&mut self, before: &Service, quiet: Time) -> Result<(Service, Time), Violation> {
-        let (began, claims) = (self.now, self.summary.claims);
-        let (mut service, mut since) = (before.clone(), self.now);
-        while self.now < since + quiet {
-            self.advance()?;
-            let now = self.service();
-            let shortfall =
-                self.duties().site.shortfall(before, &now).or_else(|| self.stale_table(&now));
-            if now != service || shortfall.is_some() {
-                (service, since) = (now, self.now);
+    /// Runs until the service has been adequate and unchanged for `stable_period`. Returns that service and the time
+    /// until it was reached.
+    fn wait_for_recovery(
+        &mut self,
+        before: &Service,
+        stable_period: Time,
+    ) -> Result<(Service, Time), Violation> {
+        let (began_at, initial_claims) = (self.now, self.summary.claims);
+        let (mut service, mut stable_since) = (before.clone(), self.now);
+        while self.now < stable_since + stable_period {
+            self.advance_one_interval()?;
+            let current = self.observed_service();
+            let shortfall = self
+                .liveness_state()
+                .site
+                .find_shortfall(before, &current)
+                .or_else(|| self.find_stale_table(&current));
+            if current != service || shortfall.is_some() {
+                (service, stable_since) = (current, self.now);
             }
-            let restless = self.summary.claims > claims + MOST_CLAIMS;
-            if since > began + BOUND || restless {
-                let what = shortfall.filter(|_| !restless);
-                let what = what.unwrap_or_else(|| "the VIPs keep moving".to_owned());
+            let is_flapping = self.summary.claims > initial_claims + MAX_CLAIMS_PER_STEP;
+            if stable_since > began_at + RECOVERY_TIMEOUT || is_flapping {
+                let reason = shortfall.filter(|_| !is_flapping);
+                let reason = reason.unwrap_or_else(|| "the VIPs keep moving".to_owned());
                 return Err(Violation(format!(
-                    "{what}: {service:?} under {:?}",
-                    self.duties().site
+                    "{reason}: {service:?} under {:?}",
+                    self.liveness_state().site
                 )));
             }
         }
-        Ok((service, since - began))
+        Ok((service, stable_since - began_at))
     }
 
-    pub(super) fn service(&self) -> Service {
-        let site = &self.duties().site;
+    pub(super) fn observed_service(&self) -> Service {
+        let site = &self.liveness_state().site;
         let answering = |network| {
-            let answers =
-                |node: &usize| self.claims(*node, network) && site.reaches_clients(*node, network);
+            let answers = |node: &usize| {
+                self.claims_group(*node, network) && site.reaches_clients(*node, network)
+            };
             (0..site.directors).filter(answers).collect()
         };
         Service {
             holder: (0..site.directors).find(|node| self.has_lease(*node)),
-            answering: std::array::from_fn::<_, NETWORKS, _>(answering),
+            answering: std::array::from_fn::<_, NETWORK_COUNT, _>(answering),
         }
     }
 
-    fn stale_table(&self, service: &Service) -> Option<String> {
-        let duties = self.duties();
-        let stale =
-            |node: &&usize| duties.forwards_to_real_server(**node) == duties.real_server_down;
-        let node = service.answering.iter().flatten().find(stale)?;
+    fn find_stale_table(&self, service: &Service) -> Option<String> {
+        let liveness_state = self.liveness_state();
+        let is_stale = |node: &&usize| {
+            liveness_state.forwards_to_real_server(**node) == liveness_state.real_server_down
+        };
+        let node = service.answering.iter().flatten().find(is_stale)?;
         Some(format!("the table of node {node} ignores its health check"))
     }
 }

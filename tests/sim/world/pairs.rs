@@ -1,26 +1,26 @@
-//! Every pair of faults, in each shape of fleet, judged by what clients receive.
+//! Runs every pair of faults in each fleet topology, and checks the service that clients receive.
 //!
 //! - `vrrp-fallback` serves whenever a running director could serve all groups.
 //! - `strict` does so if that director has a majority, and never has two holders.
-//! - A node that `can-stop` approves, on any node, is stopped without an outage.
+//! - A node can be stopped without an outage if `can-stop`, run on any node, approves it.
 
 use lvsmesh_core::failover::{Handover, Hold, Loss, Route};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
-use super::liveness::POLL;
-use super::{Broken, MS, Plan, Time, Violation, World, index};
+use super::liveness::POLL_INTERVAL;
+use super::{DisabledRule, MS, RunConfig, Time, Violation, World, node_index};
 use crate::network::Plane;
 use crate::rng::Rng;
-use crate::site::{Accident, DiskFault, NETWORKS, Site};
+use crate::site::{Accident, DiskFault, NETWORK_COUNT, Site};
 
 /// A frozen disk is noticed 4 s after the next test write.
-const DISK_DETECTION: Time = 9_500 * MS;
-/// The service must be right and unchanged for this long, which exceeds every other detection time.
-const QUIET: Time = 5_000 * MS;
-const BOUND: Time = 20_000 * MS;
-/// The longest gap of a clean stop: a successor that cannot be elected takes as long as VRRP.
-const STOP_GAP: Time = 4_000 * MS;
+const DISK_FAULT_DETECTION_TIME: Time = 9_500 * MS;
+/// Time for which the service must be adequate and unchanged. Exceeds every other detection time.
+const STABLE_PERIOD: Time = 5_000 * MS;
+const RECOVERY_TIMEOUT: Time = 20_000 * MS;
+/// Maximum downtime of a clean stop. A successor that cannot be elected takes over as slowly as with VRRP.
+const MAX_STOP_DOWNTIME: Time = 4_000 * MS;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Case {
@@ -28,9 +28,9 @@ pub(crate) struct Case {
     faults: [Accident; 2],
 }
 
-/// For each kind of fault, every place where it can occur.
-fn kinds(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident>> {
-    let of_voters: [fn(usize) -> Accident; 7] = [
+/// Returns, for each kind of fault, all its possible placements.
+fn placements_by_kind(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident>> {
+    let voter_faults: [fn(usize) -> Accident; 7] = [
         |node| Accident::Off { node },
         |node| Accident::Isolated { node },
         |node| Accident::TcpBlocked { node },
@@ -39,7 +39,7 @@ fn kinds(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident>> {
         |node| Accident::Disk { node, fault: DiskFault::Frozen },
         |node| Accident::Disk { node, fault: DiskFault::Slow(150 * MS) },
     ];
-    let of_directors: [fn(usize) -> Accident; 6] = [
+    let director_faults: [fn(usize) -> Accident; 6] = [
         |node| Accident::Program { node },
         |node| Accident::NoCarrier { node, network: 0 },
         |node| Accident::CutOff { node, network: 0 },
@@ -48,8 +48,8 @@ fn kinds(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident>> {
         |node| Accident::AdvertsBlocked { node },
     ];
     let mut kinds = vec![vec![Accident::GatewayDown { network: 0 }]];
-    kinds.extend(of_voters.map(|kind| (0..*voters).map(kind).collect()));
-    kinds.extend(of_directors.map(|kind| (0..*directors).map(kind).collect()));
+    kinds.extend(voter_faults.map(|kind| (0..*voters).map(kind).collect()));
+    kinds.extend(director_faults.map(|kind| (0..*directors).map(kind).collect()));
     kinds.push(
         (0..*voters)
             .flat_map(|node| (0..node).map(move |other| Accident::Apart { node, other }))
@@ -58,24 +58,25 @@ fn kinds(Site { directors, voters, .. }: &Site) -> Vec<Vec<Accident>> {
     kinds
 }
 
-/// Every pair of kinds under both policies: with `all_places` on every choice of nodes, otherwise on one.
-pub(crate) fn cases(directors: usize, voters: usize, seed: u64, all_places: bool) -> Vec<Case> {
+/// Returns a case for every pair of fault kinds under both policies: for all placements with `all_placements`,
+/// otherwise for one random placement.
+pub(crate) fn cases(directors: usize, voters: usize, seed: u64, all_placements: bool) -> Vec<Case> {
     let (mut cases, mut rng) = (Vec::new(), Rng::new(seed));
     for policy in [Policy::Vrrp, Policy::Strict] {
         let site = Site { directors, voters, policy, accidents: [].into() };
-        let kinds = kinds(&site);
+        let kinds = placements_by_kind(&site);
         for (first, second) in
             (0..kinds.len()).flat_map(|first| (0..=first).map(move |second| (first, second)))
         {
-            let places = kinds[first]
+            let placements = kinds[first]
                 .iter()
                 .flat_map(|one| kinds[second].iter().map(|other| [*one, *other]));
-            let mut places: Vec<_> =
-                places.filter(|[one, other]| first != second || one <= other).collect();
-            if !all_places {
-                places = vec![places[rng.index(places.len())]];
+            let mut placements: Vec<_> =
+                placements.filter(|[one, other]| first != second || one <= other).collect();
+            if !all_placements {
+                placements = vec![placements[rng.index(placements.len())]];
             }
-            for mut faults in places {
+            for mut faults in placements {
                 faults.rotate_left(rng.index(2));
                 cases.push(Case { site: site.clone(), faults });
             }
@@ -84,20 +85,25 @@ pub(crate) fn cases(directors: usize, voters: usize, seed: u64, all_places: bool
     cases
 }
 
-/// Runs a case once for each node that may be stopped. Returns their number.
-pub(crate) fn run(plan: Plan, case: &Case, broken: Option<Broken>) -> Result<usize, Violation> {
-    for turn in 0.. {
-        let mut world = World::new(plan);
-        let approved = world.run_case(case, broken, turn).map_err(|Violation(what)| {
-            Violation(format!(
-                "{:?} {:?}, after {} ms: {what}: {:?}",
-                case.site.policy,
-                case.faults,
-                world.now / MS,
-                world.service()
-            ))
-        })?;
-        if turn + 1 >= approved {
+/// Runs a case once for each node that `can-stop` approves. Returns the number of approved nodes.
+pub(crate) fn run(
+    config: RunConfig,
+    case: &Case,
+    disabled_rule: Option<DisabledRule>,
+) -> Result<usize, Violation> {
+    for stop_index in 0.. {
+        let mut world = World::new(config);
+        let approved =
+            world.run_case(case, disabled_rule, stop_index).map_err(|Violation(message)| {
+                Violation(format!(
+                    "{:?} {:?}, after {} ms: {message}: {:?}",
+                    case.site.policy,
+                    case.faults,
+                    world.now / MS,
+                    world.observed_service()
+                ))
+            })?;
+        if stop_index + 1 >= approved {
             return Ok(approved);
         }
     }
@@ -108,32 +114,33 @@ impl World {
     fn run_case(
         &mut self,
         case: &Case,
-        broken: Option<Broken>,
-        turn: usize,
+        disabled_rule: Option<DisabledRule>,
+        stop_index: usize,
     ) -> Result<usize, Violation> {
-        self.set_up(case.site.clone(), broken)?;
-        self.wait(2_000 * MS, |_| false)?;
+        self.set_up_site(case.site.clone(), disabled_rule)?;
+        self.run_and_measure_downtime(2_000 * MS, |_| false)?;
         for fault in case.faults {
             self.add_fault(fault)?;
-            self.settle(
+            self.wait_until_stable(
                 if matches!(
                     fault,
                     Accident::Disk { fault: DiskFault::Full | DiskFault::Frozen, .. }
                 ) {
-                    DISK_DETECTION
+                    DISK_FAULT_DETECTION_TIME
                 } else {
                     0
                 },
             )?;
         }
         let approved: Vec<usize> =
-            self.running().filter(|node| self.is_served() && self.can_stop(*node)).collect();
-        if let Some(&node) = approved.get(turn) {
-            let gap = self.stop(node)? + self.wait(QUIET, |_| false)?;
-            if gap > STOP_GAP || !self.is_served() {
+            self.running_nodes().filter(|node| self.is_served() && self.can_stop(*node)).collect();
+        if let Some(&node) = approved.get(stop_index) {
+            let downtime = self.stop_and_measure_downtime(node)?
+                + self.run_and_measure_downtime(STABLE_PERIOD, |_| false)?;
+            if downtime > MAX_STOP_DOWNTIME || !self.is_served() {
                 return Err(Violation(format!(
                     "can-stop approved node {node}, and clients failed for {} ms",
-                    gap / MS
+                    downtime / MS
                 )));
             }
         }
@@ -141,60 +148,65 @@ impl World {
     }
 
     fn add_fault(&mut self, fault: Accident) -> Result<(), Violation> {
-        self.note(0, || format!("{fault:?}"));
-        let mut site = self.duties().site.clone();
+        self.trace_event(0, || format!("{fault:?}"));
+        let mut site = self.liveness_state().site.clone();
         site.accidents.insert(fault);
         // In half of the runs the log stays idle.
-        self.duties_mut().real_server_down ^= self.calm > 1;
-        self.suffer(site)
+        self.liveness_state_mut().real_server_down ^= self.change_interval_factor > 1;
+        self.apply_accidents(site)
     }
 
-    fn running(&self) -> impl Iterator<Item = usize> {
-        (0..self.duties().site.voters).filter(|node| self.machines[*node].agent.is_some())
+    fn running_nodes(&self) -> impl Iterator<Item = usize> {
+        (0..self.liveness_state().site.voters).filter(|node| self.machines[*node].agent.is_some())
     }
 
     fn is_served(&self) -> bool {
-        let works = |nodes: &Vec<usize>| {
-            nodes.len() == 1 && !self.duties().site.has(Accident::Program { node: nodes[0] })
+        let has_one_healthy_holder = |nodes: &Vec<usize>| {
+            nodes.len() == 1
+                && !self.liveness_state().site.has_accident(Accident::Program { node: nodes[0] })
         };
-        self.service().answering.iter().all(works)
+        self.observed_service().answering.iter().all(has_one_healthy_holder)
     }
 
-    /// Uses none of the product's rules.
-    fn is_owed(&self) -> bool {
-        let site = &self.duties().site;
-        let linked = |one: usize, other: usize| {
+    /// Whether the fleet must serve under the current accidents. Independent of the product's own logic.
+    fn is_service_required(&self) -> bool {
+        let site = &self.liveness_state().site;
+        let are_connected = |one: usize, other: usize| {
             [Plane::Raft, Plane::Lease]
                 .into_iter()
-                .all(|it| self.reaches(it, one, other) && self.reaches(it, other, one))
+                .all(|it| self.can_reach(it, one, other) && self.can_reach(it, other, one))
         };
-        // Without a gateway, nothing tells a `strict` holder that it is the one that is cut off.
-        let blind = site.has(Accident::GatewayDown { network: 0 })
+        // Without a gateway, a `strict` holder cannot detect that it is the node that is cut off.
+        let cut_is_undetectable = site.has_accident(Accident::GatewayDown { network: 0 })
             && self
-                .running()
+                .running_nodes()
                 .any(|node| site.has_carrier(node, 0) && !site.reaches_clients(node, 0));
         let electable = |node: usize| {
-            site.writes(node) && site.is_majority(|it| site.writes(it) && linked(node, it))
+            site.can_write(node)
+                && site.is_majority(|it| site.can_write(it) && are_connected(node, it))
         };
-        self.running()
+        self.running_nodes()
             .filter(|&node| {
-                !site.has(Accident::Program { node })
-                    && (0..NETWORKS).all(|it| site.reaches_clients(node, it))
+                !site.has_accident(Accident::Program { node })
+                    && (0..NETWORK_COUNT).all(|it| site.reaches_clients(node, it))
             })
-            .any(|node| site.policy == Policy::Vrrp || (electable(node) && !blind))
+            .any(|node| site.policy == Policy::Vrrp || (electable(node) && !cut_is_undetectable))
     }
 
-    fn settle(&mut self, at_least: Time) -> Result<(), Violation> {
-        let (began, owed) = (self.now, self.is_owed());
-        let (mut answering, mut since) = (self.service().answering, self.now);
-        while self.now < (since + QUIET).max(began + at_least) {
-            let gap = self.wait(5 * POLL, |_| false)?;
-            let now = self.service().answering;
-            if now != answering || (owed && gap > 0) || now.iter().any(|nodes| nodes.len() > 1) {
-                (answering, since) = (now, self.now);
+    fn wait_until_stable(&mut self, min_wait: Time) -> Result<(), Violation> {
+        let (began_at, is_required) = (self.now, self.is_service_required());
+        let (mut answering, mut stable_since) = (self.observed_service().answering, self.now);
+        while self.now < (stable_since + STABLE_PERIOD).max(began_at + min_wait) {
+            let downtime = self.run_and_measure_downtime(5 * POLL_INTERVAL, |_| false)?;
+            let current = self.observed_service().answering;
+            if current != answering
+                || (is_required && downtime > 0)
+                || current.iter().any(|nodes| nodes.len() > 1)
+            {
+                (answering, stable_since) = (current, self.now);
             }
-            if since > began + BOUND {
-                return Err(Violation::new(if owed {
+            if stable_since > began_at + RECOVERY_TIMEOUT {
+                return Err(Violation::new(if is_required {
                     "the VIPs could be served"
                 } else {
                     "the VIPs keep moving"
@@ -204,59 +216,68 @@ impl World {
         Ok(())
     }
 
-    /// Returns for how long clients failed meanwhile.
-    fn wait(&mut self, limit: Time, done: impl Fn(&Self) -> bool) -> Result<Time, Violation> {
-        let (end, mut gap) = (self.now + limit, 0);
-        while self.now < end && !done(self) {
-            (0..5).try_for_each(|_| self.advance())?;
-            gap += if self.is_served() { 0 } else { 5 * POLL };
+    /// Runs until `done` returns true or `timeout` passes. Returns the downtime for clients during that period.
+    fn run_and_measure_downtime(
+        &mut self,
+        timeout: Time,
+        done: impl Fn(&Self) -> bool,
+    ) -> Result<Time, Violation> {
+        let (deadline, mut downtime) = (self.now + timeout, 0);
+        while self.now < deadline && !done(self) {
+            (0..5).try_for_each(|_| self.advance_one_interval())?;
+            downtime += if self.is_served() { 0 } else { 5 * POLL_INTERVAL };
         }
-        Ok(gap)
+        Ok(downtime)
     }
 
     fn can_stop(&self, node: usize) -> bool {
-        self.running().map(|asked| self.status_view(asked)).any(|view| {
+        self.running_nodes().map(|queried_node| self.status_view(queried_node)).any(|view| {
             view.nodes.values().any(|it| it.hold != Hold::No)
                 && view.outage(self.machines[node].id, Loss::Stop).is_none()
         })
     }
 
-    /// A clean stop. Returns for how long clients failed meanwhile.
-    fn stop(&mut self, node: usize) -> Result<Time, Violation> {
-        self.note(node, || "stopping".to_owned());
-        let (id, site, mut gap) = (self.machines[node].id, self.duties().site.clone(), 0);
+    /// Stops a node cleanly. Returns the downtime for clients during the stop.
+    fn stop_and_measure_downtime(&mut self, node: usize) -> Result<Time, Violation> {
+        self.trace_event(node, || "stopping".to_owned());
+        let (id, site, mut downtime) =
+            (self.machines[node].id, self.liveness_state().site.clone(), 0);
         self.machines[node].agent.as_mut().expect("it runs").raft.stop_campaigning();
-        self.tasks(node).failover.stopping = true;
+        self.tasks_mut(node).failover.stopping = true;
         self.step_controller(node);
-        if let Some(to) = self.status_view(node).best_other(id).filter(|_| self.raft(node).leading)
+        if let Some(to) =
+            self.status_view(node).best_other(id).filter(|_| self.raft_status(node).leading)
         {
             self.begin_handover(
                 node,
-                Handover::new(self.local(node), to, Route::Direct, site.voters).without_disk_test(),
+                Handover::new(self.local_time(node), to, Route::Direct, site.voters)
+                    .without_disk_test(),
             );
-            gap += self.wait(4_000 * MS, |world| {
+            downtime += self.run_and_measure_downtime(4_000 * MS, |world| {
                 if site.voters == 2 || site.policy != Policy::Strict {
-                    world.claims(index(to), 0)
+                    world.claims_group(node_index(to), 0)
                 } else {
-                    !world.raft(node).leading
+                    !world.raft_status(node).leading
                 }
             })?;
         }
         if site.voters == 2
             && site.policy == Policy::Strict
-            && self.reaches(Plane::Raft, node, 1 - node)
+            && self.can_reach(Plane::Raft, node, 1 - node)
         {
-            self.duties_mut().away.stopping.insert(id);
-            gap += self.wait(4_000 * MS, |world| world.raft(1 - node).voters.len() == 1)?;
+            self.liveness_state_mut().away.stopping.insert(id);
+            downtime += self.run_and_measure_downtime(4_000 * MS, |world| {
+                world.raft_status(1 - node).voters.len() == 1
+            })?;
         }
-        self.lease_input(node, Input::Abdicate { successor: None });
-        self.advance()?;
-        for network in 0..NETWORKS {
-            if self.claims(node, network) {
-                self.advertise(node, network, 0);
+        self.queue_lease_input(node, Input::Abdicate { successor: None });
+        self.advance_one_interval()?;
+        for network in 0..NETWORK_COUNT {
+            if self.claims_group(node, network) {
+                self.send_advert(node, network, 0);
             }
         }
         self.add_fault(Accident::Off { node })?;
-        Ok(gap)
+        Ok(downtime)
     }
 }

@@ -1,7 +1,7 @@
-//! A `strict` pair with clean stops, crashes and reboots, one of whose disks is restored from cold images.
+//! A `strict` pair under clean stops, crashes and reboots. One node's disk is restored from cold images.
 //!
-//! There are never two holders, and nothing that the other disk has is overwritten. In the end the pair serves, or
-//! reports the restore. Entries that only the destroyed disk had are lost without a trace.
+//! There must never be two holders, and nothing on the other node's disk may be overwritten. At the end the pair serves
+//! or reports the restore. Entries that only the destroyed disk had are lost undetected.
 
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
@@ -11,194 +11,216 @@ use lvsmesh_core::membership::{self, UnavailableMembers};
 use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use raft::Storage as _;
 
-use super::{Event, MS, Plan, Time, Violation, World};
+use super::{Event, MS, RunConfig, Time, Violation, World};
 use crate::faults::Fault;
 use crate::fleet;
 
-const STEPS: usize = 40;
-const POLL: Time = 20 * MS;
+const STEP_COUNT: usize = 40;
+const POLL_INTERVAL: Time = 20 * MS;
 
 /// Longer than the 5 s after which a lost snapshot is sent again.
-const SETTLE: Time = 7_000 * MS;
+const CONVERGENCE_TIME: Time = 7_000 * MS;
 
 #[derive(Default)]
-pub(super) struct Pair {
+pub(super) struct PairState {
     /// The node whose disk is restored.
     pub(super) victim: usize,
-    /// What each `run_dir` has.
-    pub(super) records: [Option<LogPosition>; 2],
-    /// The victim's agent has found its log too short, and exited.
-    pub(super) regressed: bool,
-    /// The last request for consent was refused because the other log is newer.
-    behind: bool,
+    /// The sole-voter record in each node's `run_dir`.
+    pub(super) sole_voter_records: [Option<LogPosition>; 2],
+    /// Whether the victim's agent has exited because its log had lost entries.
+    pub(super) log_regressed: bool,
+    /// Whether the victim's last consent request was refused because the other node's log is newer.
+    victim_is_behind: bool,
     images: Vec<Disk>,
     restored: bool,
     away: UnavailableMembers,
-    /// A sole voter campaigns without consent.
+    /// Injected bug: a sole voter campaigns without the other director's consent.
     trusts_disk: bool,
 }
 
-/// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Ending {
-    Serves,
-    Reported,
+pub(crate) enum RunOutcome {
+    Serving,
+    RestoreReported,
 }
 
-pub(crate) fn run(plan: Plan, trusts_disk: bool) -> Result<Ending, Violation> {
-    let mut world = World::new(plan);
-    world.pair = Some(Pair { victim: world.rng.index(2), trusts_disk, ..Pair::default() });
+pub(crate) fn run(config: RunConfig, trusts_disk: bool) -> Result<RunOutcome, Violation> {
+    let mut world = World::new(config);
+    world.pair_state =
+        Some(PairState { victim: world.rng.index(2), trusts_disk, ..PairState::default() });
     let result = world.run_pair();
-    result.map_err(|Violation(what)| Violation(format!("after {} ms: {what}", world.now / MS)))
+    result
+        .map_err(|Violation(message)| Violation(format!("after {} ms: {message}", world.now / MS)))
 }
 
 impl World {
-    fn pair(&mut self) -> &mut Pair {
-        self.pair.as_mut().expect("this is a run of a pair")
+    fn pair_state_mut(&mut self) -> &mut PairState {
+        self.pair_state.as_mut().expect("this is a run of a pair")
     }
 
-    fn status(&self, node: usize) -> Option<RaftStatus> {
+    fn raft_status_if_running(&self, node: usize) -> Option<RaftStatus> {
         self.machines[node].agent.as_ref().map(|agent| agent.raft.view().clone())
     }
 
-    fn run_pair(&mut self) -> Result<Ending, Violation> {
+    fn run_pair(&mut self) -> Result<RunOutcome, Violation> {
         let disks = [0, 1].map(|node| self.machines[node].disk.clone());
-        fleet::found(&disks, &fleet::steady(&mut self.rng, 2, 2), true);
-        self.machines.iter_mut().for_each(|machine| machine.timing = Profile::Default.timing());
-        let (victim, restores) = (self.pair().victim, self.rng.permille(800));
-        let mut healed = 0;
-        for step in 0..STEPS {
+        fleet::write_initial_logs(
+            &disks,
+            &fleet::state_with_fixed_document(&mut self.rng, 2, 2),
+            true,
+        );
+        self.machines
+            .iter_mut()
+            .for_each(|machine| machine.lease_timing = Profile::Default.timing());
+        let (victim, may_restore) = (self.pair_state_mut().victim, self.rng.chance_permille(800));
+        let mut healed_at = 0;
+        for step in 0..STEP_COUNT {
             let node = self.rng.index(2);
-            let runs = self.machines[node].agent.is_some();
-            match self.rng.of(0..10) {
-                0..=5 if !runs => self.boot(node)?,
+            let is_running = self.machines[node].agent.is_some();
+            match self.rng.in_range(0..10) {
+                0..=5 if !is_running => self.start_agent_if_stopped(node)?,
                 0..=2 => self.stop_cleanly(node)?,
-                3 => self.kill(node),
+                3 => self.kill_agent(node),
                 4 => {
-                    let cut =
-                        Fault::Cut { from: 3, to: 3, lease: self.rng.permille(500), raft: true };
-                    self.fault(cut)?;
-                    healed = healed.max(self.now + self.rng.of(0..1500 * MS));
-                    self.schedule(healed, Event::FaultEnds(cut));
+                    let cut = Fault::Cut {
+                        from: 3,
+                        to: 3,
+                        lease: self.rng.chance_permille(500),
+                        raft: true,
+                    };
+                    self.begin_fault(cut)?;
+                    healed_at = healed_at.max(self.now + self.rng.in_range(0..1500 * MS));
+                    self.schedule(healed_at, Event::FaultEnds(cut));
                 }
-                6 => self.reboot(node),
-                7 if node == victim && restores && !runs => self.restore(node),
+                6 => self.power_off(node),
+                7 if node == victim && may_restore && !is_running => self.restore_disk(node),
                 _ => {}
             }
-            if node == victim && runs && self.machines[node].agent.is_none() {
+            if node == victim && is_running && self.machines[node].agent.is_none() {
                 let image = self.machines[node].disk.image();
-                self.pair().images.push(image);
-                if restores && step > STEPS / 2 && self.rng.permille(500) {
-                    self.restore(node);
+                self.pair_state_mut().images.push(image);
+                if may_restore && step > STEP_COUNT / 2 && self.rng.chance_permille(500) {
+                    self.restore_disk(node);
                 }
             }
-            let span = self.rng.of(0..1200 * MS);
-            self.operate(span, true)?;
+            let duration = self.rng.in_range(0..1200 * MS);
+            self.run_controllers_for(duration, true)?;
         }
-        self.run_until(healed.max(self.now))?;
-        (0..2).try_for_each(|node| self.boot(node))?;
-        self.operate(SETTLE, false)?;
-        let Err(violation) = self.check.at_the_end(&self.machines[..2], self.now) else {
-            return Ok(Ending::Serves);
+        self.run_until(healed_at.max(self.now))?;
+        (0..2).try_for_each(|node| self.start_agent_if_stopped(node))?;
+        self.run_controllers_for(CONVERGENCE_TIME, false)?;
+        let Err(violation) = self.checker.check_final_state(&self.machines[..2], self.now) else {
+            return Ok(RunOutcome::Serving);
         };
-        // As `status` finds it.
-        let stranded =
-            self.status(victim).zip(self.status(1 - victim)).is_some_and(|(restored, other)| {
+        // The same condition that `status` reports.
+        let stranded = self
+            .raft_status_if_running(victim)
+            .zip(self.raft_status_if_running(1 - victim))
+            .is_some_and(|(restored, other)| {
                 !restored.ahead.is_empty() || (!other.is_voter() && other.commit > restored.commit)
             });
-        let pair = self.pair();
-        if pair.restored && (pair.regressed || pair.behind || stranded) {
-            Ok(Ending::Reported)
+        let pair = self.pair_state_mut();
+        if pair.restored && (pair.log_regressed || pair.victim_is_behind || stranded) {
+            Ok(RunOutcome::RestoreReported)
         } else {
             Err(violation)
         }
     }
 
-    fn boot(&mut self, node: usize) -> Result<(), Violation> {
+    fn start_agent_if_stopped(&mut self, node: usize) -> Result<(), Violation> {
         if self.machines[node].agent.is_some()
-            || (self.pair().regressed && node == self.pair().victim)
+            || (self.pair_state_mut().log_regressed && node == self.pair_state_mut().victim)
         {
             return Ok(());
         }
         let id = self.machines[node].id;
-        self.pair().away.stopping.remove(&id);
-        self.start(node)
+        self.pair_state_mut().away.stopping.remove(&id);
+        self.start_agent(node)
     }
 
-    /// What the raft thread does after it has replayed its log.
-    pub(super) fn start_in_pair(&mut self, node: usize) -> Result<(), Violation> {
-        let Some(pair) = self.pair.as_ref().filter(|pair| !pair.trusts_disk) else { return Ok(()) };
+    /// Performs the Raft thread's sole-voter setup after log replay. Does nothing outside pair runs.
+    pub(super) fn initialize_sole_voter(&mut self, node: usize) -> Result<(), Violation> {
+        let Some(pair) = self.pair_state.as_ref().filter(|pair| !pair.trusts_disk) else {
+            return Ok(());
+        };
         let agent = self.machines[node].agent.as_mut().expect("just started");
         agent.raft.set_directors(&agent.state);
-        if let Some(position) = pair.records[node] {
+        if let Some(position) = pair.sole_voter_records[node] {
             agent.raft.allow_leading_alone(position);
         }
-        let effects = agent.raft.step(NodeInput::Tick).map_err(|error| Violation::store(&error))?;
-        self.carry_out(node, effects)
+        let effects = agent
+            .raft
+            .step(NodeInput::Tick)
+            .map_err(|error| Violation::from_store_error(&error))?;
+        self.handle_raft_effects(node, effects)
     }
 
-    fn reboot(&mut self, node: usize) {
-        self.note(node, || "powered off".to_owned());
-        self.kill(node);
-        self.machines[node].cut_power(self.rng.of(1_000 * MS..50_000 * MS));
-        self.pair().records[node] = None;
+    fn power_off(&mut self, node: usize) {
+        self.trace_event(node, || "powered off".to_owned());
+        self.kill_agent(node);
+        self.machines[node].cut_power(self.rng.in_range(1_000 * MS..50_000 * MS));
+        self.pair_state_mut().sole_voter_records[node] = None;
     }
 
-    /// Reverts the whole machine, or only its data directory.
-    fn restore(&mut self, node: usize) {
-        let count = self.pair().images.len();
-        if count == 0 || self.pair().restored {
+    /// Restores a random disk image, once per run. Reverts either the whole machine or only its data directory.
+    fn restore_disk(&mut self, node: usize) {
+        let count = self.pair_state_mut().images.len();
+        if count == 0 || self.pair_state_mut().restored {
             return;
         }
-        self.note(node, || "disk restored".to_owned());
+        self.trace_event(node, || "disk restored".to_owned());
         let image = self.rng.index(count);
-        self.machines[node].disk = self.pair().images[image].image();
-        self.pair().restored = true;
-        if self.rng.permille(700) {
-            self.reboot(node);
+        self.machines[node].disk = self.pair_state_mut().images[image].image();
+        self.pair_state_mut().restored = true;
+        if self.rng.chance_permille(700) {
+            self.power_off(node);
         }
-        // The other node's log survives, and so does what the image has committed.
+        // The other node's log survives, as do the entries that the image has committed.
         let [own, other] =
             [node, 1 - node].map(|it| MemoryStore::open(&self.machines[it].disk.image()));
         let committed = own.initial_state().unwrap().hard_state.commit;
         let last = other.last_index().unwrap();
         let (store, last) = if committed > last { (own, committed) } else { (other, last) };
-        self.check.forget_after(last, store.term(last).unwrap());
+        self.checker.forget_after(last, store.term(last).unwrap());
     }
 
-    /// Hands over and gives up the vote. The stop may be cut short at any point.
+    /// Hands over the VIPs and gives up the node's vote. The stop may be interrupted at any point.
     fn stop_cleanly(&mut self, node: usize) -> Result<(), Violation> {
-        self.note(node, || "stopping".to_owned());
+        self.trace_event(node, || "stopping".to_owned());
         let (id, other) = (self.machines[node].id, self.machines[1 - node].id);
         self.machines[node].agent.as_mut().expect("it runs").raft.stop_campaigning();
-        if self.status(node).is_some_and(|status| status.leading && status.voters.contains(&other))
+        if self
+            .raft_status_if_running(node)
+            .is_some_and(|status| status.leading && status.voters.contains(&other))
         {
-            self.lease_input(node, Input::Abdicate { successor: Some(other) });
+            self.queue_lease_input(node, Input::Abdicate { successor: Some(other) });
         }
-        self.pair().away.stopping.insert(id);
-        let deadline = self.now + self.rng.of(0..1500 * MS);
+        self.pair_state_mut().away.stopping.insert(id);
+        let deadline = self.now + self.rng.in_range(0..1500 * MS);
         while self.now < deadline
-            && self.status(1 - node).is_some_and(|status| status.voters.contains(&id))
+            && self
+                .raft_status_if_running(1 - node)
+                .is_some_and(|status| status.voters.contains(&id))
         {
-            self.operate(MS, false)?;
+            self.run_controllers_for(MS, false)?;
         }
-        self.kill(node);
+        self.kill_agent(node);
         Ok(())
     }
 
-    /// Runs the membership and consent controllers, and with `changes` an operator.
-    fn operate(&mut self, span: Time, changes: bool) -> Result<(), Violation> {
-        let end = self.now + span;
+    /// Runs the membership and consent controllers for `duration`. With `with_changes`, also proposes random changes.
+    fn run_controllers_for(&mut self, duration: Time, with_changes: bool) -> Result<(), Violation> {
+        let end = self.now + duration;
         while self.now < end {
-            self.run_until(end.min(self.now + POLL))?;
+            self.run_until(end.min(self.now + POLL_INTERVAL))?;
             for node in 0..2 {
-                self.ask_for_consent(node);
+                self.request_consent(node);
                 self.change_membership(node);
-                if changes
-                    && self.status(node).is_some_and(|status| status.leading)
-                    && self.rng.permille(100)
+                if with_changes
+                    && self.raft_status_if_running(node).is_some_and(|status| status.leading)
+                    && self.rng.chance_permille(100)
                 {
-                    let command = fleet::command(&mut self.rng, self.requests);
+                    let command = fleet::random_command(&mut self.rng, self.last_request_id);
                     self.propose(node, &command);
                 }
             }
@@ -207,7 +229,7 @@ impl World {
     }
 
     fn change_membership(&mut self, node: usize) {
-        let (machine, Some(pair)) = (&self.machines[node], &self.pair) else { return };
+        let (machine, Some(pair)) = (&self.machines[node], &self.pair_state) else { return };
         let Some(agent) = machine.agent.as_ref().filter(|agent| agent.raft.view().settled) else {
             return;
         };
@@ -217,29 +239,33 @@ impl World {
             &pair.away,
         );
         if let Some(change) =
-            change.filter(|_| agent.lease.status(machine.clock.local(self.now)).confirmed)
+            change.filter(|_| agent.lease.status(machine.clock.local_time(self.now)).confirmed)
         {
-            self.note(node, || format!("{change:?}"));
-            self.requests += 1;
-            self.raft_input(node, NodeInput::Change { request: self.requests, change });
+            self.trace_event(node, || format!("{change:?}"));
+            self.last_request_id += 1;
+            self.queue_raft_input(
+                node,
+                NodeInput::Change { request: self.last_request_id, change },
+            );
         }
     }
 
-    fn ask_for_consent(&mut self, node: usize) {
+    fn request_consent(&mut self, node: usize) {
         let Ok([own, other]) = self.machines.get_disjoint_mut([node, 1 - node]) else { return };
         let (Some(agent), Some(peer), Some(pair)) =
-            (&mut own.agent, &mut other.agent, &mut self.pair)
+            (&mut own.agent, &mut other.agent, &mut self.pair_state)
         else {
             return;
         };
-        let asks = !agent.raft.view().awaited.is_empty() && self.network.connects(0, 1);
+        let sends_request =
+            !agent.raft.view().awaited.is_empty() && self.network.is_raft_connected(0, 1);
         let position = agent.raft.position();
-        let decision = asks.then(|| peer.raft.consent(own.id, position));
+        let decision = sends_request.then(|| peer.raft.consent(own.id, position));
         if node == pair.victim {
-            pair.behind = decision == Some(Err(Objection::Ahead));
+            pair.victim_is_behind = decision == Some(Err(Objection::Ahead));
         }
         if decision == Some(Ok(())) {
-            pair.records[1 - node] = None;
+            pair.sole_voter_records[1 - node] = None;
             agent.raft.allow_leading_alone(position);
         }
     }

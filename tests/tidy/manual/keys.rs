@@ -1,4 +1,4 @@
-//! Keys of the document, with their defaults and ranges.
+//! Checks the reference of the document's keys, defaults and ranges against the decoder.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,12 @@ use lvsmesh_core::document::{Fault, Object, Value, decode, objects};
 use lvsmesh_core::model::text;
 use serde_json::{Value as Json, json};
 
-use super::markdown::spans;
-use super::{names, read, rows, same};
+use super::markdown::code_spans;
+use super::{assert_same_items, first_column_names, read_page, table_rows};
 
 const REFERENCE: &str = "docs/reference/document.md";
 
-/// Where each kind of map stands. One that occurs twice is described at the first place.
+/// Path of each object type in the document. A type that occurs twice is described at its first path.
 const PLACES: &[(&str, &str)] = &[
     ("", "Document"),
     ("fleet", "Fleet"),
@@ -50,15 +50,15 @@ const PLACES: &[(&str, &str)] = &[
     ("pools[].real_servers[].tunnel", "Tunnel"),
 ];
 
-/// Keys of checks that `https` has no use for, and a kind that has.
-const OTHER_CHECKS: [(&str, &str); 3] = [
+/// Health check keys that do not apply to `https`, each with a check kind that accepts it.
+const NON_HTTPS_CHECK_KEYS: [(&str, &str); 3] = [
     ("pools[].check.name", "dns"),
     ("pools[].check.record", "dns"),
     ("pools[].check.dynamic", "command"),
 ];
 
-/// Has every map, so that each key can be changed or taken out.
-fn whole() -> Json {
+/// Returns a document that contains every object type, so that any key can be changed or removed.
+fn complete_document() -> Json {
     json!({
         "fleet": {
             "name": "web", "no_quorum": "strict", "failback": "delayed",
@@ -114,64 +114,72 @@ fn whole() -> Json {
     })
 }
 
-fn value(json: &Json) -> Value {
+fn json_to_value(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,
         Json::Bool(value) => Value::Bool(*value),
         Json::Number(number) => Value::Integer(number.as_i64().expect("a small number").into()),
         Json::String(text) => text.as_str().into(),
-        Json::Array(values) => Value::List(values.iter().map(value).collect()),
+        Json::Array(values) => Value::List(values.iter().map(json_to_value).collect()),
         Json::Object(map) => {
-            Value::Map(map.iter().map(|(key, json)| (key.clone(), value(json))).collect())
+            Value::Map(map.iter().map(|(key, json)| (key.clone(), json_to_value(json))).collect())
         }
     }
 }
 
-/// The map that has the key; of a list the first with all maps on the way there.
-fn holder<'a>(json: &'a mut Json, path: &[&str]) -> Option<&'a mut serde_json::Map<String, Json>> {
+/// Returns the object at `path`. In a list, uses the first element that contains the rest of the path.
+fn object_at<'a>(
+    json: &'a mut Json,
+    path: &[&str],
+) -> Option<&'a mut serde_json::Map<String, Json>> {
     let Some((step, rest)) = path.split_first() else { return json.as_object_mut() };
     match step.strip_suffix("[]") {
-        None => holder(json.get_mut(*step)?, rest),
-        Some(list) => {
-            json.get_mut(list)?.as_array_mut()?.iter_mut().find_map(|one| holder(one, rest))
-        }
+        None => object_at(json.get_mut(*step)?, rest),
+        Some(list) => json
+            .get_mut(list)?
+            .as_array_mut()?
+            .iter_mut()
+            .find_map(|element| object_at(element, rest)),
     }
 }
 
-/// What the document is with another value for a key, or without it.
-fn with(path: &str, put: Option<Json>) -> Result<lvsmesh_core::model::Document, Vec<Fault>> {
-    let mut document = whole();
+/// Decodes the complete document with the key at `path` set to `new_value`, or removed if that is `None`.
+fn decode_with(
+    path: &str,
+    new_value: Option<Json>,
+) -> Result<lvsmesh_core::model::Document, Vec<Fault>> {
+    let mut document = complete_document();
     let steps: Vec<&str> = path.split('.').collect();
-    let (key, way) = steps.split_last().expect("a path has a last key");
-    let map = holder(&mut document, way).unwrap_or_else(|| panic!("no map for {path}"));
-    if let Some((_, kind)) = OTHER_CHECKS.iter().find(|(own, _)| *own == path) {
+    let (key, parent_path) = steps.split_last().expect("a path has a last key");
+    let map = object_at(&mut document, parent_path).unwrap_or_else(|| panic!("no map for {path}"));
+    if let Some((_, kind)) = NON_HTTPS_CHECK_KEYS.iter().find(|(check_key, _)| *check_key == path) {
         map.insert("kind".to_owned(), json!(kind));
         if *kind == "command" {
             map.insert("command".to_owned(), json!("load"));
         }
     }
-    match put {
+    match new_value {
         Some(json) => map.insert((*key).to_owned(), json),
         None => map.remove(*key),
     };
-    decode(&value(&document))
+    decode(&json_to_value(&document))
 }
 
-/// `80`, `true`, `60s`, `wlc`, as a document has them.
-fn json(text: &str) -> Json {
+/// Parses a scalar such as `80`, `true`, `60s` or `wlc`. Text that is not JSON becomes a string.
+fn parse_scalar(text: &str) -> Json {
     serde_json::from_str(text).unwrap_or_else(|_| Json::String(text.to_owned()))
 }
 
-fn table() -> Vec<Vec<String>> {
-    let text = read(REFERENCE);
+fn reference_rows() -> Vec<Vec<String>> {
+    let text = read_page(REFERENCE);
     ["## fleet", "## vips", "## pools", "## services"]
         .iter()
-        .flat_map(|heading| rows(&text, heading))
+        .flat_map(|heading| table_rows(&text, heading))
         .collect()
 }
 
-/// Every kind of map with the place where it stands.
-fn places() -> Vec<(&'static str, &'static Object)> {
+/// Returns every object type with its path in the document.
+fn object_paths() -> Vec<(&'static str, &'static Object)> {
     let place = |object: &'static Object| {
         let place = PLACES.iter().find(|(_, name)| *name == object.name);
         let (path, _) = place.unwrap_or_else(|| panic!("say in PLACES where {} is", object.name));
@@ -182,7 +190,7 @@ fn places() -> Vec<(&'static str, &'static Object)> {
 
 #[test]
 fn every_key_of_the_document_is_in_the_reference() {
-    let places = places();
+    let places = object_paths();
     assert_eq!(places.len(), PLACES.len(), "PLACES has a map that no document has");
     let maps: BTreeSet<String> = places.iter().map(|(path, _)| path.replace("[]", "")).collect();
     let mut keys = BTreeSet::new();
@@ -190,18 +198,18 @@ fn every_key_of_the_document_is_in_the_reference() {
         let dot = if path.is_empty() { "" } else { "." };
         keys.extend(object.names().map(|key| format!("{path}{dot}{key}")));
     }
-    let mut listed = names(&table());
-    // A list of maps may have a row of its own beside those of its keys.
+    let mut listed = first_column_names(&reference_rows());
+    // A list of objects may have its own row in addition to the rows of its keys.
     let is_map = |key: &String| maps.contains(&key.replace("[]", ""));
     listed.retain(|key| !is_map(key));
     keys.retain(|key| !is_map(key));
-    same("the document", &listed, &keys);
+    assert_same_items("the document", &listed, &keys);
 }
 
 #[test]
-fn every_key_that_is_refused_by_name_is_said_to_be() {
-    let limits = spans(&read(REFERENCE));
-    for (path, object) in places() {
+fn every_unimplemented_key_is_in_the_reference() {
+    let limits = code_spans(&read_page(REFERENCE));
+    for (path, object) in object_paths() {
         for key in object.planned {
             let key = format!("{path}.{key}");
             assert!(limits.contains(&key), "{REFERENCE} does not say that {key} is not built");
@@ -209,51 +217,55 @@ fn every_key_that_is_refused_by_name_is_said_to_be() {
     }
 }
 
-/// A document that says the default is the same as one that leaves the key out.
+/// Setting a key to its documented default must equal omitting the key.
 #[test]
-fn defaults_in_the_reference_are_the_programs() {
+fn documented_defaults_match_the_decoder() {
     let mut checked = 0;
-    for row in table() {
+    for row in reference_rows() {
         let [key, _, default, _] = row.as_slice() else { panic!("not four cells: {row:?}") };
-        let path = &spans(key)[0];
-        if let [default] = spans(default).as_slice()
+        let path = &code_spans(key)[0];
+        if let [default] = code_spans(default).as_slice()
             && row[2] == format!("`{default}`")
         {
-            let said = with(path, Some(json(default)));
-            assert_eq!(said, with(path, None), "{REFERENCE}: {path} is not {default} by default");
-            assert!(said.is_ok(), "{path}: {said:?}");
+            let explicit = decode_with(path, Some(parse_scalar(default)));
+            assert_eq!(
+                explicit,
+                decode_with(path, None),
+                "{REFERENCE}: {path} is not {default} by default"
+            );
+            assert!(explicit.is_ok(), "{path}: {explicit:?}");
             checked += 1;
         }
     }
     assert!(checked > 30, "only {checked} defaults were found");
 }
 
-/// What is just outside a range is refused, and the refusal names the range.
+/// A value just above a documented range must be rejected with an error that names the range.
 #[test]
-fn ranges_in_the_reference_are_the_programs() {
+fn documented_ranges_match_the_decoder() {
     let mut checked = 0;
-    for row in table() {
-        let path = &spans(&row[0])[0];
+    for row in reference_rows() {
+        let path = &code_spans(&row[0])[0];
         let words: Vec<&str> = row[1].split([' ', ',']).collect();
-        let [least, "to", most, rest @ ..] = words.as_slice() else { continue };
-        if !least.starts_with(|c: char| c.is_ascii_digit()) {
+        let [min, "to", max, rest @ ..] = words.as_slice() else { continue };
+        if !min.starts_with(|c: char| c.is_ascii_digit()) {
             continue;
         }
-        let range = format!("{least} to {most}");
-        let beyond = if rest == ["bytes"] {
-            most.parse().map(|most: usize| Json::String("x".repeat(most + 1))).ok()
-        } else if let Ok(most) = most.parse::<u64>() {
-            rest.is_empty().then(|| json!(most + 1))
+        let range = format!("{min} to {max}");
+        let too_large = if rest == ["bytes"] {
+            max.parse().map(|max: usize| Json::String("x".repeat(max + 1))).ok()
+        } else if let Ok(max) = max.parse::<u64>() {
+            rest.is_empty().then(|| json!(max + 1))
         } else {
-            let span = text::parse_duration(most).expect("a range of durations");
-            let next = if span.subsec_millis() == 0 { 1000 } else { 10 };
-            Some(json!(format!("{}ms", span.as_millis() + next)))
+            let duration = text::parse_duration(max).expect("a range of durations");
+            let step_ms = if duration.subsec_millis() == 0 { 1000 } else { 10 };
+            Some(json!(format!("{}ms", duration.as_millis() + step_ms)))
         };
-        let Some(beyond) = beyond else { continue };
-        let faults = with(path, Some(beyond.clone())).expect_err("it is out of range");
+        let Some(too_large) = too_large else { continue };
+        let faults = decode_with(path, Some(too_large.clone())).expect_err("it is out of range");
         assert!(
             faults.iter().any(|fault| fault.message.contains(&range)),
-            "{REFERENCE}: {path} is not {range}: {beyond} gives {faults:?}"
+            "{REFERENCE}: {path} is not {range}: {too_large} gives {faults:?}"
         );
         checked += 1;
     }

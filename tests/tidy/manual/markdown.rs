@@ -1,9 +1,9 @@
-//! As much Markdown as the manual uses.
+//! A minimal parser for the Markdown that the manual uses.
 
 use std::collections::BTreeSet;
 
-/// The text of fenced blocks, all or those of one language.
-pub(crate) fn blocks(text: &str, language: Option<&str>) -> Vec<String> {
+/// Returns the contents of the fenced code blocks, optionally only those of one language.
+pub(crate) fn fenced_blocks(text: &str, language: Option<&str>) -> Vec<String> {
     let mut found = Vec::new();
     let mut open: Option<(bool, String)> = None;
     for line in text.lines() {
@@ -25,7 +25,7 @@ pub(crate) fn blocks(text: &str, language: Option<&str>) -> Vec<String> {
     found
 }
 
-/// From a heading, itself left out, to the next one of the same or a higher level.
+/// Returns the text after `heading`, up to the next heading of the same or a higher level.
 pub(crate) fn section<'a>(text: &'a str, heading: &str) -> Option<&'a str> {
     let level = |line: &str| line.bytes().take_while(|byte| *byte == b'#').count();
     let start = format!("\n{text}").find(&format!("\n{heading}\n"))? + heading.len() + 1;
@@ -41,8 +41,8 @@ pub(crate) fn section<'a>(text: &'a str, heading: &str) -> Option<&'a str> {
     Some(&rest[..end])
 }
 
-/// Everything outside of fenced blocks.
-fn prose(text: &str) -> impl Iterator<Item = &str> {
+/// Returns the lines outside fenced blocks.
+fn prose_lines(text: &str) -> impl Iterator<Item = &str> {
     let mut fenced = false;
     text.lines().filter(move |line| {
         let fence = line.starts_with("```");
@@ -51,9 +51,9 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// What stands in backticks, outside of fenced blocks. A span may go over the end of a line.
-pub(crate) fn spans(text: &str) -> Vec<String> {
-    let text: Vec<_> = prose(text).collect();
+/// Returns the code spans outside fenced blocks. A span may cross a line break.
+pub(crate) fn code_spans(text: &str) -> Vec<String> {
+    let text: Vec<_> = prose_lines(text).collect();
     let paragraphs = text.join("\n");
     let spans = paragraphs
         .split("\n\n")
@@ -61,15 +61,14 @@ pub(crate) fn spans(text: &str) -> Vec<String> {
     spans.map(|span| span.replace('\n', " ")).collect()
 }
 
-/// The cells of a row. A bar in a code span is written `\|`.
-pub(crate) fn cells(row: &str) -> Vec<String> {
+/// Splits a table row into cells. A bar in a code span is escaped as `\|`.
+pub(crate) fn table_cells(row: &str) -> Vec<String> {
     let row = row.trim().trim_start_matches('|').trim_end_matches('|').replace("\\|", "\0");
     row.split('|').map(|cell| cell.trim().replace('\0', "|")).collect()
 }
 
-/// Targets of links.
-pub(crate) fn links(text: &str) -> Vec<String> {
-    let text: Vec<_> = prose(text).collect();
+pub(crate) fn link_targets(text: &str) -> Vec<String> {
+    let text: Vec<_> = prose_lines(text).collect();
     let links = text.join("\n");
     links
         .split("](")
@@ -79,9 +78,9 @@ pub(crate) fn links(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// What a link may name after `#`, as GitHub makes it of headings.
+/// Returns the anchors that GitHub generates for the headings.
 pub(crate) fn anchors(text: &str) -> BTreeSet<String> {
-    let headings = prose(text).filter(|line| line.starts_with('#'));
+    let headings = prose_lines(text).filter(|line| line.starts_with('#'));
     headings
         .map(|line| {
             let kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
@@ -92,14 +91,14 @@ pub(crate) fn anchors(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_page_is_read_as_it_is_shown() {
+fn spans_blocks_links_anchors_sections_and_cells_are_parsed() {
     let text = "# One\n\n## A `b_c`, d\n\n`x` and `y\nz` [l](m.md#n)\n\n```sh\n## no heading `s`\n```\n### Deeper\n| a | b \\| c |\n## Next\n";
-    assert_eq!(spans(text), ["b_c", "x", "y z"]);
-    assert_eq!(blocks(text, Some("sh")), ["## no heading `s`\n"]);
-    assert_eq!((blocks(text, Some("yaml")).len(), blocks(text, None).len()), (0, 1));
-    assert_eq!(links(text), ["m.md#n"]);
+    assert_eq!(code_spans(text), ["b_c", "x", "y z"]);
+    assert_eq!(fenced_blocks(text, Some("sh")), ["## no heading `s`\n"]);
+    assert_eq!((fenced_blocks(text, Some("yaml")).len(), fenced_blocks(text, None).len()), (0, 1));
+    assert_eq!(link_targets(text), ["m.md#n"]);
     assert!(anchors(text).contains("a-b_c-d") && !anchors(text).contains("no-heading-s"));
     let inside = section(text, "## A `b_c`, d").expect("it is there");
     assert!(inside.contains("### Deeper") && !inside.contains("## Next"));
-    assert_eq!(cells("| a | b \\| c |"), ["a", "b | c"]);
+    assert_eq!(table_cells("| a | b \\| c |"), ["a", "b | c"]);
 }

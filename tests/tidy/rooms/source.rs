@@ -1,84 +1,85 @@
-//! Which file of a crate takes which names from which other one: enough of Rust's grammar to resolve `use` and paths in the code, no more.
+//! Finds which names each file of a crate imports from the others. Parses only enough Rust to resolve `use`
+//! declarations and paths.
 //!
-//! A name counts where it is defined, not where it is re-exported: who takes `plan::Plan` from `plan.rs`, which has `pub use wanted::Plan`,
-//! imports `plan/wanted.rs`. So a parent that only declares and re-exports its children imports nothing; one that also calls them does. What only
-//! tests use is left out.
+//! A name is attributed to the file that defines it, not to a re-export. If `plan.rs` has `pub use wanted::Plan`, then
+//! using `plan::Plan` imports `plan/wanted.rs`. So a parent that only declares and re-exports its children imports
+//! nothing, but one that calls them does. Test-only code is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Paths below `src`, and texts.
+/// File contents by path relative to `src`.
 pub(super) type Files = BTreeMap<String, String>;
 
-/// Who takes from whom, and which names.
+/// Imported names by (importing file, defining file).
 pub(super) type Imports = BTreeMap<(String, String), BTreeSet<String>>;
 
-/// Reads a crate from `lib.rs` on.
-pub(super) fn imports(files: &Files) -> Imports {
-    let mut tree = Tree { files, modules: Vec::new() };
-    tree.file("lib.rs".to_owned(), &[], None);
+/// Returns the imports of the crate whose root is `lib.rs`.
+pub(super) fn find_imports(files: &Files) -> Imports {
+    let mut tree = ModuleTree { files, modules: Vec::new() };
+    tree.parse_file("lib.rs".to_owned(), &[], None);
     let mut found = Imports::new();
-    for (module, taken) in tree.taken() {
-        let (from, to) = (&tree.modules[module].file, &tree.modules[taken.module].file);
+    for (module, item) in tree.referenced_items() {
+        let (from, to) = (&tree.modules[module].file, &tree.modules[item.module].file);
         if from != to {
-            found.entry((from.clone(), to.clone())).or_default().insert(taken.name);
+            found.entry((from.clone(), to.clone())).or_default().insert(item.name);
         }
     }
     found
 }
 
-/// A module, by its place in [`Tree::modules`].
-type Id = usize;
+/// Index into [`ModuleTree::modules`].
+type ModuleId = usize;
 
 #[derive(Debug)]
 struct Module {
     file: String,
-    parent: Option<Id>,
-    children: BTreeMap<String, Id>,
+    parent: Option<ModuleId>,
+    children: BTreeMap<String, ModuleId>,
     defined: BTreeSet<String>,
     uses: Vec<Use>,
-    /// Every path and every name in the code.
+    /// Every path and identifier in the module's code.
     mentions: BTreeSet<Vec<String>>,
-    /// Methods that stand here, with the path of the type that has them.
+    /// Inherent methods defined in this module, each with the path of its type.
     methods: Vec<(Vec<String>, String)>,
-    /// Names of methods that are called.
-    called: BTreeSet<String>,
+    /// Names of the methods that this module calls.
+    called_methods: BTreeSet<String>,
 }
 
 #[derive(Debug)]
 struct Use {
     path: Vec<String>,
-    /// What it is called here; `*`: everything under its own name.
+    /// The local name of the import, or `*` for a glob.
     name: String,
     public: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Item {
-    /// That defines it.
-    module: Id,
+    /// The module that defines the item.
+    module: ModuleId,
     name: String,
 }
 
-enum Found {
-    Module(Id),
+enum Resolved {
+    Module(ModuleId),
     Item(Item),
 }
 
-struct Tree<'a> {
+struct ModuleTree<'a> {
     files: &'a Files,
     modules: Vec<Module>,
 }
 
-impl Tree<'_> {
-    fn file(&mut self, file: String, path: &[&str], parent: Option<Id>) -> Id {
+impl ModuleTree<'_> {
+    fn parse_file(&mut self, file: String, path: &[&str], parent: Option<ModuleId>) -> ModuleId {
         let text = self.files.get(&file).unwrap_or_else(|| panic!("there is no {file}"));
-        let tokens = tokens(text);
-        let id = self.module(file, parent);
-        self.read(id, path, &tokens);
+        let tokens = tokenize(text);
+        let id = self.add_module(file, parent);
+        self.parse_module(id, path, &tokens);
         id
     }
 
-    fn module(&mut self, file: String, parent: Option<Id>) -> Id {
+    fn add_module(&mut self, file: String, parent: Option<ModuleId>) -> ModuleId {
         self.modules.push(Module {
             file,
             parent,
@@ -87,304 +88,322 @@ impl Tree<'_> {
             uses: Vec::new(),
             mentions: BTreeSet::new(),
             methods: Vec::new(),
-            called: BTreeSet::new(),
+            called_methods: BTreeSet::new(),
         });
         self.modules.len() - 1
     }
 
-    /// Reads what stands in the module `id`, whose names from the root are `path`.
-    fn read(&mut self, id: Id, path: &[&str], tokens: &[&str]) {
+    /// Parses the tokens of module `id`, whose path from the crate root is `path`.
+    fn parse_module(&mut self, id: ModuleId, path: &[&str], tokens: &[&str]) {
         let mut depth = 0_usize;
-        // The type whose `impl` is open.
+        // The type of the enclosing inherent `impl`.
         let mut owner: Option<Vec<String>> = None;
-        let mut at = 0;
-        while let Some(&token) = tokens.get(at) {
-            let next = tokens.get(at + 1).copied().unwrap_or_default();
-            let after = tokens.get(at + 2).copied().unwrap_or_default();
-            let before = if at == 0 { "" } else { tokens[at - 1] };
+        let mut position = 0;
+        while let Some(&token) = tokens.get(position) {
+            let next = tokens.get(position + 1).copied().unwrap_or_default();
+            let after = tokens.get(position + 2).copied().unwrap_or_default();
+            let before = if position == 0 { "" } else { tokens[position - 1] };
             match token {
                 "#" => {
-                    let opened = if next == "!" { at + 2 } else { at + 1 };
-                    let end = closed(tokens, opened);
-                    let attribute = &tokens[opened..end];
-                    let of_tests = attribute.starts_with(&["[", "cfg", "(", "test"])
+                    let open_bracket = if next == "!" { position + 2 } else { position + 1 };
+                    let end = skip_brackets(tokens, open_bracket);
+                    let attribute = &tokens[open_bracket..end];
+                    let is_ignored = attribute.starts_with(&["[", "cfg", "(", "test"])
                         || attribute == ["[", "test", "]"]
- // The paths of earlier releases are no imports either.
+ // Hidden aliases for the paths of earlier releases do not count as imports either.
  || attribute == ["[", "doc", "(", "hidden", ")", "]"];
-                    at = if of_tests { item_end(tokens, end) } else { end };
+                    position = if is_ignored { skip_item(tokens, end) } else { end };
                 }
                 "mod" if after == ";" => {
-                    let below = [path, &[next]].concat();
-                    let stem = below.join("/");
+                    let child_path = [path, &[next]].concat();
+                    let stem = child_path.join("/");
                     let file = [format!("{stem}.rs"), format!("{stem}/mod.rs")]
                         .into_iter()
                         .find(|file| self.files.contains_key(file))
                         .unwrap_or_else(|| panic!("`mod {next}` has no file {stem}.rs"));
-                    let child = self.file(file, &below, Some(id));
+                    let child = self.parse_file(file, &child_path, Some(id));
                     self.modules[id].children.insert(next.to_owned(), child);
-                    at += 3;
+                    position += 3;
                 }
                 "mod" if after == "{" => {
-                    let end = closed(tokens, at + 2);
-                    let child = self.module(self.modules[id].file.clone(), Some(id));
-                    self.read(child, &[path, &[next]].concat(), &tokens[at + 3..end - 1]);
+                    let end = skip_brackets(tokens, position + 2);
+                    let child = self.add_module(self.modules[id].file.clone(), Some(id));
+                    self.parse_module(
+                        child,
+                        &[path, &[next]].concat(),
+                        &tokens[position + 3..end - 1],
+                    );
                     self.modules[id].children.insert(next.to_owned(), child);
-                    at = end;
+                    position = end;
                 }
                 "use" if next != "<" => {
-                    let end = end_of(tokens, at, &[";"]);
+                    let end = find_terminator(tokens, position, &[";"]);
                     let public = matches!(before, "pub" | ")");
-                    read_use(&tokens[at + 1..end], &[], public, &mut self.modules[id].uses);
-                    at = end;
+                    parse_use_tree(
+                        &tokens[position + 1..end],
+                        &[],
+                        public,
+                        &mut self.modules[id].uses,
+                    );
+                    position = end;
                 }
                 "impl" if depth == 0 => {
-                    let end = end_of(tokens, at, &["{"]);
-                    owner = inherent(&tokens[at + 1..end]);
-                    at += 1;
+                    let end = find_terminator(tokens, position, &["{"]);
+                    owner = inherent_impl_type(&tokens[position + 1..end]);
+                    position += 1;
                 }
                 "{" | "}" => {
                     depth = if token == "{" { depth + 1 } else { depth.saturating_sub(1) };
                     if depth == 0 {
                         owner = None;
                     }
-                    at += 1;
+                    position += 1;
                 }
                 "fn" | "struct" | "enum" | "union" | "trait" | "type" | "const" | "static"
-                    if is_name(next) =>
+                    if is_identifier(next) =>
                 {
                     if depth == 0 {
                         self.modules[id].defined.insert(next.to_owned());
                     } else if let (1, "fn", Some(owner)) = (depth, token, &owner) {
                         self.modules[id].methods.push((owner.clone(), next.to_owned()));
                     }
-                    // `const fn name` names nothing yet.
-                    at += if next == "fn" { 1 } else { 2 };
+                    // In `const fn name`, the name follows the next keyword.
+                    position += if next == "fn" { 1 } else { 2 };
                 }
                 "." if after == "(" => {
-                    self.modules[id].called.insert(next.to_owned());
-                    at += 2;
+                    self.modules[id].called_methods.insert(next.to_owned());
+                    position += 2;
                 }
-                _ if is_name(token) && before != "." => {
-                    let (path, end) = path_at(tokens, at);
+                _ if is_identifier(token) && before != "." => {
+                    let (path, end) = parse_path(tokens, position);
                     if let [kind, method] = &path[..]
                         && kind == "Self"
                     {
-                        self.modules[id].called.insert(method.clone());
+                        self.modules[id].called_methods.insert(method.clone());
                     }
                     self.modules[id].mentions.insert(path);
-                    at = end;
+                    position = end;
                 }
-                _ => at += 1,
+                _ => position += 1,
             }
         }
     }
 
-    /// Everything that a module takes from another.
-    fn taken(&self) -> Vec<(Id, Item)> {
-        let mut taken = Vec::new();
+    /// Returns every item that a module refers to, with the referring module.
+    fn referenced_items(&self) -> Vec<(ModuleId, Item)> {
+        let mut references = Vec::new();
         for (id, module) in self.modules.iter().enumerate() {
             for used in &module.uses {
-                if let Some(Found::Item(item)) = self.find(id, &used.path, 0)
-                    && !(used.public && self.is_below(item.module, id))
+                if let Some(Resolved::Item(item)) = self.resolve(id, &used.path, 0)
+                    && !(used.public && self.is_descendant(item.module, id))
                 {
-                    taken.push((id, item));
+                    references.push((id, item));
                 }
             }
             for path in &module.mentions {
-                // A single name may be a local variable, unless the module has it from somewhere.
-                let known = path.len() > 1 || self.has(id, &path[0]);
-                if known && let Some(Found::Item(item)) = self.find(id, path, 0) {
-                    taken.push((id, item));
+                // A single identifier may be a local variable, unless the module defines or imports it.
+                let known = path.len() > 1 || self.is_in_scope(id, &path[0]);
+                if known && let Some(Resolved::Item(item)) = self.resolve(id, path, 0) {
+                    references.push((id, item));
                 }
             }
             for (owner, method) in &module.methods {
-                // Whoever defines a type and calls a method that stands here needs this file.
-                if let Some(Found::Item(Item { module: home, .. })) = self.find(id, owner, 0)
-                    && self.modules[home].called.contains(method)
+                // The module that defines a type depends on this file if it calls a method defined here.
+                if let Some(Resolved::Item(Item { module: type_module, .. })) =
+                    self.resolve(id, owner, 0)
+                    && self.modules[type_module].called_methods.contains(method)
                 {
-                    taken.push((home, Item { module: id, name: format!("{method}()") }));
+                    references
+                        .push((type_module, Item { module: id, name: format!("{method}()") }));
                 }
             }
         }
-        taken
+        references
     }
 
-    fn has(&self, id: Id, name: &str) -> bool {
+    fn is_in_scope(&self, id: ModuleId, name: &str) -> bool {
         let module = &self.modules[id];
         module.defined.contains(name) || module.uses.iter().any(|used| used.name == name) || {
             let globs = module.uses.iter().filter(|used| used.name == "*");
-            let mut sources = globs.filter_map(|glob| match self.find(id, &glob.path, 0) {
-                Some(Found::Module(source)) if source != id => Some(source),
-                Some(Found::Module(_) | Found::Item(_)) | None => None,
+            let mut sources = globs.filter_map(|glob| match self.resolve(id, &glob.path, 0) {
+                Some(Resolved::Module(source)) if source != id => Some(source),
+                Some(Resolved::Module(_) | Resolved::Item(_)) | None => None,
             });
             sources.any(|source| self.modules[source].defined.contains(name))
         }
     }
 
-    fn is_below(&self, id: Id, above: Id) -> bool {
+    fn is_descendant(&self, id: ModuleId, ancestor: ModuleId) -> bool {
         let mut parent = self.modules[id].parent;
-        while let Some(found) = parent.filter(|parent| *parent != above) {
+        while let Some(found) = parent.filter(|parent| *parent != ancestor) {
             parent = self.modules[found].parent;
         }
         parent.is_some()
     }
 
-    /// What `path` means in the module `id`; `None`: something of another crate, or local.
-    fn find(&self, id: Id, path: &[String], hops: usize) -> Option<Found> {
-        // Two modules that re-export each other's names would go on for ever.
+    /// Resolves `path` in module `id`. Returns `None` for a local or an item of another crate.
+    fn resolve(&self, id: ModuleId, path: &[String], hops: usize) -> Option<Resolved> {
+        // Two modules that re-export each other's names would recurse forever.
         if hops > 16 {
             return None;
         }
-        let Some((first, rest)) = path.split_first() else { return Some(Found::Module(id)) };
+        let Some((first, rest)) = path.split_first() else { return Some(Resolved::Module(id)) };
         let module = &self.modules[id];
-        let whole = |found: Found| match found {
-            Found::Module(found) => self.find(found, rest, hops + 1),
-            // A variant, a constant or a function of a type goes with the type.
-            Found::Item(item) => Some(Found::Item(item)),
+        let resolve_rest = |found: Resolved| match found {
+            Resolved::Module(found) => self.resolve(found, rest, hops + 1),
+            // Variants and associated items are attributed to their type.
+            Resolved::Item(item) => Some(Resolved::Item(item)),
         };
         match first.as_str() {
-            "crate" => return self.find(0, rest, hops + 1),
-            "self" => return self.find(id, rest, hops + 1),
-            "super" => return self.find(module.parent?, rest, hops + 1),
+            "crate" => return self.resolve(0, rest, hops + 1),
+            "self" => return self.resolve(id, rest, hops + 1),
+            "super" => return self.resolve(module.parent?, rest, hops + 1),
             _ => {}
         }
         if module.defined.contains(first) {
-            return Some(Found::Item(Item { module: id, name: first.clone() }));
+            return Some(Resolved::Item(Item { module: id, name: first.clone() }));
         }
         if let Some(&child) = module.children.get(first) {
-            return self.find(child, rest, hops + 1);
+            return self.resolve(child, rest, hops + 1);
         }
         if let Some(used) = module.uses.iter().find(|used| used.name == *first) {
-            // `use time::time` speaks of the crate or module `time`, not of itself.
-            let outside = used.path.first() == Some(first);
-            return if outside { None } else { whole(self.find(id, &used.path, hops + 1)?) };
+            // In `use time::time`, the first segment is the crate or module `time`, not this import.
+            let is_external = used.path.first() == Some(first);
+            return if is_external {
+                None
+            } else {
+                resolve_rest(self.resolve(id, &used.path, hops + 1)?)
+            };
         }
         let globs = module.uses.iter().filter(|used| used.name == "*");
-        globs.filter_map(|glob| self.find(id, &glob.path, hops + 1)).find_map(|found| match found {
-            Found::Module(source) if self.modules[source].defined.contains(first) => {
-                Some(Found::Item(Item { module: source, name: first.clone() }))
-            }
-            Found::Module(_) | Found::Item(_) => None,
-        })
+        globs.filter_map(|glob| self.resolve(id, &glob.path, hops + 1)).find_map(
+            |found| match found {
+                Resolved::Module(source) if self.modules[source].defined.contains(first) => {
+                    Some(Resolved::Item(Item { module: source, name: first.clone() }))
+                }
+                Resolved::Module(_) | Resolved::Item(_) => None,
+            },
+        )
     }
 }
 
-/// Reads what stands between `use` and `;`, or in a brace of it, behind `prefix`.
-fn read_use(tokens: &[&str], prefix: &[String], public: bool, uses: &mut Vec<Use>) {
+/// Parses a `use` tree, or a branch of one under `prefix`, and appends its imports to `uses`.
+fn parse_use_tree(tokens: &[&str], prefix: &[String], public: bool, uses: &mut Vec<Use>) {
     let mut path = prefix.to_vec();
     let mut name = None;
-    let mut at = 0;
-    while let Some(&token) = tokens.get(at) {
+    let mut position = 0;
+    while let Some(&token) = tokens.get(position) {
         match token {
             "{" => {
-                let end = closed(tokens, at);
-                let mut inner = at + 1;
+                let end = skip_brackets(tokens, position);
+                let mut inner = position + 1;
                 while inner < end - 1 {
-                    let comma = end_of(&tokens[..end - 1], inner, &[","]);
-                    read_use(&tokens[inner..comma], &path, public, uses);
+                    let comma = find_terminator(&tokens[..end - 1], inner, &[","]);
+                    parse_use_tree(&tokens[inner..comma], &path, public, uses);
                     inner = comma + 1;
                 }
                 return;
             }
             "as" => {
-                name = tokens.get(at + 1).map(|name| (*name).to_owned());
+                name = tokens.get(position + 1).map(|name| (*name).to_owned());
                 break;
             }
             "*" => name = Some("*".to_owned()),
-            // `{self, Other}` names what stands before the brace.
+            // In `{self, Other}`, `self` refers to the path before the brace.
             "self" if !path.is_empty() => {}
-            _ if is_name(token) => path.push(token.to_owned()),
+            _ if is_identifier(token) => path.push(token.to_owned()),
             _ => {}
         }
-        at += 1;
+        position += 1;
     }
     if let Some(last) = path.last().cloned() {
         uses.push(Use { path, name: name.unwrap_or(last), public });
     }
 }
 
-/// The type of an `impl` without a trait; `tokens` stand between `impl` and `{`.
-fn inherent(tokens: &[&str]) -> Option<Vec<String>> {
-    let mut at = 0;
-    let mut angles = 0_usize;
-    while let Some(&token) = tokens.get(at) {
+/// Returns the type of an inherent `impl`, or `None` for a trait `impl`. `tokens` are those between `impl` and `{`.
+fn inherent_impl_type(tokens: &[&str]) -> Option<Vec<String>> {
+    let mut position = 0;
+    let mut angle_depth = 0_usize;
+    while let Some(&token) = tokens.get(position) {
         match token {
-            "<" => angles += 1,
-            ">" => angles = angles.saturating_sub(1),
-            "for" if angles == 0 => return None,
+            "<" => angle_depth += 1,
+            ">" => angle_depth = angle_depth.saturating_sub(1),
+            "for" if angle_depth == 0 => return None,
             _ => {}
         }
-        at += 1;
+        position += 1;
     }
     let mut start = 0;
     if tokens.first() == Some(&"<") {
-        let mut angles = 0_usize;
+        let mut angle_depth = 0_usize;
         start = tokens.iter().position(|&token| {
             match token {
-                "<" => angles += 1,
-                ">" => angles -= 1,
+                "<" => angle_depth += 1,
+                ">" => angle_depth -= 1,
                 _ => {}
             }
-            angles == 0
+            angle_depth == 0
         })? + 1;
     }
-    Some(path_at(tokens, start).0)
+    Some(parse_path(tokens, start).0)
 }
 
-/// The names joined by `::` from `at` on, and where they end.
-fn path_at(tokens: &[&str], mut at: usize) -> (Vec<String>, usize) {
+/// Parses the `::`-separated path that starts at `position`. Returns its segments and the index after it.
+fn parse_path(tokens: &[&str], mut position: usize) -> (Vec<String>, usize) {
     let mut path = Vec::new();
-    while let Some(name) = tokens.get(at).filter(|token| is_name(token)) {
+    while let Some(name) = tokens.get(position).filter(|token| is_identifier(token)) {
         path.push((*name).to_owned());
-        at += 1;
-        if tokens.get(at) != Some(&"::") {
+        position += 1;
+        if tokens.get(position) != Some(&"::") {
             break;
         }
-        at += 1;
+        position += 1;
     }
-    (path, at)
+    (path, position)
 }
 
-/// Behind the bracket that closes the one at `opened`.
-fn closed(tokens: &[&str], opened: usize) -> usize {
+/// Returns the index after the bracket that closes the one at `open_bracket`.
+fn skip_brackets(tokens: &[&str], open_bracket: usize) -> usize {
     let mut depth = 0_usize;
-    for (at, token) in tokens.iter().enumerate().skip(opened) {
+    for (position, token) in tokens.iter().enumerate().skip(open_bracket) {
         match *token {
             "(" | "[" | "{" => depth += 1,
             ")" | "]" | "}" => depth = depth.saturating_sub(1),
             _ => {}
         }
         if depth == 0 {
-            return at + 1;
+            return position + 1;
         }
     }
     tokens.len()
 }
 
-/// The next of `ends` from `at` on that stands in no bracket.
-fn end_of(tokens: &[&str], mut at: usize, ends: &[&str]) -> usize {
-    while let Some(&token) = tokens.get(at) {
+/// Returns the index of the next of `terminators` outside brackets, starting at `position`.
+fn find_terminator(tokens: &[&str], mut position: usize, terminators: &[&str]) -> usize {
+    while let Some(&token) = tokens.get(position) {
         match token {
-            _ if ends.contains(&token) => return at,
-            "(" | "[" | "{" => at = closed(tokens, at),
-            _ => at += 1,
+            _ if terminators.contains(&token) => return position,
+            "(" | "[" | "{" => position = skip_brackets(tokens, position),
+            _ => position += 1,
         }
     }
     tokens.len()
 }
 
-/// Behind the item that begins at `at`: it ends with `;` or with its braces.
-fn item_end(tokens: &[&str], at: usize) -> usize {
-    let end = end_of(tokens, at, &[";", "{"]);
-    if tokens.get(end) == Some(&"{") { closed(tokens, end) } else { end + 1 }
+/// Returns the index after the item that starts at `start`. An item ends with `;` or its closing brace.
+fn skip_item(tokens: &[&str], start: usize) -> usize {
+    let end = find_terminator(tokens, start, &[";", "{"]);
+    if tokens.get(end) == Some(&"{") { skip_brackets(tokens, end) } else { end + 1 }
 }
 
-fn is_name(token: &str) -> bool {
+fn is_identifier(token: &str) -> bool {
     token.starts_with(|first: char| first.is_alphabetic() || first == '_')
 }
 
-/// Names, `::` and single signs; no comments, no literals but numbers, no lifetimes.
-fn tokens(text: &str) -> Vec<&str> {
+/// Splits `text` into identifiers, numbers, `::` and single punctuation characters. Drops comments, other literals and
+/// lifetimes.
+fn tokenize(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
@@ -392,10 +411,10 @@ fn tokens(text: &str) -> Vec<&str> {
             rest.find('\n').unwrap_or(rest.len())
         } else if rest.starts_with("/*") {
             rest.find("*/").map_or(rest.len(), |end| end + 2)
-        } else if let Some(length) = string(rest) {
+        } else if let Some(length) = string_literal_len(rest) {
             length
         } else if first == '\'' {
-            quoted(rest)
+            char_or_lifetime_len(rest)
         } else if first.is_alphanumeric() || first == '_' {
             let end = rest.find(|other: char| !other.is_alphanumeric() && other != '_');
             let length = end.unwrap_or(rest.len());
@@ -413,8 +432,8 @@ fn tokens(text: &str) -> Vec<&str> {
     found
 }
 
-/// How long the string is that `text` begins with, if it does.
-fn string(text: &str) -> Option<usize> {
+/// Returns the length of the string literal at the start of `text`, if there is one.
+fn string_literal_len(text: &str) -> Option<usize> {
     let body = text.trim_start_matches(['b', 'c']);
     let raw = body.strip_prefix('r').filter(|raw| raw.trim_start_matches('#').starts_with('"'));
     if let Some(raw) = raw {
@@ -425,18 +444,18 @@ fn string(text: &str) -> Option<usize> {
     }
     let start = text.len() - body.strip_prefix('"')?.len();
     let mut escaped = false;
-    let end = text[start..].find(|sign: char| {
-        let ends = sign == '"' && !escaped;
-        escaped = sign == '\\' && !escaped;
+    let end = text[start..].find(|character: char| {
+        let ends = character == '"' && !escaped;
+        escaped = character == '\\' && !escaped;
         ends
     });
     Some(end.map_or(text.len(), |end| start + end + 1))
 }
 
-/// How long the character or lifetime is that `text` begins with.
-fn quoted(text: &str) -> usize {
-    let mut signs = text.char_indices().skip(1);
-    match (signs.next(), signs.next()) {
+/// Returns the length of the character literal or lifetime at the start of `text`.
+fn char_or_lifetime_len(text: &str) -> usize {
+    let mut characters = text.char_indices().skip(1);
+    match (characters.next(), characters.next()) {
         (Some((_, '\\')), Some((escaped, _))) => {
             text[escaped + 1..].find('\'').map_or(text.len(), |end| escaped + end + 2)
         }

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-fn read(files: &[(&str, &str)]) -> Imports {
-    imports(&files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect())
+fn imports_of(files: &[(&str, &str)]) -> Imports {
+    find_imports(
+        &files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect(),
+    )
 }
 
-/// Every import as `FROM > TO: NAMES`.
+/// Asserts that the imports in `files`, formatted as `FROM > TO: NAMES`, equal `expected`.
 #[track_caller]
-fn check(files: &[(&str, &str)], expected: &[&str]) {
-    let found: Vec<String> = read(files)
+fn assert_imports(files: &[(&str, &str)], expected: &[&str]) {
+    let found: Vec<String> = imports_of(files)
         .iter()
         .map(|((from, to), names)| {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -32,7 +34,7 @@ fn a_parent_that_declares_and_re_exports_its_children_imports_none() {
         ("plan/wanted.rs", "pub struct Plan;"),
         ("plan/order.rs", "use super::Plan; pub fn sort(plan: Plan) {}"),
     ];
-    check(&files, &["plan/order.rs > plan/wanted.rs: Plan"]);
+    assert_imports(&files, &["plan/order.rs > plan/wanted.rs: Plan"]);
 }
 
 #[test]
@@ -42,11 +44,11 @@ fn a_parent_and_its_child_can_import_each_other() {
         ("plan.rs", "mod order; pub struct Plan; fn plan() { order::sort(Plan) }"),
         ("plan/order.rs", "pub fn sort(plan: super::Plan) {}"),
     ];
-    check(&files, &["plan.rs > plan/order.rs: sort", "plan/order.rs > plan.rs: Plan"]);
+    assert_imports(&files, &["plan.rs > plan/order.rs: sort", "plan/order.rs > plan.rs: Plan"]);
 }
 
 #[test]
-fn methods_that_stand_elsewhere_are_needed_where_the_type_is() {
+fn calling_a_method_defined_in_another_file_counts_as_an_import() {
     let files = [
         ("lib.rs", "mod lease;"),
         (
@@ -58,7 +60,10 @@ fn methods_that_stand_elsewhere_are_needed_where_the_type_is() {
             "use super::Lease; impl<T: Into<u8>> Lease<T> { pub fn vote(&self) {} fn unused(&self) {} }",
         ),
     ];
-    check(&files, &["lease.rs > lease/gate.rs: vote()", "lease/gate.rs > lease.rs: Lease"]);
+    assert_imports(
+        &files,
+        &["lease.rs > lease/gate.rs: vote()", "lease/gate.rs > lease.rs: Lease"],
+    );
 }
 
 #[test]
@@ -70,12 +75,15 @@ fn renamed_imports_and_full_paths_are_found() {
         ("c.rs", "pub struct C; fn c() -> Option<crate::a::A> { None }"),
         ("d.rs", "pub struct D;"),
     ];
-    check(&files, &["a.rs > b.rs: B", "a.rs > d.rs: D", "b.rs > c.rs: C", "c.rs > a.rs: A"]);
+    assert_imports(
+        &files,
+        &["a.rs > b.rs: B", "a.rs > d.rs: D", "b.rs > c.rs: C", "c.rs > a.rs: A"],
+    );
 }
 
 #[test]
-fn tests_comments_texts_and_other_crates_import_nothing() {
-    check(
+fn test_code_comments_strings_and_other_crates_are_ignored() {
+    assert_imports(
         &[
             ("lib.rs", "mod a; mod b; #[cfg(test)] mod fixtures;"),
             (
@@ -99,8 +107,8 @@ fn tests_comments_texts_and_other_crates_import_nothing() {
 }
 
 #[test]
-fn a_module_that_is_imported_counts_where_its_names_are_used() {
-    check(
+fn module_and_glob_imports_count_only_the_names_that_are_used() {
+    assert_imports(
         &[
             ("lib.rs", "mod a; mod b; mod c; mod d;"),
             (
@@ -116,17 +124,17 @@ fn a_module_that_is_imported_counts_where_its_names_are_used() {
 }
 
 #[test]
-fn a_room_is_below_what_imports_it() {
+fn import_from_a_higher_or_unlisted_layer_is_reported() {
     let found: Imports =
         [("x/src/top.rs", "x/src/low/deep.rs"), ("x/src/low.rs", "x/src/low/deep.rs")]
             .map(|(from, to)| ((from.to_owned(), to.to_owned()), BTreeSet::from(["it".to_owned()])))
             .into();
-    assert_eq!(upward(&found, "x", &["top", "low"]), []);
+    assert_eq!(upward_imports(&found, "x", &["top", "low"]), []);
     let fault = [(
         "x/src/top".to_owned(),
         "x/src/low".to_owned(),
         "  x/src/top.rs takes from x/src/low/deep.rs: it\n".to_owned(),
     )];
-    assert_eq!(upward(&found, "x", &["low", "top"]), fault);
-    assert_eq!(upward(&found, "x", &["top"]), fault, "a room that the table lacks");
+    assert_eq!(upward_imports(&found, "x", &["low", "top"]), fault);
+    assert_eq!(upward_imports(&found, "x", &["top"]), fault, "a room that the table lacks");
 }
