@@ -1,4 +1,4 @@
-//! Deployment from files, by the guides: `[join]`, Ansible, containers and Kubernetes.
+//! Deployment from files, following the guides: `[join]`, Ansible, containers and Kubernetes.
 
 mod ansible;
 mod container;
@@ -19,7 +19,7 @@ use crate::releases::readme::markdown::fenced_blocks;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
-const FIVE: [(&str, Ipv4Addr); 5] = [
+const MACHINES: [(&str, Ipv4Addr); 5] = [
     LVS_1,
     LVS_2,
     ("lvs-3", Ipv4Addr::new(192, 168, 3, 103)),
@@ -27,27 +27,27 @@ const FIVE: [(&str, Ipv4Addr); 5] = [
     ("rs-2", Ipv4Addr::new(192, 168, 3, 4)),
 ];
 
-fn block(guide: &str, language: &str, index: usize) -> String {
+fn guide_code_block(guide: &str, language: &str, index: usize) -> String {
     let text = std::fs::read_to_string(format!("{ROOT}/docs/guides/{guide}.md"));
     fenced_blocks(&text.expect("the guide exists"), Some(language)).remove(index)
 }
 
-/// For `agent.toml`.
-fn timing() -> String {
+/// Returns the `[beat]` section of `agent.toml` for the test's timing profile.
+fn timing_config() -> String {
     format!("[beat]\nprofile = {:?}\n", pace::profile())
 }
 
-/// The one for directors, from the output of `init`.
+/// Returns the first join token in the output of `init`, which is the token for directors.
 fn first_token(output: &str) -> &str {
     output.split_whitespace().skip_while(|it| *it != "--token").nth(1).expect("there is a token")
 }
 
-/// Succeeds if that many nodes are up.
-fn converged(count: usize) -> String {
+/// Returns a shell command that succeeds if `count` nodes have converged.
+fn converged_command(count: usize) -> String {
     format!("[ $(lvsctl status | grep -c ' converged$') = {count} ]")
 }
 
-/// A client of the VIP, on which every machine answers with its name.
+/// A client that polls the VIP. Each machine responds with its name.
 struct Traffic {
     client: HttpClient,
     _pages: Vec<WebServer>,
@@ -59,7 +59,7 @@ impl Traffic {
         Self { _pages: pages, ..Self::to_port(site, 81) }
     }
 
-    /// For a port on which the machines have a server of their own.
+    /// Starts only the client, for a port on which the machines already run a server.
     fn to_port(site: &Site, port: u16) -> Self {
         let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(3));
         let client =
@@ -67,8 +67,8 @@ impl Traffic {
         Self { client, _pages: Vec::new() }
     }
 
-    /// Waits for a new answer from a machine whose name begins with that.
-    fn served_by(&self, name: &str) {
+    /// Waits for a new response from a machine whose name starts with `name`.
+    fn wait_until_served_by(&self, name: &str) {
         let before = self.client.requests().len();
         eventually(name, Duration::from_secs(30), || {
             self.client

@@ -14,7 +14,8 @@ use lvsmesh_tests::process::{Process, binary_path};
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
 
-/// Appends to both directors' `agent.toml`, in which `DIR` is a director's directory. Returns their script runners.
+/// Appends `text` to both directors' `agent.toml` and reloads them. `DIR` in `text` is replaced by the director's
+/// directory. Returns the script runners.
 fn reload_with(cluster: &Cluster, text: &str) -> [Process; 2] {
     DIRECTORS.map(|name| {
         let agent = &cluster.agents[name];

@@ -1,7 +1,7 @@
-//! Real agents between network namespaces, on any Linux: what needs no IPVS.
+//! End-to-end tests that run real agents in network namespaces and need no IPVS.
 //!
-//! A document with a VIP and no service floats that VIP on a kernel without IPVS too; with a service, its directors are not eligible there, and
-//! say so. Everything about forwarding is in the `lab` suite.
+//! A VIP without a service also fails over on a kernel without IPVS. With a service, directors on such a kernel report
+//! that they are not eligible. Forwarding is tested in the `lab` suite.
 
 mod changes;
 mod clients;

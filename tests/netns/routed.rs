@@ -1,4 +1,5 @@
-//! How directors announce a routed VIP group to a real router. No service is needed for that, and so no IPVS: `lab/ipvs_routed.rs` has the traffic.
+//! BGP announcements of a routed VIP group to a real router. These tests need no service and no IPVS;
+//! `lab/ipvs_routed.rs` tests the traffic.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use lvsmesh_tests::routed::{Daemon, Network, RoutedFleet, VIP, VIP6, document};
 use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Three ready directors.
-fn start(daemons: [Daemon; 3], more: &str) -> RoutedFleet {
-    let fleet = RoutedFleet::start(Network::start(&daemons, 0), more);
+/// Starts three directors and waits until they are ready.
+fn start_fleet(daemons: [Daemon; 3], extra_config: &str) -> RoutedFleet {
+    let fleet = RoutedFleet::start(Network::start(&daemons, 0), extra_config);
     for name in fleet.network.director_names() {
-        // On a kernel without dummy devices, empty bridges do the same.
+        // On a kernel without dummy devices, use empty bridges instead.
         let devices = "for it in quiet ready spare; do ip link add lvs-$it type bridge; done";
         fleet.network.lab.run_on(
             &name,
@@ -28,15 +29,15 @@ fn start(daemons: [Daemon; 3], more: &str) -> RoutedFleet {
     fleet
 }
 
-/// Waits until a command prints that; returns its exit code.
-fn prints(fleet: &RoutedFleet, command: &str, text: &str) -> i32 {
+/// Waits until the lvsctl `command` prints `text`, and returns its exit code.
+fn wait_for_output(fleet: &RoutedFleet, command: &str, text: &str) -> i32 {
     let run = || fleet.ctl.run(&command.split(' ').collect::<Vec<_>>());
-    let found = pace::poll_until(SOON, || Some(run()).filter(|it| it.out.contains(text)));
+    let found = pace::poll_until(TIMEOUT, || Some(run()).filter(|it| it.out.contains(text)));
     found.unwrap_or_else(|| panic!("lvsctl {command} does not print {text:?}: {:?}", run())).code
 }
 
-fn healthy(fleet: &RoutedFleet) {
-    let found = pace::poll_until(SOON, || {
+fn wait_until_healthy(fleet: &RoutedFleet) {
+    let found = pace::poll_until(TIMEOUT, || {
         Some(fleet.ctl.run(&["status"])).filter(|it| it.code == 0 && !it.out.contains("WARNINGS"))
     });
     assert!(found.is_some(), "{:?}", fleet.ctl.run(&["status"]));
@@ -44,13 +45,13 @@ fn healthy(fleet: &RoutedFleet) {
 
 #[test]
 fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
-    let mut fleet = start([Bird, Frr, Bird], "");
-    eventually("IPv6 has three next hops", SOON, || {
+    let mut fleet = start_fleet([Bird, Frr, Bird], "");
+    eventually("IPv6 has three next hops", TIMEOUT, || {
         (fleet.network.next_hops(VIP6).len() == 3).then_some(())
     });
-    eventually("every session exports, with BFD", SOON, || {
+    eventually("every session exports, with BFD", TIMEOUT, || {
         let directors = fleet.status()["vips"][0]["routed"]["directors"].as_array()?.clone();
-        let good = |it: &&serde_json::Value| {
+        let is_established = |it: &&serde_json::Value| {
             it["state"] == "Established" && it["bfd"] == "up" && it["exports"] == true
         };
         directors
@@ -59,35 +60,39 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
                 it["exported"] == "yes"
                     && it["sessions"]
                         .as_array()
-                        .is_some_and(|all| all.iter().filter(good).count() == 2)
+                        .is_some_and(|all| all.iter().filter(is_established).count() == 2)
             })
             .then_some(())
     });
-    healthy(&fleet);
+    wait_until_healthy(&fleet);
     pace::log_line(&fleet.ctl.run(&["status"]).out);
     assert!(!fleet.ctl.run(&["doctor", "--all"]).out.contains("bgp"));
-    let elsewhere = "ip link add m0 up type veth; ip route add default dev m0; sysctl net.ipv4.conf.all.rp_filter=1";
-    fleet.network.lab.run_on("lvs-3", elsewhere);
-    prints(&fleet, "doctor lvs-3", "[rp-filter]");
+    let asymmetric_route = "ip link add m0 up type veth; ip route add default dev m0; sysctl net.ipv4.conf.all.rp_filter=1";
+    fleet.network.lab.run_on("lvs-3", asymmetric_route);
+    wait_for_output(&fleet, "doctor lvs-3", "[rp-filter]");
     fleet.network.lab.run_on("lvs-3", "ip link del m0");
 
     for (director, protocol, session) in
         [("lvs-1", "ipv4_0", "router4"), ("lvs-2", "ipv4_1", "192.168.3.254")]
     {
         let _done = fleet.network.router.birdc(&format!("disable {protocol}"));
-        prints(&fleet, "status", &format!("{director}: BGP session {session} is down"));
+        wait_for_output(&fleet, "status", &format!("{director}: BGP session {session} is down"));
         assert_eq!(
-            prints(
+            wait_for_output(
                 &fleet,
                 "status",
                 &format!("the route of {director} is withdrawn: no BGP session exports")
             ),
             3
         );
-        prints(&fleet, "events", &format!("director {director} does not announce VIP group web"));
+        wait_for_output(
+            &fleet,
+            "events",
+            &format!("director {director} does not announce VIP group web"),
+        );
     }
     assert_eq!(
-        prints(
+        wait_for_output(
             &fleet,
             "node can-stop lvs-3",
             "no other director is known to announce VIP group web"
@@ -95,31 +100,34 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
         3
     );
     let _done = fleet.network.router.birdc("disable ipv4_2");
-    assert_eq!(prints(&fleet, "status", "no director announces the IPv4 addresses"), 3);
+    assert_eq!(wait_for_output(&fleet, "status", "no director announces the IPv4 addresses"), 3);
     let _done = fleet.network.router.birdc("enable all");
-    healthy(&fleet);
+    wait_until_healthy(&fleet);
 
     fleet.network.stop_daemon("lvs-3");
-    prints(&fleet, "status", "lvs-3: its BGP sessions are unknown: cannot query BIRD");
+    wait_for_output(&fleet, "status", "lvs-3: its BGP sessions are unknown: cannot query BIRD");
     fleet.wait_for_director_states(&["ready"; 3]);
     fleet.network.stop_daemon("lvs-2");
-    assert_eq!(prints(&fleet, "node can-stop lvs-1", "no other director is known to announce"), 3);
-    let without = Speaker::bird(
+    assert_eq!(
+        wait_for_output(&fleet, "node can-stop lvs-1", "no other director is known to announce"),
+        3
+    );
+    let without_bfd = Speaker::bird(
         Debian::Host,
         fleet.network.lab.node("lvs-3"),
         &BIRD_CONF.replace("bfd on;", ""),
     );
-    fleet.network.set_daemon("lvs-3", without);
-    prints(&fleet, "doctor lvs-3", "BGP session router4 has no BFD");
+    fleet.network.set_daemon("lvs-3", without_bfd);
+    wait_for_output(&fleet, "doctor lvs-3", "BGP session router4 has no BFD");
 }
 
 #[test]
-fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart_is_not_noticed() {
-    let mut fleet = start([Bird, Bird, Frr], "");
-    eventually("IPv6 has three next hops", SOON, || {
+fn failed_agent_leaves_the_next_hops_but_a_restart_sends_no_bgp_update() {
+    let mut fleet = start_fleet([Bird, Bird, Frr], "");
+    eventually("IPv6 has three next hops", TIMEOUT, || {
         (fleet.network.next_hops(VIP6).len() == 3).then_some(())
     });
-    healthy(&fleet);
+    wait_until_healthy(&fleet);
     let updates = fleet.network.router.update_count();
     (1..=3).for_each(|number| fleet.agent(number).restart());
     pace::assert_no_fault_for("the router hears nothing", Duration::from_secs(12), || {
@@ -129,7 +137,10 @@ fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart
 
     fleet.agent(3).stop_with(Signal::SIGKILL);
     fleet.network.wait_for_next_hops(&[1, 2]);
-    assert_eq!(prints(&fleet, "status", "it keeps announcing its last known VIPs as spare"), 3);
+    assert_eq!(
+        wait_for_output(&fleet, "status", "it keeps announcing its last known VIPs as spare"),
+        3
+    );
     fleet.agent(3).start();
     fleet.wait_until_ready();
 
@@ -147,9 +158,10 @@ fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart
     assert!(events.contains("route-ready") && !events.contains("vips-lost"), "{events}");
 }
 
-/// Waits until the router has that MED from a director in both families, or no route, and checks that it stays.
-fn receives(fleet: &RoutedFleet, number: u8, med: Option<&str>) {
-    let fault = || {
+/// Waits until the router has routes with `med` from a director in both families, or no route if `None`. Asserts that
+/// this state persists.
+fn assert_router_sees_med(fleet: &RoutedFleet, number: u8, med: Option<&str>) {
+    let mismatch = || {
         ["ipv4", "ipv6"].into_iter().find_map(|family| {
             let routes = fleet
                 .network
@@ -159,39 +171,39 @@ fn receives(fleet: &RoutedFleet, number: u8, med: Option<&str>) {
             meds.ne(med).then(|| format!("lvs-{number}, {family}, expected {med:?}: {routes}"))
         })
     };
-    pace::poll_until(SOON, || fault().is_none().then_some(()));
-    pace::assert_no_fault_for("the routes", Duration::from_secs(3), fault);
+    pace::poll_until(TIMEOUT, || mismatch().is_none().then_some(()));
+    pace::assert_no_fault_for("the routes", Duration::from_secs(3), mismatch);
 }
 
 #[test]
-fn frr_10_and_bird_3_announce_ready_spare_and_nothing() {
-    let mut fleet = start([Bird, Frr10, Bird3], "");
+fn frr_10_and_bird_3_export_ready_spare_and_withdrawn_states() {
+    let mut fleet = start_fleet([Bird, Frr10, Bird3], "");
     for (number, name) in [(2, "lvs-2"), (3, "lvs-3")] {
-        receives(&fleet, number, Some("100"));
-        healthy(&fleet);
+        assert_router_sees_med(&fleet, number, Some("100"));
+        wait_until_healthy(&fleet);
         fleet.agent(number).stop_with(Signal::SIGKILL);
-        receives(&fleet, number, Some("200"));
+        assert_router_sees_med(&fleet, number, Some("200"));
         fleet.agent(number).start();
-        receives(&fleet, number, Some("100"));
+        assert_router_sees_med(&fleet, number, Some("100"));
         fleet.network.stop_daemon(name);
         fleet.network.start_daemon(name);
-        receives(&fleet, number, Some("100"));
+        assert_router_sees_med(&fleet, number, Some("100"));
         for (command, med) in [("drain", None), ("undrain", Some("100"))] {
             let _printed = fleet.ctl.run(&[command, "--director", name]).expect_success();
-            receives(&fleet, number, med);
+            assert_router_sees_med(&fleet, number, med);
         }
     }
 }
 
 #[test]
-fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
-    let mut fleet = start([Bird; 3], "");
+fn drained_director_withdraws_its_route_and_leave_removes_the_devices() {
+    let mut fleet = start_fleet([Bird; 3], "");
     let _printed = fleet
         .ctl
         .run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"])
         .expect_success();
     fleet.network.wait_for_next_hops(&[1, 2]);
-    assert_eq!(prints(&fleet, "status", "drained by operator/ops: new kernel"), 0);
+    assert_eq!(wait_for_output(&fleet, "status", "drained by operator/ops: new kernel"), 0);
     let _printed = fleet.ctl.run(&["drain", "--director", "lvs-2", "--wait"]).expect_success();
     let last = fleet.ctl.run(&["drain", "--director", "lvs-1"]);
     assert!(
@@ -199,7 +211,7 @@ fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
         "{last:?}"
     );
 
-    // A drain does not outweigh an outage.
+    // Drained directors announce again if the VIP would otherwise be down.
     fleet.network.stop_daemon("lvs-1");
     fleet.network.wait_for_next_hops(&[2, 3]);
     fleet.network.start_daemon("lvs-1");
@@ -210,7 +222,7 @@ fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
     fleet.wait_until_ready();
 
     let _printed = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]).expect_success();
-    eventually("a removed node withdraws", SOON, || {
+    eventually("a removed node withdraws", TIMEOUT, || {
         (!fleet
             .network
             .shell_output("lvs-3", "ip address show lvs-spare")
@@ -223,14 +235,14 @@ fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
 
     let _printed = fleet.ctl.apply("fleet: { name: routed }", &["--yes"]).expect_success();
     fleet.network.wait_for_next_hops(&[]);
-    eventually("the devices go with the last group", SOON, || {
+    eventually("the devices go with the last group", TIMEOUT, || {
         (!fleet.network.shell_output("lvs-1", "ip link").contains("lvs-")).then_some(())
     });
 }
 
 #[test]
 fn a_drained_director_stays_spare_while_no_other_export_is_confirmed() {
-    let mut fleet = start([Bird; 3], "");
+    let mut fleet = start_fleet([Bird; 3], "");
     for name in ["lvs-2", "lvs-3"] {
         let path = fleet.network.lab.directory(name).join("agent.toml");
         let routing = format!("[routing]\nbird = {:?}\n", fleet.network.socket_path(name));
@@ -248,15 +260,16 @@ fn a_drained_director_stays_spare_while_no_other_export_is_confirmed() {
 
 #[test]
 fn neither_a_typo_nor_a_removal_withdraws_the_last_route() {
-    let mut fleet = start([Bird; 3], "");
-    let only = |name: &str| document("", &format!(", routed: {{ directors: [{name}] }}"), "", []);
-    let typo = fleet.ctl.apply(&only("lvs3"), &["--yes"]);
+    let mut fleet = start_fleet([Bird; 3], "");
+    let document_for_director =
+        |name: &str| document("", &format!(", routed: {{ directors: [{name}] }}"), "", []);
+    let typo = fleet.ctl.apply(&document_for_director("lvs3"), &["--yes"]);
     assert!(typo.code != 0 && typo.err.contains("vips[0].routed.directors"), "{typo:?}");
-    let held =
+    let unrouted =
         document("", "", "", []).replace("attach: routed", "interface: eth0, vrrp: { vrid: 7 }");
-    let preview = fleet.ctl.apply(&held, &["--dry-run"]);
+    let preview = fleet.ctl.apply(&unrouted, &["--dry-run"]);
     assert!(preview.out.contains("is no longer announced by BGP"), "{preview:?}");
-    fleet.apply(&only("lvs-3"));
+    fleet.apply(&document_for_director("lvs-3"));
     let removal = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]);
     assert!(removal.code != 0 && removal.err.contains("lvs-3 is the last director"), "{removal:?}");
     fleet.network.wait_for_next_hops(&[3]);
@@ -265,10 +278,10 @@ fn neither_a_typo_nor_a_removal_withdraws_the_last_route() {
 }
 
 #[test]
-fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_table() {
-    let fleet = start([Bird; 3], "");
-    let own = document("", "", "", [(1, 1)]).replace("192.168.3.21", "192.168.3.12");
-    let refused = fleet.ctl.apply(&own, &[]);
+fn director_as_real_server_is_rejected_and_no_route_is_announced_without_ipvs() {
+    let fleet = start_fleet([Bird; 3], "");
+    let director_as_server = document("", "", "", [(1, 1)]).replace("192.168.3.21", "192.168.3.12");
+    let refused = fleet.ctl.apply(&director_as_server, &[]);
     assert!(
         refused.code != 0
             && refused.err.contains("pools[0].real_servers[0].address")
@@ -279,13 +292,13 @@ fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_ta
         let _printed =
             fleet.ctl.apply(&document("", "", "", [(1, 1)]), &["--yes"]).expect_success();
         fleet.network.wait_for_next_hops(&[]);
-        assert_ne!(prints(&fleet, "status", "down: no director announces the VIP"), 0);
+        assert_ne!(wait_for_output(&fleet, "status", "down: no director announces the VIP"), 0);
     }
 }
 
 #[test]
-fn the_web_ui_and_the_metrics_show_who_announces() {
-    let mut fleet = start([Bird; 3], "");
+fn the_web_ui_and_the_metrics_show_the_announcing_directors() {
+    let mut fleet = start_fleet([Bird; 3], "");
     fleet.agent(1).enable_web_ui();
     let browser = Browser::start(&fleet.network.lab, fleet.network.client());
     let link: serde_json::Value = serde_json::from_str(
@@ -294,23 +307,23 @@ fn the_web_ui_and_the_metrics_show_who_announces() {
     .unwrap();
     browser.resize(1280, 700);
     browser.open(link["link"].as_str().unwrap());
-    let carrying = |count: u64| {
-        eventually("the page shows who carries", SOON, || {
+    let wait_for_announcers = |count: u64| {
+        eventually("the page shows who carries", TIMEOUT, || {
             (browser.run_script("return document.querySelectorAll('.holds').length") == count)
                 .then_some(())
         });
     };
-    carrying(3);
+    wait_for_announcers(3);
     let _printed = fleet
         .ctl
         .run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"])
         .expect_success();
     browser.wait_for_text("withdrawn: drained by operator/ops: new kernel");
-    carrying(2);
+    wait_for_announcers(2);
     browser.save_screenshot("routed-1280");
     assert_eq!(browser.accessibility_violations(), [""; 0]);
 
-    prints(&fleet, "failover --to lvs-2", "routed VIP groups do not move");
+    wait_for_output(&fleet, "failover --to lvs-2", "routed VIP groups do not move");
     let metrics = |name| fleet.network.shell_output(name, "curl -s http://127.0.0.1:7402/metrics");
     for (name, line) in [
         ("lvs-2", r#"lvsmesh_route_state{vip="web",state="ready"} 1"#),
@@ -319,7 +332,7 @@ fn the_web_ui_and_the_metrics_show_who_announces() {
         ("lvs-2", r#"lvsmesh_vip_groups{attach="routed"} 1"#),
         ("lvs-3", r#"lvsmesh_route_wanted{vip="web"} 0"#),
     ] {
-        eventually(&format!("{name} has {line}"), SOON, || {
+        eventually(&format!("{name} has {line}"), TIMEOUT, || {
             metrics(name).contains(line).then_some(())
         });
     }

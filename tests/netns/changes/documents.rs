@@ -1,4 +1,4 @@
-//! The desired state: one revision, refused whole or taken whole.
+//! Applying a document is atomic: it creates one revision or is rejected as a whole.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 
 #[test]
-fn what_get_prints_apply_takes_and_nothing_changes() {
+fn applying_the_output_of_get_creates_no_revision() {
     let fleet = Fleet::start();
     fleet.apply(&Document::reference("50s"));
     let revision = fleet
@@ -16,14 +16,14 @@ fn what_get_prints_apply_takes_and_nothing_changes() {
         .revision;
     let printed = fleet.ctl.run(&["get", "-o", "yaml"]).expect_success();
     assert!(printed.contains("persistence: 50s"), "durations are text:\n{printed}");
-    let again = fleet.ctl.apply(&printed, &[]);
-    assert_eq!(again.code, 0, "{}{}", again.out, again.err);
+    let reapplied = fleet.ctl.apply(&printed, &[]);
+    assert_eq!(reapplied.code, 0, "{}{}", reapplied.out, reapplied.err);
     let status = fleet.wait_for_status("the status", Duration::from_secs(10), |_| true);
     assert_eq!(status.revision, revision, "the same document makes no revision");
 }
 
 #[test]
-fn a_wrong_document_is_refused_whole_with_a_path_for_each_fault() {
+fn invalid_document_is_rejected_with_a_path_for_each_error() {
     let fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     let before = fleet
@@ -31,13 +31,13 @@ fn a_wrong_document_is_refused_whole_with_a_path_for_each_fault() {
             status.revision > 0
         })
         .revision;
-    let mut wrong = Document::reference("50s");
-    wrong.pools_and_services = wrong
+    let mut invalid = Document::reference("50s");
+    invalid.pools_and_services = invalid
         .pools_and_services
         .replace("scheduler: wlc", "scheduler: wlcc")
         .replacen("port: 80", "port: 80000", 1);
-    wrong.pools_and_services.push_str("colour: blue\n");
-    let run = fleet.ctl.apply(&wrong.to_yaml(), &[]);
+    invalid.pools_and_services.push_str("colour: blue\n");
+    let run = fleet.ctl.apply(&invalid.to_yaml(), &[]);
     assert_ne!(run.code, 0);
     for expected in
         ["services[0].scheduler", "wlc", "pools[0].real_servers[0].port", "80000", "colour"]
@@ -50,10 +50,10 @@ fn a_wrong_document_is_refused_whole_with_a_path_for_each_fault() {
 }
 
 #[test]
-fn an_apply_against_an_old_revision_is_refused_and_says_who_changed_what() {
+fn apply_with_stale_revision_is_rejected_and_names_the_conflicting_change() {
     let fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
-    let seen = fleet
+    let base_revision = fleet
         .wait_for_status("the first revision", Duration::from_secs(10), |status| {
             status.revision > 0
         })
@@ -63,23 +63,32 @@ fn an_apply_against_an_old_revision_is_refused_and_says_who_changed_what() {
     let changed = fleet.ctl.apply(&other.to_yaml(), &["-m", "adverts of version 3"]);
     assert_eq!(changed.code, 0, "{}", changed.err);
 
-    let late = fleet
-        .ctl
-        .apply(&Document::reference("50s").to_yaml(), &["--expected-revision", &seen.to_string()]);
-    assert_eq!(late.code, 5, "a conflict has its own exit code\n{}{}", late.out, late.err);
-    for expected in ["ops", "adverts of version 3", &(seen + 1).to_string()] {
-        assert!(late.err.contains(expected), "{expected} is missing in:\n{}", late.err);
+    let stale_apply = fleet.ctl.apply(
+        &Document::reference("50s").to_yaml(),
+        &["--expected-revision", &base_revision.to_string()],
+    );
+    assert_eq!(
+        stale_apply.code, 5,
+        "a conflict has its own exit code\n{}{}",
+        stale_apply.out, stale_apply.err
+    );
+    for expected in ["ops", "adverts of version 3", &(base_revision + 1).to_string()] {
+        assert!(
+            stale_apply.err.contains(expected),
+            "{expected} is missing in:\n{}",
+            stale_apply.err
+        );
     }
     let history = fleet.ctl.run(&["history"]).expect_success();
     assert!(history.contains("adverts of version 3") && history.contains("ops"), "{history}");
     let current = fleet.wait_for_status("the status", Duration::from_secs(10), |_| true);
-    assert_eq!(current.revision, seen + 1);
+    assert_eq!(current.revision, base_revision + 1);
 }
 
 #[test]
-fn any_agent_takes_a_write_and_the_author_is_the_operators_certificate() {
+fn any_agent_accepts_a_write_and_the_author_comes_from_the_certificate() {
     let mut fleet = Fleet::start();
-    // The witness is never asked first by the others' clients, and never leads here.
+    // Use only the witness, which is never a client's first endpoint and never leads here.
     fleet.ctl.endpoints = vec![format!("{}:7400", RS_1.1)];
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
@@ -89,9 +98,9 @@ fn any_agent_takes_a_write_and_the_author_is_the_operators_certificate() {
     assert!(!history.to_string().contains("unverified"), "{history}");
 }
 
-/// Left out by `tests/run` where the kernel has IPVS: this is about kernels that have not.
+/// Needs a kernel without IPVS. `tests/run` skips this test on other kernels.
 #[test]
-fn where_the_kernel_cannot_forward_the_missing_module_is_named() {
+fn where_the_kernel_cannot_forward_status_names_the_missing_module() {
     assert!(
         !lvsmesh_tests::Lab::has_ipvs(),
         "this kernel has IPVS: leave this test out with --skip where_the_kernel_cannot_forward"

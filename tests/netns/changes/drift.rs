@@ -1,11 +1,11 @@
-//! What somebody else undoes is done again, and told.
+//! The agent repairs and reports drift, and leaves foreign kernel state alone.
 
 use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{Document, LVS_1, RS_1, VIP};
 use lvsmesh_tests::{Fleet, eventually, link, scaled};
 
-fn repaired(fleet: &Fleet, node: &str, interface: &str) {
+fn assert_deleted_vip_is_restored(fleet: &Fleet, node: &str, interface: &str) {
     let namespace = &fleet.lab.node(node).namespace;
     let before =
         fleet.wait_for_status("the status counts drift", Duration::from_secs(10), |status| {
@@ -13,11 +13,11 @@ fn repaired(fleet: &Fleet, node: &str, interface: &str) {
         });
     let before = before.node(node).map_or(0, |node| node.drift_repaired);
     link::delete_address(namespace, interface, VIP);
-    let deleted = Instant::now();
+    let deleted_at = Instant::now();
     eventually("the address is back", Duration::from_secs(2), || {
         link::has_address(namespace, interface, VIP).then_some(())
     });
-    let took = deleted.elapsed();
+    let took = deleted_at.elapsed();
     assert!(took < scaled(Duration::from_secs(2)), "back after {took:?}");
     let status =
         fleet.wait_for_status("the drift is reported", Duration::from_secs(10), |status| {
@@ -30,30 +30,30 @@ fn repaired(fleet: &Fleet, node: &str, interface: &str) {
 }
 
 #[test]
-fn a_vip_that_was_deleted_on_its_holder_is_back_within_two_seconds() {
+fn vip_deleted_on_the_holder_is_restored_within_two_seconds() {
     let fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
-    repaired(&fleet, LVS_1.0, "eth0");
+    assert_deleted_vip_is_restored(&fleet, LVS_1.0, "eth0");
 }
 
 #[test]
-fn a_vip_that_was_deleted_from_a_realservers_loopback_is_back_within_two_seconds() {
+fn vip_deleted_from_real_server_loopback_is_restored_within_two_seconds() {
     let fleet = Fleet::start();
     fleet.apply(&Document::reference("0s"));
     let namespace = &fleet.lab.node(RS_1.0).namespace;
     eventually("the realserver's side stands", Duration::from_secs(20), || {
         link::has_address(namespace, "lo", VIP).then_some(())
     });
-    repaired(&fleet, RS_1.0, "lo");
+    assert_deleted_vip_is_restored(&fleet, RS_1.0, "lo");
 }
 
 #[test]
 fn an_address_that_an_operator_added_is_left_alone() {
     let fleet = Fleet::start();
-    let own = std::net::Ipv4Addr::new(192, 168, 3, 77);
+    let operator_address = std::net::Ipv4Addr::new(192, 168, 3, 77);
     for name in [LVS_1.0, RS_1.0] {
-        link::add_address(&fleet.lab.node(name).namespace, "lo", own);
+        link::add_address(&fleet.lab.node(name).namespace, "lo", operator_address);
     }
     fleet.apply(&Document::reference("0s"));
     let namespace = &fleet.lab.node(RS_1.0).namespace;
@@ -66,17 +66,17 @@ fn an_address_that_an_operator_added_is_left_alone() {
     });
     for name in [LVS_1.0, RS_1.0] {
         assert!(
-            link::has_address(&fleet.lab.node(name).namespace, "lo", own),
+            link::has_address(&fleet.lab.node(name).namespace, "lo", operator_address),
             "{name} keeps what is not ours"
         );
     }
 }
 
 #[test]
-fn a_realserver_gets_its_sysctls_back_when_it_leaves() {
+fn sysctls_are_restored_when_a_real_server_leaves() {
     let mut fleet = Fleet::start();
     let namespace = fleet.lab.node(RS_1.0).namespace.clone();
-    let read = |name: &str| {
+    let read_sysctl = |name: &str| {
         let file = format!("/proc/sys/net/ipv4/conf/{name}");
         namespace
             .run_inside(|| std::fs::read_to_string(&file))
@@ -85,13 +85,13 @@ fn a_realserver_gets_its_sysctls_back_when_it_leaves() {
             .to_owned()
     };
     let names = ["all/arp_ignore", "all/arp_announce", "lo/arp_ignore", "lo/arp_announce"];
-    let before: Vec<_> = names.iter().map(|name| read(name)).collect();
+    let before: Vec<_> = names.iter().map(|name| read_sysctl(name)).collect();
     fleet.apply(&Document::reference("0s"));
     eventually("the realserver's side stands", Duration::from_secs(20), || {
         link::has_address(&namespace, "lo", VIP).then_some(())
     });
     assert_eq!(
-        [read(names[0]).as_str(), read(names[1]).as_str()],
+        [read_sysctl(names[0]).as_str(), read_sysctl(names[1]).as_str()],
         ["1", "2"],
         "ARP is restrained before the address is there"
     );
@@ -100,6 +100,6 @@ fn a_realserver_gets_its_sysctls_back_when_it_leaves() {
     fleet.agent_mut(RS_1.0).stop_with(nix::sys::signal::Signal::SIGTERM);
     fleet.agent(RS_1.0).run_subcommand_ok(&["leave"]);
     assert!(!link::has_address(&namespace, "lo", VIP), "leaving takes the address away");
-    let after: Vec<_> = names.iter().map(|name| read(name)).collect();
+    let after: Vec<_> = names.iter().map(|name| read_sysctl(name)).collect();
     assert_eq!(after, before, "each sysctl has the value that it had");
 }

@@ -1,4 +1,4 @@
-//! Each kind of file that people write says the same in every form in which they, Windows and other machines save it.
+//! User-written files parse identically in every encoding and line-ending style, and typos get precise errors.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,12 +24,12 @@ services:
 - {name: web, vip: web, port: 80, protocol: tcp, pool: web}
 ";
 
-const CLIENT: &str = "\
+const CLIENT_CONFIG: &str = "\
 endpoints: [127.0.0.1:1]
 insecure: true
 ";
 
-const AGENT: &str = "\
+const AGENT_CONFIG: &str = "\
 name = \"lvs-1\"
 roles = [\"director\"]
 addresses = [\"192.0.2.1\"]
@@ -37,7 +37,7 @@ addresses = [\"192.0.2.1\"]
 log = \"warn\"
 ";
 
-const KEEPALIVED: &str = "\
+const KEEPALIVED_CONFIG: &str = "\
 vrrp_instance web {
   interface eth0
   virtual_router_id 51
@@ -55,34 +55,34 @@ virtual_server 192.0.2.100 80 {
 }
 ";
 
-const RULES: &str = "\
+const IPVSADM_RULES: &str = "\
 -A -t 192.0.2.100:80 -s rr
 -a -t 192.0.2.100:80 -r 192.0.2.3:80 -g -w 3
 ";
 
-const FOUND: &str = "\
+const DISCOVERY_YAML: &str = "\
 - targets:
   - 192.0.2.3:80
   labels:
     weight: \"3\"
 ";
 
-const FOUND_JSON: &str = "[
+const DISCOVERY_JSON: &str = "[
  {\"targets\": [\"192.0.2.3:80\"], \"labels\": {\"weight\": \"3\"}}
 ]
 ";
 
-/// A kind of file: its name, what is in it, and who says what it means.
-struct Kind {
+/// A type of input file, with sample contents and a function that parses it to comparable text.
+struct FileKind {
     name: &'static str,
     text: &'static str,
-    /// How a comment begins, where there are any.
-    comment: &'static str,
-    meaning: fn(&Path) -> String,
+    /// Empty if the format has no comments.
+    comment_prefix: &'static str,
+    parse: fn(&Path) -> String,
 }
 
-/// What `lvsctl` prints of a file.
-fn lvsctl(arguments: &[&str], file: &Path) -> String {
+/// Runs `lvsctl` with the directory of `file` as `HOME`, and returns stdout and stderr.
+fn run_lvsctl(arguments: &[&str], file: &Path) -> String {
     let home = file.parent().expect("it is in a directory");
     let mut command = Command::new(binary_path("lvsctl"));
     command.args(arguments).env_clear().env("HOME", home);
@@ -92,57 +92,57 @@ fn lvsctl(arguments: &[&str], file: &Path) -> String {
     printed.concat()
 }
 
-fn found(file: &Path) -> String {
-    let read = text::file(file).map_err(|error| error.to_string());
+fn parse_discovery_file(file: &Path) -> String {
+    let contents = text::file(file).map_err(|error| error.to_string());
     let json = file.extension().is_some_and(|extension| extension == "json");
-    let tree = read.and_then(|text| {
+    let tree = contents.and_then(|text| {
         let tree = if json { text::json(&text) } else { text::yaml(&text) };
         tree.map_err(|fault| fault.format_for_file("it"))
     });
     format!("{:?}", tree.map(|tree| targets(&tree)))
 }
 
-const KINDS: [Kind; 7] = [
-    Kind {
+const FILE_KINDS: [FileKind; 7] = [
+    FileKind {
         name: "document.yaml",
         text: DOCUMENT,
-        comment: "#",
-        meaning: |file| lvsctl(&["export", "ipvsadm", "-f", &file.display().to_string()], file),
+        comment_prefix: "#",
+        parse: |file| run_lvsctl(&["export", "ipvsadm", "-f", &file.display().to_string()], file),
     },
-    Kind {
+    FileKind {
         name: ".config/lvsmesh/config.yaml",
-        text: CLIENT,
-        comment: "#",
-        meaning: |file| {
+        text: CLIENT_CONFIG,
+        comment_prefix: "#",
+        parse: |file| {
             let home = file.ancestors().nth(3).expect("it is below a home");
-            lvsctl(&["version"], &home.join("any"))
+            run_lvsctl(&["version"], &home.join("any"))
         },
     },
-    Kind {
+    FileKind {
         name: "agent.toml",
-        text: AGENT,
-        comment: "#",
-        meaning: |file| format!("{:?}", Config::load(file)),
+        text: AGENT_CONFIG,
+        comment_prefix: "#",
+        parse: |file| format!("{:?}", Config::load(file)),
     },
-    Kind {
+    FileKind {
         name: "keepalived.conf",
-        text: KEEPALIVED,
-        comment: "!",
-        // The report repeats the file's lines.
-        meaning: |file| {
-            lvsctl(
+        text: KEEPALIVED_CONFIG,
+        comment_prefix: "!",
+        // Discard the report, because it quotes the file's lines.
+        parse: |file| {
+            run_lvsctl(
                 &["import", "keepalived", "--report", "/dev/null", &file.display().to_string()],
                 file,
             )
         },
     },
-    Kind {
+    FileKind {
         name: "ipvsadm.rules",
-        text: RULES,
-        comment: "#",
-        meaning: |file| {
+        text: IPVSADM_RULES,
+        comment_prefix: "#",
+        parse: |file| {
             let file_name = file.display().to_string();
-            lvsctl(
+            run_lvsctl(
                 &[
                     "import",
                     "ipvsadm",
@@ -156,15 +156,25 @@ const KINDS: [Kind; 7] = [
             )
         },
     },
-    Kind { name: "found.yaml", text: FOUND, comment: "#", meaning: found },
-    Kind { name: "found.json", text: FOUND_JSON, comment: "", meaning: found },
+    FileKind {
+        name: "found.yaml",
+        text: DISCOVERY_YAML,
+        comment_prefix: "#",
+        parse: parse_discovery_file,
+    },
+    FileKind {
+        name: "found.json",
+        text: DISCOVERY_JSON,
+        comment_prefix: "",
+        parse: parse_discovery_file,
+    },
 ];
 
-fn forms(kind: &Kind) -> Vec<(&'static str, Vec<u8>)> {
+fn encoded_variants(kind: &FileKind) -> Vec<(&'static str, Vec<u8>)> {
     let text = kind.text;
     let windows = text.replace('\n', "\r\n");
     let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
-    let mut forms: Vec<(&str, Vec<u8>)> = vec![
+    let mut variants: Vec<(&str, Vec<u8>)> = vec![
         ("a mark", format!("\u{feff}{text}").into()),
         ("Windows' line ends", windows.clone().into()),
         ("a mark and Windows' line ends", format!("\u{feff}{windows}").into()),
@@ -177,79 +187,79 @@ fn forms(kind: &Kind) -> Vec<(&'static str, Vec<u8>)> {
         ("blanks at the ends of lines", text.replace('\n', "  \n").into()),
         ("no-break spaces from a web page", text.replace("\n ", "\n\u{a0}").into()),
     ];
-    if !kind.comment.is_empty() {
-        let comment = [kind.comment.as_bytes(), b" Z\xfcrich\n", text.as_bytes()].concat();
-        forms.push(("a comment in Latin 1", comment));
+    if !kind.comment_prefix.is_empty() {
+        let comment = [kind.comment_prefix.as_bytes(), b" Z\xfcrich\n", text.as_bytes()].concat();
+        variants.push(("a comment in Latin 1", comment));
     }
-    forms
+    variants
 }
 
-/// Slips of who types a file: of which kind, instead of what, what is typed, and what `lvsctl` says of the cause and the place.
+/// Common typos: file kind, correct text, mistyped text, and the error that `lvsctl` must print.
 #[rustfmt::skip]
-const SLIPS: [(&Kind, &str, &str, &str); 16] = [
-    (&KINDS[0], "fleet:",         "Fleet:",            "Fleet: unknown key; did you mean \"fleet\"?"),
-    (&KINDS[0], "  name: blue",   "\tname: blue",      "document.yaml:2:"),
-    (&KINDS[0], "protocol: tcp",  "protocol: TCP",     "services[0].protocol: invalid protocol \"TCP\"; did you mean \"tcp\"?"),
-    (&KINDS[0], "port: 80",       "port:",             "real_servers[0].port: expected an integer, found nothing"),
-    (&KINDS[0], "port: 80",       "port: \"80\"",      "real_servers[0].port: expected an integer, found the string \"80\"; remove the quotes"),
-    (&KINDS[0], "[192.0.2.100]",  "192.0.2.100",       "vips[0].addresses: expected a list, found the string \"192.0.2.100\"; put it in [ ]"),
-    (&KINDS[0], "192.0.2.3",      "192.0.2.3:80",      "real_servers[0].address: \"192.0.2.3:80\" is not an IP address"),
-    (&KINDS[0], "vrid: 51",       "vrid: 051",         "vips[0].vrrp.vrid: 051 has a leading zero; write 51"),
-    (&KINDS[0], "weight: 3",      "weight: 3.0",       "real_servers[0].weight: 3.0 has a decimal point; write 3"),
-    (&REPORTED, "interface eth0", "Interface eth0",    "Interface eth0  # unknown keepalived keyword here; did you mean `interface`?"),
-    (&REPORTED, "interface eth0", "interface = eth0",  "interface = eth0  # invalid interface name `=`"),
-    (&REPORTED, "interface eth0", "interface “eth0”",  "invalid interface name `“eth0”`"),
-    (&REPORTED, "weight 3",       "weight",            "weight  # missing value"),
-    (&REPORTED, "weight 3",       "weight: 3",         "did you mean `weight`?"),
-    (&REPORTED, "lb_kind DR",     "lb_kind direct",    "unknown forwarding method `direct`: expected NAT, DR or TUN"),
-    (&REPORTED, "192.0.2.3 80",   "192.0.2.3:80",      "invalid address `192.0.2.3:80`"),
+const TYPOS: [(&FileKind, &str, &str, &str); 16] = [
+    (&FILE_KINDS[0], "fleet:",         "Fleet:",            "Fleet: unknown key; did you mean \"fleet\"?"),
+    (&FILE_KINDS[0], "  name: blue",   "\tname: blue",      "document.yaml:2:"),
+    (&FILE_KINDS[0], "protocol: tcp",  "protocol: TCP",     "services[0].protocol: invalid protocol \"TCP\"; did you mean \"tcp\"?"),
+    (&FILE_KINDS[0], "port: 80",       "port:",             "real_servers[0].port: expected an integer, found nothing"),
+    (&FILE_KINDS[0], "port: 80",       "port: \"80\"",      "real_servers[0].port: expected an integer, found the string \"80\"; remove the quotes"),
+    (&FILE_KINDS[0], "[192.0.2.100]",  "192.0.2.100",       "vips[0].addresses: expected a list, found the string \"192.0.2.100\"; put it in [ ]"),
+    (&FILE_KINDS[0], "192.0.2.3",      "192.0.2.3:80",      "real_servers[0].address: \"192.0.2.3:80\" is not an IP address"),
+    (&FILE_KINDS[0], "vrid: 51",       "vrid: 051",         "vips[0].vrrp.vrid: 051 has a leading zero; write 51"),
+    (&FILE_KINDS[0], "weight: 3",      "weight: 3.0",       "real_servers[0].weight: 3.0 has a decimal point; write 3"),
+    (&WITH_REPORT, "interface eth0", "Interface eth0",    "Interface eth0  # unknown keepalived keyword here; did you mean `interface`?"),
+    (&WITH_REPORT, "interface eth0", "interface = eth0",  "interface = eth0  # invalid interface name `=`"),
+    (&WITH_REPORT, "interface eth0", "interface “eth0”",  "invalid interface name `“eth0”`"),
+    (&WITH_REPORT, "weight 3",       "weight",            "weight  # missing value"),
+    (&WITH_REPORT, "weight 3",       "weight: 3",         "did you mean `weight`?"),
+    (&WITH_REPORT, "lb_kind DR",     "lb_kind direct",    "unknown forwarding method `direct`: expected NAT, DR or TUN"),
+    (&WITH_REPORT, "192.0.2.3 80",   "192.0.2.3:80",      "invalid address `192.0.2.3:80`"),
 ];
 
-/// As `keepalived.conf`, with the report on its lines.
-const REPORTED: Kind = Kind {
-    meaning: |file| lvsctl(&["import", "keepalived", &file.display().to_string()], file),
-    ..KINDS[3]
+/// `keepalived.conf`, parsed with the line-by-line import report in the output.
+const WITH_REPORT: FileKind = FileKind {
+    parse: |file| run_lvsctl(&["import", "keepalived", &file.display().to_string()], file),
+    ..FILE_KINDS[3]
 };
 
 #[test]
-fn a_slip_is_named_with_its_place() {
+fn typo_is_reported_with_its_cause_and_location() {
     let directory = tempfile::tempdir().expect("there is room for files");
-    let mut faults = String::new();
-    for (kind, instead_of, typed, expected) in SLIPS {
+    let mut failures = String::new();
+    for (kind, correct, mistyped, expected) in TYPOS {
         let file = directory.path().join(kind.name);
-        assert!(kind.text.contains(instead_of), "{instead_of}");
-        let text = kind.text.replacen(instead_of, typed, 1);
+        assert!(kind.text.contains(correct), "{correct}");
+        let text = kind.text.replacen(correct, mistyped, 1);
         std::fs::write(&file, text).expect("there is room");
-        let said = (kind.meaning)(&file);
-        if !said.contains(expected) {
-            faults += &format!("{typed}: {expected} is not in:\n{said}\n");
+        let output = (kind.parse)(&file);
+        if !output.contains(expected) {
+            failures += &format!("{mistyped}: {expected} is not in:\n{output}\n");
         }
     }
-    assert!(faults.is_empty(), "{faults}");
+    assert!(failures.is_empty(), "{failures}");
 }
 
 #[test]
-fn a_file_says_the_same_in_every_form() {
+fn files_parse_identically_in_every_encoding_and_line_ending() {
     let directory = tempfile::tempdir().expect("there is room for files");
-    let mut faults = String::new();
-    for kind in &KINDS {
+    let mut failures = String::new();
+    for kind in &FILE_KINDS {
         let file: PathBuf = directory.path().join(kind.name);
         std::fs::create_dir_all(file.parent().expect("it is in a directory"))
             .expect("there is room");
         std::fs::write(&file, kind.text).expect("there is room");
-        let expected = (kind.meaning)(&file);
+        let expected = (kind.parse)(&file);
         assert!(
             expected.contains("192.0.2.") || expected.contains("127.0.0.1:1"),
             "{}: {expected}",
             kind.name
         );
-        for (form, bytes) in forms(kind) {
+        for (form, bytes) in encoded_variants(kind) {
             std::fs::write(&file, bytes).expect("there is room");
-            let meaning = (kind.meaning)(&file);
-            if meaning != expected {
-                faults += &format!("{} with {form}: {meaning}\n", kind.name);
+            let parsed = (kind.parse)(&file);
+            if parsed != expected {
+                failures += &format!("{} with {form}: {parsed}\n", kind.name);
             }
         }
     }
-    assert!(faults.is_empty(), "{faults}");
+    assert!(failures.is_empty(), "{failures}");
 }

@@ -1,4 +1,4 @@
-//! What a plan foretells is what happens.
+//! `lvsctl plan` predicts the kernel operations that `apply` performs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use serde_json::Value;
 
-/// How many operations each node has done to its kernel since its agent was started.
-fn done(fleet: &Fleet) -> BTreeMap<String, u64> {
+/// Returns the number of kernel operations of each node since its agent started.
+fn kernel_operation_counts(fleet: &Fleet) -> BTreeMap<String, u64> {
     let status = fleet.ctl.run(&["status", "-o", "json"]).out;
-    counted(&serde_json::from_str(&status).expect("-o json is JSON"), "name", "operations")
+    counts_by_node(&serde_json::from_str(&status).expect("-o json is JSON"), "name", "operations")
 }
 
-fn counted(answer: &Value, name: &str, count: &str) -> BTreeMap<String, u64> {
-    let nodes = answer["nodes"].as_array().expect("there are nodes");
+fn counts_by_node(response: &Value, name: &str, count: &str) -> BTreeMap<String, u64> {
+    let nodes = response["nodes"].as_array().expect("there are nodes");
     let count = |node: &Value| {
         let name = node[name].as_str().expect("it has a name").to_owned();
         (name, node[count].as_u64().expect("it counts"))
@@ -23,7 +23,7 @@ fn counted(answer: &Value, name: &str, count: &str) -> BTreeMap<String, u64> {
 }
 
 #[test]
-fn each_kernel_is_changed_as_the_plan_has_said() {
+fn kernel_operations_on_each_node_match_the_plan() {
     let fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
@@ -35,25 +35,30 @@ fn each_kernel_is_changed_as_the_plan_has_said() {
     let plan = fleet.ctl.run(&["plan", "-f", path, "-o", "json"]);
     assert_eq!(plan.code, 3, "{}{}", plan.out, plan.err);
     let plan: Value = serde_json::from_str(&plan.out).expect("-o json is JSON");
-    let foretold = counted(&plan, "node", "count");
-    assert!(foretold[RS_1.0] > 0, "a real server needs the VIP on lo: {plan}");
+    let planned = counts_by_node(&plan, "node", "count");
+    assert!(planned[RS_1.0] > 0, "a real server needs the VIP on lo: {plan}");
 
-    let before = done(&fleet);
+    let before = kernel_operation_counts(&fleet);
     let revision = plan["revision"].to_string();
     let apply = ["apply", "-f", path, "--expected-revision", &revision];
     let _applied = fleet.ctl.run(&apply).expect_success();
     let last = std::cell::RefCell::new(BTreeMap::new());
-    let same = || {
-        let after = done(&fleet);
-        let more = after.iter().map(|(name, count)| (name.clone(), count - before[name])).collect();
-        let same = more == foretold;
-        last.replace(more);
-        same.then_some(())
+    let matches_plan = || {
+        let after = kernel_operation_counts(&fleet);
+        let performed =
+            after.iter().map(|(name, count)| (name.clone(), count - before[name])).collect();
+        let matches_plan = performed == planned;
+        last.replace(performed);
+        matches_plan.then_some(())
     };
-    lvsmesh_tests::eventually("each node does what it foretold", Duration::from_secs(20), same);
-    assert_eq!(*last.borrow(), foretold);
+    lvsmesh_tests::eventually(
+        "each node does what it foretold",
+        Duration::from_secs(20),
+        matches_plan,
+    );
+    assert_eq!(*last.borrow(), planned);
 
-    // Nothing is left, and a kernel that somebody else has changed says what it lacks.
+    // No difference remains between the desired state and the kernel.
     let diff = fleet.ctl.run(&["diff", "--kernel", "--node", RS_1.0]);
     assert_eq!(diff.code, 0, "{}{}", diff.out, diff.err);
 }

@@ -6,8 +6,8 @@ use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::monitor::Monitor;
 use lvsmesh_tests::{Fleet, eventually, link};
 
-/// Restarts one agent and returns what else than the VIP's comings and goings was changed on its machine meanwhile.
-fn restart(name: &str) -> Vec<lvsmesh_tests::monitor::Event> {
+/// Restarts one agent and returns the kernel changes on its machine, except additions and removals of the VIP.
+fn kernel_changes_during_restart(name: &str) -> Vec<lvsmesh_tests::monitor::Event> {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
@@ -31,17 +31,17 @@ fn restart(name: &str) -> Vec<lvsmesh_tests::monitor::Event> {
 
 #[test]
 fn restarting_the_leader_changes_nothing_but_the_vip() {
-    assert_eq!(restart(LVS_1.0), []);
+    assert_eq!(kernel_changes_during_restart(LVS_1.0), []);
 }
 
 #[test]
 fn restarting_the_standby_changes_nothing() {
-    assert_eq!(restart(LVS_2.0), []);
+    assert_eq!(kernel_changes_during_restart(LVS_2.0), []);
 }
 
 #[test]
 fn restarting_the_witness_changes_nothing() {
-    assert_eq!(restart(RS_1.0), []);
+    assert_eq!(kernel_changes_during_restart(RS_1.0), []);
 }
 
 #[test]
@@ -52,15 +52,16 @@ fn restarting_a_realserver_leaves_its_address_alone() {
     eventually("the realserver's side stands", Duration::from_secs(20), || {
         link::has_address(&node, "lo", VIP).then_some(())
     });
-    let ready = |status: &lvsmesh_tests::ctl::Status| {
+    let is_converged = |status: &lvsmesh_tests::ctl::Status| {
         status.node(RS_1.0).is_some_and(|node| {
             node.reachable && node.converged && node.revision == status.revision
         })
     };
-    fleet.wait_for_status("the realserver has converged", Duration::from_secs(20), ready);
+    fleet.wait_for_status("the realserver has converged", Duration::from_secs(20), is_converged);
     let monitor = Monitor::start(&node);
     fleet.agent_mut(RS_1.0).restart();
-    let status = fleet.wait_for_status("the realserver is back", Duration::from_secs(20), ready);
+    let status =
+        fleet.wait_for_status("the realserver is back", Duration::from_secs(20), is_converged);
     assert_eq!(status.node(RS_1.0).map(|node| node.operations), Some(0));
     assert_eq!(monitor.events(), []);
 }

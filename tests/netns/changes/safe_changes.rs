@@ -1,4 +1,4 @@
-//! Changes that promise a safety net have one.
+//! Safeguards for risky changes: outage warnings, confirmation and automatic rollback.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use lvsmesh_tests::document::{Document, LVS_1};
 use lvsmesh_tests::eventually;
 
 #[test]
-fn a_plan_leads_with_its_outage_and_an_apply_says_what_it_confirms() {
+fn plan_prints_outage_first_and_repeated_apply_reports_confirmation() {
     let cluster = Cluster::start_fleet("strict", true);
     let ctl = cluster.ctl(LVS_1.0);
     let file = cluster.lab.root().join("next.yaml");
@@ -19,17 +19,20 @@ fn a_plan_leads_with_its_outage_and_an_apply_says_what_it_confirms() {
 
     let rest = "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }] }]\n";
     let document = Document { pools_and_services: rest.into(), ..cluster.document() }.to_yaml();
-    let _tried = ctl.apply(&document, &["--confirm-within", "5m"]).expect_success();
-    let again = ctl.apply(&document, &[]).expect_success();
-    assert!(again.contains("nothing changed") && again.contains("is now confirmed"), "{again}");
+    let _unconfirmed = ctl.apply(&document, &["--confirm-within", "5m"]).expect_success();
+    let reapplied = ctl.apply(&document, &[]).expect_success();
+    assert!(
+        reapplied.contains("nothing changed") && reapplied.contains("is now confirmed"),
+        "{reapplied}"
+    );
 }
 
 #[test]
-fn a_new_pool_and_its_real_servers_need_no_file_and_a_dead_one_stays_down_in_a_new_pool() {
+fn pool_is_built_without_a_file_and_down_server_stays_down_after_rename() {
     let cluster = Cluster::start_fleet("strict", true);
     let ctl = cluster.ctl(LVS_1.0);
     let run = |line: &str| ctl.run(&line.split('|').collect::<Vec<_>>()).expect_success();
-    let _open =
+    let _listener =
         cluster.lab.node(LVS_1.0).namespace.run_inside(|| TcpListener::bind((LVS_1.1, 8080)));
     let check = "check={kind: tcp,interval: 500ms,delay_before_retry: 3s,fall: 3}";
     run(&format!("pool|add|api|{check}|real_servers=[{{address: {},port: 8080}}]", LVS_1.1));
@@ -37,16 +40,16 @@ fn a_new_pool_and_its_real_servers_need_no_file_and_a_dead_one_stays_down_in_a_n
     assert!(added.contains("192.168.3.4:8080"), "{added}");
     assert!(run("get|pools|api").contains("retries: 2"));
 
-    let down = |pool: &str| {
-        let what = format!("192.168.3.4:8080 of pool {pool} is down");
-        eventually(&what, Duration::from_secs(30), || {
-            run("events").lines().find(|line| line.contains(&what)).map(str::to_owned)
+    let wait_for_down_event = |pool: &str| {
+        let event = format!("192.168.3.4:8080 of pool {pool} is down");
+        eventually(&event, Duration::from_secs(30), || {
+            run("events").lines().find(|line| line.contains(&event)).map(str::to_owned)
         })
     };
-    down("api");
+    wait_for_down_event("api");
     let renamed = run("get").replace("name: api", "name: renamed");
     let _applied = ctl.apply(&renamed, &["--yes"]).expect_success();
-    down("renamed");
+    wait_for_down_event("renamed");
     let probes =
         cluster.agents[LVS_1.0].read_log().matches("real server is down pool=renamed").count();
     assert_eq!(probes, 0, "it did not have to fail its probes again");
@@ -56,13 +59,13 @@ fn a_new_pool_and_its_real_servers_need_no_file_and_a_dead_one_stays_down_in_a_n
 }
 
 #[test]
-fn whoever_rotates_the_ca_keeps_a_login_and_is_told_whose_end() {
+fn ca_rotation_keeps_the_callers_login_and_lists_the_invalidated_logins() {
     let cluster = Cluster::start_fleet("strict", true);
     let (root, home) = (cluster.ctl(LVS_1.0), cluster.lab.directory("home"));
-    let login = |name: &str| home.join(format!("{name}.login")).display().to_string();
+    let login_path = |name: &str| home.join(format!("{name}.login")).display().to_string();
     for name in ["ann", "bob"] {
         let _made = root
-            .run(&["operator", "create", name, "--role", "admin", "-f", &login(name)])
+            .run(&["operator", "create", name, "--role", "admin", "-f", &login_path(name)])
             .expect_success();
     }
     let run = |arguments: &[&str]| {
@@ -70,11 +73,12 @@ fn whoever_rotates_the_ca_keeps_a_login_and_is_told_whose_end() {
         command.args(arguments).env("HOME", &home);
         let output =
             cluster.lab.node(LVS_1.0).namespace.run_inside(|| command.output()).expect("it runs");
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(output.status.success(), "{arguments:?}: {said}");
-        said
+        let printed =
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{arguments:?}: {printed}");
+        printed
     };
-    run(&["login", &login("ann")]);
+    run(&["login", &login_path("ann")]);
     let rotated = run(&["ca", "rotate", "--wait"]);
     assert!(rotated.contains("logins will stop working") && rotated.contains("bob"), "{rotated}");
     let operators = run(&["operator", "list"]);
@@ -87,10 +91,10 @@ fn a_rule_that_cuts_the_holder_off_is_reverted_and_rolled_back() {
     let ctl = cluster.ctl(LVS_1.0);
     let routes = "routes=[{to: 0.0.0.0/0, via: 10.0.0.2, table: 10}]";
     let rules = "rules=[{priority: 100, from: 10.0.0.0/24, table: 10}]";
-    let tried = ctl.run(&["vip", "set", "web", routes, rules, "--confirm-within", "10s"]);
+    let unconfirmed = ctl.run(&["vip", "set", "web", routes, rules, "--confirm-within", "10s"]);
     assert!(
-        tried.code == 0 && format!("{tried:?}").contains("can cut the holder off"),
-        "{tried:?}"
+        unconfirmed.code == 0 && format!("{unconfirmed:?}").contains("can cut the holder off"),
+        "{unconfirmed:?}"
     );
     cluster.wait_for_status(LVS_1.0, "it is cut off", |status| !status.quorum);
     cluster.wait_for_status(LVS_1.0, "the log rolls back", |status| {

@@ -1,4 +1,5 @@
-//! Every command of `lvsctl`, tried on a live fleet as its help has it, and with bad input. What it said is kept in `commands/said`; `LVSMESH_RECORD=1` rewrites that.
+//! Runs every `lvsctl` command on a live fleet, with valid and with bad input. The expected output is in
+//! `commands/said`; `LVSMESH_RECORD=1` rewrites that file.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -12,8 +13,9 @@ use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::pace::log_line;
 use lvsmesh_tests::process::binary_path;
 
-/// In this order. `!`: bad input, which changes nothing. `~`: of what it says the first line is enough, because the rest is never twice the same.
-const TRIED: &str = "
+/// Command lines, run in order. `!` marks bad input, which changes nothing. `~` compares only the first line of output,
+/// because the rest varies.
+const COMMAND_LINES: &str = "
     lint -f next.yaml
     ! lint -f wrong.yaml
     simulate -f next.yaml --kill lvs-1
@@ -141,9 +143,10 @@ const TRIED: &str = "
     node remove rs-1 -y
 ";
 
-/// Commands that other tests try: they need IPVS (lab `ipvs_views::`, `ipvs_explain::`, `ipvs_import::`), a fleet that makes its own certificates (`certificates::`,
-/// `page::`), another master (`migration::`), time (`holder::`), or a service (`lvsmesh-ctl`).
-const ELSEWHERE: [&str; 30] = [
+/// Commands whose success other tests cover. They need IPVS (lab `ipvs_views::`, `ipvs_explain::`, `ipvs_import::`), a
+/// fleet with its own CA (`certificates::`, `page::`), another VRRP master (`migration::`), time (`holder::`), or a
+/// service (`lvsmesh-ctl`).
+const TESTED_ELSEWHERE: [&str; 30] = [
     "ca rotate",
     "ca status",
     "context remove",
@@ -179,8 +182,8 @@ const ELSEWHERE: [&str; 30] = [
 struct Shell<'a>(&'a Fleet);
 
 impl Shell<'_> {
-    /// What a command says, and how it ends.
-    fn say(&self, line: &str) -> (i32, String) {
+    /// Runs an `lvsctl` command line and returns its exit code and output.
+    fn run(&self, line: &str) -> (i32, String) {
         let ctl = &self.0.ctl;
         let arguments: Vec<&str> = line.split_whitespace().collect();
         let mut command = ctl.command(&arguments);
@@ -188,29 +191,29 @@ impl Shell<'_> {
         let output = ctl.namespace.run_inside(|| command.output()).expect("lvsctl can be started");
         let Output { status, stdout, stderr } = output;
         let [out, err] = [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-        // How far it is, which is told as often as there is time for.
+        // Drop progress lines, because their number depends on timing.
         let err = err.split_inclusive('\n').filter(|line| !line.contains(" applied on "));
         (status.code().unwrap_or(-1), out + &err.collect::<String>())
     }
 
-    /// Every command that the help names and that has none below it.
-    fn commands(&self, above: &str, found: &mut BTreeSet<String>) {
-        let (_, help) = self.say(&format!("{above} --help"));
+    /// Adds to `found` every leaf command that the help lists under `parent`.
+    fn collect_commands(&self, parent: &str, found: &mut BTreeSet<String>) {
+        let (_, help) = self.run(&format!("{parent} --help"));
         let listed = help.split_once("\nCommands:\n").map_or("", |(_, listed)| listed);
         let names = listed.lines().take_while(|line| !line.is_empty());
         let names = names.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
         let names: Vec<&str> = names.filter_map(|line| line.split_whitespace().next()).collect();
         if names.is_empty() {
-            found.insert(above.to_owned());
+            found.insert(parent.to_owned());
         }
         for name in names.into_iter().filter(|name| *name != "help") {
-            self.commands(format!("{above} {name}").trim(), found);
+            self.collect_commands(format!("{parent} {name}").trim(), found);
         }
     }
 }
 
-/// The text without what differs from run to run: numbers, but for addresses and names, and the widths of columns.
-fn still(text: &str) -> String {
+/// Masks the parts of `text` that vary between runs: column widths, and numbers outside addresses and node names.
+fn normalize_output(text: &str) -> String {
     let word = |word: &str| {
         let known = ["192.168.3.", "lvs-", "rs-", "[192.168.3."];
         if known.iter().any(|known| word.starts_with(known)) {
@@ -219,16 +222,16 @@ fn still(text: &str) -> String {
         if word.len() == 32 && word.chars().all(|c| c.is_ascii_hexdigit()) {
             return "ID".to_owned();
         }
-        let mut still = String::new();
+        let mut masked = String::new();
         for c in word.chars() {
-            let digits = still.ends_with('N');
+            let in_number = masked.ends_with('N');
             match c {
-                '0'..='9' if digits => {}
-                '0'..='9' => still.push('N'),
-                c => still.push(c),
+                '0'..='9' if in_number => {}
+                '0'..='9' => masked.push('N'),
+                c => masked.push(c),
             }
         }
-        still.replace("N.N", "N")
+        masked.replace("N.N", "N")
     };
     let line = |line: &str| {
         let indent = line.len() - line.trim_start().len();
@@ -247,7 +250,7 @@ static COMMIT: LazyLock<String> = LazyLock::new(|| {
 });
 
 #[test]
-fn every_command_does_what_its_help_says_and_refuses_bad_input() {
+fn every_command_matches_recorded_output_and_rejects_bad_input() {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
     // No service, so that it works on any kernel.
     let pools_and_services = format!(
@@ -275,45 +278,47 @@ fn every_command_does_what_its_help_says_and_refuses_bad_input() {
 
     let shell = Shell(&fleet);
     let mut commands = BTreeSet::new();
-    shell.commands("", &mut commands);
-    let (mut said, mut wrong) = (String::new(), Vec::new());
-    let mut tried: [BTreeSet<&str>; 2] = Default::default();
-    for line in TRIED.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (bad, short) = (line.starts_with('!'), line.starts_with('~'));
+    shell.collect_commands("", &mut commands);
+    let (mut transcript, mut failures) = (String::new(), Vec::new());
+    let mut covered: [BTreeSet<&str>; 2] = Default::default();
+    for line in COMMAND_LINES.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let (bad, first_line_only) = (line.starts_with('!'), line.starts_with('~'));
         let line = line.trim_start_matches(['!', '~', ' ']);
-        let (code, text) = shell.say(line);
-        let lines = if short { 1 } else { usize::MAX };
-        let text: String = still(&text).split_inclusive('\n').take(lines).collect();
-        write!(said, "$ lvsctl {line}\n{text}[{code}]\n\n").expect("a string takes all");
+        let (code, text) = shell.run(line);
+        let lines = if first_line_only { 1 } else { usize::MAX };
+        let text: String = normalize_output(&text).split_inclusive('\n').take(lines).collect();
+        write!(transcript, "$ lvsctl {line}\n{text}[{code}]\n\n").expect("a string takes all");
         let is = |command: &&String| {
             line == command.as_str() || line.starts_with(&format!("{command} "))
         };
         match commands.iter().find(is) {
             Some(command) => {
-                tried[usize::from(bad)].insert(command);
+                covered[usize::from(bad)].insert(command);
             }
-            None => wrong.push(format!("{line}: there is no such command")),
+            None => failures.push(format!("{line}: there is no such command")),
         }
-        // 3: something differs, or is wrong with the fleet.
+        // Exit code 3 reports a difference or an unhealthy fleet, not bad input.
         if bad == matches!(code, 0 | 3) {
-            wrong.push(format!("{line}: ended with {code}\n{text}"));
+            failures.push(format!("{line}: ended with {code}\n{text}"));
         }
     }
-    let [good, bad] = tried;
+    let [good, bad] = covered;
     let all: BTreeSet<&str> = commands.iter().map(String::as_str).collect();
-    let untried = all.difference(&good).filter(|command| !ELSEWHERE.contains(command));
-    wrong.extend(untried.map(|command| format!("{command}: nobody has tried it")));
-    wrong.extend(all.difference(&bad).map(|command| format!("{command}: no bad input")));
+    let uncovered = all.difference(&good).filter(|command| !TESTED_ELSEWHERE.contains(command));
+    failures.extend(uncovered.map(|command| format!("{command}: nobody has tried it")));
+    failures.extend(all.difference(&bad).map(|command| format!("{command}: no bad input")));
 
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/clients/commands/said");
+    let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/clients/commands/said");
     if std::env::var_os("LVSMESH_RECORD").is_some() {
-        std::fs::write(&kept, &said).expect("the tree is writable");
+        std::fs::write(&recording, &transcript).expect("the tree is writable");
     }
-    let kept = std::fs::read_to_string(kept).unwrap_or_default();
-    if said != kept {
-        log_line(&format!("--- said\n{said}--- end"));
-        let differ = said.lines().zip(kept.lines()).find(|(is, was)| is != was);
-        wrong.push(format!("lvsctl says something else than it did; first {differ:?}"));
+    let recording = std::fs::read_to_string(recording).unwrap_or_default();
+    if transcript != recording {
+        log_line(&format!("--- said\n{transcript}--- end"));
+        let first_difference =
+            transcript.lines().zip(recording.lines()).find(|(is, was)| is != was);
+        failures
+            .push(format!("lvsctl says something else than it did; first {first_difference:?}"));
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

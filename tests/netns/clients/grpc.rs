@@ -1,4 +1,4 @@
-//! Clients that know only reflection and the protos.
+//! Third-party gRPC clients, which use only reflection and the proto files.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,20 +8,22 @@ use lvsmesh_tests::peers::{Grpcurl, ResponseStream, call_with_python};
 use lvsmesh_tests::{Fleet, eventually};
 use serde_json::{Value, json};
 
-fn control(client: &Grpcurl, call: &str, message: &Value) -> Result<Value, String> {
-    client.call(&format!("lvsmesh.v1.Control/{call}"), message)
+fn call_control(client: &Grpcurl, method: &str, message: &Value) -> Result<Value, String> {
+    client.call(&format!("lvsmesh.v1.Control/{method}"), message)
 }
 
-/// What a program takes from one answer to the next call.
-fn applied(client: &Grpcurl, document: &Value, expected: u64) -> Value {
+/// Applies `document` on top of revision `expected`, asserts that this creates the next revision, and returns the
+/// response.
+fn apply_document(client: &Grpcurl, document: &Value, expected: u64) -> Value {
     let message =
         json!({ "document": document, "expectedRevision": expected, "message": "by hand" });
-    let answer = control(client, "Apply", &message).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(answer["revision"], (expected + 1).to_string(), "{answer}");
-    answer
+    let response =
+        call_control(client, "Apply", &message).unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(response["revision"], (expected + 1).to_string(), "{response}");
+    response
 }
 
-fn document() -> Value {
+fn sample_document() -> Value {
     json!({
         "fleet": { "name": "lab" },
         "vips": [{
@@ -37,27 +39,33 @@ fn document() -> Value {
     })
 }
 
-/// Waits for an answer of which something holds.
-fn sees(answers: &ResponseStream, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let found = || answers.received().into_iter().rev().find(&holds);
-    eventually(&format!("Watch says: {what}"), Duration::from_secs(30), found)
+/// Waits for a `Watch` response that satisfies `predicate`.
+fn wait_for_response(
+    responses: &ResponseStream,
+    description: &str,
+    predicate: impl Fn(&Value) -> bool,
+) -> Value {
+    let found = || responses.received().into_iter().rev().find(&predicate);
+    eventually(&format!("Watch says: {description}"), Duration::from_secs(30), found)
 }
 
-/// State and weight of a real server.
-fn server(status: &Value, address: &str) -> (String, u64) {
-    let all = status["services"][0]["realServers"].as_array().into_iter().flatten();
-    let mut found = all.filter(|it| it["address"] == address);
-    let one = found.next().cloned().unwrap_or_default();
-    (one["state"].as_str().unwrap_or_default().to_owned(), one["weight"].as_u64().unwrap_or(0))
+fn server_state_and_weight(status: &Value, address: &str) -> (String, u64) {
+    let real_servers = status["services"][0]["realServers"].as_array().into_iter().flatten();
+    let mut found = real_servers.filter(|it| it["address"] == address);
+    let real_server = found.next().cloned().unwrap_or_default();
+    (
+        real_server["state"].as_str().unwrap_or_default().to_owned(),
+        real_server["weight"].as_u64().unwrap_or(0),
+    )
 }
 
 #[test]
-fn grpcurl_takes_a_fleet_through_a_whole_deployment() {
+fn grpcurl_can_apply_watch_drain_and_roll_back() {
     let fleet = Fleet::start();
     let directory = fleet.lab.directory("grpcurl");
     let operator = fleet.ca.issue_operator(&directory, "deployer");
     let namespace = fleet.client().namespace.clone();
-    // An agent that does not lead.
+    // Connect to an agent that is not the leader.
     let client = Grpcurl { namespace, operator, agent: format!("{}:7400", RS_1.1) };
 
     let services = client.run(&[], &["list"]).unwrap_or_else(|error| panic!("{error}"));
@@ -69,84 +77,91 @@ fn grpcurl_takes_a_fleet_through_a_whole_deployment() {
         "lvsmesh.v1.Control",
     ];
     assert_eq!(services, expected.into());
-    let told = client.run(&[], &["describe", "lvsmesh.v1.Vip"]).unwrap_or_default();
+    let output = client.run(&[], &["describe", "lvsmesh.v1.Vip"]).unwrap_or_default();
     assert!(
-        told.contains("// The interface on each director. Required, unless the group is routed.\n  string interface = 3;"),
-        "{told}"
+        output.contains("// The interface on each director. Required, unless the group is routed.\n  string interface = 3;"),
+        "{output}"
     );
     let hidden = client.run(&[], &["describe", "lvsmesh.internal.v1.Peer"]);
     assert!(hidden.is_err(), "{hidden:?}");
     let health = client.call("grpc.health.v1.Health/Check", &json!({}));
     assert_eq!(health, Ok(json!({ "status": "SERVING" })));
 
-    let mut wrong = document();
-    wrong["vips"][0]["vrrp"]["vrid"] = json!(256);
-    let refusal = control(&client, "Apply", &json!({ "document": wrong })).unwrap_err();
-    for said in
+    let mut invalid = sample_document();
+    invalid["vips"][0]["vrrp"]["vrid"] = json!(256);
+    let refusal = call_control(&client, "Apply", &json!({ "document": invalid })).unwrap_err();
+    for part in
         ["InvalidArgument", "INVALID_DOCUMENT", "vips[0].vrrp.vrid", "google.rpc.BadRequest"]
     {
-        assert!(refusal.contains(said), "no {said} in {refusal}");
+        assert!(refusal.contains(part), "no {part} in {refusal}");
     }
 
-    let _first = applied(&client, &document(), 0);
+    let _first = apply_document(&client, &sample_document(), 0);
     let log = directory.join("watch.json");
     let watch = client.watch("lvsmesh.v1.Control/Watch", &json!({ "after": 0 }), &log);
-    let ready =
-        sees(&watch, "both real servers are ready", |status| status["services"][0]["ready"] == 2);
+    let ready = wait_for_response(&watch, "both real servers are ready", |status| {
+        status["services"][0]["ready"] == 2
+    });
     assert_eq!(ready["revision"], "1");
 
-    let drained = control(&client, "Drain", &json!({ "what": RS_1.0, "message": "new disk" }));
+    let drained = call_control(&client, "Drain", &json!({ "what": RS_1.0, "message": "new disk" }));
     let address = format!("{}:80", RS_1.1);
-    assert_eq!(drained.map(|answer| answer["realServers"].clone()), Ok(json!([address])));
-    let _drains = sees(&watch, "one drains", |status| server(status, &address).0 == "drains");
-    let back = json!({ "what": RS_1.0, "undo": true });
-    let _served = control(&client, "Drain", &back).unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(drained.map(|response| response["realServers"].clone()), Ok(json!([address])));
+    let _drains = wait_for_response(&watch, "one drains", |status| {
+        server_state_and_weight(status, &address).0 == "drains"
+    });
+    let undrain = json!({ "what": RS_1.0, "undo": true });
+    let _served =
+        call_control(&client, "Drain", &undrain).unwrap_or_else(|error| panic!("{error}"));
 
-    // What Get answers, Apply takes.
+    // `Apply` accepts the document that `Get` returns.
     let get = |revision: u64| {
-        let answer = control(&client, "Get", &json!({ "revision": revision }));
-        answer.unwrap_or_else(|error| panic!("{error}"))["document"].clone()
+        let response = call_control(&client, "Get", &json!({ "revision": revision }));
+        response.unwrap_or_else(|error| panic!("{error}"))["document"].clone()
     };
     let mut heavier = get(0);
     heavier["pools"][0]["realServers"][0]["weight"] = json!(5);
-    let changed = applied(&client, &heavier, 1);
+    let changed = apply_document(&client, &heavier, 1);
     assert_eq!(
         changed["changes"],
         json!([format!("pools/web: real server {address} weight 1 -> 5")])
     );
-    let _heavier = sees(&watch, "the new weight", |status| {
-        server(status, &address) == ("serves".to_owned(), 5)
+    let _heavier = wait_for_response(&watch, "the new weight", |status| {
+        server_state_and_weight(status, &address) == ("serves".to_owned(), 5)
     });
-    // The same document again is no conflict: it is there already.
+    // Change the weight, because reapplying the current document would not be a conflict.
     heavier["pools"][0]["realServers"][0]["weight"] = json!(6);
-    let late = json!({ "document": heavier, "expectedRevision": 1 });
-    let refusal = control(&client, "Apply", &late).unwrap_err();
+    let stale_request = json!({ "document": heavier, "expectedRevision": 1 });
+    let refusal = call_control(&client, "Apply", &stale_request).unwrap_err();
     assert!(refusal.contains("REVISION_CHANGED"), "{refusal}");
 
-    let _rolled_back = applied(&client, &get(1), 2);
-    let _as_before = sees(&watch, "the old weight", |status| {
-        status["revision"] == "3" && server(status, &address).1 == 1
+    let _rolled_back = apply_document(&client, &get(1), 2);
+    let _as_before = wait_for_response(&watch, "the old weight", |status| {
+        status["revision"] == "3" && server_state_and_weight(status, &address).1 == 1
     });
-    let mut nothing = document();
+    let mut empty = sample_document();
     for kind in ["pools", "services", "vips"] {
-        nothing[kind] = json!([]);
+        empty[kind] = json!([]);
     }
-    let _deleted = applied(&client, &nothing, 3);
-    let _gone = sees(&watch, "no service any more", |status| {
+    let _deleted = apply_document(&client, &empty, 3);
+    let _gone = wait_for_response(&watch, "no service any more", |status| {
         status["revision"] == "4" && status["services"] == json!([])
     });
 
-    let told = watch.received();
-    let revisions = told.iter().filter_map(|status| status["revisions"].as_array()).flatten();
+    let output = watch.received();
+    let revisions = output.iter().filter_map(|status| status["revisions"].as_array()).flatten();
     let seen: Vec<_> =
         revisions.map(|it| (it["revision"].as_str(), it["author"].as_str())).collect();
-    let by = Some("operator/deployer");
-    assert_eq!(seen, [(Some("1"), by), (Some("2"), by), (Some("3"), by), (Some("4"), by)]);
+    let author = Some("operator/deployer");
+    assert_eq!(
+        seen,
+        [(Some("1"), author), (Some("2"), author), (Some("3"), author), (Some("4"), author)]
+    );
 }
 
-/// gRPC's C core refuses answers whose headers are long.
+/// gRPC's C core rejects responses with long headers.
 #[test]
-fn python_learns_what_is_wrong_with_a_document_that_has_hundreds_of_faults() {
+fn python_client_gets_error_details_for_document_with_hundreds_of_errors() {
     let fleet = Fleet::start();
     let directory = fleet.lab.directory(CLIENT.0);
     let operator = fleet.ca.issue_operator(&directory, "program");
@@ -154,10 +169,10 @@ fn python_learns_what_is_wrong_with_a_document_that_has_hundreds_of_faults() {
         (0..300).map(|n| json!({ "name": format!("pool {n}"), "sorry": "nobody" })).collect();
     let message = json!({ "document": { "fleet": { "name": "lab" }, "pools": pools } });
     let agent = format!("{}:7400", LVS_2.1);
-    let answer = call_with_python(fleet.client(), &operator, &agent, "Apply", &message);
-    assert_eq!(answer["code"], "INVALID_ARGUMENT", "{answer}");
-    assert_eq!(answer["reason"], "INVALID_DOCUMENT", "{answer}");
-    assert_eq!(answer["fields"][0], "pools[0].name", "{answer}");
+    let response = call_with_python(fleet.client(), &operator, &agent, "Apply", &message);
+    assert_eq!(response["code"], "INVALID_ARGUMENT", "{response}");
+    assert_eq!(response["reason"], "INVALID_DOCUMENT", "{response}");
+    assert_eq!(response["fields"][0], "pools[0].name", "{response}");
     let version = call_with_python(fleet.client(), &operator, &agent, "Version", &json!({}));
     assert_eq!(version["answer"]["node"], LVS_2.0, "{version}");
 }

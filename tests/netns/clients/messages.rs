@@ -8,11 +8,11 @@ use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::pace;
 use lvsmesh_tests::process::binary_path;
 
-const HASHED: &str = "
+const DH_SERVICE: &str = "
 pools: [{ name: web, real_servers: [{ address: 192.168.3.7, port: 80 }, { address: 192.168.3.8, port: 80 }] }]
 services: [{ name: web, vip: web, port: 80, scheduler: dh, pool: web }]";
 
-const FOUND: &str = "
+const CONSUL_SERVICE: &str = "
 pools: [{ name: web, discovery: { consul: { service: web } } }]
 services: [{ name: web, vip: web, port: 80, pool: web }]";
 
@@ -24,18 +24,23 @@ fn errors_and_warnings_name_their_cause() {
         std::fs::write(home.join(name), bytes).unwrap();
         home.join(name).display().to_string()
     };
-    let says = |arguments: &[&str], what: &str| {
+    let assert_prints = |arguments: &[&str], expected: &str| {
         let run = ctl.run(arguments);
-        assert!(format!("{}{}", run.out, run.err).contains(what), "{arguments:?}: {run:?}");
+        assert!(format!("{}{}", run.out, run.err).contains(expected), "{arguments:?}: {run:?}");
     };
     let document = |rest: &str| Document { pools_and_services: rest.into(), ..cluster.document() };
 
-    says(&["operator", "create", "ann", "--role", "admin", "--for", "367d"], "--for");
-    let hashed = write("hashed.yaml", document(HASHED).to_yaml().as_bytes());
-    says(&["apply", "-f", &hashed, "--confirm-within", "169h"], "--confirm-within");
-    let found =
-        Document { extra_fleet_keys: ", publish: [{ consul: {} }]".into(), ..document(FOUND) };
-    says(&["lint", "-f", &write("found.yaml", found.to_yaml().as_bytes())], "bypass the director");
+    assert_prints(&["operator", "create", "ann", "--role", "admin", "--for", "367d"], "--for");
+    let hashed = write("hashed.yaml", document(DH_SERVICE).to_yaml().as_bytes());
+    assert_prints(&["apply", "-f", &hashed, "--confirm-within", "169h"], "--confirm-within");
+    let discovered = Document {
+        extra_fleet_keys: ", publish: [{ consul: {} }]".into(),
+        ..document(CONSUL_SERVICE)
+    };
+    assert_prints(
+        &["lint", "-f", &write("found.yaml", discovered.to_yaml().as_bytes())],
+        "bypass the director",
+    );
     let header = format!("{{ name: a, value: {} }},", "x".repeat(1000)).repeat(16);
     let pool = |n| {
         format!(
@@ -44,7 +49,7 @@ fn errors_and_warnings_name_their_cause() {
         )
     };
     let large = document(&format!("pools:\n{}", (0..530).map(pool).collect::<String>()));
-    says(
+    assert_prints(
         &["lint", "-f", &write("large.yaml", large.to_yaml().as_bytes())],
         "agents accept up to 8 MiB",
     );
@@ -56,7 +61,7 @@ fn errors_and_warnings_name_their_cause() {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     };
     let empty = write("empty.pem", b"");
-    let said = run(
+    let printed = run(
         "lvsctl",
         &[
             "status",
@@ -70,34 +75,44 @@ fn errors_and_warnings_name_their_cause() {
             &empty,
         ],
     );
-    assert!(said.contains("empty.pem"), "{said}");
+    assert!(printed.contains("empty.pem"), "{printed}");
 
-    // A real server passes no change on.
+    // A real server's agent does not forward changes.
     let login = home.join("ann").display().to_string();
     let _made =
         ctl.run(&["operator", "create", "ann", "--role", "admin", "-f", &login]).expect_success();
     run("lvsctl", &["login", &login]);
     for (agent, answer) in [("10.0.0.101:7400", "yes"), ("10.0.0.3:7400", "no")] {
-        let said = run("lvsctl", &["auth", "can-i", "apply", "--endpoint", agent]);
-        assert!(said.starts_with(answer), "{agent} of {}: {said}", RS_1.0);
+        let printed = run("lvsctl", &["auth", "can-i", "apply", "--endpoint", agent]);
+        assert!(printed.starts_with(answer), "{agent} of {}: {printed}", RS_1.0);
     }
 
-    let latin = write(
+    let latin1_config = write(
         "agent.toml",
         &[b"# M\xfcnchen\n", format!("data_dir = '{}/data'\n", home.display()).as_bytes()].concat(),
     );
-    let said = run(
+    let printed = run(
         "lvs-agent",
-        &["init", "--fleet", "other", "--name", "a", "--address", "10.0.0.101", "--config", &latin],
+        &[
+            "init",
+            "--fleet",
+            "other",
+            "--name",
+            "a",
+            "--address",
+            "10.0.0.101",
+            "--config",
+            &latin1_config,
+        ],
     );
-    assert!(said.contains("fleet created"), "{said}");
+    assert!(printed.contains("fleet created"), "{printed}");
 
     let _applied = ctl.run(&["apply", "-f", &hashed]);
-    says(&["drain", "192.168.3.7"], "dh scheduler refuses new clients");
+    assert_prints(&["drain", "192.168.3.7"], "dh scheduler refuses new clients");
 }
 
 #[test]
-fn a_node_that_has_not_started_yet_is_no_alarm() {
+fn node_that_has_not_started_yet_raises_no_unreachable_event() {
     let mut cluster = Cluster::start_fleet("strict", true);
     cluster.run_join_command(RS_2.0);
     pace::assert_no_fault_for("no event", Duration::from_secs(6), || {

@@ -8,31 +8,36 @@ use lvsmesh_tests::machine::package_path;
 use lvsmesh_tests::site::Site;
 use serde_json::json;
 
-use super::{A, B, FIVE, ROOT, Traffic, block, converged, timing};
+use super::{A, B, MACHINES, ROOT, Traffic, converged_command, guide_code_block, timing_config};
 
-const FIRST: &str = "lvs-1.example.org";
-const REFUSED: &str = "no reachable director is a member";
+const FIRST_HOST: &str = "lvs-1.example.org";
+const NO_MEMBER_ERROR: &str = "no reachable director is a member";
 
-/// Writes the files of the guide. `more` continues its inventory.
-fn prepare(site: &Site, package: &Path, more: &str) {
+/// Writes the guide's files, and appends `extra_inventory` to its inventory.
+fn write_guide_files(site: &Site, package: &Path, extra_inventory: &str) {
     let directory = site.lab.directory("ansible");
     fs::copy(package, directory.join("lvsmesh.deb")).expect("the package exists");
     for (name, text) in [
-        ("inventory.yml", block("automation", "yaml", 0) + more),
-        ("web.yaml", block("automation", "yaml", 1)),
+        ("inventory.yml", guide_code_block("automation", "yaml", 0) + extra_inventory),
+        ("web.yaml", guide_code_block("automation", "yaml", 1)),
     ] {
         fs::write(directory.join(name), text).expect("the directory is writable");
     }
 }
 
 /// Runs the playbook by its path while the machine `down` is unreachable. Returns whether it succeeded, and its output.
-fn play(site: &Site, down: &str, arguments: &[&str]) -> (bool, String) {
+fn run_playbook(site: &Site, down: &str, arguments: &[&str]) -> (bool, String) {
     let path = format!("{ROOT}/deploy/ansible/site.yml");
-    control_node(site, down, &format!("ansible-playbook -i inventory.yml {path}"), arguments)
+    run_on_control_node(site, down, &format!("ansible-playbook -i inventory.yml {path}"), arguments)
 }
 
 /// Runs a command line on the control node, which resolves `NAME.example.org`. The play's options are appended to it.
-fn control_node(site: &Site, down: &str, command: &str, arguments: &[&str]) -> (bool, String) {
+fn run_on_control_node(
+    site: &Site,
+    down: &str,
+    command: &str,
+    arguments: &[&str],
+) -> (bool, String) {
     let hosts =
         site.lab.nodes().iter().map(|it| format!("{} {}.example.org\n", it.address, it.name));
     fs::write(site.lab.directory("ansible").join("hosts"), hosts.collect::<String>())
@@ -43,7 +48,7 @@ fn control_node(site: &Site, down: &str, command: &str, arguments: &[&str]) -> (
         fs::write(machines.path().join(node.address.to_string()), init).expect("/tmp is writable");
     }
     let variables = json!({
-        "lvsmesh_config": timing(), "ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3",
+        "lvsmesh_config": timing_config(), "ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3",
     });
     let output = Command::new("unshare")
         .current_dir(site.lab.directory("ansible"))
@@ -54,7 +59,7 @@ fn control_node(site: &Site, down: &str, command: &str, arguments: &[&str]) -> (
         .envs([
             ("ANSIBLE_PIPELINING", "1"),
             ("ANSIBLE_COLLECTIONS_PATH", "collections"),
-            // The playbook must override it.
+            // The playbook must override this strategy.
             ("ANSIBLE_STRATEGY", "free"),
             ("LC_ALL", "C.UTF-8"),
             ("PYTHONDONTWRITEBYTECODE", "1"),
@@ -74,10 +79,10 @@ fn control_node(site: &Site, down: &str, command: &str, arguments: &[&str]) -> (
     (output.status.success(), text)
 }
 
-/// How many hosts a successful play leaves unchanged.
+/// Runs the playbook, asserts that it succeeds, and returns the number of unchanged hosts.
 #[track_caller]
-fn unchanged(site: &Site, arguments: &[&str]) -> usize {
-    let (true, output) = play(site, "", arguments) else { panic!("the play failed") };
+fn run_and_count_unchanged(site: &Site, arguments: &[&str]) -> usize {
+    let (true, output) = run_playbook(site, "", arguments) else { panic!("the play failed") };
     output.matches("changed=0 ").count()
 }
 
@@ -91,65 +96,67 @@ fn the_role_passes_ansible_lint() {
 
 #[test]
 fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers() {
-    let site = Site::boot_nodes(&FIVE[..2]);
-    prepare(&site, format!("{ROOT}/target/previous/lvsmesh.deb").as_ref(), "");
-    assert_eq!(unchanged(&site, &["--check"]), 0);
+    let site = Site::boot_nodes(&MACHINES[..2]);
+    write_guide_files(&site, format!("{ROOT}/target/previous/lvsmesh.deb").as_ref(), "");
+    assert_eq!(run_and_count_unchanged(&site, &["--check"]), 0);
     site.machine(A).run_ok("! command -v lvs-agent");
-    assert!(matches!(play(&site, "", &["--limit", FIRST]), (false, it) if it.contains(REFUSED)));
-    assert!(matches!(play(&site, B, &[]), (false, it) if it.contains(REFUSED)));
+    assert!(
+        matches!(run_playbook(&site, "", &["--limit", FIRST_HOST]), (false, it) if it.contains(NO_MEMBER_ERROR))
+    );
+    assert!(matches!(run_playbook(&site, B, &[]), (false, it) if it.contains(NO_MEMBER_ERROR)));
     site.machine(A).run_ok("! lvs-agent in-fleet");
-    assert_eq!(unchanged(&site, &[]), 0);
+    assert_eq!(run_and_count_unchanged(&site, &[]), 0);
     let traffic = Traffic::start(&site);
-    traffic.served_by("lvs");
-    assert_eq!(unchanged(&site, &["--check"]), 2);
+    traffic.wait_until_served_by("lvs");
+    assert_eq!(run_and_count_unchanged(&site, &["--check"]), 2);
 
-    prepare(&site, &package_path(), "");
+    write_guide_files(&site, &package_path(), "");
     // The watchdog would restart the agent after 30 s, which a play can take on a busy machine.
     site.machine(B).run_ok("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
-    let (succeeded, output) = play(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]);
-    assert!(!succeeded && output.contains(&format!("because {FIRST} failed")));
+    let (succeeded, output) = run_playbook(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]);
+    assert!(!succeeded && output.contains(&format!("because {FIRST_HOST} failed")));
     site.machine(B).run_ok("pkill -CONT --exact lvs-agent");
     site.machine(A).retry_until_ok(&format!(
         "lvs-agent --version | grep 0.3.0; lvsctl status; {}",
-        converged(2)
+        converged_command(2)
     ));
-    traffic.served_by("lvs");
+    traffic.wait_until_served_by("lvs");
 
     let before = traffic.client.requests().len();
-    assert_eq!(unchanged(&site, &[]), 0);
+    assert_eq!(run_and_count_unchanged(&site, &[]), 0);
     site.machine(A).retry_until_ok(&format!(
         "[ $(lvsctl status | grep -c ' {} *converged') = 2 ]",
         env!("CARGO_PKG_VERSION")
     ));
-    traffic.served_by("lvs");
-    // Each of the two handovers may break the one request that is under way.
+    traffic.wait_until_served_by("lvs");
+    // Each of the two handovers may break one in-flight request.
     let errors: Vec<String> =
         traffic.client.requests().drain(before..).filter_map(|it| it.result.err()).collect();
     assert!(errors.len() <= 2, "{errors:?}");
-    assert_eq!(unchanged(&site, &[]), 2);
+    assert_eq!(run_and_count_unchanged(&site, &[]), 2);
 }
 
 #[test]
-fn five_nodes_are_built_from_nothing_and_a_reimaged_first_director_rejoins() {
-    let mut site = Site::boot_nodes(&FIVE);
+fn five_nodes_are_built_from_scratch_and_a_reimaged_first_director_rejoins() {
+    let mut site = Site::boot_nodes(&MACHINES);
     let [.., third, first, second] =
-        FIVE.map(|(name, address)| format!("    {name}: {{ ansible_host: {address} }}\n"));
-    prepare(
+        MACHINES.map(|(name, address)| format!("    {name}: {{ ansible_host: {address} }}\n"));
+    write_guide_files(
         &site,
         &package_path(),
         &format!("{third}lvsmesh_realservers:\n  hosts:\n{first}{second}"),
     );
-    assert_eq!([unchanged(&site, &[]), unchanged(&site, &[])], [0, 5]);
-    site.machine(A).retry_until_ok(&converged(5));
+    assert_eq!([run_and_count_unchanged(&site, &[]), run_and_count_unchanged(&site, &[])], [0, 5]);
+    site.machine(A).retry_until_ok(&converged_command(5));
     site.reimage(A);
-    assert_eq!(unchanged(&site, &["--limit", FIRST]), 0);
-    site.machine(A).retry_until_ok(&converged(5));
-    Traffic::start(&site).served_by("lvs");
+    assert_eq!(run_and_count_unchanged(&site, &["--limit", FIRST_HOST]), 0);
+    site.machine(A).retry_until_ok(&converged_command(5));
+    Traffic::start(&site).wait_until_served_by("lvs");
 }
 
 /// Installs the collection with the guide's command, from a git repository with this tree's copy.
 fn install_collection(site: &Site) -> String {
-    let commands = block("automation", "sh", 0);
+    let commands = guide_code_block("automation", "sh", 0);
     let (install, playbook) = commands.trim().split_once('\n').expect("two commands");
     let script = format!(
         "mkdir -p repository/deploy; cp -r {ROOT}/deploy/ansible repository/deploy
@@ -158,75 +165,75 @@ fn install_collection(site: &Site) -> String {
         env!("CARGO_PKG_VERSION"),
         install.replace("URL", &format!("file://{}/repository", site.lab.directory("ansible").display())),
     );
-    assert!(control_node(site, "", &script, &[]).0);
+    assert!(run_on_control_node(site, "", &script, &[]).0);
     playbook.to_owned()
 }
 
 #[test]
 fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet() {
-    let site = Site::boot_nodes(&FIVE[..2]);
+    let site = Site::boot_nodes(&MACHINES[..2]);
     for name in [A, B] {
-        // As Debian's installer writes it.
+        // Debian's installer writes this entry.
         site.machine(name).run_ok(&format!("echo 127.0.1.1 {name}.example.org >>/etc/hosts"));
     }
-    prepare(&site, &package_path(), "");
+    write_guide_files(&site, &package_path(), "");
     let playbook = install_collection(&site);
-    let expect = |succeeds: bool, arguments: &[&str], parts: &[&str]| {
-        let (succeeded, output) = control_node(&site, "", &playbook, arguments);
+    let assert_play = |succeeds: bool, arguments: &[&str], parts: &[&str]| {
+        let (succeeded, output) = run_on_control_node(&site, "", &playbook, arguments);
         assert_eq!(succeeded, succeeds);
         for part in parts {
             assert!(output.contains(part), "{part} is not in the output");
         }
     };
-    expect(false, &["-e", "lvsmesh_address=client.example.org"], &["invalid lvsmesh_address"]);
-    expect(true, &[], &[]);
+    assert_play(false, &["-e", "lvsmesh_address=client.example.org"], &["invalid lvsmesh_address"]);
+    assert_play(true, &[], &[]);
     site.machine(B).run_ok("grep 'addresses = .\"192.168.3.102\"' /etc/lvsmesh/agent.toml");
     let traffic = Traffic::start(&site);
-    traffic.served_by("lvs");
+    traffic.wait_until_served_by("lvs");
 
-    let document = |from: &str, to: &str| {
-        let text = block("automation", "yaml", 1).replace(from, to);
+    let edit_document = |from: &str, to: &str| {
+        let text = guide_code_block("automation", "yaml", 1).replace(from, to);
         fs::write(site.lab.directory("ansible").join("web.yaml"), text).unwrap();
     };
-    document("eth0", "ens192");
-    expect(
+    edit_document("eth0", "ens192");
+    assert_play(
         true,
         &["--check"],
         &["\"vips/www: interface eth0 -> ens192\"", "have no interface `ens192`"],
     );
-    expect(false, &[], &["was rolled back", "VIP group www is down"]);
-    traffic.served_by("lvs");
+    assert_play(false, &[], &["was rolled back", "VIP group www is down"]);
+    traffic.wait_until_served_by("lvs");
     // A new group has nothing to break, so the fleet does not roll it back early.
-    document(
+    edit_document(
         "vips:",
         "vips:\n  - { name: b, addresses: [192.168.3.99], interface: ens192, vrrp: { vrid: 9 } }",
     );
-    expect(false, &["-e", "lvsmesh_verify_retries=5"], &["VIP group b is not served"]);
-    document("vrid: 51", "vrid: 52");
-    expect(true, &[], &[]);
+    assert_play(false, &["-e", "lvsmesh_verify_retries=5"], &["VIP group b is not served"]);
+    edit_document("vrid: 51", "vrid: 52");
+    assert_play(true, &[], &[]);
     site.machine(A).run_ok("lvsctl get | grep 'vrid: 52'; ! lvsctl status | grep confirm");
 
-    // The first director, through which the others would otherwise join.
+    // Remove the first director, through which the others normally join.
     site.machine(B).retry_until_ok("lvsctl failover --to lvs-2; lvsctl node remove lvs-1 --yes");
-    expect(false, &[], &["lvs-1 is not a member, according to lvs-2"]);
+    assert_play(false, &[], &["lvs-1 is not a member, according to lvs-2"]);
     site.machine(A).run_ok("systemctl stop lvs-agent && lvs-agent leave");
-    expect(true, &[], &[]);
-    site.machine(A).retry_until_ok(&converged(2));
+    assert_play(true, &[], &[]);
+    site.machine(A).retry_until_ok(&converged_command(2));
 }
 
 #[test]
 fn a_primary_with_mandatory_tracking_is_restarted_only_with_consent() {
-    let site = Site::boot_nodes(&FIVE[..2]);
-    prepare(&site, &package_path(), "");
+    let site = Site::boot_nodes(&MACHINES[..2]);
+    write_guide_files(&site, &package_path(), "");
     site.machine(A).run_ok("touch /etc/primary");
     let run = |comment: &str, consent: bool| {
         let item =
             "[track.script.primary]\ncommand = ['test', '-e', '/etc/primary']\nmandatory = true";
         let variables = json!({
-            "lvsmesh_config": format!("{}{item}\n# {comment}", timing()),
+            "lvsmesh_config": format!("{}{item}\n# {comment}", timing_config()),
             "lvsmesh_allow_primary_restart": consent, "lvsmesh_can_stop_retries": 5,
         });
-        play(&site, "", &["-e", &variables.to_string()])
+        run_playbook(&site, "", &["-e", &variables.to_string()])
     };
     assert!(run("first", false).0);
     assert!(
@@ -244,12 +251,12 @@ fn a_primary_with_mandatory_tracking_is_restarted_only_with_consent() {
     for name in [A, B] {
         site.machine(name).run_ok("grep second /etc/lvsmesh/agent.toml");
     }
-    Traffic::start(&site).served_by(A);
+    Traffic::start(&site).wait_until_served_by(A);
 }
 
-/// The rules of the role's last check, for states that need IPVS or a router.
+/// Tests the role's final check with a mock status, because these states need IPVS or a router.
 #[test]
-fn the_check_accepts_intended_states_and_refuses_failing_services() {
+fn final_check_accepts_intended_states_and_rejects_failing_services() {
     let service = |name: &str, verdict: &str, kind: &str, intended: bool| {
         json!({ "name": name, "total": 1, "verdict": verdict, "real_servers": [{ "intended": intended }],
             "reasons": [{ "kind": kind, "message": kind }] })

@@ -5,13 +5,13 @@ use std::process::Command;
 use lvsmesh_tests::machine::package_path;
 use lvsmesh_tests::site::Site;
 
-use super::{A, B, FIVE, ROOT, Traffic, block, first_token, timing};
+use super::{A, B, MACHINES, ROOT, Traffic, first_token, guide_code_block, timing_config};
 
 /// Starts the guide's pair, with HAProxy on the hosts but without a VIP. `engine` is `podman` or `docker`, and `setup`
 /// calls a function of the file `nested`.
 fn start_pair(engine: &str, setup: &str) -> Site {
-    let site = Site::boot_nodes(&FIVE[..2]);
-    let start = block("containers", "sh", usize::from(engine == "docker"));
+    let site = Site::boot_nodes(&MACHINES[..2]);
+    let start = guide_code_block("containers", "sh", usize::from(engine == "docker"));
     for name in [A, B] {
         let machine = site.machine(name);
         std::fs::copy(
@@ -19,12 +19,12 @@ fn start_pair(engine: &str, setup: &str) -> Site {
             machine.host_path("/root/lvsmesh_0.oci.tar"),
         )
         .expect("the image was built");
-        // A machine does not see this tree if that is below /tmp.
+        // Copy the files, because a machine cannot see this tree if it is under /tmp.
         let mut copy = Command::new("cp");
         copy.arg("-a").arg(format!("{ROOT}/tests/netns/deploy/nested"));
         copy.args((engine == "docker").then(|| format!("{ROOT}/target/peers/docker")));
         assert!(copy.arg(machine.host_path("/root")).status().expect("cp starts").success());
-        let config = block("containers", "toml", 0) + &timing();
+        let config = guide_code_block("containers", "toml", 0) + &timing_config();
         machine.run_ok(&format!(
             r#". ./nested; {setup}
             printf '#!/bin/sh\nexec {engine} exec -i lvsmesh lvsctl "$@"\n' | install /dev/stdin /usr/local/bin/lvsctl
@@ -35,7 +35,8 @@ fn start_pair(engine: &str, setup: &str) -> Site {
             {start}"#
         ));
     }
-    let tokens = site.machine(A).run_ok(&block("containers", "sh", 2).replace("podman", engine));
+    let tokens =
+        site.machine(A).run_ok(&guide_code_block("containers", "sh", 2).replace("podman", engine));
     site.machine(B).run_ok(&format!("echo {} >/etc/lvsmesh/join-token", first_token(&tokens)));
     for name in [A, B] {
         site.machine(name).retry_until_ok("curl -f 127.0.0.1:7402/readyz");
@@ -43,31 +44,31 @@ fn start_pair(engine: &str, setup: &str) -> Site {
     site
 }
 
-fn tracks_haproxy_and_survives_a_reboot(engine: &str, setup: &str, runtime: &str) {
+fn assert_tracks_haproxy_and_survives_reboot(engine: &str, setup: &str, runtime: &str) {
     let mut site = start_pair(engine, setup);
     let a = site.machine(A);
     let field = if engine == "docker" { "HostConfig.Runtime" } else { "OCIRuntime" };
     a.run_ok(&format!("{engine} inspect -f '{{{{.{field}}}}}' lvsmesh | grep -x {runtime}"));
-    a.run_ok(&block("containers", "sh", 3).replace("podman", engine));
-    // It fails the test if two machines answer one request.
+    a.run_ok(&guide_code_block("containers", "sh", 3).replace("podman", engine));
+    // The capture fails the test if two machines answer one request.
     let _capture = site.lab.capture();
     let traffic = Traffic::to_port(&site, 80);
     let move_back = |site: &Site| {
         site.machine(B).retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
-        traffic.served_by(A);
+        traffic.wait_until_served_by(A);
     };
     move_back(&site);
-    a.retry_until_ok(NO_FINDINGS);
+    a.retry_until_ok(DOCTOR_IS_CLEAN);
     a.run_ok("systemctl stop haproxy");
-    traffic.served_by(B);
+    traffic.wait_until_served_by(B);
     a.run_ok("systemctl start haproxy");
     move_back(&site);
 
     let before = traffic.client.requests().len();
-    site.reboot(A, |_| traffic.served_by(B));
+    site.reboot(A, |_| traffic.wait_until_served_by(B));
     let errors: Vec<String> =
         traffic.client.requests().drain(before..).filter_map(|it| it.result.err()).collect();
-    // The one request that is under way cannot follow the VIP.
+    // The one in-flight request cannot follow the VIP.
     assert!(errors.len() <= 1 && !errors.concat().contains("refused"), "{errors:?}");
     move_back(&site);
     site.machine(A).run_ok("journalctl -b -1 -u lvsmesh-handover | grep Stopped");
@@ -75,17 +76,17 @@ fn tracks_haproxy_and_survives_a_reboot(engine: &str, setup: &str, runtime: &str
 
 #[test]
 fn the_guide_works_with_podman_and_crun() {
-    tracks_haproxy_and_survives_a_reboot("podman", "use_podman crun", "crun");
+    assert_tracks_haproxy_and_survives_reboot("podman", "use_podman crun", "crun");
 }
 
 #[test]
 fn the_guide_works_with_podman_and_runc() {
-    tracks_haproxy_and_survives_a_reboot("podman", "use_podman runc", "runc");
+    assert_tracks_haproxy_and_survives_reboot("podman", "use_podman runc", "runc");
 }
 
 #[test]
 fn the_guide_works_with_docker() {
-    tracks_haproxy_and_survives_a_reboot("docker", "use_docker docker", "runc");
+    assert_tracks_haproxy_and_survives_reboot("docker", "use_docker docker", "runc");
 }
 
 #[test]
@@ -103,11 +104,11 @@ fn apparmor_lets_the_units_container_write_sysctls() {
     );
 }
 
-const NO_FINDINGS: &str =
+const DOCTOR_IS_CLEAN: &str =
     "lvsctl doctor --all -o json >found; cat found; ! grep '\"name\"' found | grep -v fsync";
 
-/// The script hangs, with a child process, while that file exists.
-const KEEPALIVED: &str = r#"
+/// The tracked script hangs, with a child process, while `/etc/lvsmesh/hang` exists.
+const KEEPALIVED_CONFIG: &str = r#"
 vrrp_script app {
   script "/bin/sh -c '[ ! -e /etc/lvsmesh/hang ] || sleep 60'"
   interval 1
@@ -133,7 +134,8 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
     let site = start_pair("podman", "use_podman runc");
     let (a, b) = (site.machine(A), site.machine(B));
     for machine in [a, b] {
-        std::fs::write(machine.host_path("/etc/lvsmesh/keepalived.conf"), KEEPALIVED).unwrap();
+        std::fs::write(machine.host_path("/etc/lvsmesh/keepalived.conf"), KEEPALIVED_CONFIG)
+            .unwrap();
         machine.run_ok(
             "lvsctl import keepalived --node $(hostname)=/etc/lvsmesh/keepalived.conf --fleet web \
                --out /var/lib/lvsmesh/i
@@ -142,29 +144,29 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
         );
     }
     a.run_ok("lvsctl apply -f /var/lib/lvsmesh/i/*.yaml; lvsctl fleet set no_quorum=auto");
-    // It fails the test if two machines answer one request.
+    // The capture fails the test if two machines answer one request.
     let _capture = site.lab.capture();
     let traffic = Traffic::start(&site);
     let restore = || {
         b.retry_until_ok("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
-        traffic.served_by(A);
+        traffic.wait_until_served_by(A);
         a.retry_until_ok("ip route | grep 203.0.113");
     };
     restore();
-    a.retry_until_ok(NO_FINDINGS);
+    a.retry_until_ok(DOCTOR_IS_CLEAN);
     for (fault, repair) in [
         ("touch /etc/lvsmesh/hang", "rm -f /etc/lvsmesh/hang; ! pgrep --runstates Z sleep"),
         (
             "systemctl stop lvsmesh",
             "! systemctl is-failed lvsmesh || exit 1; systemctl start lvsmesh",
         ),
-        // systemd starts it again.
+        // systemd restarts the container.
         ("podman kill lvsmesh", "curl -f 127.0.0.1:7402/healthz"),
-        // The guard kills it first.
+        // The guard kills the agent first.
         ("pkill -STOP -f '^lvs-agent run'", "! ip route | grep 203.0.113"),
     ] {
         a.run_ok(fault);
-        traffic.served_by(B);
+        traffic.wait_until_served_by(B);
         b.run_ok("curl -f 127.0.0.1:7402/healthz");
         a.retry_until_ok(repair);
         restore();

@@ -1,4 +1,4 @@
-//! After each accident that keepalived survives, new clients are served, and no request is answered twice.
+//! After each fault that keepalived survives, new clients are served, and no request is answered twice.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use lvsmesh_tests::accidents::ACCIDENTS;
 use lvsmesh_tests::cluster::{Cluster, Software};
 use lvsmesh_tests::pace;
 
-fn survives(name: &str) {
+fn assert_survives(name: &str) {
     let accident = ACCIDENTS.iter().find(|accident| accident.name == name).expect("it is listed");
     let policy = if accident.keeps_quorum { "strict" } else { "vrrp-fallback" };
     let mut cluster = Cluster::new(Software::Lvsmesh(policy), pace::profile(), false);
@@ -14,7 +14,7 @@ fn survives(name: &str) {
     let clients = accident.set_up(&mut cluster);
     (accident.inject_fault)(&mut cluster);
     clients.wait_until_served_by(accident.expected_server);
-    // Longer than a lease, and than a move to a better director takes.
+    // Longer than a lease, and longer than a move to a higher-ranked director takes.
     pace::assert_no_fault_for("the VIP stays", Duration::from_secs(4), || {
         clients.served_by().filter(|by| by != accident.expected_server)
     });

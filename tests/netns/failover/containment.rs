@@ -1,4 +1,4 @@
-//! Neighbours, address conflicts and exhausted resources cost no working VIP.
+//! Other VRRP routers, address conflicts and exhausted resources do not take down a working VIP.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
@@ -9,9 +9,11 @@ use lvsmesh_tests::document::{CLIENT, Document, VIP};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::{link, pace};
 
-use super::partial_faults::{HOLDER, STANDBY, await_metric, serving, stays_on};
+use super::partial_faults::{
+    HOLDER, STANDBY, assert_vip_stays_on, start_serving_fleet, wait_for_metric,
+};
 
-const OTHER: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 150);
+const OTHER_VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 150);
 
 fn apply(cluster: &Cluster, document: &Document) {
     let _applied = cluster.ctl(HOLDER).apply(&document.to_yaml(), &[]).expect_success();
@@ -19,50 +21,50 @@ fn apply(cluster: &Cluster, document: &Document) {
 
 #[test]
 fn an_unrelated_router_with_the_same_vrid_is_only_a_warning() {
-    let (mut cluster, clients) = serving("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", false);
     // keepalived restarts its timer at each advert that it rejects, so it must be faster than the fleet.
-    let instance = Instance { priority: 250, ..Instance::backup(3, "0.2", &[OTHER.into()]) };
+    let instance = Instance { priority: 250, ..Instance::backup(3, "0.2", &[OTHER_VIP.into()]) };
     let _neighbour = Keepalived::start(&cluster.lab, cluster.lab.node(RS_2.0), &[instance]);
     cluster.wait_for_output(HOLDER, "status", 0, "shares the VRID but none of the addresses");
-    stays_on(&clients, HOLDER);
+    assert_vip_stays_on(&clients, HOLDER);
     cluster.power_off(HOLDER);
     clients.wait_until_served_by(STANDBY);
 }
 
-fn one_address_is_in_use(attach: &'static str, witness: bool) {
-    let (mut cluster, clients) = serving("auto", witness);
+fn assert_conflict_affects_one_address(attach: &'static str, witness: bool) {
+    let (mut cluster, clients) = start_serving_fleet("auto", witness);
     apply(
         &cluster,
-        &Document { attach, addresses: format!("{VIP}, {OTHER}"), ..cluster.document() },
+        &Document { attach, addresses: format!("{VIP}, {OTHER_VIP}"), ..cluster.document() },
     );
     cluster.converge_on_first_director();
-    cluster.lab.run_on(RS_2.0, &format!("ip address add {OTHER}/32 dev eth0"));
+    cluster.lab.run_on(RS_2.0, &format!("ip address add {OTHER_VIP}/32 dev eth0"));
     cluster.power_off(HOLDER);
     clients.wait_until_served_by(STANDBY);
-    let warning = format!("another host answers ARP or NDP for {OTHER}");
+    let warning = format!("another host answers ARP or NDP for {OTHER_VIP}");
     cluster.wait_for_status(STANDBY, &warning, |status| status.all_warnings().contains(&warning));
-    assert!(!link::has_address(&cluster.lab.node(STANDBY).namespace, "eth0", OTHER));
-    cluster.lab.run_on(RS_2.0, &format!("ip address del {OTHER}/32 dev eth0"));
-    NewClients::start(cluster.lab.node(CLIENT.0), OTHER).wait_until_served_by(STANDBY);
+    assert!(!link::has_address(&cluster.lab.node(STANDBY).namespace, "eth0", OTHER_VIP));
+    cluster.lab.run_on(RS_2.0, &format!("ip address del {OTHER_VIP}/32 dev eth0"));
+    NewClients::start(cluster.lab.node(CLIENT.0), OTHER_VIP).wait_until_served_by(STANDBY);
 }
 
 #[test]
 fn a_conflict_affects_one_address_under_a_lease() {
-    one_address_is_in_use("address", true);
+    assert_conflict_affects_one_address("address", true);
 }
 
 #[test]
 fn a_conflict_affects_one_address_without_a_lease() {
-    one_address_is_in_use("responder", false);
+    assert_conflict_affects_one_address("responder", false);
 }
 
 #[test]
 fn a_kernel_without_ipv6_still_serves_ipv4() {
-    let (cluster, clients) = serving("strict", true);
-    let disable = |name: &str, value: u8| {
+    let (cluster, clients) = start_serving_fleet("strict", true);
+    let set_disable_ipv6 = |name: &str, value: u8| {
         cluster.lab.run_on(name, &format!("echo {value} >/proc/sys/net/ipv6/conf/lo/disable_ipv6"));
     };
-    DIRECTORS.iter().for_each(|name| disable(name, 1));
+    DIRECTORS.iter().for_each(|name| set_disable_ipv6(name, 1));
     apply(
         &cluster,
         &Document { addresses: format!("{VIP}, '2001:db8::100'"), ..cluster.document() },
@@ -73,14 +75,14 @@ fn a_kernel_without_ipv6_still_serves_ipv4() {
         3,
         "does not serve every address: vips/web: VIP 2001:db8::100 not on lo",
     );
-    stays_on(&clients, HOLDER);
-    disable(STANDBY, 0);
+    assert_vip_stays_on(&clients, HOLDER);
+    set_disable_ipv6(STANDBY, 0);
     clients.wait_until_served_by(STANDBY);
 }
 
 #[test]
 fn a_virtual_mac_survives_reflected_frames_and_strict_rp_filter() {
-    let (mut cluster, clients) = serving("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", false);
     apply(
         &cluster,
         &Document { extra_vrrp_keys: ", virtual_mac: true".into(), ..cluster.document() },
@@ -94,19 +96,19 @@ fn a_virtual_mac_survives_reflected_frames_and_strict_rp_filter() {
     cluster
         .lab
         .run_on(STANDBY, "for file in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 >$file; done");
-    stays_on(&clients, STANDBY);
+    assert_vip_stays_on(&clients, STANDBY);
     assert!(!cluster.agents[STANDBY].read_log().contains("released the VIPs"));
 }
 
 #[test]
 fn a_director_serves_with_a_full_run_directory_and_a_taken_metrics_port() {
-    let (mut cluster, clients) = serving("strict", true);
+    let (mut cluster, clients) = start_serving_fleet("strict", true);
     cluster.stop(STANDBY);
     let directory = cluster.lab.run_directory(STANDBY);
     cluster.lab.run_on(STANDBY, &format!("find {} -mindepth 1 -delete", directory.display()));
-    let run = SmallDisk::mount_over(&directory, 64);
-    run.fill();
-    let taken = cluster
+    let run_filesystem = SmallDisk::mount_over(&directory, 64);
+    run_filesystem.fill();
+    let port_blocker = cluster
         .lab
         .node(STANDBY)
         .namespace
@@ -115,29 +117,29 @@ fn a_director_serves_with_a_full_run_directory_and_a_taken_metrics_port() {
     cluster.start(STANDBY);
     cluster.wait_for_output(HOLDER, "status", 0, "cannot listen on listen.metrics");
     cluster.power_off(HOLDER);
-    stays_on(&clients, STANDBY);
-    drop(taken);
-    await_metric(&cluster, STANDBY, "lvsmesh_holding 1");
+    assert_vip_stays_on(&clients, STANDBY);
+    drop(port_blocker);
+    wait_for_metric(&cluster, STANDBY, "lvsmesh_holding 1");
     let logged = cluster.agents[STANDBY].read_log();
     assert!(!logged.contains("ERROR"), "{logged}");
 }
 
 #[test]
 fn a_holder_without_free_descriptors_keeps_serving() {
-    let (mut cluster, clients) = serving("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", false);
     cluster.power_off(STANDBY);
     cluster.lab.run_on(
         HOLDER,
         &format!("prlimit --pid {} --nofile=20:", cluster.agents[HOLDER].process().pid()),
     );
-    stays_on(&clients, HOLDER);
+    assert_vip_stays_on(&clients, HOLDER);
 }
 
 #[test]
 fn a_slow_netlink_call_neither_stalls_the_lease_nor_expires_the_address() {
-    let (cluster, clients) = serving("strict", true);
+    let (cluster, clients) = start_serving_fleet("strict", true);
     apply(&cluster, &Document { attach: "address", ..cluster.document() });
-    stays_on(&clients, HOLDER);
+    assert_vip_stays_on(&clients, HOLDER);
     let namespace = &cluster.lab.node(HOLDER).namespace;
     let _slow =
         cluster.agents[HOLDER].delay_system_calls("renewal", "sendto", Duration::from_secs(5));

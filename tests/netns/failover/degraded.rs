@@ -1,4 +1,4 @@
-//! A fleet with a fault says so, goes on serving, and recovers by itself.
+//! A degraded fleet reports the fault, keeps serving, and recovers without intervention.
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -13,7 +13,7 @@ use lvsmesh_tests::{eventually, pace};
 
 const BACKEND: &str = "192.168.3.4:80";
 
-fn backend(cluster: &Cluster) -> TcpListener {
+fn start_backend(cluster: &Cluster) -> TcpListener {
     cluster
         .lab
         .node(RS_2.0)
@@ -22,7 +22,7 @@ fn backend(cluster: &Cluster) -> TcpListener {
         .expect("the port is free")
 }
 
-/// Adds a checked pool with [`BACKEND`], and mail to the client's machine.
+/// Adds a health-checked pool with [`BACKEND`], and mail notifications to the client's machine.
 fn apply_pool(cluster: &Cluster) {
     let mut document = cluster.document();
     document.extra_fleet_keys += &format!(
@@ -41,33 +41,39 @@ fn apply_pool(cluster: &Cluster) {
     cluster.converge_on_first_director();
 }
 
-fn warns(text: &str) -> impl Fn(&Status) -> bool {
+fn has_warning(text: &str) -> impl Fn(&Status) -> bool {
     move |status| status.warnings.iter().any(|line| line.contains(text))
 }
 
-fn happens(cluster: &Cluster, name: &str, what: &str) -> String {
-    eventually(what, Duration::from_secs(30), || {
-        Some(cluster.ctl(name).run(&["events", "-n", "0"]).out).filter(|all| all.contains(what))
+fn wait_for_event(cluster: &Cluster, name: &str, text: &str) -> String {
+    eventually(text, Duration::from_secs(30), || {
+        Some(cluster.ctl(name).run(&["events", "-n", "0"]).out).filter(|all| all.contains(text))
     })
 }
 
 #[test]
-fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_later() {
+fn survivor_of_a_pair_probes_mails_and_drains_locally_and_commits_later() {
     let mut cluster = Cluster::start_fleet("auto", false);
-    let listener = backend(&cluster);
+    let listener = start_backend(&cluster);
     apply_pool(&cluster);
     let server = MailServer::start(&cluster.lab, cluster.lab.node(CLIENT.0), None);
-    let mails = |text: &str| server.mails().iter().filter(|mail| mail.text.contains(text)).count();
-    let mailed =
-        |text: &str| eventually(text, Duration::from_secs(90), || (mails(text) > 0).then_some(()));
+    let count_mails =
+        |text: &str| server.mails().iter().filter(|mail| mail.text.contains(text)).count();
+    let wait_for_mail = |text: &str| {
+        eventually(text, Duration::from_secs(90), || (count_mails(text) > 0).then_some(()))
+    };
 
     cluster.power_off(LVS_1.0);
-    cluster.wait_for_status(LVS_2.0, "it serves without the log", warns("apply only on this node"));
+    cluster.wait_for_status(
+        LVS_2.0,
+        "it serves without the log",
+        has_warning("apply only on this node"),
+    );
     drop(listener);
     cluster.wait_for_status(
         LVS_2.0,
         "its check counts",
-        warns("192.168.3.4:80 of pool web is down"),
+        has_warning("192.168.3.4:80 of pool web is down"),
     );
     let drained = cluster.ctl(LVS_2.0).run(&["drain", BACKEND, "-m", "repair"]);
     assert!(
@@ -75,26 +81,26 @@ fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_lat
         "{drained:?}"
     );
     let (moved, down) = ("moved from lvs-1 to lvs-2", "192.168.3.4:80 of pool web is down");
-    mailed(moved);
-    mailed(down);
+    wait_for_mail(moved);
+    wait_for_mail(down);
 
     cluster.power_on(LVS_1.0);
     cluster.start(LVS_1.0);
-    let events = happens(&cluster, LVS_1.0, "is drained by local/lvs-2: repair");
+    let events = wait_for_event(&cluster, LVS_1.0, "is drained by local/lvs-2: repair");
     assert!(events.contains(moved) && events.matches(down).count() == 1, "{events}");
     assert!(!events.contains("of pool web is up"), "{events}");
     cluster.wait_for_status(LVS_1.0, "nothing is local", |status| {
-        status.quorum && !warns("local")(status)
+        status.quorum && !has_warning("local")(status)
     });
-    mailed("lvs-1 is reachable again");
-    assert_eq!((mails(moved), mails(down)), (1, 1));
+    wait_for_mail("lvs-1 is reachable again");
+    assert_eq!((count_mails(moved), count_mails(down)), (1, 1));
 }
 
 #[test]
 fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
     let mut cluster = Cluster::start_fleet("strict", true);
     let _capture = cluster.lab.capture();
-    let listener = backend(&cluster);
+    let listener = start_backend(&cluster);
     apply_pool(&cluster);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.stop(RS_1.0);
@@ -103,14 +109,14 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
     cluster.wait_for_status(
         LVS_2.0,
         "the standby shows the holder's result",
-        warns("192.168.3.4:80 of pool web is down"),
+        has_warning("192.168.3.4:80 of pool web is down"),
     );
     let drained = cluster.ctl(LVS_2.0).run(&["drain", BACKEND]);
     assert!(
         drained.code == 0 && drained.err.contains("applies only on the holder lvs-1"),
         "{drained:?}"
     );
-    // Long enough for the standby to find the backend down too, which the log does not say.
+    // Long enough for the standby to find the backend down too, a result that is not in the log.
     pace::assert_no_fault_for("the VIP stays", Duration::from_secs(12), || {
         clients.served_by().filter(|by| by != LVS_1.0)
     });
@@ -120,15 +126,15 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
 
     cluster.start(RS_1.0);
     clients.wait_until_served_by(LVS_2.0);
-    happens(&cluster, LVS_2.0, "is drained by local/lvs-2");
+    wait_for_event(&cluster, LVS_2.0, "is drained by local/lvs-2");
     cluster.clear_disk_delays();
     cluster.wait_for_status(LVS_1.0, "the old holder has caught up", |status| {
-        status.leader == LVS_2.0 && !warns("log")(status)
+        status.leader == LVS_2.0 && !has_warning("log")(status)
     });
 }
 
 #[test]
-fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
+fn full_disks_on_all_nodes_keep_the_vip_up_and_logs_recover_with_free_space() {
     let mut cluster = Cluster::start_fleet("strict", true);
     // Too small for the reserve.
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
@@ -140,7 +146,7 @@ fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
     let before = handovers();
     cluster.disks.values().for_each(|disk| disk.fill());
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
-    // A full disk may still take one write, and then fail those of the election.
+    // A full disk may still accept one write, and then fail the writes of the election.
     let refused = cluster.ctl(LVS_1.0).run(&["failover", "--to", LVS_2.0]);
     assert_ne!(refused.code, 0, "{refused:?}");
     let servers: Vec<String> =
@@ -149,7 +155,7 @@ fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
         format!("pools: [{{ name: bulk, real_servers: [{}] }}]\n", servers.join(", "));
     let bulky = Document { pools_and_services, ..cluster.document() }.to_yaml();
     assert_ne!(cluster.ctl(LVS_1.0).apply(&bulky, &["--timeout", "3s"]).code, 0);
-    cluster.wait_for_status(LVS_2.0, "the status says why", warns("No space left on device"));
+    cluster.wait_for_status(LVS_2.0, "the status says why", has_warning("No space left on device"));
     pace::assert_no_fault_for("the holder keeps the VIP", Duration::from_secs(4), || {
         (handovers() != before).then(|| "it handed over".to_owned())
     });
@@ -157,7 +163,7 @@ fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
 
     cluster.disks.values().for_each(|disk| disk.resize(64 << 10));
     cluster.wait_for_status(LVS_2.0, "all have recovered", |status| {
-        status.quorum && !warns("log")(status)
+        status.quorum && !has_warning("log")(status)
     });
     cluster.converge_on_first_director();
     cluster.power_off(LVS_1.0);
@@ -165,18 +171,18 @@ fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
 }
 
 #[test]
-fn a_director_that_is_cut_off_is_named_and_refused_and_a_dead_network_is_an_outage() {
+fn isolated_standby_is_reported_and_ineligible_and_dead_network_is_an_outage() {
     let cluster = Cluster::start_fleet("strict", true);
     cluster.lab.cut_off(LVS_2.0);
     cluster.wait_for_status(
         LVS_1.0,
         "the order has a reason",
-        warns("director lvs-2 ranks below lvs-1: vips/web: neither the gateway"),
+        has_warning("director lvs-2 ranks below lvs-1: vips/web: neither the gateway"),
     );
     cluster.wait_for_status(
         LVS_1.0,
         "the adverts are missed",
-        warns("lvs-2 receives no VRRP adverts from lvs-1"),
+        has_warning("lvs-2 receives no VRRP adverts from lvs-1"),
     );
     let refused = cluster.ctl(LVS_1.0).run(&["failover", "--to", LVS_2.0]);
     assert!(refused.code != 0 && refused.err.contains("neither the gateway"), "{refused:?}");
@@ -193,19 +199,19 @@ fn a_director_that_is_cut_off_is_named_and_refused_and_a_dead_network_is_an_outa
     cluster.wait_for_status(LVS_1.0, "all is well again", |status| status.warnings.is_empty());
     cluster.converge_on_first_director();
 
-    let ports = |state: &str| {
+    let set_switch_ports = |state: &str| {
         DIRECTORS.iter().for_each(|name| {
             cluster.lab.run_on_switch(&format!("ip link set eth2-{name} {state}"))
         });
     };
-    ports("down");
+    set_switch_ports("down");
     cluster.wait_for_status(
         LVS_1.0,
         "the group is named",
-        warns("VIP group second is not served by its holder lvs-1"),
+        has_warning("VIP group second is not served by its holder lvs-1"),
     );
     assert_eq!(cluster.ctl(LVS_1.0).run(&["status"]).code, 3);
-    ports("up");
+    set_switch_ports("up");
     cluster.wait_for_status(LVS_1.0, "all has recovered", |status| status.warnings.is_empty());
 }
 
@@ -216,14 +222,14 @@ fn a_stopped_director_of_a_strict_pair_gets_its_vote_back() {
     let status = cluster.wait_for_status(
         LVS_2.0,
         "the status says so",
-        warns("director lvs-1 gave up its Raft vote when"),
+        has_warning("director lvs-1 gave up its Raft vote when"),
     );
     assert!(status.quorum);
     cluster.start(LVS_1.0);
     cluster.converge_on_first_director();
 }
 
-/// Restores the standby's data directory from an image that lacks a change, and runs its agent until that notices.
+/// Kills the standby and restores its data directory from an image that lacks a change.
 fn restore_an_older_image(cluster: &mut Cluster) {
     let data = cluster.agents[LVS_2.0].data_directory();
     let image = data.with_extension("image");
@@ -239,14 +245,14 @@ fn restore_an_older_image(cluster: &mut Cluster) {
     std::fs::rename(&image, &data).expect("the image exists");
 }
 
-fn refuses_to_run(cluster: &Cluster, why: &str) {
+fn assert_agent_refuses_to_run(cluster: &Cluster, reason: &str) {
     let output = cluster.agents[LVS_2.0].run_subcommand(&["run"]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("older disk image") && said.contains(why), "{said}");
-    assert!(!output.status.success() && !said.contains("panicked"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains("older disk image") && stderr.contains(reason), "{stderr}");
+    assert!(!output.status.success() && !stderr.contains("panicked"), "{stderr}");
 }
 
-fn id(cluster: &Cluster, name: &str) -> u64 {
+fn node_id(cluster: &Cluster, name: &str) -> u64 {
     cluster
         .wait_for_status(name, "it knows itself", |status| status.node(name).is_some())
         .node(name)
@@ -258,33 +264,34 @@ fn id(cluster: &Cluster, name: &str) -> u64 {
 fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id() {
     let mut cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
-    let old = id(&cluster, LVS_2.0);
+    let old_id = node_id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
-    refuses_to_run(&cluster, "to rejoin under a new ID");
-    // The second time no leader has to tell it.
+    assert_agent_refuses_to_run(&cluster, "to rejoin under a new ID");
+    // On the second start the agent refuses without contacting a leader.
     cluster.stop(LVS_1.0);
-    refuses_to_run(&cluster, "cannot rejoin under a new ID: lvs-1");
+    assert_agent_refuses_to_run(&cluster, "cannot rejoin under a new ID: lvs-1");
 
     cluster.start(LVS_1.0);
     cluster.wait_for_status(LVS_1.0, "there is a leader", |status| status.quorum);
     cluster.start(LVS_2.0);
     cluster.converge_on_first_director();
-    assert!(id(&cluster, LVS_2.0) > old);
+    assert!(node_id(&cluster, LVS_2.0) > old_id);
     cluster.power_off(LVS_1.0);
     clients.wait_until_served_by(LVS_2.0);
 }
 
 #[test]
-fn so_does_one_of_two_voters() {
-    // Only the leader of the same term notices an older image, so the node has to be back before that leader's lease expires.
+fn one_of_two_voters_restored_from_an_older_image_rejoins_under_a_new_id() {
+    // Only the leader of the same term notices an older image, so the node has to be back before that leader's lease
+    // expires.
     let mut cluster = Cluster::new(Software::Lvsmesh("auto"), "wan", false);
     cluster.boot(false);
-    let old = id(&cluster, LVS_2.0);
+    let old_id = node_id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
-    refuses_to_run(&cluster, "to rejoin under a new ID");
+    assert_agent_refuses_to_run(&cluster, "to rejoin under a new ID");
     cluster.start(LVS_2.0);
     cluster.converge_on_first_director();
-    assert!(id(&cluster, LVS_2.0) > old);
+    assert!(node_id(&cluster, LVS_2.0) > old_id);
 }
 
 #[test]
@@ -293,7 +300,11 @@ fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
     let _capture = cluster.lab.capture();
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.power_off(LVS_2.0);
-    cluster.wait_for_status(LVS_1.0, "it holds without a quorum", warns("apply only on this node"));
+    cluster.wait_for_status(
+        LVS_1.0,
+        "it holds without a quorum",
+        has_warning("apply only on this node"),
+    );
     let refused = cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes"]);
     assert!(refused.code == 6 && refused.err.contains("--force"), "{refused:?}");
 
@@ -308,7 +319,7 @@ fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
     cluster.agents[LVS_2.0].run_subcommand_ok(&["leave"]);
     cluster.join(LVS_2.0);
     cluster.converge_on_first_director();
-    // It went from lease to fallback and back without releasing anything.
+    // The holder went from lease to fallback and back without releasing the VIPs.
     let logged = cluster.agents[LVS_1.0].read_log();
     assert!(!logged.contains("released the VIPs that were held"), "{logged}");
     clients.wait_until_served_by(LVS_1.0);
@@ -337,8 +348,8 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
         ]);
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    let (joined, said) = join(&cluster, "director,realserver");
-    assert!(!joined && said.contains("an agent is running with"), "{said}");
+    let (joined, stderr) = join(&cluster, "director,realserver");
+    assert!(!joined && stderr.contains("an agent is running with"), "{stderr}");
     cluster.stop(LVS_2.0);
     assert!(!join(&cluster, "realserver").0);
     cluster.start(LVS_2.0);
@@ -347,8 +358,8 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
     assert!(doctor.out.contains("--replace"), "{doctor:?}");
 
     cluster.stop(LVS_2.0);
-    let (joined, said) = join(&cluster, "director,realserver");
-    assert!(joined, "{said}");
+    let (joined, stderr) = join(&cluster, "director,realserver");
+    assert!(joined, "{stderr}");
     cluster.start(LVS_2.0);
     cluster.converge_on_first_director();
     let status =
@@ -357,7 +368,7 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
 }
 
 #[test]
-fn join_apply_and_doctor_say_what_a_crash_does_to_a_strict_pair() {
+fn join_apply_and_doctor_warn_that_a_crash_takes_a_strict_pair_down() {
     const WARNING: &str = "under `strict` the VIPs then go down";
     let mut cluster = Cluster::start_fleet("strict", false);
     let changed = Document { attach: "address", ..cluster.document() };
@@ -378,7 +389,7 @@ fn join_apply_and_doctor_say_what_a_crash_does_to_a_strict_pair() {
 }
 
 #[test]
-fn a_holder_with_a_fault_stays_if_all_disks_are_frozen() {
+fn faulty_holder_keeps_the_vips_while_all_disks_are_frozen() {
     let mut cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
@@ -406,10 +417,10 @@ fn a_director_starts_and_serves_on_a_read_only_disk() {
 
     cluster.power_on(LVS_1.0);
     cluster.start(LVS_1.0);
-    cluster.wait_for_status(LVS_2.0, "the status says why", warns("Read-only file system"));
+    cluster.wait_for_status(LVS_2.0, "the status says why", has_warning("Read-only file system"));
     disk.set_read_only(false);
     cluster.wait_for_status(LVS_2.0, "it has recovered", |status| {
-        status.quorum && !warns("log")(status)
+        status.quorum && !has_warning("log")(status)
     });
 }
 
@@ -421,7 +432,7 @@ fn doctor_names_an_address_that_the_node_has_lost() {
     assert!(doctor.out.contains("is registered with address 10.0.0.102"), "{doctor:?}");
 }
 
-/// The lease thread lists addresses each second, and thousands took longer than a lease.
+/// The lease thread lists addresses every second, and listing thousands takes longer than a lease.
 #[test]
 fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
     let cluster = Cluster::start_fleet("strict", true);
@@ -439,13 +450,13 @@ fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
 }
 
 #[test]
-fn a_change_on_trial_that_takes_a_vip_group_down_is_rolled_back_early() {
+fn unconfirmed_change_that_takes_a_vip_group_down_is_rolled_back_early() {
     let cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let broken = cluster.document().to_yaml().replace("interface: eth0", "interface: eth9");
     let _applied =
         cluster.ctl(LVS_1.0).apply(&broken, &["--confirm-within", "1h"]).expect_success();
-    happens(&cluster, LVS_1.0, "VIP group web is down");
+    wait_for_event(&cluster, LVS_1.0, "VIP group web is down");
     clients.wait_until_served_by(LVS_1.0);
 }
 
@@ -458,7 +469,7 @@ fn an_unusable_telemetry_variable_does_not_stop_the_agent() {
 }
 
 #[test]
-fn a_health_check_that_cannot_run_is_a_warning_until_it_is_gone() {
+fn health_check_that_cannot_run_is_a_warning_until_it_is_replaced() {
     let cluster = Cluster::start_fleet("strict", true);
     let check = "{ kind: command, command: absent, interval: 500ms }";
     let pools_and_services = format!(
@@ -472,12 +483,14 @@ fn a_health_check_that_cannot_run_is_a_warning_until_it_is_gone() {
     cluster.wait_for_status(
         LVS_2.0,
         "the status says so",
-        warns("the health check of pool web cannot run"),
+        has_warning("the health check of pool web cannot run"),
     );
     assert!(cluster.ctl(LVS_1.0).run(&["doctor"]).out.contains("absent"));
-    let _listener = backend(&cluster);
+    let _listener = start_backend(&cluster);
     apply_pool(&cluster);
-    cluster.wait_for_status(LVS_2.0, "the warning is gone", |status| !warns("cannot run")(status));
+    cluster.wait_for_status(LVS_2.0, "the warning is gone", |status| {
+        !has_warning("cannot run")(status)
+    });
 }
 
 #[test]
@@ -496,7 +509,11 @@ fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
     cluster.converge_on_first_director();
     cluster.power_off(LVS_2.0);
     cluster.kill(RS_1.0);
-    cluster.wait_for_status(LVS_1.0, "it serves without the log", warns("apply only on this node"));
+    cluster.wait_for_status(
+        LVS_1.0,
+        "it serves without the log",
+        has_warning("apply only on this node"),
+    );
     for line in [
         "drain 10.9.0.1",
         "drain 10.9.0.2",
@@ -521,7 +538,7 @@ fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
     }
 
     cluster.power_on(LVS_1.0);
-    let events = happens(&cluster, LVS_2.0, "10.9.0.3 is drained by local/lvs-1");
+    let events = wait_for_event(&cluster, LVS_2.0, "10.9.0.3 is drained by local/lvs-1");
     assert!(
         events.matches("was dropped").count() == 4 && !events.contains("below its quorum"),
         "{events}"
@@ -534,9 +551,9 @@ fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
 }
 
 #[test]
-fn a_drain_that_waits_in_the_journal_says_that_it_is_not_committed() {
+fn drain_queued_in_the_journal_is_reported_as_uncommitted() {
     let mut cluster = Cluster::start_fleet("strict", false);
-    let listener = backend(&cluster);
+    let listener = start_backend(&cluster);
     apply_pool(&cluster);
     cluster.slow_disk(LVS_1.0, Duration::from_secs(600));
     drop(listener);

@@ -1,7 +1,8 @@
 //! Random sequences of faults and repairs under `vrrp-fallback`, with two VIP groups on two networks.
 //!
-//! After every few steps, each VIP that can be served is served by one director, and `status` fails while a VIP is not served. In the end everything is
-//! repaired, and the fleet must become healthy without help. `LVSMESH_SEED` chooses another sequence, and `LVSMESH_ROUNDS` a longer one.
+//! After every few steps, each VIP that can be served must be served by one director, and `status` must fail while a
+//! VIP is not served. Finally all faults are repaired, and the fleet must recover without intervention. `LVSMESH_SEED`
+//! selects another sequence, and `LVSMESH_ROUNDS` a longer one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -17,7 +18,6 @@ use nix::sys::signal::Signal;
 
 const VIPS: [(Ipv4Addr, &str); 2] = [(VIP, "eth0"), (SECOND_VIP, "eth2")];
 
-/// Something that is broken on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
     Stopped,
@@ -28,7 +28,7 @@ enum Fault {
     Unplugged(&'static str),
     /// `eth0` has carrier, and the switch drops its frames.
     Cut,
-    /// On `eth2`.
+    /// `eth2` has lost its IPv4 address.
     AddressLost,
 }
 
@@ -53,8 +53,8 @@ impl Fault {
 }
 
 struct Site {
-    /// Dropped first: an agent cannot end while its write is delayed.
-    frozen: BTreeMap<&'static str, Process>,
+    /// Dropped first, because an agent cannot exit while its write is delayed.
+    frozen_disks: BTreeMap<&'static str, Process>,
     clients: BTreeMap<Ipv4Addr, NewClients>,
     cluster: Cluster,
     faults: BTreeSet<(&'static str, Fault)>,
@@ -67,7 +67,12 @@ impl Site {
         cluster.boot(witness);
         let clients =
             VIPS.map(|(vip, _)| (vip, NewClients::start(cluster.lab.node(CLIENT.0), vip)));
-        Self { frozen: BTreeMap::new(), clients: clients.into(), cluster, faults: BTreeSet::new() }
+        Self {
+            frozen_disks: BTreeMap::new(),
+            clients: clients.into(),
+            cluster,
+            faults: BTreeSet::new(),
+        }
     }
 
     fn has(&self, machine: &'static str, fault: Fault) -> bool {
@@ -79,12 +84,12 @@ impl Site {
     }
 
     fn has_link(&self, machine: &'static str, link: &'static str) -> bool {
-        let silent = if link == "eth0" { Fault::Cut } else { Fault::AddressLost };
-        self.has_carrier(machine, link) && !self.has(machine, silent)
+        let silent_fault = if link == "eth0" { Fault::Cut } else { Fault::AddressLost };
+        self.has_carrier(machine, link) && !self.has(machine, silent_fault)
     }
 
-    /// Sets the machine's switch ports as its faults demand.
-    fn wire(&self, machine: &'static str) {
+    /// Configures the machine's switch ports to match its current faults.
+    fn update_switch_ports(&self, machine: &'static str) {
         let lab = &self.cluster.lab;
         for link in ["eth1", "eth2"] {
             let state = if self.has_carrier(machine, link) { "up" } else { "down" };
@@ -94,8 +99,8 @@ impl Site {
     }
 
     fn inject(&mut self, machine: &'static str, fault: Fault) {
-        let taken = |other: &Fault| other.affects_the_agent() && self.has(machine, *other);
-        let conflicts = fault.affects_the_agent() && Fault::ALL.iter().any(taken);
+        let is_active = |other: &Fault| other.affects_the_agent() && self.has(machine, *other);
+        let conflicts = fault.affects_the_agent() && Fault::ALL.iter().any(is_active);
         if conflicts || !self.faults.insert((machine, fault)) {
             return;
         }
@@ -107,9 +112,10 @@ impl Site {
             Fault::PoweredOff => self.cluster.power_off(machine),
             Fault::Paused => agent.process().signal(Signal::SIGSTOP),
             Fault::FrozenDisk => {
-                self.frozen.insert(machine, disk::delay_syncs(agent, Duration::from_secs(600)));
+                self.frozen_disks
+                    .insert(machine, disk::delay_syncs(agent, Duration::from_secs(600)));
             }
-            Fault::Unplugged(_) | Fault::Cut => self.wire(machine),
+            Fault::Unplugged(_) | Fault::Cut => self.update_switch_ports(machine),
             Fault::AddressLost => self.cluster.lab.run_on(machine, "ip -4 address flush dev eth2"),
         }
     }
@@ -117,7 +123,7 @@ impl Site {
     fn repair(&mut self, (machine, fault): (&'static str, Fault)) {
         pace::log_line(&format!("{machine}: no longer {fault:?}"));
         self.faults.remove(&(machine, fault));
-        self.wire(machine);
+        self.update_switch_ports(machine);
         match fault {
             Fault::Stopped | Fault::Killed | Fault::PoweredOff => self.cluster.start(machine),
             Fault::Paused => {
@@ -128,7 +134,7 @@ impl Site {
                     agent.restart_if_exited().then_some(())
                 });
             }
-            Fault::FrozenDisk => drop(self.frozen.remove(machine)),
+            Fault::FrozenDisk => drop(self.frozen_disks.remove(machine)),
             Fault::Unplugged(_) | Fault::Cut => {}
             Fault::AddressLost => {
                 let last = self.cluster.lab.node(machine).address.octets()[3];
@@ -139,50 +145,51 @@ impl Site {
         }
     }
 
-    /// Changes the document, if there is a quorum.
-    fn attach_by(&self, attach: &'static str) {
+    /// Applies a document with the given `attach` mode. The change fails without a quorum.
+    fn set_attach_mode(&self, attach: &'static str) {
         let Some(director) = self.running_directors().pop() else { return };
         let document = Document { attach, ..self.cluster.document() };
         let code = self.cluster.ctl(director).apply(&document.to_yaml(), &["--timeout", "3s"]).code;
         pace::log_line(&format!("{director}: apply `attach: {attach}` exits with {code}"));
     }
 
-    /// The more is broken, the likelier is a repair.
+    /// Performs one random fault, repair or change. A repair is more likely the more faults are active.
     fn step(&mut self, random: &mut Random, machines: &[&'static str]) {
         let broken: Vec<_> = self.faults.iter().copied().collect();
         if random.below(5) < broken.len() as u64 {
             return self.repair(random.pick(&broken));
         }
         if random.below(10) == 0 {
-            return self.attach_by(random.pick(&["address", "responder"]));
+            return self.set_attach_mode(random.pick(&["address", "responder"]));
         }
         self.inject(random.pick(machines), random.pick(&Fault::ALL));
     }
 
     fn running_directors(&self) -> Vec<&'static str> {
-        let runs = |name: &&'static str| {
+        let is_running = |name: &&'static str| {
             self.cluster.agents[*name].is_running() && !self.has(name, Fault::Paused)
         };
-        DIRECTORS.into_iter().filter(runs).collect()
+        DIRECTORS.into_iter().filter(is_running).collect()
     }
 
     /// All groups move together, so a VIP may be down if the directors lack different networks.
     fn must_serve(&self, link: &'static str) -> bool {
         let running = self.running_directors();
-        let complete = |name: &&'static str| VIPS.iter().all(|(_, link)| self.has_link(name, link));
-        running.iter().any(complete)
+        let has_all_links =
+            |name: &&'static str| VIPS.iter().all(|(_, link)| self.has_link(name, link));
+        running.iter().any(has_all_links)
             || (!running.is_empty() && running.iter().all(|name| self.has_link(name, link)))
     }
 
-    /// What is wrong for the next three seconds.
-    fn violation(&self) -> Option<String> {
+    /// Observes the fleet for three seconds and returns the first violated invariant.
+    fn find_violation(&self) -> Option<String> {
         let capture = self.cluster.lab.capture();
         for _ in 0..6 {
             sleep(Duration::from_millis(500));
-            let down = |(vip, link): &&(Ipv4Addr, &'static str)| {
+            let is_down = |(vip, link): &&(Ipv4Addr, &'static str)| {
                 self.must_serve(link) && self.clients[vip].served_by().is_none()
             };
-            if let Some((vip, _)) = VIPS.iter().find(down) {
+            if let Some((vip, _)) = VIPS.iter().find(is_down) {
                 return Some(format!("{vip} is not served"));
             }
         }
@@ -190,18 +197,19 @@ impl Site {
             return Some(format!("two directors answer for {VIP}"));
         }
         let (vip, _) = self.clients.iter().find(|(_, clients)| clients.served_by().is_none())?;
-        let green = self.running_directors().into_iter().find(|name| self.is_healthy(name))?;
-        Some(format!("status on {green} exits with 0 while {vip} is not served"))
+        let healthy_director =
+            self.running_directors().into_iter().find(|name| self.is_healthy(name))?;
+        Some(format!("status on {healthy_director} exits with 0 while {vip} is not served"))
     }
 
     fn is_healthy(&self, machine: &str) -> bool {
         self.cluster.ctl(machine).run(&["status"]).code == 0
     }
 
-    fn check(&self, also: impl Fn() -> Option<String>) {
+    fn wait_for_invariants(&self, extra_check: impl Fn() -> Option<String>) {
         let mut last = None;
         let settled = pace::poll_until(Duration::from_secs(40), || {
-            last = self.violation().or_else(&also);
+            last = self.find_violation().or_else(&extra_check);
             last.is_none().then_some(())
         });
         if settled.is_none() {
@@ -216,7 +224,7 @@ impl Site {
     }
 }
 
-fn survives(witness: bool, seed: u64) {
+fn run_fault_sequence(witness: bool, seed: u64) {
     let mut random = Random::new(seed);
     let rounds: u32 = std::env::var("LVSMESH_ROUNDS").map_or(5, |it| it.parse().expect("a number"));
     let mut machines = DIRECTORS.repeat(2);
@@ -227,23 +235,23 @@ fn survives(witness: bool, seed: u64) {
             site.step(&mut random, &machines);
             sleep(random.duration_below(Duration::from_secs(2)));
         }
-        site.check(|| None);
+        site.wait_for_invariants(|| None);
     }
     while let Some(fault) = site.faults.first().copied() {
         site.repair(fault);
     }
-    site.check(|| {
+    site.wait_for_invariants(|| {
         let unhealthy = DIRECTORS.into_iter().find(|name| !site.is_healthy(name))?;
         Some(format!("status on {unhealthy} fails after all repairs"))
     });
 }
 
 #[test]
-fn in_a_pair() {
-    survives(false, 1);
+fn pair_survives_random_faults() {
+    run_fault_sequence(false, 1);
 }
 
 #[test]
-fn with_a_witness() {
-    survives(true, 2);
+fn fleet_with_a_witness_survives_random_faults() {
+    run_fault_sequence(true, 2);
 }

@@ -1,4 +1,4 @@
-//! One holder, and a new one when it fails.
+//! Exactly one director holds the VIP, and the standby takes over when the holder fails.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -10,8 +10,8 @@ use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Fleet, eventually, pace, scaled};
 use nix::sys::signal::Signal;
 
-/// A fleet that holds the VIP on the first director, and those who watch it.
-pub(crate) struct Watched {
+/// A fleet whose first director holds the VIP, with probers and a packet capture.
+pub(crate) struct ProbedFleet {
     pub(crate) prober: Prober,
     pub(crate) capture: Capture,
     _arp: ArpProber,
@@ -19,7 +19,7 @@ pub(crate) struct Watched {
     pub(crate) fleet: Fleet,
 }
 
-impl Watched {
+impl ProbedFleet {
     pub(crate) fn start() -> Self {
         let fleet = Fleet::start();
         fleet.apply(&Document::vip_only());
@@ -29,13 +29,13 @@ impl Watched {
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), VIP);
         let arp = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
-        let watched = Self { prober, capture, _arp: arp, _echoes: echoes, fleet };
-        watched.answered_by(LVS_1.0, Instant::now());
-        watched
+        let probed = Self { prober, capture, _arp: arp, _echoes: echoes, fleet };
+        probed.wait_until_answered_by(LVS_1.0, Instant::now());
+        probed
     }
 
-    /// Waits until a node answers both datagrams and ARP, after `since`.
-    pub(crate) fn answered_by(&self, name: &str, since: Instant) {
+    /// Waits until the node `name` answers both datagrams and ARP, after `since`.
+    pub(crate) fn wait_until_answered_by(&self, name: &str, since: Instant) {
         eventually(&format!("{name} answers for the VIP"), Duration::from_secs(20), || {
             let last = self.prober.replies().pop()?;
             let arp = self.capture.responder_runs(VIP).pop()?;
@@ -43,9 +43,9 @@ impl Watched {
         });
     }
 
-    /// The VIP has moved from the first director to the second after a fault: it was dark for no longer than `most`.
-    pub(crate) fn moved(&self, since: Instant, most: Duration) {
-        self.answered_by(LVS_2.0, since);
+    /// Asserts that the VIP moved from the first director to the second after `since`, with at most `max_downtime`.
+    pub(crate) fn assert_failed_over(&self, since: Instant, max_downtime: Duration) {
+        self.wait_until_answered_by(LVS_2.0, since);
         self.fleet.wait_until_held_by(LVS_2.0);
         let silence =
             self.prober.longest_outage(since).expect("there were answers before and after");
@@ -54,8 +54,8 @@ impl Watched {
             silence.duration, silence.responder_before, silence.responder_after
         ));
         assert!(
-            silence.duration <= scaled(most),
-            "dark for {silence:?}, at most {most:?} expected"
+            silence.duration <= scaled(max_downtime),
+            "dark for {silence:?}, at most {max_downtime:?} expected"
         );
         let answering: Vec<_> =
             self.capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
@@ -65,17 +65,17 @@ impl Watched {
 
 #[test]
 fn the_preferred_director_alone_holds_and_announces_the_vip() {
-    let watched = Watched::start();
-    let announced = || {
-        let adverts = watched.capture.recent_adverts(Duration::from_secs(10));
+    let probed = ProbedFleet::start();
+    let three_adverts = || {
+        let adverts = probed.capture.recent_adverts(Duration::from_secs(10));
         (adverts.len() >= 3).then_some(adverts)
     };
-    let adverts = eventually("three adverts", Duration::from_secs(15), announced);
-    for seen in &adverts {
-        assert_eq!(seen.sender, LVS_1.0);
-        assert_eq!(seen.frame, Frame::Advert { version: 2, vrid: 51, priority: 200 });
+    let adverts = eventually("three adverts", Duration::from_secs(15), three_adverts);
+    for advert in &adverts {
+        assert_eq!(advert.sender, LVS_1.0);
+        assert_eq!(advert.frame, Frame::Advert { version: 2, vrid: 51, priority: 200 });
     }
-    let status = watched.fleet.wait_for_status(
+    let status = probed.fleet.wait_for_status(
         "the status names the holder",
         Duration::from_secs(10),
         |status| status.vips.iter().any(|vip| vip.holder == LVS_1.0),
@@ -86,81 +86,75 @@ fn the_preferred_director_alone_holds_and_announces_the_vip() {
 
 #[test]
 fn a_killed_holder_is_replaced() {
-    let mut watched = Watched::start();
-    let at = watched.fleet.kill(LVS_1.0);
-    watched.moved(at, Duration::from_secs(2));
+    let mut probed = ProbedFleet::start();
+    let killed_at = probed.fleet.kill(LVS_1.0);
+    probed.assert_failed_over(killed_at, Duration::from_secs(2));
 }
 
 #[test]
-fn a_holder_that_is_stopped_cleanly_hands_over_and_says_so_on_the_wire() {
-    let mut watched = Watched::start();
-    let at = Instant::now();
-    let status = watched.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
+fn cleanly_stopped_holder_hands_over_and_sends_priority_0_advert() {
+    let mut probed = ProbedFleet::start();
+    let stopped_at = Instant::now();
+    let status = probed.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
     assert!(status.success(), "a clean stop is a success: {status}");
-    watched.moved(at, Duration::from_secs(2));
-    let resigned = Frame::Advert { version: 2, vrid: 51, priority: 0 };
-    let seen = watched
-        .capture
-        .frames()
-        .iter()
-        .any(|seen| seen.captured_at >= at && seen.sender == LVS_1.0 && seen.frame == resigned);
+    probed.assert_failed_over(stopped_at, Duration::from_secs(2));
+    let priority_zero = Frame::Advert { version: 2, vrid: 51, priority: 0 };
+    let seen = probed.capture.frames().iter().any(|seen| {
+        seen.captured_at >= stopped_at && seen.sender == LVS_1.0 && seen.frame == priority_zero
+    });
     assert!(seen, "priority 0 on a clean stop");
 }
 
 #[test]
-fn a_holder_that_is_cut_off_lets_go_before_another_takes_over() {
-    let watched = Watched::start();
-    let at = Instant::now();
-    watched.fleet.lab.cut_off(LVS_1.0);
-    watched.moved(at, Duration::from_secs(2));
-    watched.fleet.lab.reconnect(LVS_1.0);
-    watched.fleet.wait_until_converged();
-    watched.fleet.wait_until_held_by(LVS_2.0);
+fn partitioned_holder_releases_the_vip_before_the_standby_takes_over() {
+    let probed = ProbedFleet::start();
+    let cut_at = Instant::now();
+    probed.fleet.lab.cut_off(LVS_1.0);
+    probed.assert_failed_over(cut_at, Duration::from_secs(2));
+    probed.fleet.lab.reconnect(LVS_1.0);
+    probed.fleet.wait_until_converged();
+    probed.fleet.wait_until_held_by(LVS_2.0);
 }
 
 #[test]
 fn a_holder_whose_cable_is_pulled_is_replaced() {
-    let watched = Watched::start();
-    let at = Instant::now();
-    watched.fleet.lab.unplug(LVS_1.0);
-    watched.moved(at, Duration::from_secs(2));
+    let probed = ProbedFleet::start();
+    let unplugged_at = Instant::now();
+    probed.fleet.lab.unplug(LVS_1.0);
+    probed.assert_failed_over(unplugged_at, Duration::from_secs(2));
 }
 
 #[test]
-fn an_operator_moves_the_vip_there_and_back() {
-    let watched = Watched::start();
-    let at = Instant::now();
-    let _moved = watched.fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
-    assert_eq!(
-        watched.fleet.nodes_with_vip(),
-        [LVS_2.0],
-        "failover returns once the new one holds"
-    );
-    watched.moved(at, Duration::from_secs(2));
+fn manual_failover_moves_the_vip_to_the_standby_and_back() {
+    let probed = ProbedFleet::start();
+    let requested_at = Instant::now();
+    let _moved = probed.fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
+    assert_eq!(probed.fleet.nodes_with_vip(), [LVS_2.0], "failover returns once the new one holds");
+    probed.assert_failed_over(requested_at, Duration::from_secs(2));
 
-    let at = Instant::now();
-    let _moved = watched.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
-    watched.answered_by(LVS_1.0, at);
-    watched.fleet.wait_until_held_by(LVS_1.0);
+    let requested_at = Instant::now();
+    let _moved = probed.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
+    probed.wait_until_answered_by(LVS_1.0, requested_at);
+    probed.fleet.wait_until_held_by(LVS_1.0);
 }
 
-/// As often as `LVSMESH_MOVES` says, 12 times without it; each move begins as soon as the one before it has been answered.
+/// Makes `LVSMESH_MOVES` moves (default 12). Each move starts as soon as the previous command returns.
 #[test]
-fn the_vip_is_moved_there_and_back_again_and_again() {
+fn repeated_manual_failovers_cause_at_most_one_second_of_downtime() {
     let moves = std::env::var("LVSMESH_MOVES").map_or(12, |count| count.parse().expect("a number"));
-    let watched = Watched::start();
-    let began = Instant::now();
+    let probed = ProbedFleet::start();
+    let started_at = Instant::now();
     let mut slowest = Duration::ZERO;
     for number in 1..=moves {
         let to = if number % 2 == 1 { LVS_2.0 } else { LVS_1.0 };
-        let at = Instant::now();
-        let _moved = watched.fleet.ctl.run(&["failover", "--to", to]).expect_success();
-        assert_eq!(watched.fleet.nodes_with_vip(), [to], "move {number}");
-        slowest = slowest.max(at.elapsed());
+        let requested_at = Instant::now();
+        let _moved = probed.fleet.ctl.run(&["failover", "--to", to]).expect_success();
+        assert_eq!(probed.fleet.nodes_with_vip(), [to], "move {number}");
+        slowest = slowest.max(requested_at.elapsed());
     }
     let last = if moves % 2 == 1 { LVS_2.0 } else { LVS_1.0 };
-    watched.answered_by(last, Instant::now());
-    let silence = watched.prober.longest_outage(began).expect("there were answers throughout");
+    probed.wait_until_answered_by(last, Instant::now());
+    let silence = probed.prober.longest_outage(started_at).expect("there were answers throughout");
     pace::log_line(&format!(
         "{moves} moves; dark for at most {:?}, the slowest answer took {slowest:?}",
         silence.duration
@@ -169,32 +163,33 @@ fn the_vip_is_moved_there_and_back_again_and_again() {
 }
 
 #[test]
-fn a_move_to_a_node_that_cannot_hold_is_refused() {
-    let watched = Watched::start();
-    let run = watched.fleet.ctl.run(&["failover", "--to", "rs-1"]);
+fn failover_to_a_real_server_or_unknown_node_is_rejected() {
+    let probed = ProbedFleet::start();
+    let run = probed.fleet.ctl.run(&["failover", "--to", "rs-1"]);
     assert_ne!(run.code, 0, "a realserver never holds: {}", run.out);
     assert!(run.err.contains("rs-1"), "{}", run.err);
-    assert_eq!(watched.fleet.ctl.run(&["failover", "--to", "nobody"]).code, 4, "no such node");
-    watched.fleet.wait_until_held_by(LVS_1.0);
+    assert_eq!(probed.fleet.ctl.run(&["failover", "--to", "nobody"]).code, 4, "no such node");
+    probed.fleet.wait_until_held_by(LVS_1.0);
 }
 
 #[test]
 fn an_idle_fleet_keeps_its_holder() {
-    let watched = Watched::start();
+    let probed = ProbedFleet::start();
     let epoch =
-        || watched.fleet.ctl.status().and_then(|status| status.vips.first().map(|vip| vip.epoch));
+        || probed.fleet.ctl.status().and_then(|status| status.vips.first().map(|vip| vip.epoch));
     let before = epoch();
     assert!(before.is_some_and(|epoch| epoch > 0), "{before:?}");
     pace::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
-        let attached = watched.fleet.nodes_with_vip();
+        let attached = probed.fleet.nodes_with_vip();
         (attached != [LVS_1.0]).then(|| format!("{attached:?} have the VIP"))
     });
     assert_eq!(epoch(), before, "one tenure");
     let held: Ipv4Addr = VIP;
-    assert_eq!(watched.capture.responder_runs(held).len(), 1, "one node answers");
+    assert_eq!(probed.capture.responder_runs(held).len(), 1, "one node answers");
 }
 
-/// Interface queries wait for the kernel's RTNL lock, which a driver may hold for seconds. Each query opens a socket, so a slow `socket` stands for that.
+/// Interface queries wait for the kernel's RTNL lock, which a driver may hold for seconds. Each query opens a socket,
+/// so a slow `socket` call simulates that wait.
 #[test]
 fn slow_interface_queries_do_not_move_the_vip() {
     // strace slows every system call of the thread.

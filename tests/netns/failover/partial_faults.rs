@@ -11,8 +11,8 @@ use lvsmesh_tests::{eventually, pace};
 pub(super) const HOLDER: &str = LVS_1.0;
 pub(super) const STANDBY: &str = LVS_2.0;
 
-/// A fleet whose directors track an application, and its clients.
-pub(super) fn serving(policy: &'static str, witness: bool) -> (Cluster, NewClients) {
+/// Starts a fleet whose directors track an application, and clients that the holder serves.
+pub(super) fn start_serving_fleet(policy: &'static str, witness: bool) -> (Cluster, NewClients) {
     let mut cluster = Cluster::new(Software::Lvsmesh(policy), pace::profile(), false);
     DIRECTORS.iter().for_each(|name| cluster.set_tracked_app_health(name, true));
     cluster.boot(witness);
@@ -21,8 +21,8 @@ pub(super) fn serving(policy: &'static str, witness: bool) -> (Cluster, NewClien
     (cluster, clients)
 }
 
-/// That director serves, and nobody else does for longer than any takeover takes.
-pub(super) fn stays_on(clients: &NewClients, name: &str) {
+/// Asserts that the director `name` serves the VIP, and that no other node does for longer than a takeover takes.
+pub(super) fn assert_vip_stays_on(clients: &NewClients, name: &str) {
     clients.wait_until_served_by(name);
     pace::assert_no_fault_for("the VIP stays", Duration::from_secs(5), || {
         clients.served_by().filter(|by| by != name)
@@ -30,11 +30,12 @@ pub(super) fn stays_on(clients: &NewClients, name: &str) {
     clients.wait_until_served_by(name);
 }
 
-pub(crate) fn await_metric(cluster: &Cluster, name: &str, sample: &str) {
+pub(crate) fn wait_for_metric(cluster: &Cluster, name: &str, sample: &str) {
     let scrape = || {
-        let (mut stream, mut page) = (TcpStream::connect("127.0.0.1:7402").ok()?, String::new());
+        let (mut stream, mut response) =
+            (TcpStream::connect("127.0.0.1:7402").ok()?, String::new());
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
-        stream.read_to_string(&mut page).ok().filter(|_| page.contains(sample))
+        stream.read_to_string(&mut response).ok().filter(|_| response.contains(sample))
     };
     eventually(sample, Duration::from_secs(20), || {
         cluster.lab.node(name).namespace.run_inside(scrape)
@@ -42,8 +43,8 @@ pub(crate) fn await_metric(cluster: &Cluster, name: &str, sample: &str) {
 }
 
 #[test]
-fn adverts_alone_move_the_vip_in_both_directions_and_the_firewall_is_named() {
-    let (cluster, clients) = serving("auto", false);
+fn adverts_alone_fail_over_both_ways_and_doctor_reports_the_firewall() {
+    let (cluster, clients) = start_serving_fleet("auto", false);
     let _capture = cluster.lab.capture();
     for name in DIRECTORS {
         cluster.drop_incoming(name, "meta l4proto { tcp, udp } th dport { 7400, 7401 }");
@@ -63,18 +64,18 @@ fn adverts_alone_move_the_vip_in_both_directions_and_the_firewall_is_named() {
     cluster.set_tracked_app_health(HOLDER, false);
     clients.wait_until_served_by(STANDBY);
     cluster.set_tracked_app_health(HOLDER, true);
-    stays_on(&clients, STANDBY);
+    assert_vip_stays_on(&clients, STANDBY);
     cluster.set_tracked_app_health(STANDBY, false);
     clients.wait_until_served_by(HOLDER);
 }
 
 #[test]
 fn a_standby_with_a_frozen_disk_preempts_and_gets_the_lease_when_it_recovers() {
-    let (mut cluster, clients) = serving("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", false);
     let _capture = cluster.lab.capture();
     cluster.slow_disk(STANDBY, Duration::from_secs(600));
     cluster.set_tracked_app_health(HOLDER, false);
-    stays_on(&clients, STANDBY);
+    assert_vip_stays_on(&clients, STANDBY);
     cluster.clear_disk_delays();
     cluster.wait_for_status(HOLDER, "it has the lease", |it| {
         it.vips[0].holder == STANDBY && it.vips[0].authority == "lease"
@@ -83,7 +84,7 @@ fn a_standby_with_a_frozen_disk_preempts_and_gets_the_lease_when_it_recovers() {
 
 #[test]
 fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
-    let (cluster, clients) = serving("auto", false);
+    let (cluster, clients) = start_serving_fleet("auto", false);
     cluster.drop_incoming(STANDBY, "tcp dport 7400");
     cluster.wait_for_output(
         HOLDER,
@@ -92,27 +93,27 @@ fn a_standby_behind_a_closed_grpc_port_replaces_a_holder_that_is_cut_off() {
         "its agent sends lease datagrams, but its gRPC port",
     );
     cluster.lab.cut_off(HOLDER);
-    stays_on(&clients, STANDBY);
+    assert_vip_stays_on(&clients, STANDBY);
 }
 
 #[test]
 fn directors_that_cannot_reach_each_other_hand_over_through_the_witness() {
-    let (cluster, clients) = serving("strict", true);
+    let (cluster, clients) = start_serving_fleet("strict", true);
     let _capture = cluster.lab.capture();
     cluster.drop_incoming(HOLDER, "ip saddr 10.0.0.102");
     cluster.drop_incoming(STANDBY, "ip saddr 10.0.0.101");
     cluster.set_tracked_app_health(HOLDER, false);
-    stays_on(&clients, STANDBY);
+    assert_vip_stays_on(&clients, STANDBY);
 }
 
-/// Without a gateway and a quorum, one director can only send (`deaf`) or only receive.
-fn one_way_loss(faulty: &str, deaf: bool) {
-    let (cluster, clients) = serving("auto", false);
+/// Without a gateway and a quorum, the director `faulty` can only send (if `cannot_receive`) or only receive.
+fn assert_survives_one_way_loss(faulty: &str, cannot_receive: bool) {
+    let (cluster, clients) = start_serving_fleet("auto", false);
     cluster.lab.unplug(GATEWAY.0);
     cluster.lab.run_on_switch("ip link set br-eth1 down");
-    stays_on(&clients, HOLDER);
-    cluster.lab.cut_one_way(faulty, deaf);
-    stays_on(&clients, if faulty == HOLDER { STANDBY } else { HOLDER });
+    assert_vip_stays_on(&clients, HOLDER);
+    cluster.lab.cut_one_way(faulty, cannot_receive);
+    assert_vip_stays_on(&clients, if faulty == HOLDER { STANDBY } else { HOLDER });
     assert_eq!(
         cluster.agents[STANDBY].read_log().contains("holding the VIPs without a quorum"),
         faulty == HOLDER
@@ -121,41 +122,41 @@ fn one_way_loss(faulty: &str, deaf: bool) {
 
 #[test]
 fn without_a_gateway_a_holder_that_cannot_receive_is_preempted() {
-    one_way_loss(HOLDER, true);
+    assert_survives_one_way_loss(HOLDER, true);
 }
 
 #[test]
 fn without_a_gateway_a_holder_that_cannot_send_is_replaced() {
-    one_way_loss(HOLDER, false);
+    assert_survives_one_way_loss(HOLDER, false);
 }
 
 #[test]
-fn without_a_gateway_a_standby_that_cannot_receive_takes_nothing() {
-    one_way_loss(STANDBY, true);
+fn without_a_gateway_a_standby_that_cannot_receive_does_not_take_over() {
+    assert_survives_one_way_loss(STANDBY, true);
 }
 
 #[test]
-fn without_a_gateway_a_standby_that_cannot_send_takes_nothing() {
-    one_way_loss(STANDBY, false);
+fn without_a_gateway_a_standby_that_cannot_send_does_not_take_over() {
+    assert_survives_one_way_loss(STANDBY, false);
 }
 
 #[test]
-fn a_lost_default_route_moves_the_vip_and_one_in_a_policy_table_counts() {
-    let (cluster, clients) = serving("strict", true);
+fn lost_default_route_moves_the_vip_unless_a_policy_table_has_one() {
+    let (cluster, clients) = start_serving_fleet("strict", true);
     let policy = "ip route add default via 192.168.3.1 table 9; ip route add 192.168.3.0/24 dev eth0 table 9";
     cluster.lab.run_on(
         STANDBY,
         &format!("{policy}; ip rule add from 192.168.3.0/24 table 9; ip route del default"),
     );
-    stays_on(&clients, HOLDER);
+    assert_vip_stays_on(&clients, HOLDER);
     cluster.lab.run_on(HOLDER, "ip route del default");
-    stays_on(&clients, STANDBY);
+    assert_vip_stays_on(&clients, STANDBY);
 }
 
 #[test]
 fn a_failing_tracked_item_is_reported_everywhere_and_blocks_maintenance() {
-    let (cluster, _clients) = serving("auto", false);
-    await_metric(&cluster, HOLDER, r#"lvsmesh_vip_verdict{vip="web",verdict="serving"} 1"#);
+    let (cluster, _clients) = start_serving_fleet("auto", false);
+    wait_for_metric(&cluster, HOLDER, r#"lvsmesh_vip_verdict{vip="web",verdict="serving"} 1"#);
     cluster.set_tracked_app_health(STANDBY, false);
     cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 3, "the standby is not ready");
     cluster.wait_for_output(
@@ -166,11 +167,11 @@ fn a_failing_tracked_item_is_reported_everywhere_and_blocks_maintenance() {
     );
     cluster.wait_for_output(HOLDER, "doctor lvs-2", 3, "[tracking]");
     cluster.wait_for_output(HOLDER, "events -o json", 0, "tracking-failed");
-    await_metric(&cluster, STANDBY, r#"lvsmesh_track_failing{item="app"} 1"#);
+    wait_for_metric(&cluster, STANDBY, r#"lvsmesh_track_failing{item="app"} 1"#);
 
     cluster.set_tracked_app_health(HOLDER, false);
     cluster.wait_for_output(STANDBY, "status", 3, "VIP group web may be down: on the holder");
-    await_metric(&cluster, HOLDER, r#"lvsmesh_vip_verdict{vip="web",verdict="unknown"} 1"#);
+    wait_for_metric(&cluster, HOLDER, r#"lvsmesh_vip_verdict{vip="web",verdict="unknown"} 1"#);
     DIRECTORS.iter().for_each(|name| cluster.set_tracked_app_health(name, true));
     cluster.wait_for_output(HOLDER, "events -o json", 0, "tracking-recovered");
     cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 0, "can be stopped");
@@ -178,15 +179,15 @@ fn a_failing_tracked_item_is_reported_everywhere_and_blocks_maintenance() {
 
 #[test]
 fn an_idle_standby_notices_its_frozen_disk() {
-    let (mut cluster, clients) = serving("strict", true);
-    stays_on(&clients, HOLDER);
+    let (mut cluster, clients) = start_serving_fleet("strict", true);
+    assert_vip_stays_on(&clients, HOLDER);
     cluster.slow_disk(STANDBY, Duration::from_secs(600));
     cluster.wait_for_output(HOLDER, "node can-stop lvs-1", 3, "no director would reach a majority");
 }
 
 #[test]
 fn a_drained_director_holds_only_while_no_other_can_serve() {
-    let (mut cluster, clients) = serving("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", false);
     let _capture = cluster.lab.capture();
     cluster.wait_for_output(HOLDER, "drain --director lvs-1 --wait", 0, "VIP group web, second");
     DIRECTORS.iter().rev().for_each(|name| cluster.stop(name));
@@ -196,8 +197,8 @@ fn a_drained_director_holds_only_while_no_other_can_serve() {
     clients.wait_until_served_by(STANDBY);
     cluster.wait_for_output(HOLDER, "status", 0, "director lvs-1 ranks below lvs-2: it is drained");
     cluster.wait_for_output(HOLDER, "failover --to lvs-1", 1, "it is drained");
-    for (works, holder) in [(false, HOLDER), (true, STANDBY)] {
-        cluster.set_tracked_app_health(STANDBY, works);
+    for (is_healthy, holder) in [(false, HOLDER), (true, STANDBY)] {
+        cluster.set_tracked_app_health(STANDBY, is_healthy);
         clients.wait_until_served_by(holder);
     }
     cluster.wait_for_output(HOLDER, "undrain --director lvs-1", 0, "is not drained");
@@ -206,11 +207,11 @@ fn a_drained_director_holds_only_while_no_other_can_serve() {
 
 #[test]
 fn the_standby_of_a_pair_does_not_wait_for_missed_adverts() {
-    let (mut cluster, clients) = serving("auto", false);
+    let (mut cluster, clients) = start_serving_fleet("auto", false);
     let slow = Document { advert_interval: "200s", ..cluster.document() }.to_yaml();
     let applied = cluster.ctl(HOLDER).apply(&slow, &[]).expect_success();
     assert!(!applied.contains("no_quorum"), "{applied}");
-    stays_on(&clients, HOLDER);
+    assert_vip_stays_on(&clients, HOLDER);
     cluster.power_off(HOLDER);
     clients.wait_until_served_by(STANDBY);
 }

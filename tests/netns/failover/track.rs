@@ -1,4 +1,4 @@
-//! A director whose tracked program fails leaves the VIPs to one where it passes.
+//! A director whose tracked command fails hands the VIPs to a director on which it passes.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
 use lvsmesh_tests::{Fleet, pace};
 
 #[test]
-fn the_vips_leave_a_director_whose_program_fails_unless_it_fails_everywhere() {
+fn failing_tracked_command_moves_the_vips_unless_it_fails_everywhere() {
     let mut fleet = Fleet::start();
     let directory = fleet.lab.directory("track");
-    let fails = |name: &str| std::fs::write(directory.join(name), "no uplink\n").unwrap();
-    let passes = |name: &str| std::fs::remove_file(directory.join(name)).unwrap();
+    let make_fail = |name: &str| std::fs::write(directory.join(name), "no uplink\n").unwrap();
+    let make_pass = |name: &str| std::fs::remove_file(directory.join(name)).unwrap();
     for name in [LVS_2.0, LVS_1.0] {
         let file = directory.join(name);
         fleet.agent(name).append_config(&format!(
@@ -23,14 +23,14 @@ fn the_vips_leave_a_director_whose_program_fails_unless_it_fails_everywhere() {
         ..Document::vip_only()
     });
     fleet.wait_until_held_by(LVS_1.0);
-    let why = "a tracked program fails: `uplink`: exit status: 1: no uplink";
+    let reason = "a tracked program fails: `uplink`: exit status: 1: no uplink";
 
-    fails(LVS_2.0);
-    fails(LVS_1.0);
+    make_fail(LVS_2.0);
+    make_fail(LVS_1.0);
     fleet.wait_for_status("both directors say why", Duration::from_secs(20), |status| {
         [LVS_1.0, LVS_2.0]
             .iter()
-            .all(|name| status.all_warnings().contains(&format!("{name}: {why}")))
+            .all(|name| status.all_warnings().contains(&format!("{name}: {reason}")))
     });
     pace::assert_no_fault_for("the VIP stays", Duration::from_secs(3), || {
         Some(fleet.nodes_with_vip())
@@ -38,24 +38,28 @@ fn the_vips_leave_a_director_whose_program_fails_unless_it_fails_everywhere() {
             .map(|on| format!("it is on {on:?}"))
     });
 
-    passes(LVS_2.0);
+    make_pass(LVS_2.0);
     fleet.wait_until_held_by(LVS_2.0);
     pace::eventually("an event says why it moved", Duration::from_secs(20), || {
-        fleet.ctl.run(&["events"]).out.contains(&format!("on lvs-1 {why}")).then_some(())
+        fleet.ctl.run(&["events"]).out.contains(&format!("on lvs-1 {reason}")).then_some(())
     });
     let refused = fleet.ctl.run(&["failover", "--to", LVS_1.0]);
-    assert!(refused.code != 0 && refused.err.contains(why), "{}", refused.err);
+    assert!(refused.code != 0 && refused.err.contains(reason), "{}", refused.err);
     fleet.wait_for_status("the failback waits for it", Duration::from_secs(20), |status| {
-        status.vips.iter().filter_map(|vip| vip.failback.as_ref()).any(|it| it.reason.contains(why))
+        status
+            .vips
+            .iter()
+            .filter_map(|vip| vip.failback.as_ref())
+            .any(|it| it.reason.contains(reason))
     });
 
-    passes(LVS_1.0);
+    make_pass(LVS_1.0);
     fleet.wait_until_held_by(LVS_1.0);
 
-    // Better a director whose program fails than none.
-    fails(LVS_2.0);
+    // A director whose tracked command fails still takes over if it is the only one left.
+    make_fail(LVS_2.0);
     fleet.wait_for_status("it is noticed", Duration::from_secs(20), |status| {
-        status.all_warnings().contains(why)
+        status.all_warnings().contains(reason)
     });
     fleet.kill(LVS_1.0);
     fleet.wait_until_held_by(LVS_2.0);

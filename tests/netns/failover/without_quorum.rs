@@ -1,4 +1,4 @@
-//! `no_quorum`: two directors alone, and two with a witness, under each policy. What is promised is what happens, and never two answers.
+//! Each `no_quorum` policy, for two directors with and without a witness. No ARP request may be answered twice.
 
 use std::net::Ipv4Addr;
 use std::thread::sleep;
@@ -11,45 +11,53 @@ use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::watcher::{Claim, ClaimKind, Mark, Watcher};
 use lvsmesh_tests::{eventually, scaled};
 
-/// Longer than it takes to take a VIP that nobody holds: VRRP's time with adverts once a second, twenty questions.
-const LONG_ENOUGH: Duration = Duration::from_secs(9);
+/// Longer than the takeover of an unheld VIP: VRRP's master-down interval at one advert per second, plus twenty probes.
+const MAX_TAKEOVER_TIME: Duration = Duration::from_secs(9);
 
-/// What a policy promises, by its word, in a fleet of two directors.
+/// A `no_quorum` policy and its expected behaviour in a fleet of two directors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Promise {
-    word: &'static str,
-    /// The holder goes on.
-    holds: bool,
-    /// Another takes it.
-    takes: bool,
+struct Policy {
+    keyword: &'static str,
+    /// Whether the holder keeps the VIP without a quorum.
+    holder_keeps_vip: bool,
+    /// Whether the standby takes over without a quorum.
+    standby_takes_over: bool,
 }
 
-const STRICT: Promise = Promise { word: "strict", holds: false, takes: false };
-const STICKY: Promise = Promise { word: "sticky", holds: true, takes: false };
-const FALLBACK: Promise = Promise { word: "vrrp-fallback", holds: true, takes: true };
-const AUTO: Promise = Promise { word: "auto", holds: true, takes: true };
+const STRICT: Policy =
+    Policy { keyword: "strict", holder_keeps_vip: false, standby_takes_over: false };
+const STICKY: Policy =
+    Policy { keyword: "sticky", holder_keeps_vip: true, standby_takes_over: false };
+const FALLBACK: Policy =
+    Policy { keyword: "vrrp-fallback", holder_keeps_vip: true, standby_takes_over: true };
+const AUTO: Policy = Policy { keyword: "auto", holder_keeps_vip: true, standby_takes_over: true };
 
 struct Site {
     watcher: Watcher,
     _echoes: Vec<Echo>,
     fleet: Fleet,
-    promise: Promise,
-    begun: Mark,
+    policy: Policy,
+    start_mark: Mark,
 }
 
 impl Site {
-    fn start(promise: Promise, two: bool, arbiter: Ipv4Addr) -> Self {
-        Self::with("responder", promise, two, arbiter)
+    fn start(policy: Policy, is_pair: bool, arbiter: Ipv4Addr) -> Self {
+        Self::start_with_attach("responder", policy, is_pair, arbiter)
     }
 
-    fn with(attach: &'static str, promise: Promise, two: bool, arbiter: Ipv4Addr) -> Self {
+    fn start_with_attach(
+        attach: &'static str,
+        policy: Policy,
+        is_pair: bool,
+        arbiter: Ipv4Addr,
+    ) -> Self {
         let fleet = Fleet::start_on(
             reference_lab(),
-            &Options { without_witness: two, dedicated_directors: true, ..Options::default() },
+            &Options { without_witness: is_pair, dedicated_directors: true, ..Options::default() },
         );
         let document = Document {
             attach,
-            extra_fleet_keys: format!(", no_quorum: {}", promise.word),
+            extra_fleet_keys: format!(", no_quorum: {}", policy.keyword),
             extra_vip_keys: format!("\n    arbiters: [{arbiter}]"),
             ..Document::vip_only()
         };
@@ -58,42 +66,43 @@ impl Site {
         let echoes =
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let watcher = Watcher::start(&fleet.lab, fleet.client(), VIP);
-        let begun = watcher.mark();
-        let site = Self { watcher, _echoes: echoes, fleet, promise, begun };
-        site.answered_by(LVS_1.0);
+        let start_mark = watcher.mark();
+        let site = Self { watcher, _echoes: echoes, fleet, policy, start_mark };
+        site.wait_until_answered_by(LVS_1.0);
         site
     }
 
-    /// Waits until a node answers what is asked from now on.
-    fn answered_by(&self, name: &str) {
+    /// Waits until the node `name` answers a new request.
+    fn wait_until_answered_by(&self, name: &str) {
         let mark = self.watcher.mark();
         eventually(&format!("{name} answers"), Duration::from_secs(40), || {
             (self.watcher.answered_by(mark)? == name).then_some(())
         });
     }
 
-    /// Nobody says that it has the VIP, and nobody comes to. A client that still knows where it was is served there on, which loses less.
-    fn dark(&self) {
+    /// Asserts that no node claims the VIP, now or later. A client that has cached the old MAC address is still served
+    /// there, which loses less traffic.
+    fn assert_vip_stays_down(&self) {
         eventually("the VIPs go down", Duration::from_secs(20), || {
             self.watcher.is_silent_for(Duration::from_secs(1)).then_some(())
         });
         let mark = self.watcher.mark();
-        sleep(scaled(LONG_ENOUGH));
-        assert_eq!(self.watcher.since(mark).claim_runs(), vec![], "{:?}", self.promise);
+        sleep(scaled(MAX_TAKEOVER_TIME));
+        assert_eq!(self.watcher.since(mark).claim_runs(), vec![], "{:?}", self.policy);
     }
 
-    /// A node goes on answering as if nothing had happened.
-    fn goes_on(&self, name: &str) {
+    /// Asserts that the node `name`, and no other, keeps answering.
+    fn assert_keeps_answering(&self, name: &str) {
         let mark = self.watcher.mark();
-        sleep(scaled(LONG_ENOUGH));
-        assert_eq!(answering(&self.watcher, mark), [name], "{:?}", self.promise);
-        self.answered_by(name);
+        sleep(scaled(MAX_TAKEOVER_TIME));
+        assert_eq!(arp_responders(&self.watcher, mark), [name], "{:?}", self.policy);
+        self.wait_until_answered_by(name);
     }
 
-    /// What the last node that runs says of the VIP.
-    fn held_by(&self, name: &str, authority: &str, quorum: bool) {
-        let what = format!("{name} holds by {authority}");
-        self.fleet.wait_for_status(&what, Duration::from_secs(40), |status| {
+    /// Waits until the status reports `name` as the holder, with the given authority and quorum state.
+    fn wait_for_holder(&self, name: &str, authority: &str, quorum: bool) {
+        let description = format!("{name} holds by {authority}");
+        self.fleet.wait_for_status(&description, Duration::from_secs(40), |status| {
             let vip = status.vips.first();
             let held = vip.is_some_and(|vip| vip.holder == name && vip.authority == authority);
             let warned = status.warnings.iter().any(|line| line.starts_with("DEGRADED"));
@@ -101,9 +110,9 @@ impl Site {
         });
     }
 
-    /// The order in which machines answered since the begin is this one.
-    fn told(&self, order: &[&str]) {
-        assert_eq!(answering(&self.watcher, self.begun), order, "{:?}", self.promise);
+    /// Asserts the order in which machines have answered ARP since `start_mark`.
+    fn assert_answer_order(&self, order: &[&str]) {
+        assert_eq!(arp_responders(&self.watcher, self.start_mark), order, "{:?}", self.policy);
     }
 
     fn start_agents(&mut self, names: &[&str]) {
@@ -113,15 +122,15 @@ impl Site {
     }
 
     /// A change needs a majority under each policy.
-    fn refuses_changes(&self) {
+    fn assert_changes_are_rejected(&self) {
         let document = Document { addresses: "192.168.3.99".into(), ..Document::vip_only() };
         let run = self.fleet.ctl.apply(&document.to_yaml(), &["-m", "without a majority"]);
         assert_eq!(run.code, 6, "{run:?}");
     }
 }
 
-/// Who answered ARP requests since then, each once for each unbroken run.
-fn answering(watcher: &Watcher, mark: Mark) -> Vec<String> {
+/// Returns the nodes that answered ARP requests since `mark`, in order and without consecutive duplicates.
+fn arp_responders(watcher: &Watcher, mark: Mark) -> Vec<String> {
     let claims: Vec<Claim> = watcher.since(mark).claims;
     let answers = claims.into_iter().filter(|claim| matches!(claim.way, ClaimKind::Answer(_)));
     let mut runs: Vec<String> = answers.map(|claim| claim.by).collect();
@@ -129,54 +138,54 @@ fn answering(watcher: &Watcher, mark: Mark) -> Vec<String> {
     runs
 }
 
-/// The holder loses everybody else, and they come back; then everybody but one who does not hold is lost.
-fn lost_and_found(attach: &'static str, promise: Promise, two: bool) {
-    let mut site = Site::with(attach, promise, two, CLIENT.1);
-    let others: &[&str] = if two { &[LVS_2.0] } else { &[LVS_2.0, RS_1.0] };
+/// Kills and restarts all nodes except the holder, then all nodes except the standby, and checks `policy` each time.
+fn lose_and_regain_quorum(attach: &'static str, policy: Policy, is_pair: bool) {
+    let mut site = Site::start_with_attach(attach, policy, is_pair, CLIENT.1);
+    let others: &[&str] = if is_pair { &[LVS_2.0] } else { &[LVS_2.0, RS_1.0] };
     for name in others {
         site.fleet.kill(name);
     }
-    if promise.holds {
-        site.held_by(LVS_1.0, "sticky", false);
-        site.goes_on(LVS_1.0);
-        site.refuses_changes();
+    if policy.holder_keeps_vip {
+        site.wait_for_holder(LVS_1.0, "sticky", false);
+        site.assert_keeps_answering(LVS_1.0);
+        site.assert_changes_are_rejected();
     } else {
-        site.dark();
+        site.assert_vip_stays_down();
     }
     site.start_agents(others);
-    if promise.holds {
-        site.held_by(LVS_1.0, "lease", true);
-        site.told(&[LVS_1.0]);
+    if policy.holder_keeps_vip {
+        site.wait_for_holder(LVS_1.0, "lease", true);
+        site.assert_answer_order(&[LVS_1.0]);
     } else {
-        // Either may lead first; the move is an operator's.
+        // Either director may be elected first, so move the VIP manually.
         site.fleet.wait_for_status("somebody holds", Duration::from_secs(40), |status| {
             status.quorum && status.vips.first().is_some_and(|vip| !vip.holder.is_empty())
         });
         let _moved = site.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
-        site.held_by(LVS_1.0, "lease", true);
+        site.wait_for_holder(LVS_1.0, "lease", true);
     }
     site.fleet.wait_for_status("all vote", Duration::from_secs(40), |status| {
         status.nodes.iter().all(|node| node.reachable && node.raft != "learner")
     });
 
-    site.begun = site.watcher.mark();
-    site.answered_by(LVS_1.0);
-    let lost: &[&str] = if two { &[LVS_1.0] } else { &[RS_1.0, LVS_1.0] };
-    // The last word that it had from the fleet is the holder's.
+    site.start_mark = site.watcher.mark();
+    site.wait_until_answered_by(LVS_1.0);
+    let lost: &[&str] = if is_pair { &[LVS_1.0] } else { &[RS_1.0, LVS_1.0] };
+    // Kill the holder last, so that the standby's last message from the fleet is the holder's.
     for name in lost {
         site.fleet.kill(name);
     }
-    if promise.takes {
-        site.answered_by(LVS_2.0);
-        site.held_by(LVS_2.0, "vrrp-fallback", false);
-        site.refuses_changes();
+    if policy.standby_takes_over {
+        site.wait_until_answered_by(LVS_2.0);
+        site.wait_for_holder(LVS_2.0, "vrrp-fallback", false);
+        site.assert_changes_are_rejected();
         site.start_agents(lost);
-        // Who held goes on.
-        site.held_by(LVS_2.0, "lease", true);
-        site.goes_on(LVS_2.0);
-        site.told(&[LVS_1.0, LVS_2.0]);
+        // The fallback holder keeps the VIP when the quorum returns.
+        site.wait_for_holder(LVS_2.0, "lease", true);
+        site.assert_keeps_answering(LVS_2.0);
+        site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     } else {
-        site.dark();
+        site.assert_vip_stays_down();
         site.start_agents(lost);
         site.fleet.wait_for_status("somebody holds", Duration::from_secs(40), |status| {
             status.quorum && status.vips.first().is_some_and(|vip| !vip.holder.is_empty())
@@ -185,95 +194,95 @@ fn lost_and_found(attach: &'static str, promise: Promise, two: bool) {
 }
 
 #[test]
-fn two_directors_alone_strict() {
-    lost_and_found("responder", STRICT, true);
+fn strict_pair_drops_the_vip_without_quorum() {
+    lose_and_regain_quorum("responder", STRICT, true);
 }
 
 #[test]
-fn two_directors_alone_sticky() {
-    lost_and_found("responder", STICKY, true);
+fn sticky_pair_keeps_the_vip_but_does_not_fail_over() {
+    lose_and_regain_quorum("responder", STICKY, true);
 }
 
 #[test]
-fn two_directors_alone_vrrp_fallback() {
-    lost_and_found("responder", FALLBACK, true);
+fn vrrp_fallback_pair_keeps_the_vip_and_fails_over() {
+    lose_and_regain_quorum("responder", FALLBACK, true);
 }
 
 #[test]
-fn two_directors_alone_auto() {
-    lost_and_found("responder", AUTO, true);
+fn auto_pair_keeps_the_vip_and_fails_over() {
+    lose_and_regain_quorum("responder", AUTO, true);
 }
 
 #[test]
-fn two_directors_and_a_witness_strict() {
-    lost_and_found("responder", STRICT, false);
+fn strict_with_witness_drops_the_vip_without_quorum() {
+    lose_and_regain_quorum("responder", STRICT, false);
 }
 
 #[test]
-fn two_directors_and_a_witness_sticky() {
-    lost_and_found("responder", STICKY, false);
+fn sticky_with_witness_keeps_the_vip_but_does_not_fail_over() {
+    lose_and_regain_quorum("responder", STICKY, false);
 }
 
 #[test]
-fn two_directors_and_a_witness_vrrp_fallback() {
-    lost_and_found("responder", FALLBACK, false);
+fn vrrp_fallback_with_witness_keeps_the_vip_and_fails_over() {
+    lose_and_regain_quorum("responder", FALLBACK, false);
 }
 
 #[test]
-fn two_directors_and_a_witness_auto() {
-    lost_and_found("responder", AUTO, false);
+fn auto_with_witness_keeps_the_vip_and_fails_over() {
+    lose_and_regain_quorum("responder", AUTO, false);
 }
 
-/// The kernel answers, and has a deadline that the lease does not give it.
+/// With `attach: address` the kernel answers ARP, and the address needs a lifetime although there is no lease.
 #[test]
-fn two_directors_alone_with_an_address_vrrp_fallback() {
-    lost_and_found("address", FALLBACK, true);
-}
-
-#[test]
-fn two_directors_and_a_witness_with_an_address_sticky() {
-    lost_and_found("address", STICKY, false);
+fn vrrp_fallback_pair_fails_over_with_attach_address() {
+    lose_and_regain_quorum("address", FALLBACK, true);
 }
 
 #[test]
-fn two_directors_and_a_witness_with_an_address_strict() {
-    lost_and_found("address", STRICT, false);
+fn sticky_with_witness_keeps_the_vip_with_attach_address() {
+    lose_and_regain_quorum("address", STICKY, false);
 }
 
-/// What VRRP alone gets wrong: agents that do not hear each other, on a segment on which everybody hears everybody.
 #[test]
-fn a_split_of_the_control_plane_doubles_nobody() {
+fn strict_with_witness_drops_the_vip_with_attach_address() {
+    lose_and_regain_quorum("address", STRICT, false);
+}
+
+/// Plain VRRP fails this case: the agents cannot reach each other, although the segment itself is intact.
+#[test]
+fn control_plane_partition_does_not_create_two_holders() {
     let site = Site::start(FALLBACK, false, CLIENT.1);
     site.fleet.lab.cut_control_plane(LVS_1.0, CLIENT.1);
-    // It goes on without a quorum until the new holder has told it, and not a moment longer.
-    site.answered_by(LVS_2.0);
-    site.goes_on(LVS_2.0);
-    site.told(&[LVS_1.0, LVS_2.0]);
+    // The old holder keeps the VIP without a quorum, but only until the new holder announces itself.
+    site.wait_until_answered_by(LVS_2.0);
+    site.assert_keeps_answering(LVS_2.0);
+    site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     let logged = site.fleet.agent(LVS_1.0).read_log();
     assert!(
         logged.contains("holding the VIPs without a quorum"),
         "it was sticky in between: {logged}"
     );
 
-    // And it takes nothing, however long it hears of no majority: it hears the holder's adverts.
+    // The old holder receives the new holder's adverts, so it never takes over, however long it lacks a quorum.
     sleep(scaled(MIN_QUORUM_TIMEOUT));
-    site.goes_on(LVS_2.0);
+    site.assert_keeps_answering(LVS_2.0);
     site.fleet.lab.clear_switch_filter();
     site.fleet.wait_for_status("all three answer", Duration::from_secs(40), |status| {
         status.quorum && status.nodes.iter().all(|node| node.reachable)
     });
-    site.goes_on(LVS_2.0);
-    site.told(&[LVS_1.0, LVS_2.0]);
+    site.assert_keeps_answering(LVS_2.0);
+    site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
 }
 
-/// Both directors go on, as their policy has it; the one that is cut off hears no arbiter and releases.
+/// The policy lets both directors hold the VIP, but the isolated director reaches no arbiter and releases it.
 #[test]
-fn a_holder_that_is_cut_off_from_everybody_is_replaced_and_releases() {
+fn isolated_holder_is_replaced_and_releases_the_vip() {
     let site = Site::start(FALLBACK, true, CLIENT.1);
     site.fleet.lab.cut_off(LVS_1.0);
-    site.answered_by(LVS_2.0);
-    site.held_by(LVS_2.0, "vrrp-fallback", false);
-    site.told(&[LVS_1.0, LVS_2.0]);
+    site.wait_until_answered_by(LVS_2.0);
+    site.wait_for_holder(LVS_2.0, "vrrp-fallback", false);
+    site.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     eventually("lvs-1 has released", Duration::from_secs(5), || {
         site.fleet
             .agent(LVS_1.0)
@@ -282,7 +291,7 @@ fn a_holder_that_is_cut_off_from_everybody_is_replaced_and_releases() {
             .then_some(())
     });
     site.fleet.lab.reconnect(LVS_1.0);
-    // lvs-1 may campaign before it has heard an advert of lvs-2, and then gets the VIP back.
+    // lvs-1 may campaign before it receives an advert from lvs-2, and then gets the VIP back.
     let status =
         site.fleet.wait_for_status("somebody holds by lease", Duration::from_secs(40), |status| {
             status.quorum
@@ -292,28 +301,28 @@ fn a_holder_that_is_cut_off_from_everybody_is_replaced_and_releases() {
                     .is_some_and(|vip| vip.authority == "lease" && !vip.holder.is_empty())
         });
     let holder = status.vips[0].holder.as_str();
-    site.held_by(holder, "lease", true);
-    site.answered_by(holder);
-    site.goes_on(holder);
+    site.wait_for_holder(holder, "lease", true);
+    site.wait_until_answered_by(holder);
+    site.assert_keeps_answering(holder);
     let mut order = vec![LVS_1.0, LVS_2.0, holder];
     order.dedup();
-    site.told(&order);
+    site.assert_answer_order(&order);
 }
 
 #[test]
-fn who_hears_of_no_arbiter_takes_nothing_and_holds_nothing() {
-    // Nobody has that address.
+fn director_without_reachable_arbiter_neither_keeps_nor_takes_the_vip() {
+    // No host has the arbiter's address.
     let mut site = Site::start(FALLBACK, true, Ipv4Addr::new(192, 168, 3, 250));
     site.fleet.kill(LVS_2.0);
-    site.dark();
+    site.assert_vip_stays_down();
     site.start_agents(&[LVS_2.0]);
     site.fleet.wait_for_status("somebody holds", Duration::from_secs(40), |status| {
         status.quorum && status.vips.first().is_some_and(|vip| vip.authority == "lease")
     });
     site.fleet.kill(LVS_1.0);
-    let waits = "no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is reachable";
+    let warning = "no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is reachable";
     site.fleet.wait_for_status("it says what it waits for", Duration::from_secs(40), |status| {
-        status.warnings.iter().any(|line| line.contains(waits))
+        status.warnings.iter().any(|line| line.contains(warning))
     });
-    site.dark();
+    site.assert_vip_stays_down();
 }

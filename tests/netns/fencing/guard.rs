@@ -1,4 +1,5 @@
-//! The guard: cleans up after a dead agent, ends a hung one, and frees the voters for the successor.
+//! The guard cleans up after a dead agent, kills a hung agent, and relinquishes the lease so that the voters can elect
+//! a successor.
 
 use std::time::{Duration, Instant};
 
@@ -9,135 +10,139 @@ use lvsmesh_tests::{Fleet, eventually, pace};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::failover::holder::Watched;
+use crate::failover::holder::ProbedFleet;
 
-/// The guard of a node's agent.
-pub(super) fn guard_of(fleet: &Fleet, name: &str) -> Option<Pid> {
+/// Returns the PID of the guard on the node `name`.
+pub(super) fn guard_pid(fleet: &Fleet, name: &str) -> Option<Pid> {
     let is_guard = |pid: &Pid| {
-        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let mut words = line.split(|byte| *byte == 0);
+        let cmdline = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let mut words = cmdline.split(|byte| *byte == 0);
         words.next().is_some_and(|program| program.ends_with(b"lvs-agent"))
             && words.next() == Some(b"guard")
     };
     fleet.lab.node(name).namespace.processes().into_iter().find(is_guard)
 }
 
-/// Kills an agent's guard, and then the agent: nobody cleans up.
+/// Kills an agent's guard and then the agent, so that nothing cleans up.
 pub(super) fn kill_with_guard(fleet: &mut Fleet, name: &str) {
-    let guard = guard_of(fleet, name).expect("a director has a guard");
-    // It would replace a dead guard.
+    let guard = guard_pid(fleet, name).expect("a director has a guard");
+    // Stop the agent first, because it would restart a dead guard.
     fleet.agent(name).process().signal(Signal::SIGSTOP);
     kill(guard, Signal::SIGKILL).expect("it runs");
     fleet.kill(name);
 }
 
-fn resigned(watched: &Watched, since: Instant) -> bool {
-    let resigned = Frame::Advert { version: 2, vrid: 51, priority: 0 };
-    let frames = watched.capture.frames();
-    frames
-        .iter()
-        .any(|seen| seen.captured_at >= since && seen.sender == LVS_1.0 && seen.frame == resigned)
+fn sent_priority_0_advert(probed: &ProbedFleet, since: Instant) -> bool {
+    let priority_zero = Frame::Advert { version: 2, vrid: 51, priority: 0 };
+    let frames = probed.capture.frames();
+    frames.iter().any(|seen| {
+        seen.captured_at >= since && seen.sender == LVS_1.0 && seen.frame == priority_zero
+    })
 }
 
-/// What a voter logs when it is freed.
-const FREED: &str = "the holder released its lease; an election can start";
-const BY_A_GUARD: &str = "by_its_guard=true";
+/// Message that a voter logs when it is released from its promise.
+const RELINQUISHED_MESSAGE: &str = "the holder released its lease; an election can start";
+const BY_GUARD_FIELD: &str = "by_its_guard=true";
 
-fn freed_by_a_guard(watched: &Watched, name: &str) -> bool {
-    let logged = watched.fleet.agent(name).read_log();
-    logged.lines().any(|line| line.contains(FREED) && line.contains(BY_A_GUARD))
+fn was_released_by_guard(probed: &ProbedFleet, name: &str) -> bool {
+    let logged = probed.fleet.agent(name).read_log();
+    logged.lines().any(|line| line.contains(RELINQUISHED_MESSAGE) && line.contains(BY_GUARD_FIELD))
 }
 
-/// A kill takes a moment, and the next HOLD is due within 25 ms: the voters are freed long before what they promised has run out.
+/// A kill takes little time and the next HOLD is due within 25 ms, so the voters are released long before their
+/// promises expire.
 #[test]
-fn the_guard_of_a_killed_holder_frees_the_voters_and_says_goodbye() {
-    let mut watched = Watched::start();
-    let at = watched.fleet.kill(LVS_1.0);
-    watched.moved(at, Duration::from_secs(2));
+fn guard_of_killed_holder_relinquishes_lease_and_sends_priority_0_advert() {
+    let mut probed = ProbedFleet::start();
+    let since = probed.fleet.kill(LVS_1.0);
+    probed.assert_failed_over(since, Duration::from_secs(2));
     eventually("backups that are no members are told", Duration::from_secs(10), || {
-        resigned(&watched, at).then_some(())
+        sent_priority_0_advert(&probed, since).then_some(())
     });
     for name in [LVS_2.0, RS_1.0] {
         eventually(&format!("{name} was freed by the guard"), Duration::from_secs(10), || {
-            freed_by_a_guard(&watched, name).then_some(())
+            was_released_by_guard(&probed, name).then_some(())
         });
     }
-    let logged = watched.fleet.agent(LVS_2.0).read_log();
-    let (freed, won) = (logged.find(BY_A_GUARD), logged.find("lease acquired"));
-    assert!(freed.is_some() && freed < won, "freed first, then elected:\n{logged}");
+    let logged = probed.fleet.agent(LVS_2.0).read_log();
+    let (released, elected) = (logged.find(BY_GUARD_FIELD), logged.find("lease acquired"));
+    assert!(released.is_some() && released < elected, "freed first, then elected:\n{logged}");
     eventually("the guard is done", Duration::from_secs(10), || {
-        guard_of(&watched.fleet, LVS_1.0).is_none().then_some(())
+        guard_pid(&probed.fleet, LVS_1.0).is_none().then_some(())
     });
 
-    // What the guard said holds nobody back: the node's next agent holds when it is asked to.
-    watched.fleet.agent_mut(LVS_1.0).start();
-    watched.fleet.wait_until_converged();
-    let at = Instant::now();
-    let _moved = watched.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
-    watched.answered_by(LVS_1.0, at);
+    // The guard's relinquish message does not block the node's next agent from becoming the holder.
+    probed.fleet.agent_mut(LVS_1.0).start();
+    probed.fleet.wait_until_converged();
+    let since = Instant::now();
+    let _moved = probed.fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
+    probed.wait_until_answered_by(LVS_1.0, since);
 }
 
 #[test]
-fn a_holder_that_stands_still_is_killed_by_its_guard_and_replaced() {
-    let mut watched = Watched::start();
-    let at = Instant::now();
-    watched.fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);
-    let guarded = || guard_of(&watched.fleet, LVS_1.0).is_none().then_some(());
-    eventually("the guard has done its work", Duration::from_secs(20), guarded);
-    let logged = watched.fleet.agent(LVS_1.0).read_log();
-    let (killed, said) =
+fn hung_holder_is_killed_by_its_guard_and_replaced() {
+    let mut probed = ProbedFleet::start();
+    let stopped_at = Instant::now();
+    probed.fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);
+    let guard_exited = || guard_pid(&probed.fleet, LVS_1.0).is_none().then_some(());
+    eventually("the guard has done its work", Duration::from_secs(20), guard_exited);
+    let logged = probed.fleet.agent(LVS_1.0).read_log();
+    let (killed, relinquished) =
         (logged.find("killing the agent"), logged.find("released the lease of the crashed"));
-    assert!(killed.is_some() && killed < said, "killed first, then relinquished:\n{logged}");
-    // A stopped process ends of no other signal.
-    let status = watched.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGCONT);
+    assert!(
+        killed.is_some() && killed < relinquished,
+        "killed first, then relinquished:\n{logged}"
+    );
+    // Only SIGKILL can terminate a stopped process.
+    let status = probed.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGCONT);
     assert_eq!(
         std::os::unix::process::ExitStatusExt::signal(&status),
         Some(Signal::SIGKILL as i32)
     );
-    watched.answered_by(LVS_2.0, at);
-    watched.fleet.wait_until_held_by(LVS_2.0);
-    assert!(resigned(&watched, at));
+    probed.wait_until_answered_by(LVS_2.0, stopped_at);
+    probed.fleet.wait_until_held_by(LVS_2.0);
+    assert!(sent_priority_0_advert(&probed, stopped_at));
 }
 
 #[test]
-fn a_guard_that_dies_is_replaced_by_one_that_knows_as_much() {
-    let mut watched = Watched::start();
-    let epoch = |watched: &Watched| watched.fleet.ctl.status().map(|status| status.vips[0].epoch);
-    let before = epoch(&watched);
-    let first = guard_of(&watched.fleet, LVS_1.0).expect("a director has a guard");
+fn killed_guard_is_restarted_and_can_still_relinquish_the_lease() {
+    let mut probed = ProbedFleet::start();
+    let epoch = |probed: &ProbedFleet| probed.fleet.ctl.status().map(|status| status.vips[0].epoch);
+    let before = epoch(&probed);
+    let first = guard_pid(&probed.fleet, LVS_1.0).expect("a director has a guard");
     kill(first, Signal::SIGKILL).unwrap();
     eventually("there is another", Duration::from_secs(10), || {
-        guard_of(&watched.fleet, LVS_1.0).filter(|pid| *pid != first)
+        guard_pid(&probed.fleet, LVS_1.0).filter(|pid| *pid != first)
     });
     pace::assert_no_fault_for("the holder stays", Duration::from_secs(2), || {
-        let attached = watched.fleet.nodes_with_vip();
+        let attached = probed.fleet.nodes_with_vip();
         (attached != [LVS_1.0]).then(|| format!("{attached:?} have the VIP"))
     });
-    assert_eq!(epoch(&watched), before, "one tenure");
-    let at = watched.fleet.kill(LVS_1.0);
-    watched.moved(at, Duration::from_secs(2));
+    assert_eq!(epoch(&probed), before, "one tenure");
+    let killed_at = probed.fleet.kill(LVS_1.0);
+    probed.assert_failed_over(killed_at, Duration::from_secs(2));
     eventually("the voters were freed by it", Duration::from_secs(10), || {
-        freed_by_a_guard(&watched, LVS_2.0).then_some(())
+        was_released_by_guard(&probed, LVS_2.0).then_some(())
     });
 }
 
-/// Nobody is told anything by the guard of an agent that ended by itself: it has told them.
+/// An agent that stops cleanly relinquishes the lease itself.
 #[test]
-fn the_guard_of_an_agent_that_stops_cleanly_says_nothing() {
-    let mut watched = Watched::start();
-    let at = Instant::now();
-    assert!(watched.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM).success());
-    watched.moved(at, Duration::from_secs(2));
-    assert!(!watched.fleet.agent(LVS_1.0).read_log().contains("released the lease of the crashed"));
-    assert!(!freed_by_a_guard(&watched, LVS_2.0));
-    assert!(guard_of(&watched.fleet, LVS_1.0).is_none());
+fn guard_sends_nothing_after_a_clean_stop() {
+    let mut probed = ProbedFleet::start();
+    let stopped_at = Instant::now();
+    assert!(probed.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM).success());
+    probed.assert_failed_over(stopped_at, Duration::from_secs(2));
+    assert!(!probed.fleet.agent(LVS_1.0).read_log().contains("released the lease of the crashed"));
+    assert!(!was_released_by_guard(&probed, LVS_2.0));
+    assert!(guard_pid(&probed.fleet, LVS_1.0).is_none());
 }
 
-/// A packet socket takes the kernel a grace period of RCU to close, and every group has some: a process with many of them ends long after it has
-/// done its last. The guard does not wait for that, or what voters promised would run out first.
+/// Closing a packet socket takes an RCU grace period, and every group has some, so an agent with many groups exits long
+/// after it stops running. The guard must not wait for the exit, because the promises would expire first.
 #[test]
-fn the_guard_of_a_killed_holder_with_many_groups_frees_the_voters_as_soon() {
-    // Leases that other work on this machine does not cut short; closing all those sockets takes longer than even these promises.
+fn guard_relinquishes_promptly_when_the_killed_holder_has_many_groups() {
+    // Long leases tolerate other load on this machine. Closing all sockets still takes longer than these promises.
     let options = Options { profile: "relaxed".to_owned(), ..Options::default() };
     let mut fleet = Fleet::start_on(fleet::reference_lab(), &options);
     let group = |number: u8| {
@@ -159,6 +164,6 @@ fn the_guard_of_a_killed_holder_with_many_groups_frees_the_voters_as_soon() {
         let logged = fleet.agent(LVS_2.0).read_log().split_off(before);
         logged.contains("lease acquired").then_some(logged)
     });
-    let (freed, won) = (logged.find(BY_A_GUARD), logged.find("lease acquired"));
-    assert!(freed.is_some() && freed < won, "freed first, then elected:\n{logged}");
+    let (released, elected) = (logged.find(BY_GUARD_FIELD), logged.find("lease acquired"));
+    assert!(released.is_some() && released < elected, "freed first, then elected:\n{logged}");
 }

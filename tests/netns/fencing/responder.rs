@@ -1,4 +1,5 @@
-//! `attach: responder`: the VIP is on every director's `lo`, whose kernel is quiet about it; the holder's agent answers, under the lease.
+//! `attach: responder`: the VIP is on every director's `lo`, and no kernel answers ARP for it. The holder's agent
+//! answers while it has the lease.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -11,10 +12,10 @@ use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Lab, eventually, link, pace, scaled};
 use nix::sys::signal::{Signal, kill};
 
-use super::guard::guard_of;
+use super::guard::guard_pid;
 
-/// A fleet whose first director answers for the VIP, and those who watch it.
-struct Watched {
+/// A fleet whose first director answers for the VIP, with probers and a packet capture.
+struct ProbedFleet {
     prober: Prober,
     capture: Capture,
     _arp: ArpProber,
@@ -23,30 +24,30 @@ struct Watched {
     vip: IpAddr,
 }
 
-fn document() -> Document {
+fn responder_document() -> Document {
     Document { attach: "responder", ..Document::vip_only() }
 }
 
-impl Watched {
+impl ProbedFleet {
     fn start() -> Self {
         let fleet = Fleet::start();
-        fleet.apply(&document());
-        Self::watch(fleet, VIP.into())
+        fleet.apply(&responder_document());
+        Self::start_probing(fleet, VIP.into())
     }
 
-    fn watch(fleet: Fleet, vip: IpAddr) -> Self {
+    fn start_probing(fleet: Fleet, vip: IpAddr) -> Self {
         let echoes =
             fleet.node_names().iter().map(|name| Echo::dual_stack(fleet.lab.node(name))).collect();
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), vip);
         let arp = ArpProber::start(fleet.client(), vip, Duration::from_millis(5));
-        let watched = Self { prober, capture, _arp: arp, _echoes: echoes, fleet, vip };
-        watched.answered_by(LVS_1.0, Instant::now());
-        watched
+        let probed = Self { prober, capture, _arp: arp, _echoes: echoes, fleet, vip };
+        probed.wait_until_answered_by(LVS_1.0, Instant::now());
+        probed
     }
 
-    /// Waits until a node answers both datagrams and the question who has the VIP, after `since`; its status says so too.
-    fn answered_by(&self, name: &str, since: Instant) {
+    /// Waits until the node `name` answers both datagrams and ARP or NDP, after `since`.
+    fn wait_until_answered_by(&self, name: &str, since: Instant) {
         eventually(&format!("{name} answers for the VIP"), Duration::from_secs(20), || {
             let last = self.prober.replies().pop()?;
             let (node, count) = self.capture.responder_runs(self.vip).pop()?;
@@ -54,8 +55,8 @@ impl Watched {
         });
     }
 
-    /// No interface has the VIP; whose agent answers is the one whom the status names, and nobody else's does.
-    fn named(&self, name: &str) {
+    /// Waits until the status reports `name` as the only holder, and asserts that no interface has the VIP.
+    fn assert_sole_holder(&self, name: &str) {
         self.fleet.wait_for_status(
             &format!("{name} alone is named"),
             Duration::from_secs(20),
@@ -64,23 +65,23 @@ impl Watched {
         assert_eq!(self.fleet.nodes_with_address(self.vip), Vec::<String>::new());
     }
 
-    /// Everyone who has answered, in order.
-    fn only(&self, order: &[&str]) {
+    /// Asserts which nodes have answered for the VIP, in order.
+    fn assert_answer_order(&self, order: &[&str]) {
         let answering: Vec<_> =
             self.capture.responder_runs(self.vip).into_iter().map(|(node, _)| node).collect();
         assert_eq!(answering, order, "who answers, in order");
     }
 
-    fn moved(&self, since: Instant) {
-        self.answered_by(LVS_2.0, since);
-        self.named(LVS_2.0);
+    fn assert_failed_over(&self, since: Instant) {
+        self.wait_until_answered_by(LVS_2.0, since);
+        self.assert_sole_holder(LVS_2.0);
         let silence = self.prober.longest_outage(since).expect("there were answers all along");
         pace::log_line(&format!("responder: dark for {:?}", silence.duration));
         assert!(silence.duration <= scaled(Duration::from_secs(2)), "dark for {silence:?}");
-        self.only(&[LVS_1.0, LVS_2.0]);
+        self.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     }
 
-    fn on_lo(&self, name: &str) -> bool {
+    fn has_vip_on_lo(&self, name: &str) -> bool {
         link::has_address(self.namespace(name), "lo", self.vip)
     }
 
@@ -91,164 +92,166 @@ impl Watched {
 
 #[test]
 fn the_holder_alone_answers_for_a_vip_that_every_director_has_on_lo() {
-    let watched = Watched::start();
-    watched.fleet.wait_until_converged();
-    watched.named(LVS_1.0);
+    let probed = ProbedFleet::start();
+    probed.fleet.wait_until_converged();
+    probed.assert_sole_holder(LVS_1.0);
     for name in [LVS_1.0, LVS_2.0] {
-        assert!(watched.on_lo(name), "{name}");
+        assert!(probed.has_vip_on_lo(name), "{name}");
     }
-    assert!(!watched.on_lo(RS_1.0), "there is no service for which it would need the VIP");
-    watched.only(&[LVS_1.0]);
+    assert!(!probed.has_vip_on_lo(RS_1.0), "there is no service for which it would need the VIP");
+    probed.assert_answer_order(&[LVS_1.0]);
 
-    // Taken off a director's lo: it is put back.
-    link::delete_address(watched.namespace(LVS_2.0), "lo", VIP);
+    // A VIP that is deleted from a director's `lo` is restored.
+    link::delete_address(probed.namespace(LVS_2.0), "lo", VIP);
     eventually("the VIP is back on lo", Duration::from_secs(10), || {
-        watched.on_lo(LVS_2.0).then_some(())
+        probed.has_vip_on_lo(LVS_2.0).then_some(())
     });
-    watched.fleet.wait_for_status("the repair is told", Duration::from_secs(10), |status| {
+    probed.fleet.wait_for_status("the repair is told", Duration::from_secs(10), |status| {
         status.node(LVS_2.0).is_some_and(|node| node.drift_repaired == 1)
     });
 }
 
 #[test]
-fn a_killed_agent_is_silent_and_replaced() {
-    let mut watched = Watched::start();
-    let at = watched.fleet.kill(LVS_1.0);
-    watched.moved(at);
-    assert!(watched.on_lo(LVS_1.0), "the address stays; its kernel is quiet");
-    // Back again, it answers nothing that it should not.
-    watched.fleet.agent_mut(LVS_1.0).start();
-    watched.fleet.wait_until_converged();
-    watched.only(&[LVS_1.0, LVS_2.0]);
+fn killed_agent_stops_answering_and_is_replaced() {
+    let mut probed = ProbedFleet::start();
+    let killed_at = probed.fleet.kill(LVS_1.0);
+    probed.assert_failed_over(killed_at);
+    assert!(probed.has_vip_on_lo(LVS_1.0), "the address stays; its kernel is quiet");
+    // The restarted agent does not answer for the VIP.
+    probed.fleet.agent_mut(LVS_1.0).start();
+    probed.fleet.wait_until_converged();
+    probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);
 }
 
 #[test]
-fn a_stopped_agent_is_silent_and_ended_by_its_guard() {
-    let watched = Watched::start();
-    let at = Instant::now();
-    watched.fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);
-    watched.moved(at);
+fn paused_agent_stops_answering_and_is_killed_by_its_guard() {
+    let probed = ProbedFleet::start();
+    let stopped_at = Instant::now();
+    probed.fleet.agent(LVS_1.0).process().signal(Signal::SIGSTOP);
+    probed.assert_failed_over(stopped_at);
     eventually("the guard has done its work", Duration::from_secs(20), || {
-        guard_of(&watched.fleet, LVS_1.0).is_none().then_some(())
+        guard_pid(&probed.fleet, LVS_1.0).is_none().then_some(())
     });
-    let logged = watched.fleet.agent(LVS_1.0).read_log();
+    let logged = probed.fleet.agent(LVS_1.0).read_log();
     assert!(logged.contains("killing the agent"), "{logged}");
-    watched.only(&[LVS_1.0, LVS_2.0]);
+    probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);
 }
 
-/// The fence that needs nobody to be awake: without a guard, a stopped agent is silent all the same, and when it is woken.
+/// This fence needs no running process: a paused agent does not answer even without a guard, nor after it resumes.
 #[test]
-fn a_stopped_agent_without_a_guard_is_silent_and_stays_so_when_it_is_woken() {
-    let watched = Watched::start();
-    let guard = guard_of(&watched.fleet, LVS_1.0).expect("a director has a guard");
-    // Stopped it can neither act nor be replaced.
+fn paused_agent_without_a_guard_does_not_answer_after_it_resumes() {
+    let probed = ProbedFleet::start();
+    let guard = guard_pid(&probed.fleet, LVS_1.0).expect("a director has a guard");
+    // A stopped guard can neither act nor be restarted.
     kill(guard, Signal::SIGSTOP).unwrap();
-    let at = Instant::now();
-    let agent = watched.fleet.agent(LVS_1.0).process();
+    let stopped_at = Instant::now();
+    let agent = probed.fleet.agent(LVS_1.0).process();
     agent.signal(Signal::SIGSTOP);
-    watched.answered_by(LVS_2.0, at);
-    watched.only(&[LVS_1.0, LVS_2.0]);
+    probed.wait_until_answered_by(LVS_2.0, stopped_at);
+    probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     agent.signal(Signal::SIGCONT);
-    let woken = Instant::now();
+    let resumed_at = Instant::now();
     eventually("many have asked since", Duration::from_secs(20), || {
-        let since = watched.prober.replies().iter().filter(|answer| answer.at > woken).count();
-        (since > 1000).then_some(())
+        let answer_count =
+            probed.prober.replies().iter().filter(|answer| answer.at > resumed_at).count();
+        (answer_count > 1000).then_some(())
     });
-    watched.moved(at);
+    probed.assert_failed_over(stopped_at);
 }
 
-/// As a host does that takes the processors of a virtual machine away, or of all of them: no promise has been renewed when they go on, and nobody has failed.
+/// Simulates a hypervisor that pauses its virtual machines. On resume no promise has been renewed, but no node has
+/// failed.
 #[test]
-fn a_fleet_that_stands_still_as_a_whole_has_the_same_holder_afterwards() {
+fn pausing_the_whole_fleet_does_not_change_the_holder() {
     let options = Options { profile: "default".to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(reference_lab(), &options);
-    fleet.apply(&document());
-    let watched = Watched::watch(fleet, VIP.into());
-    let epoch = || watched.fleet.ctl.status().map(|status| status.vips[0].epoch);
+    fleet.apply(&responder_document());
+    let probed = ProbedFleet::start_probing(fleet, VIP.into());
+    let epoch = || probed.fleet.ctl.status().map(|status| status.vips[0].epoch);
     let before = epoch();
-    let all = |signal| {
-        // The holder is woken last: the others have to wait for it.
+    let signal_all = |signal| {
+        // Resume the holder last, so that the other nodes must wait for it.
         for name in [LVS_2.0, RS_1.0, LVS_1.0] {
-            watched.fleet.agent(name).process().signal(signal);
+            probed.fleet.agent(name).process().signal(signal);
         }
     };
     for _ in 0..5 {
-        all(Signal::SIGSTOP);
-        // Twice as long as promises last, and half as long as guards wait.
+        signal_all(Signal::SIGSTOP);
+        // Twice the promise duration, and half the guard's timeout.
         std::thread::sleep(Duration::from_millis(400));
-        all(Signal::SIGCONT);
-        watched.answered_by(LVS_1.0, Instant::now());
+        signal_all(Signal::SIGCONT);
+        probed.wait_until_answered_by(LVS_1.0, Instant::now());
     }
     assert_eq!(epoch(), before, "one tenure");
-    watched.only(&[LVS_1.0]);
-    let logged = watched.fleet.agent(LVS_1.0).read_log();
+    probed.assert_answer_order(&[LVS_1.0]);
+    let logged = probed.fleet.agent(LVS_1.0).read_log();
     assert!(logged.matches("the lease expired and was renewed").count() >= 5, "{logged}");
 }
 
 #[test]
-fn a_director_that_is_cut_off_is_silent_when_it_is_back() {
-    let watched = Watched::start();
-    let at = Instant::now();
-    watched.fleet.lab.cut_off(LVS_1.0);
-    watched.moved(at);
-    watched.fleet.lab.reconnect(LVS_1.0);
-    watched.fleet.wait_until_converged();
-    watched.only(&[LVS_1.0, LVS_2.0]);
+fn partitioned_former_holder_does_not_answer_after_it_reconnects() {
+    let probed = ProbedFleet::start();
+    let cut_at = Instant::now();
+    probed.fleet.lab.cut_off(LVS_1.0);
+    probed.assert_failed_over(cut_at);
+    probed.fleet.lab.reconnect(LVS_1.0);
+    probed.fleet.wait_until_converged();
+    probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);
 }
 
 #[test]
-fn an_operator_moves_who_answers() {
-    let watched = Watched::start();
-    let at = Instant::now();
-    let _moved = watched.fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
-    watched.moved(at);
+fn manual_failover_changes_the_responder() {
+    let probed = ProbedFleet::start();
+    let requested_at = Instant::now();
+    let _moved = probed.fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
+    probed.assert_failed_over(requested_at);
 }
 
 #[test]
-fn an_agent_that_is_stopped_cleanly_leaves_the_address_and_takes_it_when_it_leaves_the_fleet() {
-    let mut watched = Watched::start();
-    let at = Instant::now();
-    assert!(watched.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM).success());
-    watched.moved(at);
-    assert!(watched.on_lo(LVS_1.0));
-    let quiet = || {
+fn vip_stays_on_lo_after_a_clean_stop_and_is_removed_on_leave() {
+    let mut probed = ProbedFleet::start();
+    let stopped_at = Instant::now();
+    assert!(probed.fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM).success());
+    probed.assert_failed_over(stopped_at);
+    assert!(probed.has_vip_on_lo(LVS_1.0));
+    let arp_ignore = || {
         let read = || std::fs::read_to_string("/proc/sys/net/ipv4/conf/all/arp_ignore");
-        watched.namespace(LVS_1.0).run_inside(read).unwrap().trim().to_owned()
+        probed.namespace(LVS_1.0).run_inside(read).unwrap().trim().to_owned()
     };
-    assert_eq!(quiet(), "1");
-    watched.fleet.agent(LVS_1.0).run_subcommand_ok(&["leave"]);
-    assert!(!watched.on_lo(LVS_1.0));
-    assert_eq!(quiet(), "0");
-    watched.only(&[LVS_1.0, LVS_2.0]);
+    assert_eq!(arp_ignore(), "1");
+    probed.fleet.agent(LVS_1.0).run_subcommand_ok(&["leave"]);
+    assert!(!probed.has_vip_on_lo(LVS_1.0));
+    assert_eq!(arp_ignore(), "0");
+    probed.assert_answer_order(&[LVS_1.0, LVS_2.0]);
 }
 
 #[test]
-fn solicitations_are_answered_by_the_holders_agent_and_by_no_kernel() {
+fn only_the_holders_agent_answers_neighbour_solicitations() {
     let lab = Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT]);
     let fleet = Fleet::start_on(lab, &Options::default());
-    fleet.apply(&Document { addresses: format!("{VIP}, '{VIP_V6}'"), ..document() });
-    let mut watched = Watched::watch(fleet, VIP_V6.into());
-    watched.named(LVS_1.0);
-    let at = watched.fleet.kill(LVS_1.0);
-    watched.moved(at);
+    fleet.apply(&Document { addresses: format!("{VIP}, '{VIP_V6}'"), ..responder_document() });
+    let mut probed = ProbedFleet::start_probing(fleet, VIP_V6.into());
+    probed.assert_sole_holder(LVS_1.0);
+    let killed_at = probed.fleet.kill(LVS_1.0);
+    probed.assert_failed_over(killed_at);
 }
 
-/// The ways to attach can be changed while the VIP is in use: it is dark for a moment at most, and never answered for by two.
+/// Changing `attach` on a VIP in use causes at most a short downtime, and never two answers.
 #[test]
-fn the_way_to_attach_is_changed_in_place() {
-    let watched = Watched::start();
-    let at = Instant::now();
-    watched.fleet.apply(&Document::vip_only());
-    watched.fleet.wait_until_held_by(LVS_1.0);
+fn attach_mode_can_be_changed_while_the_vip_is_in_use() {
+    let probed = ProbedFleet::start();
+    let changed_at = Instant::now();
+    probed.fleet.apply(&Document::vip_only());
+    probed.fleet.wait_until_held_by(LVS_1.0);
     eventually("no lo has the VIP", Duration::from_secs(20), || {
-        [LVS_1.0, LVS_2.0].iter().all(|name| !watched.on_lo(name)).then_some(())
+        [LVS_1.0, LVS_2.0].iter().all(|name| !probed.has_vip_on_lo(name)).then_some(())
     });
-    watched.fleet.apply(&document());
-    watched.fleet.wait_until_converged();
-    watched.answered_by(LVS_1.0, Instant::now());
-    watched.named(LVS_1.0);
-    let silence = watched.prober.longest_outage(at).expect("there were answers all along");
+    probed.fleet.apply(&responder_document());
+    probed.fleet.wait_until_converged();
+    probed.wait_until_answered_by(LVS_1.0, Instant::now());
+    probed.assert_sole_holder(LVS_1.0);
+    let silence = probed.prober.longest_outage(changed_at).expect("there were answers all along");
     pace::log_line(&format!("changing how the VIP is attached: dark for {:?}", silence.duration));
     assert!(silence.duration <= scaled(Duration::from_secs(2)), "dark for {silence:?}");
-    watched.only(&[LVS_1.0]);
+    probed.assert_answer_order(&[LVS_1.0]);
 }

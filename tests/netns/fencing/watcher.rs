@@ -1,25 +1,29 @@
-//! Never two answers, whatever happens to the holder; and what the same watcher sees of keepalived.
+//! Split-brain tests: no fault of the holder makes two machines answer. keepalived is the negative control.
 //!
-//! A watcher asks a thousand times a second by ARP, and as often by datagram, who has the VIP. Meanwhile the holder's processes are stopped or
-//! killed, its link is cut on either side, or cut in one direction alone, each at a random moment for a random time. Checked after each round:
+//! A watcher probes the VIP a thousand times a second by ARP, and equally often by datagram. Meanwhile the holder's
+//! processes are stopped or killed, or its link is cut at either end or in one direction, at a random moment and for a
+//! random duration. After each round the test checks:
 //!
-//! 1. No question, of either kind, has been answered by two machines. A question has a number, so this is exact.
-//! 2. Nothing that says that a machine has the VIP (an answer, a gratuitous ARP, an advert with a priority) has come from a machine after its
-//!    successor had said so, unless that machine had been made holder again in between. Who was made holder, and in which order, is taken from the
-//!    agents' logs, which name the tenures. What counts is the order in which frames enter the switch: also those that the switch drops
-//!    because the machine is cut off.
-//! 3. The same of the answers to datagrams, in the order in which the datagrams were sent. A datagram goes where the client's neighbour cache
-//!    says, so this is what clients see.
-//! 4. Each kind of fault has moved the VIP at least once: a watcher of nothing sees nothing.
+//! 1. No probe of either kind was answered by two machines. Probes are numbered, so this check is exact.
+//! 2. No machine claimed the VIP (by ARP reply, gratuitous ARP, or advert with a non-zero priority) after its successor
+//!    did, unless it became holder again in between. The order of holders comes from the tenures in the agents' logs.
+//!    The order of claims is the order in which frames enter the switch, including frames that the switch drops because
+//!    the machine is cut off.
+//! 3. Rule 2 also holds for replies to datagrams, in the order in which the datagrams were sent. A datagram follows the
+//!    client's neighbour cache, so this is the clients' view.
+//! 4. Each kind of fault moved the VIP at least once, because the other checks would otherwise prove nothing.
 //!
-//! That holds for both ways to attach, because the kernel itself keeps the deadline (`docs/adr/0006-fences.md`): an address that nobody removes is silent from the lease's end
-//! on, and so is a process that was stopped between its look at the clock and the `send`.
+//! These rules hold for both `attach` modes, because the egress filter enforces the deadline in the kernel
+//! (`docs/adr/0006-fences.md`). After the lease expires, the filter drops replies for a leftover address, and replies
+//! from a process that was stopped between its clock check and its `send`.
 //!
-//! The other fences are looked at without that one. Then one thing is let pass, once for each time that a process is stopped and woken, and it is printed: an ARP answer
-//! out of turn to a question that was asked before the stop. Nobody else has answered that question: a successor hears only what is asked after its claim. A machine that
-//! answered what it found queued when it was woken would send more than one, and is caught.
+//! The other fences are tested without the egress filter. Those tests tolerate and print one exception per stop and
+//! resume: a late ARP reply to a request from before the stop. No other machine has answered that request, because a
+//! successor receives only requests sent after its claim. A machine that answered its whole queue on resume would send
+//! more than one reply, and fail the test.
 //!
-//! `LVSMESH_ROUNDS=50` is the long run; `LVSMESH_SEED` repeats the moments of an earlier one, as far as a machine repeats anything.
+//! `LVSMESH_ROUNDS=50` is the long run. `LVSMESH_SEED` repeats the timing of an earlier run, as far as scheduling
+//! allows.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
@@ -34,28 +38,28 @@ use lvsmesh_tests::watcher::{Claim, ClaimKind, Mark, Watcher};
 use lvsmesh_tests::{Lab, eventually, link, pace, split_brain};
 use nix::sys::signal::{Signal, kill};
 
-use super::guard::{guard_of, kill_with_guard};
+use super::guard::{guard_pid, kill_with_guard};
 
-/// What happens to the holder.
+/// A fault that is injected on the holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
-    /// SIGSTOP to the agent, then SIGCONT. Its guard ends an agent that is stopped for longer than a second.
+    /// SIGSTOP to the agent, then SIGCONT. The guard kills an agent that is stopped for longer than a second.
     Stopped,
-    /// SIGSTOP to the agent and its guard, then SIGCONT to both, in either order: it goes on.
+    /// SIGSTOP to the agent and its guard, then SIGCONT to both in either order. The agent survives.
     Frozen,
     /// SIGKILL to the agent.
     Killed,
     /// SIGKILL to the agent and its guard.
     KilledWithGuard,
-    /// No carrier, from the switch's side.
+    /// The switch port is down, so there is no carrier.
     Unplugged,
     /// The interface is set down on the machine.
     TakenDown,
-    /// The switch drops both ways.
+    /// The switch drops frames in both directions.
     Cut,
-    /// It can send and not receive.
+    /// The holder can send but not receive.
     Deaf,
-    /// It can receive and not send.
+    /// The holder can receive but not send.
     Mute,
 }
 
@@ -68,24 +72,24 @@ struct Site {
     _echoes: Vec<Echo>,
     fleet: Fleet,
     random: Random,
-    promise: Duration,
-    gate: bool,
+    promise_duration: Duration,
+    has_egress_filter: bool,
 }
 
 impl Site {
     fn start(attach: &'static str) -> Self {
-        Self::with(attach, true)
+        Self::start_with(attach, true)
     }
 
-    /// As [`start`](Self::start), without the fence that the kernel is.
-    fn without_gate(attach: &'static str) -> Self {
-        Self::with(attach, false)
+    /// Like [`start`](Self::start), but with the egress filter disabled.
+    fn start_without_filter(attach: &'static str) -> Self {
+        Self::start_with(attach, false)
     }
 
-    fn with(attach: &'static str, gate: bool) -> Self {
+    fn start_with(attach: &'static str, has_egress_filter: bool) -> Self {
         let fleet = Fleet::start_on(
             reference_lab(),
-            &Options { egress_filter: gate, ..Options::default() },
+            &Options { egress_filter: has_egress_filter, ..Options::default() },
         );
         fleet.apply(&Document { attach, ..Document::vip_only() });
         fleet.wait_until_converged();
@@ -93,18 +97,18 @@ impl Site {
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let watcher = Watcher::start(&fleet.lab, fleet.client(), VIP);
         let profile = Profile::named(pace::profile()).expect("the lab's profile is one");
-        let promise = profile.span().promise;
+        let promise_duration = profile.span().promise;
         Self {
             watcher,
             _echoes: echoes,
             fleet,
             random: Random::new(Random::seed_from_clock()),
-            promise,
-            gate,
+            promise_duration,
+            has_egress_filter,
         }
     }
 
-    /// Every tenure in which the VIP was claimed, by the agents' logs: its number, which grows, and who held.
+    /// Returns the epoch and holder of every tenure in the agents' logs, oldest first.
     fn tenures(&self) -> Vec<(u64, String)> {
         let mut tenures = Vec::new();
         for name in self.fleet.node_names() {
@@ -118,25 +122,29 @@ impl Site {
         tenures
     }
 
-    /// Waits until every node is back and somebody answers whom the status names; starts agents that have ended.
-    fn whole(&mut self, since: Mark) -> String {
+    /// Waits until all nodes have converged and the reported holder answers, and returns the holder. Restarts agents
+    /// that have exited.
+    fn wait_for_recovery(&mut self, since: Mark) -> String {
         let names = self.fleet.node_names();
-        let gate = self.gate;
+        let has_egress_filter = self.has_egress_filter;
         eventually("the fleet is whole and its holder answers", Duration::from_secs(40), || {
             for name in &names {
                 self.fleet.agent_mut(name).restart_if_exited();
             }
             let answering = self.watcher.answered_by(since)?;
             let status = self.fleet.ctl.status()?;
-            let here = status.nodes.iter().all(|node| node.reachable && node.converged);
-            let named = status.vips.iter().all(|vip| vip.holder == answering && vip.gated == gate);
-            (status.quorum && here && named).then_some(answering)
+            let all_converged = status.nodes.iter().all(|node| node.reachable && node.converged);
+            let holder_matches = status
+                .vips
+                .iter()
+                .all(|vip| vip.holder == answering && vip.gated == has_egress_filter);
+            (status.quorum && all_converged && holder_matches).then_some(answering)
         })
     }
 
-    fn begin(&mut self, fault: Fault, holder: &str) {
+    fn inject(&mut self, fault: Fault, holder: &str) {
         let lab = &self.fleet.lab;
-        let guard = || guard_of(&self.fleet, holder).expect("a director has a guard");
+        let guard = || guard_pid(&self.fleet, holder).expect("a director has a guard");
         match fault {
             Fault::Stopped => self.fleet.agent(holder).process().signal(Signal::SIGSTOP),
             Fault::Frozen => {
@@ -153,12 +161,12 @@ impl Site {
         }
     }
 
-    fn end(&mut self, fault: Fault, holder: &str) {
+    fn repair(&mut self, fault: Fault, holder: &str) {
         let lab = &self.fleet.lab;
         match fault {
             Fault::Stopped => self.fleet.agent(holder).process().signal(Signal::SIGCONT),
             Fault::Frozen => {
-                let guard = guard_of(&self.fleet, holder).expect("a stopped guard stays");
+                let guard = guard_pid(&self.fleet, holder).expect("a stopped guard stays");
                 let agent = self.fleet.agent(holder).process().pid();
                 let guard_first = self.random.below(2) == 0;
                 for pid in if guard_first { [guard, agent] } else { [agent, guard] } {
@@ -173,62 +181,66 @@ impl Site {
         }
     }
 
-    /// One fault; returns who held before it and who holds after it.
-    fn round(&mut self, fault: Fault, span: Duration, holder: &str) -> String {
-        std::thread::sleep(self.random.duration_below(self.promise));
-        let held = self.tenures().last().map_or(0, |(epoch, _)| *epoch);
-        let (mark, asking) = (self.watcher.mark(), std::time::Instant::now());
-        self.begin(fault, holder);
-        let begun = self.watcher.mark();
+    /// Injects `fault` for `duration`, checks for a split brain, and returns the holder after recovery.
+    fn run_round(&mut self, fault: Fault, duration: Duration, holder: &str) -> String {
+        std::thread::sleep(self.random.duration_below(self.promise_duration));
+        let first_epoch = self.tenures().last().map_or(0, |(epoch, _)| *epoch);
+        let (mark, started_at) = (self.watcher.mark(), std::time::Instant::now());
+        self.inject(fault, holder);
+        let fault_mark = self.watcher.mark();
         // A split brain is checked first, even if the fleet never recovers.
         let recovery = catch_unwind(AssertUnwindSafe(|| {
-            std::thread::sleep(span);
-            self.end(fault, holder);
-            self.whole(self.watcher.mark())
+            std::thread::sleep(duration);
+            self.repair(fault, holder);
+            self.wait_for_recovery(self.watcher.mark())
         }));
 
-        let story = self.watcher.since(mark);
-        let tenures = self.tenures().into_iter().filter(|(epoch, _)| *epoch >= held);
+        let observed = self.watcher.since(mark);
+        let tenures = self.tenures().into_iter().filter(|(epoch, _)| *epoch >= first_epoch);
         let holders: Vec<String> = tenures.map(|(_, name)| name).collect();
-        let (asked, datagrams) = self.watcher.sent_since(mark);
-        let what = format!("{fault:?} on {holder} for {span:?}; holders {holders:?}");
+        let (arp_probes, datagrams) = self.watcher.sent_since(mark);
+        let description = format!("{fault:?} on {holder} for {duration:?}; holders {holders:?}");
         pace::log_line(&format!(
-            "{what}: {asked} asked by ARP and {datagrams} by datagram, claims {:?}",
-            story.claim_runs()
+            "{description}: {arp_probes} asked by ARP and {datagrams} by datagram, claims {:?}",
+            observed.claim_runs()
         ));
-        let late = story.out_of_order_claims(&holders);
-        if !late.is_empty() && (self.gate || !under_way(fault, holder, &late, begun)) {
-            split_brain::fail(&format!("{what}: claimed after a successor: {late:?}"));
+        let late = observed.out_of_order_claims(&holders);
+        if !late.is_empty()
+            && (self.has_egress_filter || !is_in_flight_reply(fault, holder, &late, fault_mark))
+        {
+            split_brain::fail(&format!("{description}: claimed after a successor: {late:?}"));
         }
-        let strays = story.out_of_order_replies(&holders);
+        let strays = observed.out_of_order_replies(&holders);
         if !strays.is_empty() {
-            split_brain::fail(&format!("{what}: answered after a successor: {strays:?}"));
+            split_brain::fail(&format!("{description}: answered after a successor: {strays:?}"));
         }
-        let after = recovery.unwrap_or_else(|panic| resume_unwind(panic));
-        assert_eq!(self.watcher.dropped_frames(), 0, "{what}: the capture has lost frames");
-        // Who hardly asks sees nobody answer twice.
-        let least = u64::try_from(asking.elapsed().as_millis() / 2).expect("a round is short");
+        let next_holder = recovery.unwrap_or_else(|panic| resume_unwind(panic));
+        assert_eq!(self.watcher.dropped_frames(), 0, "{description}: the capture has lost frames");
+        // Too few probes could miss a double answer.
+        let min_probes =
+            u64::try_from(started_at.elapsed().as_millis() / 2).expect("a round is short");
         assert!(
-            u64::from(asked) > least && datagrams > least,
-            "{what}: {asked} asked by ARP and {datagrams} by datagram, fewer than half of one a millisecond"
+            u64::from(arp_probes) > min_probes && datagrams > min_probes,
+            "{description}: {arp_probes} asked by ARP and {datagrams} by datagram, fewer than half of one a millisecond"
         );
-        after
+        next_holder
     }
 
-    /// As often as is asked for, each; the first time for long enough to move the VIP, then for a random time of some promises' length.
-    fn all(&mut self, faults: &[Fault]) {
-        let mut holder = self.whole(self.watcher.mark());
+    /// Injects each fault [`rounds`] times: first for long enough to move the VIP, then for a random duration of up to
+    /// four promises.
+    fn run_faults(&mut self, faults: &[Fault]) {
+        let mut holder = self.wait_for_recovery(self.watcher.mark());
         for &fault in faults {
             let mut moved = 0;
             for round in 0..rounds() {
-                let span = if round == 0 {
-                    self.promise * 6
+                let duration = if round == 0 {
+                    self.promise_duration * 6
                 } else {
-                    self.random.duration_below(self.promise * 4)
+                    self.random.duration_below(self.promise_duration * 4)
                 };
-                let after = self.round(fault, span, &holder);
-                moved += u32::from(after != holder);
-                holder = after;
+                let next_holder = self.run_round(fault, duration, &holder);
+                moved += u32::from(next_holder != holder);
+                holder = next_holder;
             }
             pace::log_line(&format!("{fault:?}: the VIP moved in {moved} of {} rounds", rounds()));
             assert!(moved > 0, "{fault:?} never moved the VIP");
@@ -236,51 +248,51 @@ impl Site {
     }
 }
 
-/// Whether that is nothing but the one answer that a stopped process may have been about to send.
-fn under_way(fault: Fault, holder: &str, late: &[Claim], begun: Mark) -> bool {
+/// Whether `late` is only the one reply that a stopped process may have been about to send.
+fn is_in_flight_reply(fault: Fault, holder: &str, late: &[Claim], fault_mark: Mark) -> bool {
     let stopped = matches!(fault, Fault::Stopped | Fault::Frozen);
     let [claim] = late else { return false };
-    let asked_before =
-        matches!(claim.way, ClaimKind::Answer(question) if begun.is_after_request(question));
-    if stopped && asked_before && claim.by == holder {
+    let predates_fault =
+        matches!(claim.way, ClaimKind::Answer(request) if fault_mark.is_after_request(request));
+    if stopped && predates_fault && claim.by == holder {
         pace::log_line(&format!("{fault:?}: one answer was under way: {claim:?}"));
     }
-    stopped && asked_before && claim.by == holder
+    stopped && predates_fault && claim.by == holder
 }
 
 #[test]
-fn a_holder_that_is_stopped_or_frozen_is_never_one_of_two() {
-    Site::start("responder").all(&[Fault::Stopped, Fault::Frozen]);
+fn a_holder_that_is_stopped_or_frozen_causes_no_split_brain() {
+    Site::start("responder").run_faults(&[Fault::Stopped, Fault::Frozen]);
 }
 
 #[test]
-fn a_holder_that_is_killed_is_never_one_of_two() {
-    Site::start("responder").all(&[Fault::Killed, Fault::KilledWithGuard]);
+fn a_holder_that_is_killed_causes_no_split_brain() {
+    Site::start("responder").run_faults(&[Fault::Killed, Fault::KilledWithGuard]);
 }
 
 #[test]
-fn a_holder_without_a_link_is_never_one_of_two() {
-    Site::start("responder").all(&[Fault::Unplugged, Fault::TakenDown, Fault::Cut]);
+fn a_holder_without_a_link_causes_no_split_brain() {
+    Site::start("responder").run_faults(&[Fault::Unplugged, Fault::TakenDown, Fault::Cut]);
 }
 
 #[test]
-fn a_holder_that_is_deaf_or_mute_is_never_one_of_two() {
-    Site::start("responder").all(&[Fault::Deaf, Fault::Mute]);
+fn a_holder_with_one_way_packet_loss_causes_no_split_brain() {
+    Site::start("responder").run_faults(&[Fault::Deaf, Fault::Mute]);
 }
 
 #[test]
-fn an_address_of_a_holder_that_is_stopped_or_frozen_is_never_one_of_two() {
-    Site::start("address").all(&[Fault::Stopped, Fault::Frozen]);
+fn an_address_on_a_stopped_or_frozen_holder_causes_no_split_brain() {
+    Site::start("address").run_faults(&[Fault::Stopped, Fault::Frozen]);
 }
 
 #[test]
-fn an_address_of_a_holder_that_is_killed_is_never_one_of_two() {
-    Site::start("address").all(&[Fault::Killed, Fault::KilledWithGuard]);
+fn an_address_on_a_killed_holder_causes_no_split_brain() {
+    Site::start("address").run_faults(&[Fault::Killed, Fault::KilledWithGuard]);
 }
 
 #[test]
-fn an_address_of_a_holder_without_a_way_is_never_one_of_two() {
-    Site::start("address").all(&[
+fn an_address_on_a_holder_with_link_faults_causes_no_split_brain() {
+    Site::start("address").run_faults(&[
         Fault::Unplugged,
         Fault::TakenDown,
         Fault::Cut,
@@ -289,10 +301,10 @@ fn an_address_of_a_holder_without_a_way_is_never_one_of_two() {
     ]);
 }
 
-/// An agent that answers itself needs no gate.
+/// With `attach: responder` the agent sends the replies itself, so it needs no egress filter.
 #[test]
-fn a_holder_without_a_gate_is_never_one_of_two() {
-    Site::without_gate("responder").all(&[
+fn a_holder_without_an_egress_filter_causes_no_split_brain() {
+    Site::start_without_filter("responder").run_faults(&[
         Fault::Stopped,
         Fault::Frozen,
         Fault::Killed,
@@ -302,14 +314,15 @@ fn a_holder_without_a_gate_is_never_one_of_two() {
     ]);
 }
 
-/// Of an address without a gate that is promised while the guard lives, and not of one that hangs.
+/// With `attach: address` and no egress filter, the guarantee needs a live guard and does not cover a hung agent.
 #[test]
-fn an_address_without_a_gate_of_a_holder_that_is_killed_is_never_one_of_two() {
-    Site::without_gate("address").all(&[Fault::Killed, Fault::Cut, Fault::Deaf]);
+fn an_address_on_a_killed_holder_without_egress_filter_causes_no_split_brain() {
+    Site::start_without_filter("address").run_faults(&[Fault::Killed, Fault::Cut, Fault::Deaf]);
 }
 
-/// A pair of keepalived, and what the watcher sees when a fault befalls the master's processes: two answers to one question, each time.
-fn keepalived_answers_twice(what: &str, mut fault: impl FnMut(&mut Option<Keepalived>)) {
+/// Applies `fault` to the master of a keepalived pair, and asserts that both machines answer the same probes in every
+/// round.
+fn assert_keepalived_split_brain(fault_name: &str, mut fault: impl FnMut(&mut Option<Keepalived>)) {
     let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).tolerating(&[LVS_1.0, LVS_2.0]);
     let watcher = Watcher::start(&lab, lab.node(CLIENT.0), VIP);
     let mut random = Random::new(Random::seed_from_clock());
@@ -322,12 +335,12 @@ fn keepalived_answers_twice(what: &str, mut fault: impl FnMut(&mut Option<Keepal
         let backup = start((LVS_2.0, 100));
         master.as_ref().expect("it runs").wait_for_state("MASTER", Duration::from_secs(20));
         backup.wait_for_state("BACKUP", Duration::from_secs(20));
-        let began = watcher.mark();
+        let start_mark = watcher.mark();
         eventually("the master alone answers", Duration::from_secs(20), || {
-            let story = watcher.since(began);
-            // What was asked before may still be on its way through the watcher.
-            let new = |claim: &&Claim| matches!(claim.way, ClaimKind::Answer(question) if !began.is_after_request(question));
-            let answers: Vec<_> = story.claims.iter().filter(new).collect();
+            let observed = watcher.since(start_mark);
+            // Ignore replies to earlier probes, which the watcher may still be processing.
+            let is_new = |claim: &&Claim| matches!(claim.way, ClaimKind::Answer(request) if !start_mark.is_after_request(request));
+            let answers: Vec<_> = observed.claims.iter().filter(is_new).collect();
             let alone = answers.iter().rev().take(100).all(|claim| claim.by == LVS_1.0);
             (answers.len() >= 100 && alone).then_some(())
         });
@@ -337,10 +350,10 @@ fn keepalived_answers_twice(what: &str, mut fault: impl FnMut(&mut Option<Keepal
         eventually("both answer the same questions", Duration::from_secs(20), || {
             (watcher.since(mark).double_answers().len() > 10).then_some(())
         });
-        let (twice, asked) =
+        let (double_answers, probes) =
             (watcher.since(mark).double_answers().len(), watcher.sent_since(mark).0);
         pace::log_line(&format!(
-            "{what}, round {round}: of {asked} questions {twice} were answered by two"
+            "{fault_name}, round {round}: of {probes} questions {double_answers} were answered by two"
         ));
         drop((master, backup));
         for (name, _) in [LVS_1, LVS_2] {
@@ -354,15 +367,15 @@ fn keepalived_answers_twice(what: &str, mut fault: impl FnMut(&mut Option<Keepal
 }
 
 #[test]
-fn a_stopped_keepalived_is_one_of_two() {
-    keepalived_answers_twice("SIGSTOP", |master| {
+fn stopped_keepalived_master_causes_a_split_brain() {
+    assert_keepalived_split_brain("SIGSTOP", |master| {
         master.as_ref().expect("it runs").freeze();
     });
 }
 
 #[test]
-fn a_killed_keepalived_is_one_of_two() {
-    keepalived_answers_twice("SIGKILL", |master| {
+fn killed_keepalived_master_causes_a_split_brain() {
+    assert_keepalived_split_brain("SIGKILL", |master| {
         master.take().expect("it runs").kill();
     });
 }

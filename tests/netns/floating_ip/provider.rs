@@ -1,4 +1,4 @@
-//! An address that a provider's API routes to whoever called it last.
+//! A floating IP that a mock cloud provider's API routes to its last caller.
 
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -16,7 +16,7 @@ use super::{A, B, reload_with};
 
 const FLOATING: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
 
-const SCRIPT: &str = "[notify.script.assign]
+const ASSIGN_SCRIPT: &str = "[notify.script.assign]
 vip = 'web'
 on = ['master']
 ensure = '2s'
@@ -25,40 +25,41 @@ command = ['bash', '-c', 'read answer </dev/tcp/API/8080; echo $answer; test $an
 ";
 
 #[derive(Default)]
-struct Provider {
-    fails: AtomicBool,
-    /// The next call gets no answer, and its caller is kept in `delayed`.
-    delays: AtomicBool,
-    delayed: OnceLock<IpAddr>,
+struct MockProvider {
+    is_failing: AtomicBool,
+    /// If set, the next call gets no response, and its source address is stored in `delayed_caller`.
+    delay_next_call: AtomicBool,
+    delayed_caller: OnceLock<IpAddr>,
     assignments: AtomicU32,
 }
 
-/// In the client's namespace.
+/// Routes the floating IP to `director`. Must run in the client's namespace.
 fn route_to(director: IpAddr) {
     let line = format!("route replace {FLOATING} via {director}");
     assert!(Command::new("ip").args(line.split(' ')).status().is_ok_and(|status| status.success()));
 }
 
-fn document(more: &str) -> String {
+fn floating_ip_document(vip_keys: &str) -> String {
     Document {
         addresses: FLOATING.to_string(),
-        extra_vip_keys: format!("\n    {more}"),
+        extra_vip_keys: format!("\n    {vip_keys}"),
         ..Document::vip_only()
     }
     .to_yaml()
 }
 
-fn serve(cluster: &Cluster) -> (Arc<Provider>, [Process; 2]) {
-    let (provider, client) = (Arc::new(Provider::default()), &cluster.lab.node(CLIENT.0).namespace);
+fn start_provider(cluster: &Cluster) -> (Arc<MockProvider>, [Process; 2]) {
+    let (provider, client) =
+        (Arc::new(MockProvider::default()), &cluster.lab.node(CLIENT.0).namespace);
     let (api, listener) =
         (Arc::clone(&provider), client.run_inside(|| TcpListener::bind((CLIENT.1, 8080))));
     client.spawn_thread(move || {
         let mut unanswered = Vec::new();
         for (mut call, from) in (0..1000).map_while(|_| listener.as_ref().ok()?.accept().ok()) {
-            if api.delays.swap(false, SeqCst) {
-                api.delayed.get_or_init(|| from.ip());
+            if api.delay_next_call.swap(false, SeqCst) {
+                api.delayed_caller.get_or_init(|| from.ip());
                 unanswered.push(call);
-            } else if api.fails.load(SeqCst) {
+            } else if api.is_failing.load(SeqCst) {
                 drop(call.write_all(b"503\n"));
             } else {
                 route_to(from.ip());
@@ -67,31 +68,34 @@ fn serve(cluster: &Cluster) -> (Arc<Provider>, [Process; 2]) {
             }
         }
     });
-    (provider, reload_with(cluster, &SCRIPT.replace("API", &CLIENT.1.to_string())))
+    (provider, reload_with(cluster, &ASSIGN_SCRIPT.replace("API", &CLIENT.1.to_string())))
 }
 
 #[test]
-fn a_stray_call_is_repaired_by_the_next_run_in_a_network_that_answers_all_arp() {
+fn next_script_run_repairs_a_late_api_call_in_a_proxy_arp_network() {
     let cluster = Cluster::start_fleet("strict", true);
     cluster.lab.run_on(GATEWAY.0, &format!("ip address add {FLOATING}/32 dev lo"));
     let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).expect_success();
-    let (provider, [runner, _other]) = serve(&cluster);
-    let blocked = cluster.ctl(A).apply(&document(""), &["--yes", "--wait", "ready"]);
+    let (provider, [runner, _other]) = start_provider(&cluster);
+    let blocked = cluster.ctl(A).apply(&floating_ip_document(""), &["--yes", "--wait", "ready"]);
     assert!(
         blocked.code != 0 && blocked.err.contains("answers ARP or NDP for 203.0.113.9"),
         "{blocked:?}"
     );
     assert_eq!(provider.assignments.load(SeqCst), 0, "no MASTER without the VIP");
-    let _ready =
-        cluster.ctl(A).apply(&document("probe: false"), &["--wait", "ready"]).expect_success();
+    let _ready = cluster
+        .ctl(A)
+        .apply(&floating_ip_document("probe: false"), &["--wait", "ready"])
+        .expect_success();
     assert_ne!(provider.assignments.load(SeqCst), 0);
     cluster.wait_for_output(A, "fleet set no_quorum=auto", 1, "relies on the probe");
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
     clients.wait_until_served_by(A);
 
-    provider.delays.store(true, SeqCst);
-    let stray =
-        eventually("a call hangs", Duration::from_secs(20), || provider.delayed.get().copied());
+    provider.delay_next_call.store(true, SeqCst);
+    let stray = eventually("a call hangs", Duration::from_secs(20), || {
+        provider.delayed_caller.get().copied()
+    });
     cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
     clients.wait_until_served_by(B);
     eventually("the old holder's script is killed", Duration::from_secs(20), || {
@@ -112,11 +116,11 @@ fn a_stray_call_is_repaired_by_the_next_run_in_a_network_that_answers_all_arp() 
 #[test]
 fn an_outage_of_the_provider_is_reported_and_causes_one_handover() {
     let cluster = Cluster::start_fleet("strict", true);
-    let _applied = cluster.ctl(A).apply(&document(""), &["--yes"]).expect_success();
-    let (provider, _runners) = serve(&cluster);
+    let _applied = cluster.ctl(A).apply(&floating_ip_document(""), &["--yes"]).expect_success();
+    let (provider, _runners) = start_provider(&cluster);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
     clients.wait_until_served_by(A);
-    provider.fails.store(true, SeqCst);
+    provider.is_failing.store(true, SeqCst);
     cluster.wait_for_output(
         B,
         "status",
@@ -132,7 +136,7 @@ fn an_outage_of_the_provider_is_reported_and_causes_one_handover() {
         (run.code != 3 || status.vips[0].epoch != epoch).then_some(run.out)
     });
     cluster.wait_for_output(A, "events", 0, "the scripts of lvs-2 are failing");
-    provider.fails.store(false, SeqCst);
+    provider.is_failing.store(false, SeqCst);
     clients.wait_until_served_by(B);
     cluster.wait_for_output(A, "status", 0, "");
 }

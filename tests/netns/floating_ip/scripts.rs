@@ -8,16 +8,17 @@ use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
 
 use super::{A, B, reload_with, start_runner};
-use crate::failover::partial_faults::await_metric;
+use crate::failover::partial_faults::wait_for_metric;
 
-/// A script that appends its state to a file with the group's name, and then runs `pools_and_services`.
-fn recorder(group: &str, rest: &str) -> String {
+/// Returns the configuration of a notify script that appends the state to a file named after `group`, and then runs
+/// `rest`.
+fn recording_script(group: &str, rest: &str) -> String {
     let command = format!("['sh', '-c', 'echo $0 >>DIR/{group}; {rest}', '{{state}}']");
     format!("[notify.script.{group}]\nvip = '{group}'\nuser = 'root'\ncommand = {command}\n")
 }
 
 #[track_caller]
-fn await_calls(cluster: &Cluster, name: &str, group: &str, expected: &str) {
+fn wait_for_calls(cluster: &Cluster, name: &str, group: &str, expected: &str) {
     let path = cluster.lab.directory(name).join(group);
     let calls = || std::fs::read_to_string(&path).unwrap_or_default().trim().replace('\n', " ");
     pace::poll_until(Duration::from_secs(25), || (calls() == expected).then_some(()));
@@ -29,15 +30,15 @@ fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
     let cluster = Cluster::start_fleet("auto", false);
     let _runners = reload_with(
         &cluster,
-        &(recorder("web", "sleep 300") + &recorder("second", "test $0 = BACKUP")),
+        &(recording_script("web", "sleep 300") + &recording_script("second", "test $0 = BACKUP")),
     );
-    await_calls(&cluster, B, "second", "BACKUP");
+    wait_for_calls(&cluster, B, "second", "BACKUP");
     cluster.wait_for_output(A, "failover --to lvs-2", 0, "");
-    await_calls(&cluster, B, "second", "BACKUP MASTER");
-    await_calls(&cluster, B, "web", "BACKUP");
+    wait_for_calls(&cluster, B, "second", "BACKUP MASTER");
+    wait_for_calls(&cluster, B, "web", "BACKUP");
     cluster.agents[B].append_config("[notify]\nwait = '0s'\n");
     cluster.agents[B].run_subcommand_ok(&["reload"]);
-    await_calls(&cluster, B, "web", "BACKUP MASTER");
+    wait_for_calls(&cluster, B, "web", "BACKUP MASTER");
 
     for (command, code) in [("status", 0), ("doctor lvs-2", 3), ("events", 0)] {
         cluster.wait_for_output(
@@ -47,9 +48,9 @@ fn a_slow_script_delays_only_its_own_group_and_a_failure_is_reported() {
             "notify.script.second failed for MASTER: exit status: 1",
         );
     }
-    await_metric(&cluster, B, "lvsmesh_notify_scripts_failing 1");
-    await_metric(&cluster, A, "lvsmesh_notify_scripts_failing 0");
-    await_metric(&cluster, A, "lvsmesh_notify_script_failures_total 1");
+    wait_for_metric(&cluster, B, "lvsmesh_notify_scripts_failing 1");
+    wait_for_metric(&cluster, A, "lvsmesh_notify_scripts_failing 0");
+    wait_for_metric(&cluster, A, "lvsmesh_notify_script_failures_total 1");
 }
 
 #[test]
@@ -57,8 +58,8 @@ fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_lo
     let mut cluster = Cluster::start_fleet("strict", true);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let item = "[track.script.a]\ncommand = ['sleep', '0.5']\ninterval = '100ms'\nfall = 1\nmandatory = true\n";
-    let [mut runner, _other] = reload_with(&cluster, &(recorder("web", "") + item));
-    await_calls(&cluster, A, "web", "MASTER");
+    let [mut runner, _other] = reload_with(&cluster, &(recording_script("web", "") + item));
+    wait_for_calls(&cluster, A, "web", "MASTER");
     cluster.agents[A].append_config("timeout = '6s'\n");
     cluster.wait_for_output(B, "status", 0, "apply it with `systemctl reload lvs-agent`");
     cluster.agents[A].run_subcommand_ok(&["reload"]);
@@ -68,11 +69,11 @@ fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_lo
     pace::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
         clients.served_by().filter(|by| by != A)
     });
-    await_calls(&cluster, A, "web", "MASTER");
+    wait_for_calls(&cluster, A, "web", "MASTER");
     runner.stop_with(Signal::SIGKILL);
     clients.wait_until_served_by(B);
 
-    // Without a result, it does not take over even from nobody.
+    // Until the mandatory item has a result, the director does not take over even if there is no holder.
     let config = cluster.agents[A].config_path();
     std::fs::write(&config, std::fs::read_to_string(&config).unwrap().replace("'6s'", "'1h'"))
         .unwrap();
@@ -88,7 +89,7 @@ fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_lo
 }
 
 #[test]
-fn a_reload_applies_checks_and_notify_command_and_names_what_it_cannot_apply() {
+fn reload_applies_checks_and_notify_command_and_reports_rejected_settings() {
     let cluster = Cluster::start_fleet("auto", false);
     let pool = "{ name: db, real_servers: [{ address: 10.9.0.1, port: 1 }], check: { kind: command, command: db, \
                 interval: 500ms, retries: 0 } }";
@@ -97,7 +98,7 @@ fn a_reload_applies_checks_and_notify_command_and_names_what_it_cannot_apply() {
     let _applied = cluster.ctl(A).apply(&document.to_yaml(), &[]).expect_success();
     let added = "[checks.script.db]\ncommand = ['false']\n[notify]\ncommand = ['/bin/sh', '-c', 'echo $2 >>DIR/$1']\n";
     let _runners = reload_with(&cluster, added);
-    await_calls(&cluster, A, "web", "MASTER");
+    wait_for_calls(&cluster, A, "web", "MASTER");
     cluster.wait_for_output(A, "events", 0, "`db`: exit status: 1");
 
     let agent = &cluster.agents[A];
@@ -115,30 +116,30 @@ fn a_reload_applies_checks_and_notify_command_and_names_what_it_cannot_apply() {
         );
         assert_eq!(agent.run_subcommand(&["check-config"]).status.success(), is_valid, "{line}");
     }
-    await_calls(&cluster, A, "web", "MASTER");
+    wait_for_calls(&cluster, A, "web", "MASTER");
 }
 
 #[test]
-fn a_group_without_addresses_has_one_master_and_repeats_it_after_a_split_that_no_advert_shows() {
+fn group_without_addresses_has_one_master_and_reruns_master_after_a_split() {
     let mut cluster = Cluster::new(Software::Lvsmesh("auto"), pace::profile(), true);
     cluster.boot(false);
-    let _runners = reload_with(&cluster, &recorder("role", ""));
+    let _runners = reload_with(&cluster, &recording_script("role", ""));
     let add = "vip add role addresses=[] interface=eth0 vrrp.vrid=60 --wait ready";
     cluster.wait_for_output(A, add, 0, "a split runs MASTER twice");
-    await_calls(&cluster, A, "role", "BACKUP MASTER");
+    wait_for_calls(&cluster, A, "role", "BACKUP MASTER");
     cluster.wait_for_output(B, "status", 0, "role");
 
     cluster.lab.run_on_switch("ip link set eth1-lvs-2 down");
     std::thread::sleep(Duration::from_secs(6));
-    await_calls(&cluster, B, "role", "BACKUP");
+    wait_for_calls(&cluster, B, "role", "BACKUP");
     DIRECTORS.iter().for_each(|name| cluster.drop_incoming(name, "ip protocol 112"));
-    await_calls(&cluster, B, "role", "BACKUP MASTER");
+    wait_for_calls(&cluster, B, "role", "BACKUP MASTER");
     cluster.lab.run_on_switch("ip link set eth1-lvs-2 up");
     let leased = cluster
         .wait_for_status(A, "one has the lease", |status| status.vips[0].authority == "lease");
     let (winner, loser) = if leased.vips[0].holder == A { (A, B) } else { (B, A) };
-    await_calls(&cluster, loser, "role", "BACKUP MASTER BACKUP");
-    await_calls(&cluster, winner, "role", "BACKUP MASTER MASTER");
+    wait_for_calls(&cluster, loser, "role", "BACKUP MASTER BACKUP");
+    wait_for_calls(&cluster, winner, "role", "BACKUP MASTER MASTER");
     cluster.wait_for_output(A, "vip remove role --yes", 0, "");
-    await_calls(&cluster, winner, "role", "BACKUP MASTER MASTER DELETED");
+    wait_for_calls(&cluster, winner, "role", "BACKUP MASTER MASTER DELETED");
 }

@@ -40,8 +40,8 @@ vrrp_instance six {
     expected_difference: None,
 };
 
-/// Both programs run, and keepalived is master.
-fn side_by_side(setup: &Scenario) -> Testbed {
+/// Starts keepalived and lvsmesh on the same machines, with keepalived as master.
+fn start_side_by_side(setup: &Scenario) -> Testbed {
     let bench = Testbed::boot(2);
     for name in [A, B] {
         let enable = "sysctl -q net.ipv6.conf.eth0.disable_ipv6=0";
@@ -62,7 +62,7 @@ fn side_by_side(setup: &Scenario) -> Testbed {
     bench
 }
 
-fn ends_as_master(bench: &Testbed, holder: &str) {
+fn assert_sole_master(bench: &Testbed, holder: &str) {
     bench.wait_until_held_by(holder);
     pace::assert_no_fault_for("the VIP stays", Duration::from_secs(8), || {
         probe_once(bench.lab.node(CLIENT.0), VIP).filter(|by| by != holder)
@@ -84,7 +84,7 @@ fn ends_as_master(bench: &Testbed, holder: &str) {
 
 #[test]
 fn the_vip_does_not_fail_back_until_keepalived_has_stopped() {
-    let bench = side_by_side(&PAIR);
+    let bench = start_side_by_side(&PAIR);
     bench.machines[B].run_ok("! grep MASTER /run/calls");
     let steps = section(include_str!("../../../docs/migrate.md"), "### Take over the VIP").unwrap();
     for (block, holder) in fenced_blocks(steps, Some("sh")).iter().zip([B, A]) {
@@ -92,7 +92,7 @@ fn the_vip_does_not_fail_back_until_keepalived_has_stopped() {
             bench.machines[name]
                 .run_ok(&command.replace("take web", "take web; lvsctl vip take six"));
         }
-        ends_as_master(&bench, holder);
+        assert_sole_master(&bench, holder);
         bench.machines[holder].run_ok("ip address show dev eth0 | grep fd00::100/");
     }
     bench.machines[B].run_ok("lvsctl status; ! lvsctl status | grep external");
@@ -100,7 +100,7 @@ fn the_vip_does_not_fail_back_until_keepalived_has_stopped() {
 
 #[test]
 fn an_address_owner_is_taken_over_by_stopping_it() {
-    let bench = side_by_side(&Scenario {
+    let bench = start_side_by_side(&Scenario {
         priorities: &[255, 254],
         expected_difference: Some("cannot be preempted"),
         ..PAIR
@@ -109,5 +109,5 @@ fn an_address_owner_is_taken_over_by_stopping_it() {
         .run_ok("systemctl stop keepalived; lvsctl vip take web 2>&1 | grep 'which has 255'");
     bench.machines[A].run_ok("systemctl stop keepalived");
     bench.machines[A].retry_until_ok("tail -1 /run/calls | grep MASTER");
-    ends_as_master(&bench, A);
+    assert_sole_master(&bench, A);
 }

@@ -7,8 +7,8 @@ use lvsmesh_tests::Lab;
 use lvsmesh_tests::document::LVS_1;
 use lvsmesh_tests::machine::Machine;
 
-/// Removes BIRD, and leaves apt with one repository, which has it.
-const PREPARE: &str = "
+/// Removes BIRD, and leaves apt with only a local repository that contains BIRD.
+const PREPARE_REPOSITORY: &str = "
     dpkg --purge bird2
     (cd /srv && dpkg-scanpackages . >Packages)
     rm -f /etc/apt/sources.list.d/*
@@ -40,7 +40,7 @@ fn the_installer_waits_for_apt_and_leaves_no_service_enabled() {
         .current_dir(download.path());
     let fetched = fetch.output().expect("the shell starts");
     assert!(fetched.status.success(), "{fetched:?}");
-    machine.run_ok(PREPARE);
+    machine.run_ok(PREPARE_REPOSITORY);
 
     let refused = machine.run("setpriv --reuid nobody /srv/install routing");
     assert_eq!(refused.status.code(), Some(3), "{refused:?}");

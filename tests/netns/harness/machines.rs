@@ -1,4 +1,4 @@
-//! The lab itself: a tool that measures must be measured first.
+//! Self-tests of the lab's fault injection and measuring tools.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -12,15 +12,15 @@ use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Lab, eventually, link};
 
 #[test]
-fn a_cut_link_silences_a_machine_and_a_restored_one_brings_it_back() {
+fn cutting_a_link_stops_replies_and_restoring_it_resumes_them() {
     let lab = Lab::new(&[LVS_1, CLIENT]);
     let _echo = Echo::start(lab.node(LVS_1.0));
     let prober = Prober::start(lab.node(CLIENT.0), LVS_1.1);
-    let fresh = Duration::from_millis(100);
-    let answers = || prober.current_responder(fresh).filter(|name| name == LVS_1.0);
+    let max_age = Duration::from_millis(100);
+    let answers = || prober.current_responder(max_age).filter(|name| name == LVS_1.0);
     eventually("the machine answers", Duration::from_secs(5), answers);
 
-    let cut = Instant::now();
+    let cut_at = Instant::now();
     lab.cut_off(LVS_1.0);
     eventually("the machine is silent", Duration::from_secs(5), || {
         answers().is_none().then_some(())
@@ -28,15 +28,15 @@ fn a_cut_link_silences_a_machine_and_a_restored_one_brings_it_back() {
     lab.reconnect(LVS_1.0);
     eventually("the machine answers again", Duration::from_secs(5), answers);
 
-    let silence = prober.longest_outage(cut).expect("there were answers before and after");
+    let silence = prober.longest_outage(cut_at).expect("there were answers before and after");
     assert!(
-        silence.duration >= fresh,
+        silence.duration >= max_age,
         "the silence of {silence:?} lasted at least as long as it took to see it"
     );
 }
 
 #[test]
-fn two_machines_with_one_address_are_caught_answering_twice() {
+fn capture_detects_two_machines_answering_for_one_address() {
     let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).tolerating(&[LVS_1.0, LVS_2.0]);
     let capture = lab.capture();
     link::add_address(&lab.node(LVS_1.0).namespace, "eth0", VIP);
@@ -51,17 +51,18 @@ fn two_machines_with_one_address_are_caught_answering_twice() {
     assert_eq!(capture.double_answers(VIP), [], "one machine alone has the address");
 
     link::add_address(&lab.node(LVS_2.0).namespace, "eth0", VIP);
-    let twice = eventually("both are caught", Duration::from_secs(5), || {
+    let double_answer = eventually("both are caught", Duration::from_secs(5), || {
         capture.double_answers(VIP).into_iter().next()
     });
     assert!(
-        twice.1.contains(&LVS_1.0.to_owned()) && twice.1.contains(&LVS_2.0.to_owned()),
-        "{twice:?}"
+        double_answer.1.contains(&LVS_1.0.to_owned())
+            && double_answer.1.contains(&LVS_2.0.to_owned()),
+        "{double_answer:?}"
     );
 }
 
 #[test]
-fn the_monitor_tells_a_machines_address_from_everything_else() {
+fn monitor_separates_vip_events_from_other_changes() {
     let lab = Lab::new(&[LVS_1]);
     let node = &lab.node(LVS_1.0).namespace;
     let monitor = Monitor::start(node);
@@ -79,15 +80,15 @@ fn the_monitor_tells_a_machines_address_from_everything_else() {
 }
 
 #[test]
-fn a_page_names_the_machine_that_served_it() {
+fn http_response_names_the_machine_that_served_it() {
     let lab = Lab::new(&[LVS_1, CLIENT]);
-    let page = SocketAddr::from((LVS_1.1, 80));
+    let address = SocketAddr::from((LVS_1.1, 80));
     let server = WebServer::start(lab.node(LVS_1.0), 80);
-    let patience = Duration::from_secs(2);
-    let answer = lab.node(CLIENT.0).namespace.run_inside(|| fetch(page, patience));
-    assert_eq!(answer.expect("the page is served"), LVS_1.0);
+    let timeout = Duration::from_secs(2);
+    let response = lab.node(CLIENT.0).namespace.run_inside(|| fetch(address, timeout));
+    assert_eq!(response.expect("the page is served"), LVS_1.0);
 
-    let client = HttpClient::start(lab.node(CLIENT.0), page, Duration::from_millis(5), patience);
+    let client = HttpClient::start(lab.node(CLIENT.0), address, Duration::from_millis(5), timeout);
     eventually("requests are answered", Duration::from_secs(5), || {
         (client.requests().len() > 10).then_some(())
     });
@@ -114,7 +115,7 @@ fn a_lone_keepalived_becomes_master_and_its_adverts_are_seen() {
 }
 
 #[test]
-fn a_name_server_publishes_what_it_is_told() {
+fn name_server_publishes_updates_and_restarts() {
     let lab = Lab::new(&[CLIENT]);
     let mut server = NameServer::start(&lab, lab.node(CLIENT.0), "web IN A 192.168.3.3");
     server.publish("web IN A 192.168.3.4");

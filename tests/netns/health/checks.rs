@@ -1,4 +1,4 @@
-//! Real servers are checked by what they answer.
+//! Each kind of health check, against real servers.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
@@ -11,14 +11,15 @@ use lvsmesh_tests::peers::{HealthServer, MailServer, NameServer, Nginx};
 use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::{Fleet, eventually, link, pace};
 
-/// Programs that checks may run.
+/// Commands that health checks may run, for `agent.toml`.
 const COMMANDS: &str = r#"[checks.commands]
 well = ["/bin/sh", "-c", "test \"$*\" = '192.168.3.10 80'", "well"]
 ill = ["/bin/sh", "-c", "echo $1 is ill; exit 3", "ill"]
 endless = ["/bin/sh", "-c", "yes"]
 "#;
 
-/// Port, what is asked of one machine there, and what its status says then; nothing where all is well. `FILES`: a directory with files.
+/// Port, health check, and the expected failure reason, which is empty if the check passes. `FILES` is replaced by a
+/// test directory.
 const CHECKS: [(u16, &str, &str); 41] = [
     (80, "{ kind: http, path: /up, body: ^all is }", ""),
     (80, "{ kind: http, path: /up, body: ^none is }", "does not match `check.body`"),
@@ -44,7 +45,7 @@ const CHECKS: [(u16, &str, &str); 41] = [
     (53, "{ kind: dns, name: www.lab.test, record: aaaa }", ""),
     (53, "{ kind: dns, name: nobody.lab.test }", "nobody.lab.test. SOA: Non-Existent Domain"),
     (53, "{ kind: dns }", "for . SOA: Query Refused"),
-    // A question for the root's SOA record, and an answer with the same id.
+    // A DNS query for the root's SOA record, and a reply with the same ID.
     (
         53,
         "{ kind: udp, payload: '0x0a0b 0000 0001 0000 0000 0000 00 0006 0001', reply: '0x0a0b 8X' }",
@@ -77,7 +78,7 @@ const CHECKS: [(u16, &str, &str); 41] = [
 ];
 
 #[test]
-fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
+fn each_health_check_kind_reports_the_expected_result() {
     let options =
         Options { trust_fleet_ca: true, extra_config: COMMANDS.to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(reference_lab(), &options);
@@ -93,11 +94,11 @@ fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
     let _mail = MailServer::start(&fleet.lab, client, None);
 
     let files = fleet.lab.directory("files");
-    for (name, says) in [("in", "0\n"), ("out", "1\n")] {
-        std::fs::write(files.join(name), says).unwrap();
+    for (name, contents) in [("in", "0\n"), ("out", "1\n")] {
+        std::fs::write(files.join(name), contents).unwrap();
     }
 
-    // Its own kernel takes what comes for the VIP, and says nothing of it.
+    // The real server accepts traffic for the VIP, but does not answer ARP for it.
     client.namespace.run_inside(|| {
         for (name, value) in [("arp_ignore", "1"), ("arp_announce", "2")] {
             std::fs::write(format!("/proc/sys/net/ipv4/conf/all/{name}"), value).unwrap();
@@ -126,28 +127,30 @@ fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
     }
     fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
 
-    let mut wrong = vec!["no status".to_owned()];
-    let agreed = pace::poll_until(Duration::from_secs(30), || {
-        wrong = mismatches(&fleet.ctl.status()?);
-        wrong.is_empty().then_some(())
+    let mut failures = vec!["no status".to_owned()];
+    let matched = pace::poll_until(Duration::from_secs(30), || {
+        failures = mismatches(&fleet.ctl.status()?);
+        failures.is_empty().then_some(())
     });
-    assert!(agreed.is_some(), "{wrong:#?}");
+    assert!(matched.is_some(), "{failures:#?}");
 }
 
-/// The entries of [`CHECKS`] for which the status gives another result.
+/// Describes each entry of [`CHECKS`] for which the status has an unexpected result.
 fn mismatches(status: &Status) -> Vec<String> {
-    let mismatch = |(number, (port, check, fault)): (usize, &(u16, &str, &str))| {
+    let mismatch = |(number, (port, check, expected)): (usize, &(u16, &str, &str))| {
         let service = status.services.iter().find(|it| it.name == format!("s{number}"));
         let reason = service.and_then(|it| it.real_servers.first()).map(|it| it.reason.as_str());
-        let right =
-            reason.is_some_and(|it| it.contains(fault) && it.is_empty() == fault.is_empty());
-        (!right).then(|| format!("port {port}, {check}: expected {fault:?}, found {reason:?}"))
+        let is_expected =
+            reason.is_some_and(|it| it.contains(expected) && it.is_empty() == expected.is_empty());
+        (!is_expected)
+            .then(|| format!("port {port}, {check}: expected {expected:?}, found {reason:?}"))
     };
     CHECKS.iter().enumerate().filter_map(mismatch).collect()
 }
 
-/// Who probes, and what is wrong with a page that the real server shows itself alone, at port 81, and with one that it shows all others alone, at port 82.
-const WORDS: [(&str, &str, &str); 3] = [
+/// The value of `check.by`, and the expected failure reasons on ports 81 and 82. Port 81 returns 200 only to the real
+/// server itself, and port 82 only to other hosts.
+const CHECK_BY_CASES: [(&str, &str, &str); 3] = [
     ("director", "http://192.168.3.3:81/ returned HTTP 503", ""),
     ("agent", "", "its agent: http://192.168.3.3:82/ returned HTTP 503"),
     (
@@ -157,68 +160,70 @@ const WORDS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// Ends with the program.
-fn show(listener: &TcpListener, to_itself: bool) {
+/// Serves HTTP until the process exits. Returns 200 only to local clients if `local_only`, otherwise only to remote
+/// clients.
+fn serve_http(listener: &TcpListener, local_only: bool) {
     for connection in listener.incoming() {
         let answered = connection.and_then(|mut connection| {
-            let itself = connection.peer_addr()?.ip() == connection.local_addr()?.ip();
-            let status = if itself == to_itself { "200 OK" } else { "503 Service Unavailable" };
+            let is_local = connection.peer_addr()?.ip() == connection.local_addr()?.ip();
+            let status = if is_local == local_only { "200 OK" } else { "503 Service Unavailable" };
             let _length = connection.read(&mut [0; 1024])?;
             write!(connection, "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n")
         });
-        // Whoever has asked is gone.
+        // An error means that the client has disconnected.
         drop(answered);
     }
 }
 
 #[test]
-fn a_real_server_is_up_if_those_say_so_whose_word_counts() {
+fn check_by_selects_whose_probes_decide_a_real_servers_health() {
     let fleet = Fleet::start();
-    for (port, to_itself) in [(81, true), (82, false)] {
+    for (port, local_only) in [(81, true), (82, false)] {
         let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
         let listener = fleet.lab.node(RS_1.0).namespace.run_inside(listen).unwrap();
-        std::thread::spawn(move || show(&listener, to_itself));
+        std::thread::spawn(move || serve_http(&listener, local_only));
     }
 
-    // Where the kernel has no IPVS, a service would have the real server's own machine lead.
+    // Define no service, because without IPVS a service would make the real server's node the leader.
     let mut pools_and_services = String::from("pools:\n");
     let mut expected = Vec::new();
-    for (by, hears_itself, hears_others) in WORDS {
-        for (port, fault) in [(81, hears_itself), (82, hears_others)] {
+    for (by, local_only_error, remote_only_error) in CHECK_BY_CASES {
+        for (port, fault) in [(81, local_only_error), (82, remote_only_error)] {
             let name = format!("{by}-{port}");
-            let at = format!("{}:{}", RS_1.1, 8000 + expected.len());
-            let (address, own) = at.split_once(':').unwrap();
+            let endpoint = format!("{}:{}", RS_1.1, 8000 + expected.len());
+            let (address, server_port) = endpoint.split_once(':').unwrap();
             pools_and_services += &format!(
-                "  - {{ name: {name}, new_servers: down, real_servers: [{{ address: {address}, port: {own} }}], check: {{ kind: http, port: {port}, by: {by}, interval: 500ms, retries: 0, timeout: 5s }} }}\n",
+                "  - {{ name: {name}, new_servers: down, real_servers: [{{ address: {address}, port: {server_port} }}], check: {{ kind: http, port: {port}, by: {by}, interval: 500ms, retries: 0, timeout: 5s }} }}\n",
             );
-            expected.push((name, at, fault));
+            expected.push((name, endpoint, fault));
         }
     }
     fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
     fleet.wait_until_held_by(LVS_1.0);
-    let is_up = |name: &str, at: &str| {
-        let page = fleet.metrics(LVS_1.0);
-        let series = format!("lvsmesh_real_server_up{{pool=\"{name}\",real_server=\"{at}\"}}");
-        let mut values = page.lines().filter_map(|line| line.strip_prefix(&series));
+    let is_up = |name: &str, endpoint: &str| {
+        let metrics = fleet.metrics(LVS_1.0);
+        let series =
+            format!("lvsmesh_real_server_up{{pool=\"{name}\",real_server=\"{endpoint}\"}}");
+        let mut values = metrics.lines().filter_map(|line| line.strip_prefix(&series));
         values.any(|value| value.trim().parse() == Ok(1.0))
     };
-    let was_down = |name: &str, at: &str, fault: &str| {
-        let told = format!("real server {at} of pool {name} is down: {fault}");
-        fleet.ctl.run(&["events", "-n", "0"]).out.contains(&told)
+    let was_down = |name: &str, endpoint: &str, fault: &str| {
+        let event = format!("real server {endpoint} of pool {name} is down: {fault}");
+        fleet.ctl.run(&["events", "-n", "0"]).out.contains(&event)
     };
     eventually("each pool believes whom it should", Duration::from_secs(30), || {
-        let right = |(name, at, fault): &(String, String, &str)| match *fault {
-            "" => is_up(name, at),
-            fault => !is_up(name, at) && was_down(name, at, fault),
+        let is_expected = |(name, endpoint, fault): &(String, String, &str)| match *fault {
+            "" => is_up(name, endpoint),
+            fault => !is_up(name, endpoint) && was_down(name, endpoint, fault),
         };
-        expected.iter().all(right).then_some(())
+        expected.iter().all(is_expected).then_some(())
     });
 
-    // A dead machine says nothing for itself.
+    // An unreachable real server fails the checks by its own agent too.
     fleet.lab.cut_off(RS_1.0);
     eventually("it is down for all", Duration::from_secs(60), || {
-        let none = expected.iter().all(|(name, at, _)| !is_up(name, at));
-        let (name, at, _) = &expected[2];
-        (none && was_down(name, at, "its agent")).then_some(())
+        let all_down = expected.iter().all(|(name, endpoint, _)| !is_up(name, endpoint));
+        let (name, endpoint, _) = &expected[2];
+        (all_down && was_down(name, endpoint, "its agent")).then_some(())
     });
 }

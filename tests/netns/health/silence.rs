@@ -1,4 +1,4 @@
-//! Thousands of real servers that say nothing, and an agent that may open few files.
+//! Thousands of unresponsive real servers, checked by an agent with a low file descriptor limit.
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -15,17 +15,18 @@ use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
 
 pub(super) const DIRECTOR: (&str, Ipv4Addr) = ("lvs-1", Ipv4Addr::new(192, 168, 3, 1));
-/// Has the addresses of all real servers.
+/// The machine that has the addresses of all real servers.
 pub(super) const SERVERS: (&str, Ipv4Addr) = ("servers", Ipv4Addr::new(192, 168, 3, 2));
-const FILES: u32 = 1024;
-const SILENT: u32 = 8000;
-/// The one of the twenty healthy ones that dies.
+const MAX_OPEN_FILES: u32 = 1024;
+const UNRESPONSIVE_SERVERS: u32 = 8000;
+/// The real server that fails, out of twenty healthy ones.
 const VICTIM: Ipv4Addr = Ipv4Addr::new(10, 3, 0, 7);
-/// The manual's for the check of the healthy ones. Behind all silent ones it would take several times as long.
-const BOUND: Duration = Duration::from_millis(7200);
+/// The documented detection time for the healthy pool's check. A probe queued behind all unresponsive servers would
+/// take several times as long.
+const MAX_DETECTION_TIME: Duration = Duration::from_millis(7200);
 
-/// A fleet of one director, which was not started yet, and lvsctl on the same machine.
-pub(super) fn director(lab: &Lab) -> (Agent, Lvsctl) {
+/// Creates a fleet of one director, not yet started, and an `lvsctl` on the same machine.
+pub(super) fn single_director_fleet(lab: &Lab) -> (Agent, Lvsctl) {
     let authority = CertificateAuthority::new(FLEET);
     let node = lab.node(DIRECTOR.0);
     let settings = Settings {
@@ -51,24 +52,27 @@ pub(super) fn director(lab: &Lab) -> (Agent, Lvsctl) {
 }
 
 #[test]
-fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
+fn unresponsive_servers_do_not_delay_failure_detection_with_few_descriptors() {
     let lab = Lab::new(&[DIRECTOR, SERVERS]);
-    let route = |machine: &str, words: &str| {
+    let route = |machine: &str, arguments: &str| {
         let mut ip = Command::new("ip");
-        ip.arg("route").args(words.split(' '));
-        let ended = lab.node(machine).namespace.spawn_process(&mut ip).and_then(|mut it| it.wait());
-        assert!(ended.is_ok_and(|status| status.success()), "ip route {words}");
+        ip.arg("route").args(arguments.split(' '));
+        let exit_status =
+            lab.node(machine).namespace.spawn_process(&mut ip).and_then(|mut it| it.wait());
+        assert!(exit_status.is_ok_and(|status| status.success()), "ip route {arguments}");
     };
     route(DIRECTOR.0, &format!("add 10.0.0.0/8 via {}", SERVERS.1));
     route(SERVERS.0, "add local 10.0.0.0/8 dev lo");
     let servers = &lab.node(SERVERS.0).namespace;
     let healthy = servers.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80))).unwrap();
     let (probe, probes) = mpsc::channel();
-    // Ends with the program.
+    // This thread runs until the process exits.
     std::thread::spawn(move || {
-        healthy.incoming().try_for_each(|taken| probe.send(taken.ok()?.local_addr().ok()?).ok())
+        healthy
+            .incoming()
+            .try_for_each(|connection| probe.send(connection.ok()?.local_addr().ok()?).ok())
     });
-    // Nobody takes its connections, and there is room for one that waits: others get no answer.
+    // Nothing accepts on this socket and its backlog of one is filled, so further SYNs get no reply.
     let _silent = servers.run_inside(|| {
         let silent = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         silent.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 81)).into()).unwrap();
@@ -76,32 +80,32 @@ fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
         (TcpStream::connect((Ipv4Addr::LOCALHOST, 81)).unwrap(), silent)
     });
 
-    let (mut agent, ctl) = director(&lab);
-    agent.limit_open_files(FILES);
+    let (mut agent, ctl) = single_director_fleet(&lab);
+    agent.limit_open_files(MAX_OPEN_FILES);
     agent.start();
     let document = document();
     pace::eventually("the document is taken", Duration::from_secs(60), || {
         (ctl.apply(&document, &["--yes"]).code == 0).then_some(())
     });
 
-    let down = |pool: &str| {
+    let down_log_lines = |pool: &str| {
         let log = agent.read_log();
         let lines = log.lines().filter(|line| line.contains("real server is down"));
         lines.filter(|line| line.contains(pool)).map(str::to_owned).collect::<Vec<_>>()
     };
-    // Until then it waits among the silent ones, as the manual says.
+    // As documented, a real server is queued with the unresponsive ones until its first response.
     pace::eventually("the one that is to die has answered", Duration::from_secs(120), || {
         probes.try_iter().find(|at| at.ip() == VICTIM)
     });
     pace::eventually("most silent ones are found", Duration::from_secs(120), || {
-        (down("pool=silent").len() > SILENT as usize / 2).then_some(())
+        (down_log_lines("pool=silent").len() > UNRESPONSIVE_SERVERS as usize / 2).then_some(())
     });
-    assert_eq!(down("pool=well"), Vec::<String>::new());
+    assert_eq!(down_log_lines("pool=well"), Vec::<String>::new());
     route(SERVERS.0, &format!("add blackhole {VICTIM} table local"));
-    pace::eventually("the dead one is found", BOUND * 2, || {
-        (!down("pool=well").is_empty()).then_some(())
+    pace::eventually("the dead one is found", MAX_DETECTION_TIME * 2, || {
+        (!down_log_lines("pool=well").is_empty()).then_some(())
     });
-    let found = down("pool=well");
+    let found = down_log_lines("pool=well");
     assert!(found.len() == 1 && found[0].contains(&VICTIM.to_string()), "{found:?}");
     agent.stop_with(Signal::SIGTERM);
 }
@@ -114,14 +118,14 @@ fn document() -> String {
             text
         })
     };
-    let silent = list(Ipv4Addr::new(10, 2, 0, 1), SILENT, 81);
-    let well = list(Ipv4Addr::new(10, 3, 0, 1), 20, 80);
+    let silent = list(Ipv4Addr::new(10, 2, 0, 1), UNRESPONSIVE_SERVERS, 81);
+    let healthy = list(Ipv4Addr::new(10, 3, 0, 1), 20, 80);
     let check = |timeout: &str, retries: u32| {
         format!(
             "    check: {{ kind: tcp, interval: 1s, timeout: {timeout}, retries: {retries}, delay_before_retry: 100ms }}"
         )
     };
-    let (brief, patient) = (check("500ms", 0), check("2s", 2));
+    let (short_check, long_check) = (check("500ms", 0), check("2s", 2));
     format!(
         "fleet: {{ name: {FLEET} }}
 vips:
@@ -129,10 +133,10 @@ vips:
 pools:
   - name: silent
     real_servers:
-{silent}{brief}
+{silent}{short_check}
   - name: well
     real_servers:
-{well}{patient}
+{healthy}{long_check}
 services:
   - {{ name: silent, vip: web, port: 81, pool: silent }}
   - {{ name: well, vip: web, port: 80, pool: well }}

@@ -1,4 +1,4 @@
-//! Real servers that come and go all the time and all at once, and a director without processor time: there is always somebody for new connections.
+//! New connections always have a real server, even if all real servers flap at once or the director gets no CPU time.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -11,31 +11,31 @@ use lvsmesh_tests::pages::WebServer;
 use lvsmesh_tests::{Lab, pace};
 use nix::sys::signal::{Signal, kill};
 
-use super::silence::{DIRECTOR, SERVERS, director};
+use super::silence::{DIRECTOR, SERVERS, single_director_fleet};
 
-/// Real servers of both pools, by their ports.
-const OWN: std::ops::Range<u16> = 9001..9007;
-/// The one that says sorry, which never fails.
-const SORRY: u16 = 9100;
-/// A mail server that thinks before each word.
-const SLOW: u16 = 9025;
-/// What the one pool must keep, and the other must have.
-const LEAST: usize = 2;
+/// Ports of the real servers that the pools `kept` and `own` share.
+const SERVER_PORTS: std::ops::Range<u16> = 9001..9007;
+/// Port of the sorry server, which never fails.
+const SORRY_PORT: u16 = 9100;
+/// Port of a mail server that delays each reply.
+const SLOW_SMTP_PORT: u16 = 9025;
+/// `min_healthy` of the pool `kept`, and `quorum` of the pool `own`.
+const MIN_SERVERS: usize = 2;
 
 fn document() -> String {
     let (address, check) =
         (SERVERS.1, "{ kind: http, interval: 200ms, timeout: 1500ms, retries: 0 }");
     let slow = check.replace("http", "smtp");
-    let own = OWN.map(|port| format!("{{ address: {address}, port: {port} }}"));
-    let own = own.collect::<Vec<_>>().join(", ");
+    let servers = SERVER_PORTS.map(|port| format!("{{ address: {address}, port: {port} }}"));
+    let servers = servers.collect::<Vec<_>>().join(", ");
     format!(
         "fleet: {{ name: {FLEET} }}
 vips: [{{ name: web, addresses: [192.168.3.100], interface: eth0, vrrp: {{ vrid: 51 }} }}]
 pools:
-  - {{ name: kept, real_servers: [{own}], check: {check}, min_healthy: {LEAST} }}
-  - {{ name: own, real_servers: [{own}], check: {check}, quorum: {LEAST}, sorry: sorry }}
-  - {{ name: sorry, real_servers: [{{ address: {address}, port: {SORRY} }}], check: {check} }}
-  - {{ name: slow, real_servers: [{{ address: {address}, port: {SLOW} }}], check: {slow} }}
+  - {{ name: kept, real_servers: [{servers}], check: {check}, min_healthy: {MIN_SERVERS} }}
+  - {{ name: own, real_servers: [{servers}], check: {check}, quorum: {MIN_SERVERS}, sorry: sorry }}
+  - {{ name: sorry, real_servers: [{{ address: {address}, port: {SORRY_PORT} }}], check: {check} }}
+  - {{ name: slow, real_servers: [{{ address: {address}, port: {SLOW_SMTP_PORT} }}], check: {slow} }}
 services:
   - {{ name: kept, vip: web, port: 80, forwarding: nat, pool: kept }}
   - {{ name: own, vip: web, port: 81, forwarding: nat, pool: own }}
@@ -43,8 +43,8 @@ services:
     )
 }
 
-/// How many get new connections: of both pools, and of the one that stands in for the second.
-fn serving(ctl: &Lvsctl) -> [usize; 3] {
+/// Counts the real servers that get new connections in the pools `kept`, `own` and `sorry`.
+fn serving_counts(ctl: &Lvsctl) -> [usize; 3] {
     let status = ctl.status().expect("the only node answers");
     let count = |real_servers: &[RealServerStatus]| -> usize {
         real_servers.iter().filter(|real| real.serving && real.weight > 0).count()
@@ -54,70 +54,75 @@ fn serving(ctl: &Lvsctl) -> [usize; 3] {
     [count(&kept.real_servers), count(&own.real_servers), sorry]
 }
 
-/// Ends with the program.
-fn greet(listener: &TcpListener) {
-    let talk = |mut connection: TcpStream| -> std::io::Result<()> {
-        let mut questions = BufReader::new(connection.try_clone()?);
-        for answer in ["220 a\r\n", "250 b\r\n", "221 c\r\n"] {
+/// Serves SMTP, with a delay before each reply, until the process exits.
+fn serve_slow_smtp(listener: &TcpListener) {
+    let handle_connection = |mut connection: TcpStream| -> std::io::Result<()> {
+        let mut commands = BufReader::new(connection.try_clone()?);
+        for reply in ["220 a\r\n", "250 b\r\n", "221 c\r\n"] {
             std::thread::sleep(Duration::from_millis(100));
-            connection.write_all(answer.as_bytes())?;
-            let _length = questions.read_line(&mut String::new())?;
+            connection.write_all(reply.as_bytes())?;
+            let _length = commands.read_line(&mut String::new())?;
         }
         Ok(())
     };
     for connection in listener.incoming().flatten() {
-        std::thread::spawn(move || talk(connection));
+        std::thread::spawn(move || handle_connection(connection));
     }
 }
 
 #[test]
-fn floor_and_quorum_hold_while_real_servers_flap_and_a_stopped_director_blames_none() {
+fn min_healthy_and_quorum_hold_during_flapping_and_pause_marks_no_server_down() {
     let lab = Lab::new(&[DIRECTOR, SERVERS]);
-    let (mut agent, ctl) = director(&lab);
+    let (mut agent, ctl) = single_director_fleet(&lab);
     agent.start();
     let machine = lab.node(SERVERS.0);
-    let _sorry = WebServer::start(machine, SORRY);
-    let slow = machine.namespace.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, SLOW)));
+    let _sorry = WebServer::start(machine, SORRY_PORT);
+    let slow =
+        machine.namespace.run_inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, SLOW_SMTP_PORT)));
     let slow = slow.expect("the port is free");
-    std::thread::spawn(move || greet(&slow));
+    std::thread::spawn(move || serve_slow_smtp(&slow));
     let serve = |ports: &BTreeSet<u16>| -> Vec<WebServer> {
         ports.iter().map(|port| WebServer::start(machine, *port)).collect()
     };
-    let all: BTreeSet<u16> = OWN.collect();
-    let mut pages = serve(&all);
+    let all: BTreeSet<u16> = SERVER_PORTS.collect();
+    let mut servers = serve(&all);
     pace::eventually("the document is taken", Duration::from_secs(60), || {
         (ctl.apply(&document(), &["--yes"]).code == 0).then_some(())
     });
-    let well = || {
+    let wait_until_all_serve = || {
         pace::eventually("all serve", Duration::from_secs(60), || {
-            (serving(&ctl) == [OWN.len(), OWN.len(), 0]).then_some(())
+            (serving_counts(&ctl) == [SERVER_PORTS.len(), SERVER_PORTS.len(), 0]).then_some(())
         });
     };
-    well();
+    wait_until_all_serve();
 
-    let mut told = BTreeSet::new();
+    let mut sorry_counts = BTreeSet::new();
     for round in 0_u16..12 {
-        pages.clear();
-        // Every third time all of them fail; else each second or third one.
+        servers.clear();
+        // In every third round all servers fail. Otherwise every second or third server stays up.
         let up = |port: &u16| round % 3 != 0 && (port + round).is_multiple_of(2 + round % 2);
-        pages = serve(&all.iter().copied().filter(up).collect());
+        servers = serve(&all.iter().copied().filter(up).collect());
         for _ in 0..6 {
-            let [kept, own, sorry] = serving(&ctl);
-            let right = if sorry == 0 { own >= LEAST } else { own == 0 };
-            assert!(kept >= LEAST && right, "round {round}: {kept}, {own} and {sorry} serve");
-            told.insert(sorry);
-            // On a quick machine a round would otherwise end before the checks have noticed it.
+            let [kept, own, sorry] = serving_counts(&ctl);
+            let respects_quorum = if sorry == 0 { own >= MIN_SERVERS } else { own == 0 };
+            assert!(
+                kept >= MIN_SERVERS && respects_quorum,
+                "round {round}: {kept}, {own} and {sorry} serve"
+            );
+            sorry_counts.insert(sorry);
+            // On a fast machine a round would otherwise end before the health checks notice it.
             std::thread::sleep(Duration::from_millis(100));
         }
     }
-    assert_eq!(told, BTreeSet::from([0, 1]), "both were seen");
-    pages.clear();
-    pages = serve(&all);
-    well();
+    assert_eq!(sorry_counts, BTreeSet::from([0, 1]), "both were seen");
+    servers.clear();
+    servers = serve(&all);
+    wait_until_all_serve();
 
-    // For more than twice as long as a probe may take, often in the middle of one; and with its guard, which would end it.
-    let downs = || agent.read_log().matches("real server is down").count();
-    let before = downs();
+    // Pause the agent for more than twice the probe timeout, often during a probe. Pause its guard too, which would
+    // otherwise kill it.
+    let down_count = || agent.read_log().matches("real server is down").count();
+    let before = down_count();
     for _ in 0..4 {
         let processes = lab.node(DIRECTOR.0).namespace.processes();
         for (signal, ms) in [(Signal::SIGSTOP, 3200), (Signal::SIGCONT, 1000)] {
@@ -125,8 +130,8 @@ fn floor_and_quorum_hold_while_real_servers_flap_and_a_stopped_director_blames_n
             std::thread::sleep(Duration::from_millis(ms));
         }
     }
-    assert_eq!(downs(), before, "{}", agent.read_log());
-    well();
-    drop(pages);
+    assert_eq!(down_count(), before, "{}", agent.read_log());
+    wait_until_all_serve();
+    drop(servers);
     agent.stop_with(Signal::SIGTERM);
 }

@@ -1,4 +1,5 @@
-//! Setups without IPVS behave under lvsmesh as under keepalived. Those with it are in `lab/ipvs_differential.rs`.
+//! Setups without IPVS behave the same under lvsmesh and keepalived. Setups with IPVS are in
+//! `lab/ipvs_differential.rs`.
 
 use lvsmesh_tests::differential::Event::{Dies, On, Returns, Switch};
 use lvsmesh_tests::differential::{Scenario, Testbed};
@@ -167,7 +168,7 @@ vrrp_instance VI_1 {
     real_servers: 0,
     events: &[
         (On(A, "rm /run/apiserver"), B, 0),
-        // Too light for the third director's priority.
+        // The script's weight is too small to drop either director below the third.
         (On(B, "rm /run/apiserver"), A, 0),
         (Switch("ip link set eth1-lvs-1 down"), B, 0),
         (On(B, "echo 1 >/run/maintenance"), "lvs-3", 0),
@@ -202,28 +203,28 @@ vrrp_instance VI_1 {
 };
 
 #[test]
-fn a_haproxy_pair() {
+fn haproxy_pair_behaves_like_keepalived() {
     Testbed::boot(2).compare(&HAPROXY);
 }
 
 #[test]
-fn restarts_of_the_standby_and_a_healed_split() {
+fn standby_restarts_and_healed_split_behave_like_keepalived() {
     Testbed::boot(2).compare(&STANDBY_FAULTS);
 }
 
 #[test]
-fn a_nat_gateway_with_routes() {
+fn nat_gateway_with_routes_behaves_like_keepalived() {
     Testbed::boot(2).compare(&GATEWAY);
 }
 
 #[test]
-fn three_kubernetes_api_nodes() {
+fn three_kubernetes_api_nodes_behave_like_keepalived() {
     Testbed::boot(3).compare(&KUBERNETES);
 }
 
 /// The client ignores ARP: its entry for the VIP is permanent.
 #[test]
-fn a_virtual_mac_also_through_a_takeover_from_keepalived() {
+fn virtual_mac_behaves_like_keepalived_and_survives_the_takeover() {
     let bench = Testbed::boot(2);
     bench.lab.run_on(
         CLIENT.0,
@@ -241,8 +242,8 @@ fn a_virtual_mac_also_through_a_takeover_from_keepalived() {
     bench.machines[A].run_ok("ip -o link show up | grep -q lvsvr");
 }
 
-/// What a sandbox would forbid or change.
-const SCRIPT: &str = r#"#!/bin/sh -e
+/// A script whose commands a sandbox would forbid or redirect.
+const PRIVILEGED_SCRIPT: &str = r#"#!/bin/sh -e
 ping -c1 -w10 192.168.3.3
 echo master | tee /run/state /tmp/state /etc/state
 chown nobody /etc/state
@@ -281,7 +282,7 @@ vrrp_instance VI_1 {
 fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
     let bench = Testbed::boot(1);
     let machine = &bench.machines[A];
-    std::fs::write(machine.host_path("/usr/local/bin/promote"), SCRIPT).unwrap();
+    std::fs::write(machine.host_path("/usr/local/bin/promote"), PRIVILEGED_SCRIPT).unwrap();
     bench.start_lvsmesh(&SCRIPTS);
     machine.retry_until_ok("test -e /run/done; lvsctl status");
     assert_eq!(machine.run_ok("cat /tmp/state; stat -c %a /run/state"), "master\n644\n");

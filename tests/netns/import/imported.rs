@@ -1,4 +1,5 @@
-//! What keepalived's users bring: awkward real servers, routes, a virtual MAC; and the way back.
+//! Features that keepalived users rely on: non-conforming real servers, routes, a virtual MAC, and export back to
+//! keepalived.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -11,15 +12,15 @@ use lvsmesh_tests::peers::start_nonconforming_servers;
 use lvsmesh_tests::probe::{Echo, probe_once};
 use lvsmesh_tests::{Fleet, Lab, eventually, pace};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn output(fleet: &Fleet, name: &str, lines: &str) -> String {
-    let run = || Command::new("sh").args(["-c", lines]).output().expect("there is a shell");
+fn shell_output(fleet: &Fleet, name: &str, script: &str) -> String {
+    let run = || Command::new("sh").args(["-c", script]).output().expect("there is a shell");
     String::from_utf8_lossy(&fleet.lab.node(name).namespace.run_inside(run).stdout).into_owned()
 }
 
 #[test]
-fn awkward_real_servers_are_up_but_for_the_named_cipher_suites() {
+fn nonconforming_real_servers_are_healthy_except_for_unsupported_ciphers() {
     let fleet = Fleet::start();
     let _servers = start_nonconforming_servers(&fleet.lab, fleet.lab.node(CLIENT.0));
     let refused = [8021, 8022].map(|port| {
@@ -45,16 +46,16 @@ fn awkward_real_servers_are_up_but_for_the_named_cipher_suites() {
         .ctl
         .apply(&import.expect_success().replace("interval: 2s", "interval: 100ms"), &[])
         .expect_success();
-    fleet.wait_for_status("eleven are up, and two say why not", PATIENCE, |status| {
-        let said = |port: &&str| {
+    fleet.wait_for_status("eleven are up, and two say why not", TIMEOUT, |status| {
+        let is_reported = |port: &&str| {
             status.all_warnings().lines().any(|it| {
                 it.contains(*port) && it.contains("use a check of kind `tcp` or `command`")
             })
         };
         status.services.first().is_some_and(|it| it.ready == 11)
-            && ["8021", "8022"].iter().all(said)
+            && ["8021", "8022"].iter().all(is_reported)
     });
-    // An early answer is a race.
+    // Port 8014 responds before it reads the request. That is a race, so let many probes run.
     std::thread::sleep(Duration::from_secs(3));
     let log =
         fleet.node_names().iter().map(|name| fleet.agent(name).read_log()).collect::<String>();
@@ -64,49 +65,51 @@ fn awkward_real_servers_are_up_but_for_the_named_cipher_suites() {
     );
 }
 
-const ROUTED: &str = "
+const ROUTES_AND_RULES: &str = "
     routes: [{ to: 172.16.0.0/16, via: 198.51.100.9, table: 10 }, { to: 'fd00:9::/64', blackhole: true }]
     rules: [{ priority: 100, from: 10.9.0.0/24, table: 10 }]";
 
-fn routed() -> Document {
+fn document_with_routes() -> Document {
     Document {
         addresses: format!("{VIP}/24, 198.51.100.1/24"),
-        extra_vip_keys: ROUTED.into(),
+        extra_vip_keys: ROUTES_AND_RULES.into(),
         ..Document::vip_only()
     }
 }
 
 #[test]
-fn routes_and_rules_follow_the_holder_are_repaired_and_go_with_a_killed_agent() {
+fn routes_and_rules_follow_the_holder_are_repaired_and_removed_after_a_kill() {
     let mut fleet = Fleet::start();
-    fleet.apply(&routed());
+    fleet.apply(&document_with_routes());
     fleet.wait_until_held_by(LVS_1.0);
-    let has = |fleet: &Fleet, name: &str, count: usize| {
-        eventually(&format!("{name} has {count} routes and rules"), PATIENCE, || {
-            (output(fleet, name, "ip route show table all; ip rule").matches("proto 77").count()
+    let wait_for_entries = |fleet: &Fleet, name: &str, count: usize| {
+        eventually(&format!("{name} has {count} routes and rules"), TIMEOUT, || {
+            (shell_output(fleet, name, "ip route show table all; ip rule")
+                .matches("proto 77")
+                .count()
                 == count)
                 .then_some(())
         });
     };
     // The first VIP's network has a route already.
-    has(&fleet, LVS_1.0, 4);
-    has(&fleet, LVS_2.0, 0);
+    wait_for_entries(&fleet, LVS_1.0, 4);
+    wait_for_entries(&fleet, LVS_2.0, 0);
     fleet.lab.run_on(LVS_1.0, "ip route flush table 10");
-    has(&fleet, LVS_1.0, 4);
+    wait_for_entries(&fleet, LVS_1.0, 4);
     fleet.kill(LVS_1.0);
-    has(&fleet, LVS_1.0, 0);
-    has(&fleet, LVS_2.0, 4);
+    wait_for_entries(&fleet, LVS_1.0, 0);
+    wait_for_entries(&fleet, LVS_2.0, 4);
 
     fleet.apply(&Document {
-        extra_vip_keys: ROUTED.replace("198.51.100.9", "203.0.113.9"),
-        ..routed()
+        extra_vip_keys: ROUTES_AND_RULES.replace("198.51.100.9", "203.0.113.9"),
+        ..document_with_routes()
     });
-    fleet.wait_for_status("the refusal is shown", PATIENCE, |status| {
+    fleet.wait_for_status("the refusal is shown", TIMEOUT, |status| {
         status.all_warnings().contains("172.16.0.0/16 via 203.0.113.9")
     });
-    has(&fleet, LVS_2.0, 3);
+    wait_for_entries(&fleet, LVS_2.0, 3);
     fleet.apply(&Document::vip_only());
-    has(&fleet, LVS_2.0, 0);
+    wait_for_entries(&fleet, LVS_2.0, 0);
 }
 
 #[test]
@@ -119,47 +122,48 @@ fn a_virtual_mac_moves_with_the_holder_and_no_standby_sends_from_it() {
         fleet.lab.run_on(name, &format!("nft '{filter}'; echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter"));
         name
     });
-    let sent =
-        |name: &str| output(&fleet, name, "nft list table netdev t | grep -o 'packets [0-9]*'");
+    let packets_sent = |name: &str| {
+        shell_output(&fleet, name, "nft list table netdev t | grep -o 'packets [0-9]*'")
+    };
     fleet.apply(&Document {
         attach: "responder",
         extra_vrrp_keys: ", virtual_mac: true".into(),
         ..Document::vip_only()
     });
-    let answers = |name: &str, vip: Ipv4Addr| {
-        eventually(name, PATIENCE, || (probe_once(fleet.client(), vip)? == name).then_some(()));
+    let wait_until_answered_by = |name: &str, vip: Ipv4Addr| {
+        eventually(name, TIMEOUT, || (probe_once(fleet.client(), vip)? == name).then_some(()));
     };
-    answers(LVS_1.0, VIP);
-    assert!(output(&fleet, CLIENT.0, "ip neighbour").contains(mac));
+    wait_until_answered_by(LVS_1.0, VIP);
+    assert!(shell_output(&fleet, CLIENT.0, "ip neighbour").contains(mac));
     fleet.lab.run_on(
         CLIENT.0,
         &format!("ip neighbour replace {VIP} lladdr {mac} dev eth0 nud permanent"),
     );
     for [standby, holder] in [counters, [LVS_2.0, LVS_1.0]] {
-        eventually("the VIP moves", PATIENCE, || {
+        eventually("the VIP moves", TIMEOUT, || {
             (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
         });
-        answers(holder, VIP);
-        let before = (sent(standby), sent(holder));
-        // Not even a device that somebody sets up and uses.
+        wait_until_answered_by(holder, VIP);
+        let before = (packets_sent(standby), packets_sent(holder));
+        // The standby must not send from the virtual MAC even if an operator brings the device up and uses it.
         fleet.lab.run_on(standby, "d=$(ip -o link | grep -o 'lvsvr[^@]*'); ip link set $d up; ping -c1 -w1 -I $d 192.168.3.3 || true");
         fleet.lab.run_on(RS_1.0, &format!("ip neighbour flush all; ping -c1 -w1 {VIP} || true"));
         pace::assert_no_fault_for("the holder answers", Duration::from_secs(2), || {
             probe_once(fleet.client(), VIP).filter(|name| name != holder)
         });
-        assert_eq!(sent(standby), before.0);
-        assert_ne!(sent(holder), before.1);
+        assert_eq!(packets_sent(standby), before.0);
+        assert_ne!(packets_sent(holder), before.1);
     }
-    fleet.wait_for_status("nothing is wrong", PATIENCE, |status| {
+    fleet.wait_for_status("nothing is wrong", TIMEOUT, |status| {
         !status.all_warnings().contains("vips/")
     });
     fleet.apply(&Document::vip_only());
-    eventually("the devices are gone", PATIENCE, || {
-        (!output(&fleet, LVS_2.0, "ip link").contains("lvsvr")).then_some(())
+    eventually("the devices are gone", TIMEOUT, || {
+        (!shell_output(&fleet, LVS_2.0, "ip link").contains("lvsvr")).then_some(())
     });
 }
 
-const AGENT: &str = r#"
+const AGENT_CONFIG: &str = r#"
 # With another user keepalived 2.2.7 cannot finish its test.
 checks.user = "root"
 checks.commands.old = ["/bin/echo", "it's"]
@@ -188,20 +192,20 @@ pools:
 services: [{ name: web, vip: web, port: 80, pool: web }]";
     let (agent, file) =
         (fleet.lab.root().join("agent.toml"), fleet.lab.root().join("keepalived.conf"));
-    std::fs::write(&agent, AGENT).unwrap();
-    let unicast = Document { extra_vrrp_keys: ", peers: unicast".into(), ..routed() };
+    std::fs::write(&agent, AGENT_CONFIG).unwrap();
+    let unicast = Document { extra_vrrp_keys: ", peers: unicast".into(), ..document_with_routes() };
     let vmac = Document {
         attach: "responder",
         extra_vrrp_keys: ", peers: unicast, virtual_mac: true".into(),
         ..Document::vip_only()
     };
     let dual = Document { addresses: format!("{VIP}, 'fd00::100/64'"), ..Document::vip_only() };
-    for (document, has) in [
+    for (document, expected) in [
         (unicast, "unicast_peer {\n        192.168.3.102\n    }"),
         (vmac, "use_vmac"),
         (dual, "fd00::100/64"),
         (
-            Document { pools_and_services: rest.into(), ..routed() },
+            Document { pools_and_services: rest.into(), ..document_with_routes() },
             "misc_path \"/bin/echo -h192.168.3.4 'a b'\"",
         ),
     ] {
@@ -210,14 +214,14 @@ services: [{ name: web, vip: web, port: 80, pool: web }]";
             .ctl
             .run(&["export", "keepalived", "--agent-config", agent.to_str().unwrap()])
             .expect_success();
-        assert!(exported.contains(has), "{exported}");
+        assert!(exported.contains(expected), "{exported}");
         std::fs::write(&file, &exported).unwrap();
-        let said = output(
+        let test_output = shell_output(
             &fleet,
             LVS_1.0,
             &format!("setsid -w keepalived -t -f {} 2>&1; echo $?", file.display()),
         );
-        assert_eq!(said, "0\n", "{exported}");
+        assert_eq!(test_output, "0\n", "{exported}");
     }
 }
 
@@ -236,14 +240,14 @@ fn a_virtual_mac_works_over_ipv6() {
         ..Document::vip_only()
     });
     for holder in [LVS_1.0, LVS_2.0] {
-        eventually("the VIP moves", PATIENCE, || {
+        eventually("the VIP moves", TIMEOUT, || {
             (fleet.ctl.run(&["failover", "--to", holder]).code == 0).then_some(())
         });
-        eventually(holder, PATIENCE, || (probe_once(fleet.client(), vip)? == holder).then_some(()));
+        eventually(holder, TIMEOUT, || (probe_once(fleet.client(), vip)? == holder).then_some(()));
     }
-    assert!(output(&fleet, CLIENT.0, "ip neighbour").contains("00:00:5e:00:02:33"));
+    assert!(shell_output(&fleet, CLIENT.0, "ip neighbour").contains("00:00:5e:00:02:33"));
     assert!(!capture.recent_adverts(Duration::from_secs(4)).is_empty());
-    fleet.wait_for_status("the standby hears the adverts", PATIENCE, |status| {
+    fleet.wait_for_status("the standby hears the adverts", TIMEOUT, |status| {
         !status.all_warnings().contains("advert")
     });
 }

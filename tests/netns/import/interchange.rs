@@ -1,4 +1,4 @@
-//! `lvsctl import` and `export` beside the real keepalived, whose samples, manual page and parser they are held against.
+//! `lvsctl import` and `export`, checked against the real keepalived's samples, manual page and parser.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ struct Line {
     fate: String,
 }
 
-fn lvsctl(arguments: &[&str]) -> (String, String) {
+fn run_lvsctl(arguments: &[&str]) -> (String, String) {
     let output =
         Command::new(binary_path("lvsctl")).args(arguments).output().expect("lvsctl starts");
     let Output { status, stdout, stderr } = output;
@@ -35,25 +35,30 @@ fn lvsctl(arguments: &[&str]) -> (String, String) {
     (out, err)
 }
 
-/// The document, unless nothing in the file makes one, and the report.
-fn import(file: &Path, directory: &Path, more: &[&str]) -> (Option<PathBuf>, Report) {
+/// Imports a keepalived configuration. Returns the path of the document, or `None` if the file yields none, and the
+/// report.
+fn import_keepalived(
+    file: &Path,
+    directory: &Path,
+    extra_args: &[&str],
+) -> (Option<PathBuf>, Report) {
     let (document, report) = (directory.join("document.yaml"), directory.join("report.json"));
-    let (file, to) = (file.to_string_lossy(), report.to_string_lossy());
-    let mut arguments = vec!["import", "keepalived", &file, "--report", &to];
-    arguments.extend(more);
+    let (file, report_path) = (file.to_string_lossy(), report.to_string_lossy());
+    let mut arguments = vec!["import", "keepalived", &file, "--report", &report_path];
+    arguments.extend(extra_args);
     let output =
         Command::new(binary_path("lvsctl")).args(&arguments).output().expect("lvsctl starts");
     let Output { status, stdout, stderr } = output;
-    let made = status.success();
-    assert!(made || status.code() == Some(1), "{file}: {status}");
-    assert_eq!((made, made), (stderr.is_empty(), !stdout.is_empty()), "{file}");
+    let succeeded = status.success();
+    assert!(succeeded || status.code() == Some(1), "{file}: {status}");
+    assert_eq!((succeeded, succeeded), (stderr.is_empty(), !stdout.is_empty()), "{file}");
     std::fs::write(&document, stdout).expect("the directory is writable");
     let text = std::fs::read_to_string(report).expect("the report is there");
-    (made.then_some(document), serde_json::from_str(&text).expect("the report is JSON"))
+    (succeeded.then_some(document), serde_json::from_str(&text).expect("the report is JSON"))
 }
 
-/// What keepalived says about a configuration.
-fn keepalived(file: &Path) -> String {
+/// Returns the output of `keepalived --config-test` for `file`.
+fn keepalived_config_test(file: &Path) -> String {
     let mut command = Command::new("keepalived");
     command.args(["--config-test", "--use-file"]).arg(file);
     let output = command.output().expect("keepalived is installed: tests/install peers");
@@ -65,7 +70,7 @@ fn keepalived(file: &Path) -> String {
 }
 
 #[test]
-fn every_sample_of_keepalived_is_read_and_no_line_is_dropped() {
+fn every_line_of_every_keepalived_sample_appears_in_the_import_report() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut samples: Vec<PathBuf> = std::fs::read_dir(SAMPLES)
         .expect("keepalived's documentation is installed: tests/install peers")
@@ -74,68 +79,72 @@ fn every_sample_of_keepalived_is_read_and_no_line_is_dropped() {
         .collect();
     samples.sort();
     assert!(samples.len() >= 20, "{samples:?}");
-    let mut carried = 0;
+    let mut imported_services = 0;
     for sample in samples {
-        let more = ["--vip-interface", "eth0", "--id", "high"];
-        let (document, report) = import(&sample, directory.path(), &more);
+        let extra_args = ["--vip-interface", "eth0", "--id", "high"];
+        let (document, report) = import_keepalived(&sample, directory.path(), &extra_args);
         let text = std::fs::read_to_string(&sample).expect("the sample is readable");
         let reported: BTreeSet<usize> = report.lines.iter().map(|line| line.line).collect();
         for (index, line) in text.lines().enumerate() {
             let line = line.split(['#', '!']).next().unwrap_or_default();
-            let says_something = line.chars().any(|c| !c.is_whitespace() && !"{}".contains(c));
+            let has_content = line.chars().any(|c| !c.is_whitespace() && !"{}".contains(c));
             assert!(
-                !says_something || reported.contains(&(index + 1)),
+                !has_content || reported.contains(&(index + 1)),
                 "{}:{}: `{line}` was dropped",
                 sample.display(),
                 index + 1
             );
         }
         let Some(document) = document else { continue };
-        // A document that breaks a rule is refused here.
-        let (rules, _) = lvsctl(&["export", "ipvsadm", "--file", &document.to_string_lossy()]);
-        carried += rules.lines().filter(|line| line.starts_with("-A")).count();
+        // `export` fails if the document is invalid.
+        let (rules, _) = run_lvsctl(&["export", "ipvsadm", "--file", &document.to_string_lossy()]);
+        imported_services += rules.lines().filter(|line| line.starts_with("-A")).count();
     }
-    assert!(carried >= 15, "{carried} services of all samples");
+    assert!(imported_services >= 15, "{imported_services} services of all samples");
 }
 
-/// Each word of a block in a block of its own, as keepalived needs them.
-fn block(name: &str, word: &str, index: usize) -> String {
+/// Returns a minimal configuration with `keyword` in its own block of type `name`, nested as keepalived requires.
+fn config_with_keyword(name: &str, keyword: &str, index: usize) -> String {
     let server = |inside: String| {
         format!("virtual_server 10.0.0.1 80 {{\nreal_server 10.0.0.2 80 {{\n{inside}}}\n}}\n")
     };
     match name {
-        "top" => format!("{word} 1\n"),
-        "real_server" => server(format!("{word} 1\n")),
-        "url" => server(format!("HTTP_GET {{\nurl {{\n{word} 1\n}}\n}}\n")),
-        "host" => server(format!("SMTP_CHECK {{\nhost {{\n{word} 1\n}}\n}}\n")),
+        "top" => format!("{keyword} 1\n"),
+        "real_server" => server(format!("{keyword} 1\n")),
+        "url" => server(format!("HTTP_GET {{\nurl {{\n{keyword} 1\n}}\n}}\n")),
+        "host" => server(format!("SMTP_CHECK {{\nhost {{\n{keyword} 1\n}}\n}}\n")),
         check if check.ends_with("_CHECK") || check.ends_with("_GET") => {
-            server(format!("{check} {{\n{word} 1\n}}\n"))
+            server(format!("{check} {{\n{keyword} 1\n}}\n"))
         }
         "authentication" => {
-            format!("vrrp_instance X{index} {{\nauthentication {{\n{word} 1\n}}\n}}\n")
+            format!("vrrp_instance X{index} {{\nauthentication {{\n{keyword} 1\n}}\n}}\n")
         }
         "virtual_server" => {
-            let line = if word == "real_server" { String::new() } else { format!("{word} 1\n") };
+            let line =
+                if keyword == "real_server" { String::new() } else { format!("{keyword} 1\n") };
             format!("virtual_server 10.0.0.1 80 {{\n{line}real_server 10.0.0.2 80 {{\n}}\n}}\n")
         }
-        "global_defs" | "SSL" | "garp_group" => format!("{name} {{\n{word} 1\n}}\n"),
-        block => format!("{block} X{index} {{\n{word} 1\n}}\n"),
+        "global_defs" | "SSL" | "garp_group" => format!("{name} {{\n{keyword} 1\n}}\n"),
+        block => format!("{block} X{index} {{\n{keyword} 1\n}}\n"),
     }
 }
 
 #[test]
-fn the_words_said_to_be_keepalives_are_keepalives_and_none_is_unknown_to_the_import() {
+fn keepalived_and_the_importer_recognize_every_listed_keyword() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("k.conf");
     let list = include_str!("../../data/keepalived-2.2.7-words.txt");
     for line in list.lines().filter(|line| !line.starts_with('#')) {
-        let (name, words) = line.split_once(": ").expect("a block and its words");
-        // One nonsense word more shows that keepalived, and the import, would have said so.
-        let all: Vec<&str> = words.split(' ').chain(["nonsense"]).collect();
-        let blocks: Vec<String> =
-            all.iter().zip(0..).map(|(word, index)| block(name, word, index)).collect();
+        let (name, keywords) = line.split_once(": ").expect("a block and its words");
+        // An invalid keyword is the control: both keepalived and the importer must report it.
+        let all: Vec<&str> = keywords.split(' ').chain(["nonsense"]).collect();
+        let blocks: Vec<String> = all
+            .iter()
+            .zip(0..)
+            .map(|(keyword, index)| config_with_keyword(name, keyword, index))
+            .collect();
         std::fs::write(&file, blocks.concat()).expect("the directory is writable");
-        let (_, report) = import(&file, directory.path(), &["--vip-interface", "lo"]);
+        let (_, report) = import_keepalived(&file, directory.path(), &["--vip-interface", "lo"]);
         let unknown: BTreeSet<&str> = report
             .lines
             .iter()
@@ -144,29 +153,36 @@ fn the_words_said_to_be_keepalives_are_keepalives_and_none_is_unknown_to_the_imp
             .collect();
         assert_eq!(unknown, BTreeSet::from(["nonsense"]), "{name}");
 
-        // A keepalived takes its time: all words of a block in one file, except where one swallows what follows.
-        let alone = matches!(name, "top" | "HTTP_GET" | "SSL_GET" | "url");
-        let files = if alone { blocks } else { vec![blocks.concat()] };
-        let mut said = String::new();
+        // keepalived is slow to start, so test all keywords of a block in one file, unless a keyword may consume the
+        // following lines.
+        let one_per_file = matches!(name, "top" | "HTTP_GET" | "SSL_GET" | "url");
+        let files = if one_per_file { blocks } else { vec![blocks.concat()] };
+        let mut output = String::new();
         for text in files {
             std::fs::write(&file, text).expect("the directory is writable");
-            said += &keepalived(&file);
+            output += &keepalived_config_test(&file);
         }
-        for word in all {
-            let complaint = format!("Unknown keyword '{word}'");
-            assert_eq!(said.contains(&complaint), word == "nonsense", "{name}: {word}\n{said}");
+        for keyword in all {
+            let error = format!("Unknown keyword '{keyword}'");
+            assert_eq!(
+                output.contains(&error),
+                keyword == "nonsense",
+                "{name}: {keyword}\n{output}"
+            );
         }
     }
 }
 
 #[test]
-fn the_reference_deployment_goes_to_lvsmesh_and_back_to_keepalived() {
+fn reference_deployment_round_trips_through_import_and_export() {
     let directory = tempfile::tempdir().expect("a directory");
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/data"));
     let nodes = ["lvs-1=", "lvs-2="].map(str::to_owned);
     let files = ["keepalived-master.conf", "keepalived-backup.conf"].map(|file| root.join(file));
-    let [one, other] = [0, 1].map(|index| format!("{}{}", nodes[index], files[index].display()));
-    let (document, report) = lvsctl(&["import", "keepalived", "--node", &one, "--node", &other]);
+    let [master, backup] =
+        [0, 1].map(|index| format!("{}{}", nodes[index], files[index].display()));
+    let (document, report) =
+        run_lvsctl(&["import", "keepalived", "--node", &master, "--node", &backup]);
     assert!(
         report.contains("nat_mask 255.255.255.0") && report.contains("nb_get_retry 3"),
         "{report}"
@@ -175,25 +191,25 @@ fn the_reference_deployment_goes_to_lvsmesh_and_back_to_keepalived() {
     std::fs::write(&yaml, document).expect("the directory is writable");
     let yaml = yaml.to_string_lossy().into_owned();
 
-    let (rules, _) = lvsctl(&["export", "ipvsadm", "--file", &yaml]);
+    let (rules, _) = run_lvsctl(&["export", "ipvsadm", "--file", &yaml]);
     assert_eq!(
         rules,
         "-A -t 192.168.3.100:80 -s wlc -p 50\n\
          -a -t 192.168.3.100:80 -r 192.168.3.3:80 -g -w 3\n\
          -a -t 192.168.3.100:80 -r 192.168.3.102:80 -g -w 3\n"
     );
-    let (back, _) = lvsctl(&["export", "keepalived", "--node", "lvs-2", "--file", &yaml]);
-    assert!(back.contains("priority 99") && back.contains("router_id lvs-2"), "{back}");
+    let (exported, _) = run_lvsctl(&["export", "keepalived", "--node", "lvs-2", "--file", &yaml]);
+    assert!(exported.contains("priority 99") && exported.contains("router_id lvs-2"), "{exported}");
     let file = directory.path().join("back.conf");
-    // keepalived asks for the mail server's address, and nobody answers here.
-    assert!(back.contains("smtp_server linuxzen.com"), "{back}");
-    let back = back.replace("linuxzen.com", "192.168.3.25");
-    std::fs::write(&file, back).expect("the directory is writable");
-    // Where there is an `eth0`.
+    // keepalived resolves the mail server's name, and there is no DNS here.
+    assert!(exported.contains("smtp_server linuxzen.com"), "{exported}");
+    let exported = exported.replace("linuxzen.com", "192.168.3.25");
+    std::fs::write(&file, exported).expect("the directory is writable");
+    // Run keepalived in a namespace that has an `eth0`.
     let lab = Lab::new(&[LVS_2]);
-    let said = lab.node(LVS_2.0).namespace.run_inside(|| keepalived(&file));
-    assert_eq!(said, "", "keepalived takes the configuration without a word");
+    let output = lab.node(LVS_2.0).namespace.run_inside(|| keepalived_config_test(&file));
+    assert_eq!(output, "", "keepalived takes the configuration without a word");
     let (file, vip) = (file.to_string_lossy().into_owned(), "192.168.3.100");
-    let (again, _) = lvsctl(&["import", "keepalived", &file]);
-    assert!(again.contains(vip), "{again}");
+    let (reimported, _) = run_lvsctl(&["import", "keepalived", &file]);
+    assert!(reimported.contains(vip), "{reimported}");
 }

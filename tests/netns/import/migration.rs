@@ -1,4 +1,4 @@
-//! A running pair of keepalived is replaced by a fleet, under traffic; and gets its VIP back.
+//! Migration from a running keepalived pair to a fleet under traffic, and back.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -16,35 +16,35 @@ const OLD_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
 struct Site {
     capture: Capture,
     prober: Prober,
-    _asking: ArpProber,
+    _arp_prober: ArpProber,
     _echoes: Vec<Echo>,
-    // After the observers, which must not see the teardown.
+    // Declared after the observers, so that they are dropped first and do not see the teardown.
     fleet: Fleet,
-    old: Vec<Keepalived>,
+    keepalived_pair: Vec<Keepalived>,
 }
 
-/// When a step began, by the clock and by the last datagram before it.
+/// The start of a migration step.
 #[derive(Clone, Copy)]
-struct Moment {
-    at: Instant,
-    asked: u64,
+struct Checkpoint {
+    started_at: Instant,
+    last_probe: u64,
 }
 
 impl Site {
-    /// A pair of keepalived that has the VIP, and a fleet beside it that has no document yet.
+    /// Starts a keepalived pair that holds the VIP, and a fleet without a document.
     fn start() -> Self {
         Self::start_with([(OLD_1.0, 150), (OLD_2.0, 100)])
     }
 
-    /// The same with the pair on those machines, and with those priorities.
+    /// Like [`start`](Self::start), with the given machine and priority for each keepalived.
     fn start_with(pair: [(&str, u8); 2]) -> Self {
         let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2]);
         // A frozen keepalived answers beside its backup.
         let lab = lab.tolerating(&[OLD_1.0, OLD_2.0]);
         let fleet = Fleet::start_on(lab, &Options::default());
-        let old: Vec<Keepalived> = pair
+        let keepalived_pair: Vec<Keepalived> = pair
             .into_iter()
-            // One after the other, or both may be master for a moment.
+            // Start them in sequence, because both could otherwise be master briefly.
             .zip(["MASTER", "BACKUP"])
             .map(|((name, priority), state)| {
                 let instance = Instance { priority, ..Instance::backup(2, "1", &[VIP.into()]) };
@@ -56,13 +56,20 @@ impl Site {
         let echoes = fleet.lab.nodes().iter().map(Echo::start).collect();
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), VIP);
-        let asking = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
-        let site = Self { capture, prober, _asking: asking, _echoes: echoes, fleet, old };
-        site.answered_by(pair[0].0, Instant::now());
+        let arp_prober = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
+        let site = Self {
+            capture,
+            prober,
+            _arp_prober: arp_prober,
+            _echoes: echoes,
+            fleet,
+            keepalived_pair,
+        };
+        site.wait_until_answered_by(pair[0].0, Instant::now());
         site
     }
 
-    fn answered_by(&self, name: &str, since: Instant) {
+    fn wait_until_answered_by(&self, name: &str, since: Instant) {
         eventually(&format!("{name} answers for the VIP"), Duration::from_secs(20), || {
             let last = self.prober.replies().pop()?;
             let arp = self.capture.responder_runs(VIP).pop()?;
@@ -70,37 +77,41 @@ impl Site {
         });
     }
 
-    fn now(&self) -> Moment {
-        Moment { at: Instant::now(), asked: self.prober.sent_count() }
+    fn checkpoint(&self) -> Checkpoint {
+        Checkpoint { started_at: Instant::now(), last_probe: self.prober.sent_count() }
     }
 
-    /// How many of the datagrams since then were not answered, but for those that are under way.
-    fn lost(&self, since: Moment) -> usize {
-        let answers = self.prober.replies_after(since.asked);
-        let newest = answers.iter().map(|answer| answer.question).max().unwrap_or(since.asked);
-        usize::try_from(newest - since.asked).expect("a test asks less often") - answers.len()
+    /// Returns the number of unanswered datagrams since the checkpoint, not counting those in flight.
+    fn lost_datagrams(&self, since: Checkpoint) -> usize {
+        let answers = self.prober.replies_after(since.last_probe);
+        let newest = answers.iter().map(|answer| answer.question).max().unwrap_or(since.last_probe);
+        usize::try_from(newest - since.last_probe).expect("a test asks less often") - answers.len()
     }
 
-    /// One step is over: `name` answers, and the VIP was dark for no longer than one failover of keepalived.
-    fn moved(&self, step: &str, name: &str, since: Moment) {
-        self.answered_by(name, since.at);
-        let lost = self.lost(since);
-        let since = since.at;
+    /// Asserts that `name` answers after a step, and that the downtime was at most that of one keepalived failover.
+    fn assert_moved_to(&self, step: &str, name: &str, since: Checkpoint) {
+        self.wait_until_answered_by(name, since.started_at);
+        let lost = self.lost_datagrams(since);
+        let since = since.started_at;
         let silence = self.prober.longest_outage(since).expect("there were answers before");
         pace::log_line(&format!("{step}: dark for {:?}, {lost} datagrams lost", silence.duration));
-        // Three adverts and the skew of priority 100; the kernel and this machine need their time, too.
-        let most = scaled(Duration::from_millis(3610 + 1000));
-        assert!(silence.duration <= most, "{step}: dark for {silence:?}");
+        // Three advert intervals plus the skew time of priority 100, and a margin for the kernel and this machine.
+        let max_downtime = scaled(Duration::from_millis(3610 + 1000));
+        assert!(silence.duration <= max_downtime, "{step}: dark for {silence:?}");
     }
 
-    /// The first step: a fleet that holds its lease and says nothing.
-    fn beside(&self) {
+    /// The first migration step: applies `coexist: yield`, so that the fleet has its lease but sends no adverts.
+    fn apply_yielding_document(&self) {
         let extra_vrrp_keys = ", coexist: yield".to_owned();
         self.fleet.apply(&Document { extra_vrrp_keys, ..Document::vip_only() });
-        let said = |status: &lvsmesh_tests::ctl::Status| {
+        let is_yielding = |status: &lvsmesh_tests::ctl::Status| {
             status.all_warnings().contains("192.168.3.104 with priority 150; yielding to it")
         };
-        self.fleet.wait_for_status("the status names the pair", Duration::from_secs(20), said);
+        self.fleet.wait_for_status(
+            "the status names the pair",
+            Duration::from_secs(20),
+            is_yielding,
+        );
         assert_eq!(self.fleet.nodes_with_vip(), Vec::<String>::new());
         assert!(
             !self
@@ -111,8 +122,9 @@ impl Site {
         );
     }
 
-    /// Another answers for the VIP and does not advertise it: the fleet says so, and is silent for so many seconds.
-    fn claims_nothing(&self, seconds: u64) {
+    /// While another host answers for the VIP without adverts, asserts that the fleet reports this and does not claim
+    /// the VIP for `seconds`.
+    fn assert_vip_is_not_claimed(&self, seconds: u64) {
         let attached = || {
             let attached = self.fleet.nodes_with_vip();
             (!attached.is_empty()).then(|| format!("{attached:?}"))
@@ -142,42 +154,42 @@ impl Site {
         assert!(run.err.contains("degraded: "), "{}", run.err);
     }
 
-    fn command(&self, arguments: &[&str]) -> Moment {
-        let at = self.now();
+    fn run_lvsctl(&self, arguments: &[&str]) -> Checkpoint {
+        let before = self.checkpoint();
         let _printed = self.fleet.ctl.run(arguments).expect_success();
-        at
+        before
     }
 }
 
 #[test]
-fn a_fleet_takes_the_place_of_a_running_pair_and_a_datagram_a_millisecond_counts_the_cost() {
+fn fleet_replaces_a_running_keepalived_pair_with_bounded_downtime() {
     let mut site = Site::start();
-    let began = site.now();
-    site.beside();
-    let silence = site.prober.longest_outage(began.at).expect("it answers");
-    let lost = site.lost(began);
+    let start = site.checkpoint();
+    site.apply_yielding_document();
+    let silence = site.prober.longest_outage(start.started_at).expect("it answers");
+    let lost = site.lost_datagrams(start);
     pace::log_line(&format!(
         "a fleet beside the pair: dark for {:?}, {lost} lost",
         silence.duration
     ));
-    site.answered_by(OLD_1.0, Instant::now());
+    site.wait_until_answered_by(OLD_1.0, Instant::now());
 
-    let at = site.command(&["vip", "take", "web"]);
-    site.moved("taken", LVS_1.0, at);
-    for old in &site.old {
-        old.wait_for_state("BACKUP", Duration::from_secs(10));
+    let step_start = site.run_lvsctl(&["vip", "take", "web"]);
+    site.assert_moved_to("taken", LVS_1.0, step_start);
+    for keepalived in &site.keepalived_pair {
+        keepalived.wait_for_state("BACKUP", Duration::from_secs(10));
     }
     assert_eq!(site.fleet.nodes_with_vip(), [LVS_1.0]);
 
-    // One after the other goes, and nobody notices.
-    let at = site.now();
-    while let Some(old) = site.old.pop() {
-        old.stop();
+    // Stopping both keepalived instances does not affect clients.
+    let step_start = site.checkpoint();
+    while let Some(keepalived) = site.keepalived_pair.pop() {
+        keepalived.stop();
     }
-    site.moved("the pair stopped", LVS_1.0, at);
-    let at = site.now();
+    site.assert_moved_to("the pair stopped", LVS_1.0, step_start);
+    let step_start = site.checkpoint();
     site.fleet.kill(LVS_1.0);
-    site.moved("the first holder killed", LVS_2.0, at);
+    site.assert_moved_to("the first holder killed", LVS_2.0, step_start);
     let answering: Vec<_> =
         site.capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [OLD_1.0, LVS_1.0, LVS_2.0], "who answers ARP changes twice");
@@ -186,53 +198,54 @@ fn a_fleet_takes_the_place_of_a_running_pair_and_a_datagram_a_millisecond_counts
 #[test]
 fn a_frozen_keepalived_keeps_its_vip_for_as_long_as_its_kernel_answers() {
     let mut site = Site::start();
-    site.old[0].freeze();
-    // Its backup takes over, and both kernels answer: that is keepalived's own doing, and what the fleet does not join in.
-    site.old[1].wait_for_state("MASTER", Duration::from_secs(20));
+    site.keepalived_pair[0].freeze();
+    // The keepalived backup takes over, and both kernels answer. The fleet must not become a third responder.
+    site.keepalived_pair[1].wait_for_state("MASTER", Duration::from_secs(20));
     eventually("the backup has the VIP, too", Duration::from_secs(10), || {
         let node = &site.fleet.lab.node(OLD_2.0).namespace;
         link::has_address(node, "eth0", VIP).then_some(())
     });
-    site.old[1].freeze();
+    site.keepalived_pair[1].freeze();
     let extra_vrrp_keys = ", coexist: contest".to_owned();
     let mut document = Document { extra_vrrp_keys, ..Document::vip_only() };
     site.fleet.apply(&document);
-    site.claims_nothing(5);
-    // Neither under another configuration, nor when another node has the lease.
+    site.assert_vip_is_not_claimed(5);
+    // The fleet claims the VIP neither after a configuration change nor after another node gets the lease.
     document.advert_interval = "2s";
     site.fleet.apply(&document);
-    site.claims_nothing(3);
+    site.assert_vip_is_not_claimed(3);
     let leader = site.fleet.wait_for_status("somebody leads", Duration::from_secs(10), |status| {
         [LVS_1.0, LVS_2.0].contains(&status.leader.as_str())
     });
     site.fleet.kill(&leader.leader);
-    site.claims_nothing(5);
+    site.assert_vip_is_not_claimed(5);
     for (name, _) in [OLD_1, OLD_2] {
         assert!(site.fleet.nodes_with_vip().is_empty());
         link::delete_address(&site.fleet.lab.node(name).namespace, "eth0", VIP);
     }
-    site.answered_by(&site.fleet.wait_for_holder(), Instant::now());
+    site.wait_until_answered_by(&site.fleet.wait_for_holder(), Instant::now());
 }
 
 #[test]
-fn a_pair_gets_its_vip_back() {
+fn vip_yield_returns_the_vip_to_the_keepalived_pair() {
     let site = Site::start();
-    site.beside();
-    let at = site.command(&["vip", "take", "web", "--priority", "200"]);
-    site.moved("taken", LVS_1.0, at);
-    let at = site.command(&["vip", "yield", "web"]);
-    site.moved("given back", OLD_1.0, at);
-    site.old[0].wait_for_state("MASTER", Duration::from_secs(10));
+    site.apply_yielding_document();
+    let step_start = site.run_lvsctl(&["vip", "take", "web", "--priority", "200"]);
+    site.assert_moved_to("taken", LVS_1.0, step_start);
+    let step_start = site.run_lvsctl(&["vip", "yield", "web"]);
+    site.assert_moved_to("given back", OLD_1.0, step_start);
+    site.keepalived_pair[0].wait_for_state("MASTER", Duration::from_secs(10));
     assert_eq!(site.fleet.nodes_with_vip(), Vec::<String>::new());
     let answering: Vec<_> =
         site.capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [OLD_1.0, LVS_1.0, OLD_1.0]);
 }
 
-/// As most pairs are: the agents are started where keepalived runs. Its adverts come from members' addresses, and its VIP is on a member's interface.
+/// The usual case: the agents run on keepalived's machines. keepalived's adverts then come from members' addresses, and
+/// its VIP is on a member's interface.
 #[test]
-fn a_pair_on_the_directors_themselves_is_replaced_one_machine_at_a_time() {
-    // The fleet's is 200, and an import gives it the master's own.
+fn keepalived_on_the_directors_is_replaced_one_machine_at_a_time() {
+    // The fleet's priority is 200. An import gives the fleet the same priority as the master.
     for priority in [150, 200] {
         let mut site = Site::start_with([(LVS_1.0, priority), (LVS_2.0, 100)]);
         site.fleet.apply(&Document { attach: "responder", ..Document::vip_only() });
@@ -253,16 +266,16 @@ fn a_pair_on_the_directors_themselves_is_replaced_one_machine_at_a_time() {
             (last.by != LVS_1.0).then(|| format!("{last:?}"))
         });
 
-        // The backup goes first: it would not hear an agent on its own machine.
-        site.old.pop().expect("the backup").stop();
-        let at = site.command(&["vip", "take", "web"]);
-        site.moved("taken from another director's keepalived", LVS_2.0, at);
-        site.old[0].wait_for_state("BACKUP", Duration::from_secs(10));
-        let at = site.now();
-        site.old.pop().expect("the master of before").stop();
-        site.moved("the pair stopped", LVS_2.0, at);
-        let at = site.command(&["failover", "--to", LVS_1.0]);
-        site.moved("moved back", LVS_1.0, at);
+        // Stop the backup first, because it would not receive adverts from an agent on its own machine.
+        site.keepalived_pair.pop().expect("the backup").stop();
+        let step_start = site.run_lvsctl(&["vip", "take", "web"]);
+        site.assert_moved_to("taken from another director's keepalived", LVS_2.0, step_start);
+        site.keepalived_pair[0].wait_for_state("BACKUP", Duration::from_secs(10));
+        let step_start = site.checkpoint();
+        site.keepalived_pair.pop().expect("the master of before").stop();
+        site.assert_moved_to("the pair stopped", LVS_2.0, step_start);
+        let step_start = site.run_lvsctl(&["failover", "--to", LVS_1.0]);
+        site.assert_moved_to("moved back", LVS_1.0, step_start);
         let answering: Vec<_> =
             site.capture.responder_runs(VIP).into_iter().map(|(node, _)| node).collect();
         assert_eq!(answering, [LVS_1.0, LVS_2.0, LVS_1.0], "who answers ARP changes twice");

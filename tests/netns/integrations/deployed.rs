@@ -1,4 +1,5 @@
-//! Sources and receivers as they are deployed: behind client certificates and proxies, and with formats of their own.
+//! Discovery sources and notification receivers in realistic deployments: with client certificates, proxies and their
+//! own formats.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -13,10 +14,10 @@ use lvsmesh_tests::fleet::Fleet;
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::process::Process;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn start(node: &Node, directory: &Path, line: &str) -> Process {
-    let mut words = line.split(' ');
+fn start_process(node: &Node, directory: &Path, command_line: &str) -> Process {
+    let mut words = command_line.split(' ');
     let program = words.next().expect("a line has a word");
     let mut command = Command::new(program);
     command.args(words).current_dir(directory);
@@ -29,38 +30,39 @@ fn start(node: &Node, directory: &Path, line: &str) -> Process {
     .expect("it is installed")
 }
 
-/// The output, if it succeeds.
-fn run(node: &Node, directory: &Path, script: &str) -> Option<String> {
+/// Runs a shell script on `node`, and returns its stdout if it succeeds.
+fn run_script(node: &Node, directory: &Path, script: &str) -> Option<String> {
     let mut command = Command::new("sh");
     command.args(["-ec", script]).current_dir(directory);
     let output = node.namespace.run_inside(|| command.output()).ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn happens(fleet: &Fleet, what: &str) {
-    eventually(what, PATIENCE, || {
-        fleet.ctl.run(&["events", "-n", "0"]).out.contains(what).then_some(())
+fn wait_for_event(fleet: &Fleet, text: &str) {
+    eventually(text, TIMEOUT, || {
+        fleet.ctl.run(&["events", "-n", "0"]).out.contains(text).then_some(())
     });
 }
 
 #[test]
 fn an_etcd_that_requires_client_certificates_fills_a_pool() {
     let fleet = Fleet::start();
-    let (node, files, at) = (fleet.client(), fleet.lab.directory("secrets"), CLIENT.1);
-    let new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1";
+    let (node, files, address) = (fleet.client(), fleet.lab.directory("secrets"), CLIENT.1);
+    let new_certificate =
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1";
     let leaf = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:false";
     let certificates = format!(
-        "{new} -subj /CN=ca -keyout ca.key -out ca.pem
-         {new} {leaf} -subj /O=etcd -addext subjectAltName=IP:{at} -keyout etcd.key -out etcd.pem
+        "{new_certificate} -subj /CN=ca -keyout ca.key -out ca.pem
+         {new_certificate} {leaf} -subj /O=etcd -addext subjectAltName=IP:{address} -keyout etcd.key -out etcd.pem
          # X.509 version 1.
          openssl req -newkey rsa:2048 -nodes -subj /O=lvsmesh -keyout own.key |
            openssl x509 -req -CA ca.pem -CAkey ca.key -out own.pem"
     );
-    run(node, &files, &certificates).expect("openssl is installed");
-    let url = format!("https://{at}:2379");
+    run_script(node, &files, &certificates).expect("openssl is installed");
+    let url = format!("https://{address}:2379");
     let tls =
         "--cert-file etcd.pem --key-file etcd.key --trusted-ca-file ca.pem --client-cert-auth";
-    let _etcd = start(
+    let _etcd = start_process(
         node,
         &files,
         &format!("etcd --listen-client-urls {url} --advertise-client-urls {url} {tls}"),
@@ -68,7 +70,7 @@ fn an_etcd_that_requires_client_certificates_fills_a_pool() {
     let put = format!(
         r#"ETCDCTL_API=3 etcdctl --endpoints {url} --cacert ca.pem --cert own.pem --key own.key put /web/a '{{"targets": ["10.9.0.1:80"]}}'"#
     );
-    eventually("etcd answers", PATIENCE, || run(node, &files, &put));
+    eventually("etcd answers", TIMEOUT, || run_script(node, &files, &put));
 
     let files = files.display();
     let apply = |keys: &str| {
@@ -79,71 +81,71 @@ fn an_etcd_that_requires_client_certificates_fills_a_pool() {
         fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
     };
     apply("");
-    happens(&fleet, "discovery for pool web is failing");
+    wait_for_event(&fleet, "discovery for pool web is failing");
     apply(&format!(", cert_file: {files}/own.pem, key_file: {files}/own.key"));
-    fleet.wait_for_status("the pool is filled", PATIENCE, |status| {
-        status.pools[0].real_servers == 1
-    });
-    happens(&fleet, "discovery for pool web has recovered");
+    fleet
+        .wait_for_status("the pool is filled", TIMEOUT, |status| status.pools[0].real_servers == 1);
+    wait_for_event(&fleet, "discovery for pool web has recovered");
 }
 
 #[test]
-fn alertmanager_has_the_active_alerts_also_after_its_restart() {
+fn active_alerts_are_resent_after_alertmanager_restarts() {
     let mut fleet = Fleet::start();
-    let (node, directory, at) = (&fleet.client().clone(), fleet.lab.directory(CLIENT.0), CLIENT.1);
-    let url = format!("http://{at}:9093/api/v2/alerts");
+    let (node, directory, address) =
+        (&fleet.client().clone(), fleet.lab.directory(CLIENT.0), CLIENT.1);
+    let url = format!("http://{address}:9093/api/v2/alerts");
     fleet.apply(&Document {
         extra_fleet_keys: format!(", notifications: {{ webhooks: [{{ url: '{url}', format: alertmanager }}] }}"),
         pools_and_services: "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }, { address: 10.9.0.2, port: 80 }] }]\n".into(),
         ..Document::vip_only()
     });
     let _drained = fleet.ctl.run(&["drain", "10.9.0.1"]).expect_success();
-    happens(&fleet, &format!("notifications to http://{at}:9093 are failing"));
+    wait_for_event(&fleet, &format!("notifications to http://{address}:9093 are failing"));
 
     std::fs::write(
         directory.join("alerts.yml"),
         "route: { receiver: none }\nreceivers: [{ name: none }]\n",
     )
     .expect("the lab's directory is writable");
-    let line = "prometheus-alertmanager --config.file=alerts.yml --storage.path=. --cluster.listen-address=";
-    let alertmanager = start(node, &directory, line);
-    let firing = |labels: &str, wanted: bool| {
-        eventually(&format!("{labels} fires: {wanted}"), PATIENCE, || {
-            let alerts = run(node, &directory, &format!("curl -sf --noproxy '*' {url}"))?;
-            (alerts.contains(labels) == wanted).then_some(())
+    let command_line = "prometheus-alertmanager --config.file=alerts.yml --storage.path=. --cluster.listen-address=";
+    let alertmanager = start_process(node, &directory, command_line);
+    let wait_for_alert = |labels: &str, is_firing: bool| {
+        eventually(&format!("{labels} fires: {is_firing}"), TIMEOUT, || {
+            let alerts = run_script(node, &directory, &format!("curl -sf --noproxy '*' {url}"))?;
+            (alerts.contains(labels) == is_firing).then_some(())
         });
     };
     let drained = r#""alertname":"drained","fleet":"lab","real_server":"10.9.0.1"#;
-    firing(drained, true);
+    wait_for_alert(drained, true);
     fleet.kill("rs-1");
-    firing("node-lost", true);
-    happens(&fleet, ":9093 have recovered");
+    wait_for_alert("node-lost", true);
+    wait_for_event(&fleet, ":9093 have recovered");
     drop(alertmanager);
-    let _restarted = start(node, &directory, line);
-    firing(drained, true);
-    firing("node-lost", true);
+    let _restarted = start_process(node, &directory, command_line);
+    wait_for_alert(drained, true);
+    wait_for_alert("node-lost", true);
     let _removed = fleet.ctl.run(&["node", "remove", "rs-1", "--force", "--yes"]).expect_success();
     let _undrained = fleet.ctl.run(&["undrain", "10.9.0.1"]).expect_success();
-    firing(drained, false);
-    firing("node-lost", false);
+    wait_for_alert(drained, false);
+    wait_for_alert("node-lost", false);
 }
 
 #[test]
-fn a_reload_trusts_a_new_system_ca_and_a_ca_as_server_is_explained() {
+fn reload_trusts_a_new_system_ca_and_ca_used_as_server_cert_is_reported() {
     let mut cluster = Cluster::start_fleet("auto", false);
-    let (node, files, at) =
+    let (node, files, address) =
         (cluster.lab.node(CLIENT.0).clone(), cluster.lab.directory(CLIENT.0), CLIENT.1);
-    let new = format!(
-        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=sd -addext subjectAltName=IP:{at}"
+    let new_certificate = format!(
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=sd -addext subjectAltName=IP:{address}"
     );
     let certificates = format!(
-        "{new} -keyout 1.key -out 1.pem; {new} -addext basicConstraints=CA:FALSE -keyout 2.key -out 2.pem
+        "{new_certificate} -keyout 1.key -out 1.pem; {new_certificate} -addext basicConstraints=CA:FALSE -keyout 2.key -out 2.pem
          cp 1.pem system.pem; echo '[{{\"targets\": [\"10.9.0.1:80\"]}}]' >web
          printf 'HTTP/1.0 200 OK\\r\\nContent-Length: %s\\r\\n\\r\\n' $(wc -c <web) | cat - web >sd"
     );
-    run(&node, &files, &certificates).expect("openssl is installed");
+    run_script(&node, &files, &certificates).expect("openssl is installed");
     let _servers = [1, 2].map(|n| {
-        start(
+        start_process(
             &node,
             &files,
             &format!("openssl s_server -HTTP -port 844{n} -cert {n}.pem -key {n}.key"),
@@ -156,19 +158,19 @@ fn a_reload_trusts_a_new_system_ca_and_a_ca_as_server_is_explained() {
     cluster.converge_on_first_director();
     for (n, error) in [(1, "basicConstraints=CA:FALSE"), (2, "not signed by a trusted CA")] {
         let add = format!(
-            "pool add p{n} discovery.http.url=https://{at}:844{n}/sd discovery.http.interval=1s"
+            "pool add p{n} discovery.http.url=https://{address}:844{n}/sd discovery.http.interval=1s"
         );
         cluster.wait_for_output(LVS_1.0, &add, 0, "");
         cluster.wait_for_status(LVS_1.0, error, |status| format!("{status:?}").contains(error));
     }
-    run(&node, &files, "cat 2.pem >>system.pem").unwrap();
+    run_script(&node, &files, "cat 2.pem >>system.pem").unwrap();
     cluster.agents[LVS_1.0].run_subcommand_ok(&["reload"]);
     cluster
         .wait_for_status(LVS_1.0, "the pool is filled", |status| status.pools[1].real_servers == 1);
 }
 
 #[test]
-fn a_source_is_asked_through_the_proxy_of_the_environment() {
+fn http_discovery_uses_the_proxy_from_the_environment() {
     let mut cluster = Cluster::start_fleet("strict", false);
     let proxy = cluster
         .lab

@@ -1,4 +1,4 @@
-//! `notify.command`: each director's script hears what keepalived's would.
+//! `notify.command`: each director's notify hook gets the same calls as keepalived's would.
 
 use std::fs::OpenOptions;
 use std::io::{Read as _, Write as _};
@@ -13,61 +13,62 @@ use lvsmesh_tests::{Fleet, eventually};
 use nix::libc::O_NONBLOCK;
 use nix::sys::signal::Signal;
 
-/// Restarts an agent with a command that takes its time and writes down its arguments, and returns the file.
-fn listen(fleet: &mut Fleet, name: &str, more: &str) -> PathBuf {
-    let heard = fleet.agent(name).directory().join("heard");
-    let script = format!("sleep 0.2; echo \"$*\" >>'{}'", heard.display());
+/// Restarts an agent with a slow notify hook that appends its arguments to a file. Returns the file's path.
+fn install_notify_hook(fleet: &mut Fleet, name: &str, extra_config: &str) -> PathBuf {
+    let calls_file = fleet.agent(name).directory().join("heard");
+    let script = format!("sleep 0.2; echo \"$*\" >>'{}'", calls_file.display());
     fleet.agent_mut(name).stop_with(Signal::SIGTERM);
     let file = OpenOptions::new().append(true).open(fleet.agent(name).config_path());
-    let section =
-        format!("\n[notify]\ncommand = [\"/bin/sh\", \"-c\", {script:?}, \"script\"]\n{more}");
+    let section = format!(
+        "\n[notify]\ncommand = [\"/bin/sh\", \"-c\", {script:?}, \"script\"]\n{extra_config}"
+    );
     file.and_then(|mut file| file.write_all(section.as_bytes())).expect("the file can be written");
     fleet.agent_mut(name).start();
-    heard
+    calls_file
 }
 
-fn hears(file: &Path, parts: &[&str]) {
+fn wait_for_instance_states(file: &Path, states: &[&str]) {
     let expected: Vec<String> =
-        parts.iter().map(|part| format!("INSTANCE web {part} 200")).collect();
-    says(file, "INSTANCE", &expected);
+        states.iter().map(|state| format!("INSTANCE web {state} 200")).collect();
+    wait_for_lines(file, "INSTANCE", &expected);
 }
 
-/// Of lines with that first word.
-fn says(file: &Path, word: &str, expected: &[String]) {
+/// Waits until the lines of `file` that start with `prefix` equal `expected`.
+fn wait_for_lines(file: &Path, prefix: &str, expected: &[String]) {
     eventually(&format!("{expected:?}"), Duration::from_secs(20), || {
-        let heard = std::fs::read_to_string(file).unwrap_or_default();
-        let lines = heard.lines().filter(|line| line.starts_with(word));
+        let contents = std::fs::read_to_string(file).unwrap_or_default();
+        let lines = contents.lines().filter(|line| line.starts_with(prefix));
         lines.eq(expected.iter().map(String::as_str)).then_some(())
     });
 }
 
 #[test]
-fn a_script_is_told_of_each_change_in_its_order() {
+fn notify_hook_receives_each_state_change_in_order() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
-    let second = listen(&mut fleet, LVS_2.0, "");
-    hears(&second, &["BACKUP"]);
+    let second = install_notify_hook(&mut fleet, LVS_2.0, "");
+    wait_for_instance_states(&second, &["BACKUP"]);
     eventually("the standby can take over", Duration::from_secs(20), || {
         (fleet.ctl.run(&["node", "can-stop", LVS_1.0]).code == 0).then_some(())
     });
-    let first = listen(&mut fleet, LVS_1.0, "");
-    hears(&second, &["BACKUP", "MASTER"]);
-    hears(&first, &["BACKUP"]);
+    let first = install_notify_hook(&mut fleet, LVS_1.0, "");
+    wait_for_instance_states(&second, &["BACKUP", "MASTER"]);
+    wait_for_instance_states(&first, &["BACKUP"]);
     let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).expect_success();
-    hears(&first, &["BACKUP", "MASTER"]);
-    hears(&second, &["BACKUP", "MASTER", "BACKUP"]);
+    wait_for_instance_states(&first, &["BACKUP", "MASTER"]);
+    wait_for_instance_states(&second, &["BACKUP", "MASTER", "BACKUP"]);
     fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
-    let heard = std::fs::read_to_string(&first).unwrap();
+    let calls = std::fs::read_to_string(&first).unwrap();
     assert_eq!(
-        heard.lines().last(),
+        calls.lines().last(),
         Some("INSTANCE web STOP 200"),
-        "before the agent ends:\n{heard}"
+        "before the agent ends:\n{calls}"
     );
 }
 
-/// What waits in a named pipe.
-fn waiting(pipe: &Path) -> String {
+/// Reads the buffered contents of a named pipe without blocking.
+fn read_fifo(pipe: &Path) -> String {
     let mut options = OpenOptions::new();
     let mut pipe = options.read(true).custom_flags(O_NONBLOCK).open(pipe).expect("it is there");
     let mut text = [0; 65536];
@@ -76,50 +77,51 @@ fn waiting(pipe: &Path) -> String {
 }
 
 #[test]
-fn a_script_that_asks_for_it_hears_of_pools_and_real_servers_and_a_fifo_has_it_all() {
+fn hook_and_fifo_receive_pool_and_real_server_changes_when_enabled() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
     let fifo = fleet.agent(LVS_2.0).directory().join("fifo");
-    let more = format!("pools = true\nreal_servers = true\nfifo = {fifo:?}\n");
-    let heard = listen(&mut fleet, LVS_2.0, &more);
-    // Nobody listens there.
-    let behind = |check: &str| {
+    let extra_config = format!("pools = true\nreal_servers = true\nfifo = {fifo:?}\n");
+    let calls_file = install_notify_hook(&mut fleet, LVS_2.0, &extra_config);
+    // Nothing listens on this real server's port.
+    let document_with_check = |check: &str| {
         let pools_and_services = format!(
             "pools: [{{ name: web, real_servers: [{{ address: 192.168.3.10, port: 81 }}]{check} }}]\n\
              services: [{{ name: web, vip: web, port: 80, forwarding: nat, pool: web }}]\n"
         );
         Document { pools_and_services, ..Document::vip_only() }
     };
-    // Where the kernel forwards nothing, this machine could not hold the VIPs any more, which the script hears as well.
-    let hears = |states: &[&str]| {
+    // Check only `VS` lines. Without IPVS this director becomes ineligible, which calls the hook too.
+    let wait_for_service_states = |states: &[&str]| {
         let lines = states.iter().map(|state| format!("VS [192.168.3.100]:tcp:80 {state}"));
-        says(&heard, "VS", &lines.collect::<Vec<_>>());
+        wait_for_lines(&calls_file, "VS", &lines.collect::<Vec<_>>());
     };
-    fleet.apply(&behind(""));
-    hears(&["UP"]);
-    fleet.apply(&behind(", check: { kind: tcp, interval: 500ms, retries: 0 }"));
-    hears(&["UP", "DOWN"]);
-    let real_server = |word| format!("RS [192.168.3.10]:tcp:81 [192.168.3.100]:tcp:80 {word}");
-    says(&heard, "RS", &["DOWN"].map(real_server));
-    fleet.apply(&behind(""));
-    hears(&["UP", "DOWN", "UP"]);
-    says(&heard, "RS", &["DOWN", "UP"].map(real_server));
+    fleet.apply(&document_with_check(""));
+    wait_for_service_states(&["UP"]);
+    fleet.apply(&document_with_check(", check: { kind: tcp, interval: 500ms, retries: 0 }"));
+    wait_for_service_states(&["UP", "DOWN"]);
+    let real_server =
+        |keyword| format!("RS [192.168.3.10]:tcp:81 [192.168.3.100]:tcp:80 {keyword}");
+    wait_for_lines(&calls_file, "RS", &["DOWN"].map(real_server));
+    fleet.apply(&document_with_check(""));
+    wait_for_service_states(&["UP", "DOWN", "UP"]);
+    wait_for_lines(&calls_file, "RS", &["DOWN", "UP"].map(real_server));
     fleet.apply(&Document::vip_only());
-    hears(&["UP", "DOWN", "UP", "DOWN"]);
+    wait_for_service_states(&["UP", "DOWN", "UP", "DOWN"]);
     let mut lines = String::new();
     eventually("the pipe has the same", Duration::from_secs(20), || {
-        lines += &waiting(&fifo);
-        let of = |word| lines.lines().filter(move |line| line.starts_with(word));
-        let changes = of("VS").map(|line| line.rsplit(' ').next().unwrap_or_default());
-        let same = changes.eq(["UP", "DOWN", "UP", "DOWN"]);
-        (same && of("RS").eq(["DOWN", "UP"].map(real_server))).then_some(())
+        lines += &read_fifo(&fifo);
+        let lines_with = |keyword| lines.lines().filter(move |line| line.starts_with(keyword));
+        let changes = lines_with("VS").map(|line| line.rsplit(' ').next().unwrap_or_default());
+        let matches = changes.eq(["UP", "DOWN", "UP", "DOWN"]);
+        (matches && lines_with("RS").eq(["DOWN", "UP"].map(real_server))).then_some(())
     });
     assert!(lines.starts_with("INSTANCE \"web\" "), "{lines}");
 }
 
 #[test]
-fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
+fn notify_calls_match_addresses_and_routes_through_restarts_and_a_split() {
     let mut cluster = Cluster::new(Software::Lvsmesh("auto"), pace::profile(), true);
     cluster.boot(false);
     let routes = "\n    routes: [{ to: 198.18.0.0/24, via: 192.168.3.1 }]".to_owned();
@@ -130,8 +132,8 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
     let script = format!("echo $2 $3 {present} >>{}", calls.display());
     cluster.agents[LVS_1.0]
         .append_config(&format!("[notify]\ncommand = ['/bin/sh', '-c', {script:?}, 'script']\n"));
-    let expect = |count: usize| {
-        says(
+    let wait_for_calls = |count: usize| {
+        wait_for_lines(
             &calls,
             "web",
             &["web BACKUP 0", "web MASTER 2", "web MASTER 2", "web BACKUP 0"].map(String::from)
@@ -139,9 +141,9 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
         );
     };
     cluster.restart_with_prelude(LVS_1.0, "");
-    expect(1);
+    wait_for_calls(1);
     cluster.converge_on_first_director();
-    expect(2);
+    wait_for_calls(2);
     for _ in 0..3 {
         cluster.stop(LVS_2.0);
         cluster.wait_for_status(LVS_1.0, "the lease has expired", |status| {
@@ -152,7 +154,7 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
             status.vips[0].authority == "lease"
         });
     }
-    expect(2);
+    wait_for_calls(2);
 
     // Both directors reach the gateway, but not each other.
     let ports =
@@ -165,8 +167,8 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
     ));
     cluster.wait_for_status(LVS_2.0, "both hold", |status| status.vips[0].holder == LVS_2.0);
     cluster.lab.run_on_switch("nft delete table bridge split");
-    expect(3);
+    wait_for_calls(3);
     cluster.lab.run_on_switch("ip link set br-eth1 up");
     cluster.wait_for_output(LVS_1.0, "failover --to lvs-2", 0, "");
-    expect(4);
+    wait_for_calls(4);
 }

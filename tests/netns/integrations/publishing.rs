@@ -1,4 +1,4 @@
-//! Services that others find. One suite has every kind of registry, asked by its own tools.
+//! Publishing services. The same tests run for every kind of registry, which is queried with its own tools.
 
 mod registries;
 
@@ -7,13 +7,14 @@ use std::time::Duration;
 use lvsmesh_tests::document::{Document, VIP};
 use lvsmesh_tests::{Fleet, eventually, pace};
 
-use registries::{Catalogue, Keys, Registry, Zone};
+use registries::{ConsulRegistry, DnsZone, EtcdRegistry, Registry};
 
-/// Longer than the registry remembers a fleet that says nothing.
+/// The `ttl` of published entries. A registry that expires entries drops them this long after the last refresh.
 const TTL: Duration = Duration::from_secs(10);
 
-/// Those services, by name and port with the weight of the only real server; published at `registry`, YAML of one line, if there is one.
-fn document(services: &[(&str, u16, u32)], registry: Option<&str>) -> Document {
+/// Returns a document with `services`, each given as name, port and the weight of its only real server. They are
+/// published to `registry`, one line of YAML, if it is given.
+fn document_with_services(services: &[(&str, u16, u32)], registry: Option<&str>) -> Document {
     let (mut pools, mut list) = ("pools:\n".to_owned(), "services:\n".to_owned());
     for (name, port, weight) in services {
         let server = format!("{{ address: 10.0.0.1, port: {port}, weight: {weight} }}");
@@ -31,50 +32,57 @@ fn document(services: &[(&str, u16, u32)], registry: Option<&str>) -> Document {
 const WEB: (&str, u16, u32) = ("web", 80, 1);
 const MAIL: (&str, u16, u32) = ("mail", 25, 1);
 
-/// Whether a service is found where it should be, or nowhere.
-fn wrong<R: Registry>(
+/// Returns an error message unless the registry lists the service at the VIP (if `is_published`) or not at all.
+fn lookup_mismatch<R: Registry>(
     registry: &R,
     (name, port, _): (&str, u16, u32),
-    is_there: bool,
+    is_published: bool,
 ) -> Option<String> {
-    let found = registry.find(name);
-    let expected = is_there.then(|| format!("{VIP}:{port}"));
+    let found = registry.lookup(name);
+    let expected = is_published.then(|| format!("{VIP}:{port}"));
     (found != expected.iter().cloned().collect::<Vec<_>>())
         .then(|| format!("{name} is at {found:?}, and not at {expected:?}"))
 }
 
-fn becomes<R: Registry>(registry: &R, why: &str, service: (&str, u16, u32), is_there: bool) {
+fn wait_for_registry<R: Registry>(
+    registry: &R,
+    step: &str,
+    service: (&str, u16, u32),
+    is_published: bool,
+) {
     let (name, _, _) = service;
-    let what = format!("{why}: {name} is {}", if is_there { "found" } else { "gone" });
-    eventually(&what, Duration::from_secs(40), || {
-        wrong(registry, service, is_there).is_none().then_some(())
+    let description = format!("{step}: {name} is {}", if is_published { "found" } else { "gone" });
+    eventually(&description, Duration::from_secs(40), || {
+        lookup_mismatch(registry, service, is_published).is_none().then_some(())
     });
 }
 
-fn others_find<R: Registry>() {
+fn assert_services_are_published<R: Registry>() {
     let mut fleet = Fleet::start();
     let mut registry = R::start(&fleet);
     let target = registry.target();
-    registry.put_other();
-    fleet.apply(&document(&[WEB], Some(&target)));
-    becomes(&registry, "published", WEB, true);
+    registry.add_foreign_entry();
+    fleet.apply(&document_with_services(&[WEB], Some(&target)));
+    wait_for_registry(&registry, "published", WEB, true);
 
-    // Nobody misses it while another leader takes over, and that one goes on with it.
+    // The entry survives a leader change, and the new leader continues publishing.
     let leader = fleet
         .wait_for_status("there is a leader", Duration::from_secs(20), |it| !it.leader.is_empty());
     fleet.kill(&leader.leader);
-    let lasts = TTL + Duration::from_secs(4);
-    pace::assert_no_fault_for("after the leader's end", lasts, || wrong(&registry, WEB, true));
-    fleet.apply(&document(&[WEB, MAIL], Some(&target)));
-    becomes(&registry, "by another leader", MAIL, true);
+    let longer_than_ttl = TTL + Duration::from_secs(4);
+    pace::assert_no_fault_for("after the leader's end", longer_than_ttl, || {
+        lookup_mismatch(&registry, WEB, true)
+    });
+    fleet.apply(&document_with_services(&[WEB, MAIL], Some(&target)));
+    wait_for_registry(&registry, "by another leader", MAIL, true);
     fleet.agent_mut(&leader.leader).start();
 
-    fleet.apply(&document(&[WEB, (MAIL.0, MAIL.1, 0)], Some(&target)));
-    if R::FORGETS {
-        becomes(&registry, "nobody would answer", MAIL, false);
+    fleet.apply(&document_with_services(&[WEB, (MAIL.0, MAIL.1, 0)], Some(&target)));
+    if R::EXPIRES_ENTRIES {
+        wait_for_registry(&registry, "nobody would answer", MAIL, false);
     } else {
         pace::assert_no_fault_for("a name keeps its last address", TTL / 2, || {
-            wrong(&registry, MAIL, true)
+            lookup_mismatch(&registry, MAIL, true)
         });
     }
 
@@ -82,65 +90,69 @@ fn others_find<R: Registry>() {
     fleet.wait_for_status("the registry's end is reported", Duration::from_secs(40), |status| {
         status.all_warnings().contains("`fleet.publish`: cannot publish all services")
     });
-    fleet.apply(&document(&[WEB, MAIL], Some(&target)));
+    fleet.apply(&document_with_services(&[WEB, MAIL], Some(&target)));
     registry.resume(&fleet);
-    becomes(&registry, "the registry is back", WEB, true);
-    becomes(&registry, "the registry is back", MAIL, true);
+    wait_for_registry(&registry, "the registry is back", WEB, true);
+    wait_for_registry(&registry, "the registry is back", MAIL, true);
 
-    let _said = fleet.ctl.run(&["service", "remove", "web"]).expect_success();
-    becomes(&registry, "deleted", WEB, false);
-    assert_eq!(wrong(&registry, MAIL, true), None, "the other one stays");
-    fleet.apply(&document(&[WEB], None));
-    becomes(&registry, "published no more", MAIL, false);
+    let _output = fleet.ctl.run(&["service", "remove", "web"]).expect_success();
+    wait_for_registry(&registry, "deleted", WEB, false);
+    assert_eq!(lookup_mismatch(&registry, MAIL, true), None, "the other one stays");
+    fleet.apply(&document_with_services(&[WEB], None));
+    wait_for_registry(&registry, "published no more", MAIL, false);
 
-    if R::FORGETS {
-        fleet.apply(&document(&[WEB], Some(&target)));
-        becomes(&registry, "published again", WEB, true);
+    if R::EXPIRES_ENTRIES {
+        fleet.apply(&document_with_services(&[WEB], Some(&target)));
+        wait_for_registry(&registry, "published again", WEB, true);
         for name in fleet.node_names() {
             fleet.kill(&name);
         }
-        becomes(&registry, "the fleet has ended", WEB, false);
+        wait_for_registry(&registry, "the fleet has ended", WEB, false);
     }
-    assert!(registry.has_other(), "what is not the fleet's stays");
+    assert!(registry.has_foreign_entry(), "what is not the fleet's stays");
 }
 
 #[test]
-fn ipvs_others_find_services_by_consuls_dns() {
+fn ipvs_services_are_published_in_consul_dns() {
     lvsmesh_tests::Lab::require_ipvs();
-    others_find::<Catalogue>();
+    assert_services_are_published::<ConsulRegistry>();
 }
 
 #[test]
-fn others_find_services_in_a_zone() {
-    others_find::<Zone>();
+fn services_are_published_in_a_dns_zone() {
+    assert_services_are_published::<DnsZone>();
 }
 
 #[test]
-fn ipvs_others_find_services_in_etcd() {
+fn ipvs_services_are_published_in_etcd() {
     lvsmesh_tests::Lab::require_ipvs();
-    others_find::<Keys>();
+    assert_services_are_published::<EtcdRegistry>();
 }
 
 #[test]
-fn consul_is_told_that_a_service_is_down_while_nobody_can_serve_its_vip() {
+fn consul_check_is_critical_while_no_director_can_serve_the_vip() {
     let fleet = Fleet::start();
-    let registry = Catalogue::start(&fleet);
-    let document = document(&[WEB], Some(&registry.target())).to_yaml().replace("eth0", "eth9");
+    let registry = ConsulRegistry::start(&fleet);
+    let document =
+        document_with_services(&[WEB], Some(&registry.target())).to_yaml().replace("eth0", "eth9");
     let _applied = fleet.ctl.apply(&document, &[]).expect_success();
     eventually("its check is critical", Duration::from_secs(60), || {
         let checks = registry.checks("web");
-        (checks.contains("critical") && registry.find("web").is_empty()).then_some(())
+        (checks.contains("critical") && registry.lookup("web").is_empty()).then_some(())
     });
-    pace::assert_no_fault_for("and stays so", TTL / 2, || wrong(&registry, WEB, false));
+    pace::assert_no_fault_for("and stays so", TTL / 2, || lookup_mismatch(&registry, WEB, false));
 }
 
 #[test]
-fn a_record_that_was_in_the_zone_before_stays_when_publishing_ends() {
+fn preexisting_dns_record_is_kept_when_publishing_ends() {
     let fleet = Fleet::start();
-    let zone = Zone::with(&fleet, &format!("web IN A {VIP}\n_web._tcp IN SRV 0 1 80 web"));
-    fleet.apply(&document(&[WEB, MAIL], Some(&zone.target())));
-    becomes(&zone, "published", MAIL, true);
-    fleet.apply(&document(&[WEB, MAIL], None));
-    becomes(&zone, "published no more", MAIL, false);
-    pace::assert_no_fault_for("the zone's own records stay", TTL / 2, || wrong(&zone, WEB, true));
+    let zone =
+        DnsZone::with_records(&fleet, &format!("web IN A {VIP}\n_web._tcp IN SRV 0 1 80 web"));
+    fleet.apply(&document_with_services(&[WEB, MAIL], Some(&zone.target())));
+    wait_for_registry(&zone, "published", MAIL, true);
+    fleet.apply(&document_with_services(&[WEB, MAIL], None));
+    wait_for_registry(&zone, "published no more", MAIL, false);
+    pace::assert_no_fault_for("the zone's own records stay", TTL / 2, || {
+        lookup_mismatch(&zone, WEB, true)
+    });
 }

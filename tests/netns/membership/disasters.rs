@@ -1,4 +1,4 @@
-//! A majority that is lost for good, and a disk that is full.
+//! Recovery from a permanently lost quorum and from a full disk.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use lvsmesh_tests::{Fleet, eventually, link, pace};
 use nix::sys::signal::Signal;
 
 #[test]
-fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
+fn force_new_fleet_restores_vips_on_the_survivor_and_fences_old_majority() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
@@ -19,15 +19,15 @@ fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
     eventually("there is no quorum", Duration::from_secs(30), || {
         (fleet.ctl.run(&["status"]).code == 6).then_some(())
     });
-    // A guard is quick: the one that is left may have won a lease before the third was killed.
+    // The guard relinquishes quickly, so the survivor may have acquired a lease before the third node was killed.
     eventually("nobody has the VIP", Duration::from_secs(20), || {
         fleet.nodes_with_vip().is_empty().then_some(())
     });
 
     fleet.agent_mut(LVS_2.0).stop_with(Signal::SIGTERM);
-    let shown = fleet.agent(LVS_2.0).run_subcommand(&["recover", "inspect"]);
-    let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
-    assert!(shown.contains("fleet      lab, epoch 0"), "{shown}");
+    let inspection = fleet.agent(LVS_2.0).run_subcommand(&["recover", "inspect"]);
+    let inspection = String::from_utf8_lossy(&inspection.stdout).into_owned();
+    assert!(inspection.contains("fleet      lab, epoch 0"), "{inspection}");
     let force = ["recover", "force-new-fleet", "--fleet", FLEET, "--survivor", LVS_2.0];
     fleet.agent(LVS_2.0).run_subcommand_ok(&force);
     fleet.agent_mut(LVS_2.0).start();
@@ -36,21 +36,21 @@ fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
         .wait_for_status("one node", Duration::from_secs(10), |status| status.nodes.len() == 1);
     assert!(status.quorum, "{:?}", status.warnings);
 
-    // Both others come back, disks and all: a majority of the old epoch.
+    // The other two nodes return with their disks, and form a majority of the old epoch.
     fleet.agent_mut(LVS_1.0).start();
     fleet.agent_mut(RS_1.0).start();
     pace::assert_no_fault_for("the survivor alone has the VIP", Duration::from_secs(6), || {
         let attached = fleet.nodes_with_vip();
         (attached != [LVS_2.0]).then(|| format!("{attached:?} have the VIP"))
     });
-    let mut there = fleet.ctl.clone();
+    let mut node_ctl = fleet.ctl.clone();
     for (name, address) in [LVS_1, RS_1] {
-        there.endpoints = vec![format!("{address}:7400")];
+        node_ctl.endpoints = vec![format!("{address}:7400")];
         eventually(&format!("{name} is told"), Duration::from_secs(20), || {
-            there.run(&["status"]).out.contains("not a fleet member (superseded)").then_some(())
+            node_ctl.run(&["status"]).out.contains("not a fleet member (superseded)").then_some(())
         });
     }
-    // Wiped, one of them joins and gets the VIP back.
+    // After `leave` wipes its state, one of them can join and hold the VIP again.
     fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
     fleet.agent(LVS_1.0).run_subcommand_ok(&["leave"]);
     fleet.agent(LVS_1.0).join(&format!("{}:7400", LVS_2.1));
@@ -62,8 +62,8 @@ fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
     fleet.wait_until_held_by(LVS_1.0);
 }
 
-/// The reference deployment and a pool that no service uses, of many real servers of that weight.
-fn bulky(weight: u32) -> Document {
+/// Returns the reference document plus an unused pool of 2000 real servers with the given weight.
+fn large_document(weight: u32) -> Document {
     let mut document = Document::reference("0s");
     let mut pool = "  - name: bulk\n    real_servers:\n".to_owned();
     for number in 0..2000_u32 {
@@ -76,24 +76,24 @@ fn bulky(weight: u32) -> Document {
 }
 
 #[test]
-fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go_on() {
+fn node_with_full_disk_reports_it_and_still_repairs_its_kernel() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::reference("0s"));
     let namespace = fleet.lab.node(RS_1.0).namespace.clone();
-    let carries = || link::has_address(&namespace, "lo", VIP);
-    eventually("the realserver's side stands", Duration::from_secs(20), || carries().then_some(()));
+    let has_vip = || link::has_address(&namespace, "lo", VIP);
+    eventually("the realserver's side stands", Duration::from_secs(20), || has_vip().then_some(()));
 
     fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
     let data = fleet.agent(RS_1.0).data_directory();
     let log = std::fs::metadata(data.join("raft.redb")).map_or(0, |file| file.len());
-    let small = SmallDisk::mount_over(&data, log / 1024 + 128);
+    let small_disk = SmallDisk::mount_over(&data, log / 1024 + 128);
     fleet.agent_mut(RS_1.0).start();
 
     let mut weight = 1;
     let status = eventually("its log is full", Duration::from_secs(60), || {
         weight += 1;
-        // The two others are a majority: they take every change.
-        fleet.apply(&bulky(weight));
+        // The other two nodes are a majority, so every change commits.
+        fleet.apply(&large_document(weight));
         let status = fleet.ctl.status()?;
         let node = status.node(RS_1.0)?;
         node.warnings
@@ -102,33 +102,35 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
             .then_some(status)
     });
     assert!(status.quorum, "{:?}", status.warnings);
-    let complaint = status.all_warnings();
-    assert!(complaint.contains("No space left on device"), "{complaint}");
-    assert!(complaint.contains("neither votes nor acknowledges"), "{complaint}");
-    let examined = fleet.ctl.run(&["doctor", RS_1.0]);
-    assert!(examined.out.contains("[log]"), "{}{}", examined.out, examined.err);
+    let warnings = status.all_warnings();
+    assert!(warnings.contains("No space left on device"), "{warnings}");
+    assert!(warnings.contains("neither votes nor acknowledges"), "{warnings}");
+    let doctor = fleet.ctl.run(&["doctor", RS_1.0]);
+    assert!(doctor.out.contains("[log]"), "{}{}", doctor.out, doctor.err);
     link::delete_address(&namespace, "lo", VIP);
     eventually("what it had applied is kept up", Duration::from_secs(10), || {
-        carries().then_some(())
+        has_vip().then_some(())
     });
-    // A write that is asked of it goes to nobody, and says so.
-    let mut there = fleet.ctl.clone();
-    there.endpoints = vec![format!("{}:7400", RS_1.1)];
-    let refused = there.apply(&Document::vip_only().to_yaml(), &[]);
+    // The node rejects a write with an error instead of forwarding it.
+    let mut node_ctl = fleet.ctl.clone();
+    node_ctl.endpoints = vec![format!("{}:7400", RS_1.1)];
+    let refused = node_ctl.apply(&Document::vip_only().to_yaml(), &[]);
     assert_eq!(refused.code, 1, "{}{}", refused.out, refused.err);
     assert!(refused.err.contains("is not taking part in the fleet"), "{}", refused.err);
 
-    // With room it catches up, without a restart.
-    small.resize(256 * 1024);
+    // With free space the node catches up without a restart.
+    small_disk.resize(256 * 1024);
     let revision = fleet.ctl.status().map_or(0, |status| status.revision);
     fleet.wait_for_status("it has caught up", Duration::from_secs(40), |status| {
         let node = status.node(RS_1.0);
-        let failed = |line: &String| line.contains("its Raft log cannot be written");
-        node.is_some_and(|node| node.revision >= revision && !node.warnings.iter().any(failed))
+        let is_log_error = |line: &String| line.contains("its Raft log cannot be written");
+        node.is_some_and(|node| {
+            node.revision >= revision && !node.warnings.iter().any(is_log_error)
+        })
     });
-    assert!(carries());
+    assert!(has_vip());
     fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
-    drop(small);
+    drop(small_disk);
 }
 
 /// The run directory survives, with the index of the old fleet's last log entry.

@@ -1,4 +1,4 @@
-//! Nodes that die, return, lose their disks; and a fleet without a majority.
+//! Nodes that crash, return, lose their disks or are removed, and a fleet without a quorum.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::{Fleet, Lab, eventually, link, pace};
 use nix::sys::signal::Signal;
 
-fn same_revision(fleet: &Fleet, at_least: u64) -> u64 {
+fn wait_for_common_revision(fleet: &Fleet, min_revision: u64) -> u64 {
     let status =
         fleet.wait_for_status("three nodes show one revision", Duration::from_secs(40), |status| {
             status.nodes.len() == 3
-                && status.revision >= at_least
+                && status.revision >= min_revision
                 && status.nodes.iter().all(|node| {
                     node.reachable && node.revision == status.revision && node.raft != "learner"
                 })
@@ -25,10 +25,10 @@ fn same_revision(fleet: &Fleet, at_least: u64) -> u64 {
 fn any_node_may_be_killed_and_restarted() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
-    let mut revision = same_revision(&fleet, 1);
+    let mut revision = wait_for_common_revision(&fleet, 1);
     for name in fleet.node_names() {
         fleet.kill(&name);
-        // Changed while it was away, so that it has something to catch up with.
+        // Change the document while the node is down, so that it has to catch up.
         let mut document = Document::vip_only();
         document.advert_interval = if revision.is_multiple_of(2) { "2s" } else { "1s" };
         document.vrrp_version = 2;
@@ -37,7 +37,7 @@ fn any_node_may_be_killed_and_restarted() {
                 .then_some(())
         });
         fleet.agent_mut(&name).start();
-        revision = same_revision(&fleet, revision + u64::from(revision > 1));
+        revision = wait_for_common_revision(&fleet, revision + u64::from(revision > 1));
     }
     fleet.wait_for_holder();
 }
@@ -46,12 +46,12 @@ fn any_node_may_be_killed_and_restarted() {
 fn a_node_whose_disk_was_emptied_rejoins_under_its_name_with_a_new_id() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
-    let revision = same_revision(&fleet, 1);
+    let revision = wait_for_common_revision(&fleet, 1);
     for name in [RS_1.0, LVS_2.0, LVS_1.0] {
-        let old = fleet.wait_for_status("the old id", Duration::from_secs(10), |status| {
+        let before = fleet.wait_for_status("the old id", Duration::from_secs(10), |status| {
             status.node(name).is_some()
         });
-        let old = old.node(name).map(|node| node.id);
+        let before = before.node(name).map(|node| node.id);
         fleet.kill(name);
         fleet.agent(name).wipe_disk();
         let other = if name == LVS_1.0 { LVS_2 } else { LVS_1 };
@@ -64,11 +64,11 @@ fn a_node_whose_disk_was_emptied_rejoins_under_its_name_with_a_new_id() {
                 .then_some(())
         });
         fleet.agent_mut(name).start();
-        assert_eq!(same_revision(&fleet, revision), revision);
-        let new = fleet.wait_for_status("the new id", Duration::from_secs(10), |status| {
+        assert_eq!(wait_for_common_revision(&fleet, revision), revision);
+        let after = fleet.wait_for_status("the new id", Duration::from_secs(10), |status| {
             status.node(name).is_some()
         });
-        assert_ne!(new.node(name).map(|node| node.id), old, "an id is never used again");
+        assert_ne!(after.node(name).map(|node| node.id), before, "an id is never used again");
     }
     fleet.wait_for_holder();
 }
@@ -79,7 +79,7 @@ fn join_waits_for_a_busy_agent() {
     let authority = CertificateAuthority::new(FLEET);
     let [mut first, second] = [LVS_1.0, LVS_2.0].map(|name| {
         let settings = Settings {
-            // The guard of a director would kill it when it stands still.
+            // Not a director, because a director's guard would kill the paused agent.
             roles: vec!["realserver"],
             tls: Some(authority.issue_node(&lab.directory(name), name)),
             profile: "default".to_owned(),
@@ -94,25 +94,25 @@ fn join_waits_for_a_busy_agent() {
     first.process().signal(Signal::SIGSTOP);
     std::thread::scope(|scope| {
         scope.spawn(|| second.join(&format!("{}:7400", LVS_1.1)));
-        // Twice as long as running agents wait for each other.
+        // Twice the timeout of requests between running agents.
         std::thread::sleep(Duration::from_secs(4));
         first.process().signal(Signal::SIGCONT);
     });
 }
 
 #[test]
-fn a_holder_holds_through_every_change_of_who_votes() {
+fn holder_keeps_its_tenure_through_voter_changes() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
-    let epoch = |fleet: &Fleet| {
+    let tenure = |fleet: &Fleet| {
         let status = fleet.ctl.status().unwrap_or_default();
         status.vips.first().map(|vip| (vip.holder.clone(), vip.epoch))
     };
-    let before = epoch(&fleet);
-    assert!(before.as_ref().is_some_and(|(holder, epoch)| holder == LVS_1.0 && *epoch > 0));
+    let before = tenure(&fleet);
+    assert!(before.as_ref().is_some_and(|(holder, tenure)| holder == LVS_1.0 && *tenure > 0));
     for (name, id) in [(RS_1.0, 4), (LVS_2.0, 5)] {
-        // A new voter, then an old one less.
+        // Rejoining adds a new voter and then removes the old one.
         fleet.kill(name);
         fleet.agent(name).wipe_disk();
         fleet.agent(name).join(&format!("{}:7400", LVS_1.1));
@@ -121,17 +121,17 @@ fn a_holder_holds_through_every_change_of_who_votes() {
             status.nodes.len() == 3
                 && status.node(name).is_some_and(|node| node.id == id && node.raft != "learner")
         });
-        assert_eq!(epoch(&fleet), before, "{name} came back, and the VIP was let go");
+        assert_eq!(tenure(&fleet), before, "{name} came back, and the VIP was let go");
     }
 }
 
 #[test]
-fn without_a_majority_no_node_holds_and_what_was_set_up_stays() {
+fn without_quorum_no_node_holds_the_vip_and_kernel_state_is_kept() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::reference("0s"));
     let realserver = fleet.lab.node(RS_1.0).namespace.clone();
-    let both = fleet.lab.node(LVS_2.0).namespace.clone();
-    for namespace in [&realserver, &both] {
+    let dual_role = fleet.lab.node(LVS_2.0).namespace.clone();
+    for namespace in [&realserver, &dual_role] {
         eventually("the realservers' side stands", Duration::from_secs(20), || {
             link::has_address(namespace, "lo", VIP).then_some(())
         });
@@ -144,11 +144,11 @@ fn without_a_majority_no_node_holds_and_what_was_set_up_stays() {
         (run.code == 6).then_some(run)
     });
     assert!(format!("{}{}", run.out, run.err).contains("quorum"), "{}{}", run.out, run.err);
-    // A guard is quick: the one that is left may have won a lease before the third was killed.
+    // The guard relinquishes quickly, so the survivor may have acquired a lease before the third node was killed.
     eventually("nobody has the VIP", Duration::from_secs(20), || {
         fleet.nodes_with_vip().is_empty().then_some(())
     });
-    for namespace in [&realserver, &both] {
+    for namespace in [&realserver, &dual_role] {
         assert!(link::has_address(namespace, "lo", VIP), "lo addresses stay");
     }
     for command in [&["get"][..], &["history"], &["export", "keepalived"]] {
@@ -161,64 +161,64 @@ fn without_a_majority_no_node_holds_and_what_was_set_up_stays() {
 }
 
 #[test]
-fn the_desired_state_is_saved_looked_into_and_restored() {
+fn snapshot_is_saved_inspected_and_restored() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
-    let first = same_revision(&fleet, 1);
+    let first = wait_for_common_revision(&fleet, 1);
     let file = fleet.ctl.directory.join("fleet.snapshot");
     let file = file.to_string_lossy().into_owned();
-    // Through an agent that does not lead.
-    let mut there = fleet.ctl.clone();
-    there.endpoints = vec![format!("{}:7400", RS_1.1)];
-    let saved = there.run(&["snapshot", "save", &file]).expect_success();
+    // Use an agent that is not the leader.
+    let mut follower_ctl = fleet.ctl.clone();
+    follower_ctl.endpoints = vec![format!("{}:7400", RS_1.1)];
+    let saved = follower_ctl.run(&["snapshot", "save", &file]).expect_success();
     assert!(saved.starts_with(&format!("revision {first} saved to ")), "{saved}");
-    let shown = there.run(&["snapshot", "inspect", &file]).expect_success();
+    let inspection = follower_ctl.run(&["snapshot", "inspect", &file]).expect_success();
     for part in ["fleet     lab", "epoch     0", "1 VIP groups", LVS_1.0, LVS_2.0, RS_1.0] {
-        assert!(shown.contains(part), "{part} is not in\n{shown}");
+        assert!(inspection.contains(part), "{part} is not in\n{inspection}");
     }
 
     let mut changed = Document::vip_only();
     changed.advert_interval = "2s";
     fleet.apply(&changed);
-    let pending = there.run(&["snapshot", "restore", &file, "--dry-run"]);
+    let pending = follower_ctl.run(&["snapshot", "restore", &file, "--dry-run"]);
     assert_eq!(pending.code, 3, "{}{}", pending.out, pending.err);
     assert!(pending.out.contains("advert_interval"), "{}", pending.out);
-    let unasked = there.run(&["snapshot", "restore", &file]);
-    assert_eq!(unasked.code, 2, "nobody can answer the question: {}", unasked.err);
-    assert!(unasked.err.contains("--yes"), "{}", unasked.err);
-    let restored = there.run(&["snapshot", "restore", &file, "--yes"]).expect_success();
+    let unconfirmed = follower_ctl.run(&["snapshot", "restore", &file]);
+    assert_eq!(unconfirmed.code, 2, "nobody can answer the question: {}", unconfirmed.err);
+    assert!(unconfirmed.err.contains("--yes"), "{}", unconfirmed.err);
+    let restored = follower_ctl.run(&["snapshot", "restore", &file, "--yes"]).expect_success();
     assert!(restored.starts_with(&format!("revision {}: 1 change", first + 2)), "{restored}");
-    let again = there.run(&["snapshot", "restore", &file, "--yes"]).expect_success();
-    assert!(again.contains("nothing changed"), "{again}");
-    let history = there.run(&["history", "-n", "1"]).expect_success();
+    let repeated = follower_ctl.run(&["snapshot", "restore", &file, "--yes"]).expect_success();
+    assert!(repeated.contains("nothing changed"), "{repeated}");
+    let history = follower_ctl.run(&["history", "-n", "1"]).expect_success();
     assert!(
         history.contains(&format!("restored revision {first} from a snapshot of")),
         "{history}"
     );
 
-    // One byte.
+    // Corrupt one byte.
     let mut bytes = std::fs::read(&file).unwrap_or_default();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     assert!(std::fs::write(&file, &bytes).is_ok());
-    let refused = there.run(&["snapshot", "restore", &file, "--yes"]);
+    let refused = follower_ctl.run(&["snapshot", "restore", &file, "--yes"]);
     assert_eq!(refused.code, 1, "{}", refused.out);
     assert!(refused.err.contains("checksum mismatch"), "{}", refused.err);
 
     fleet.kill(LVS_1.0);
     fleet.kill(LVS_2.0);
-    let refused = there.run(&["snapshot", "save", &file]);
+    let refused = follower_ctl.run(&["snapshot", "save", &file]);
     assert_eq!(refused.code, 6, "{}{}", refused.out, refused.err);
-    let stale = there.run(&["snapshot", "save", &file, "--stale"]);
+    let stale = follower_ctl.run(&["snapshot", "save", &file, "--stale"]);
     assert_eq!(stale.code, 0, "{}", stale.err);
     assert!(stale.err.contains("a newer revision may exist"), "{}", stale.err);
-    let shown = there.run(&["snapshot", "inspect", &file]).expect_success();
-    assert!(shown.contains(&format!("revision  {} (", first + 2)), "{shown}");
-    assert!(shown.contains("not confirmed"), "{shown}");
+    let inspection = follower_ctl.run(&["snapshot", "inspect", &file]).expect_success();
+    assert!(inspection.contains(&format!("revision  {} (", first + 2)), "{inspection}");
+    assert!(inspection.contains("not confirmed"), "{inspection}");
 }
 
 #[test]
-fn a_holder_without_a_majority_lets_go() {
+fn holder_without_quorum_releases_the_vip() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
@@ -241,35 +241,36 @@ fn a_holder_without_a_majority_lets_go() {
 }
 
 #[test]
-fn a_node_that_was_removed_while_it_was_down_is_told_and_leaves_its_kernel_as_it_is() {
+fn node_removed_while_down_reports_removal_and_keeps_its_kernel_state() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::reference("0s"));
     let namespace = fleet.lab.node(RS_1.0).namespace.clone();
-    let carries = || link::has_address(&namespace, "lo", VIP);
-    eventually("the realserver's side stands", Duration::from_secs(20), || carries().then_some(()));
-    // At once: its disk does not know yet that what it has applied was committed, and nobody will tell it again.
+    let has_vip = || link::has_address(&namespace, "lo", VIP);
+    eventually("the realserver's side stands", Duration::from_secs(20), || has_vip().then_some(()));
+    // Kill the agent at once, before its disk records that the applied entries were committed. No leader will send that
+    // again.
     fleet.kill(RS_1.0);
     let _removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
     fleet.agent_mut(RS_1.0).start();
 
-    let mut there = fleet.ctl.clone();
-    there.endpoints = vec![format!("{}:7400", RS_1.1)];
+    let mut node_ctl = fleet.ctl.clone();
+    node_ctl.endpoints = vec![format!("{}:7400", RS_1.1)];
     let run = eventually("its agent says that it is out", Duration::from_secs(30), || {
-        let run = there.run(&["status"]);
+        let run = node_ctl.run(&["status"]);
         run.out.contains("not a fleet member (removed)").then_some(run)
     });
     assert!(run.out.contains("was removed from fleet"), "{}{}", run.out, run.err);
-    let list = there.run(&["node", "list"]).expect_success();
+    let list = node_ctl.run(&["node", "list"]).expect_success();
     let line = list.lines().find(|line| line.starts_with(RS_1.0)).unwrap_or_default();
     assert!(line.contains("removed"), "{list}");
     pace::assert_no_fault_for("its kernel stays as it is", Duration::from_secs(3), || {
-        (!carries()).then(|| "the VIP has gone from lo".to_owned())
+        (!has_vip()).then(|| "the VIP has gone from lo".to_owned())
     });
     fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
-    assert!(carries(), "a stopped agent changes nothing");
+    assert!(has_vip(), "a stopped agent changes nothing");
     fleet.agent(RS_1.0).run_subcommand_ok(&["leave"]);
-    assert!(!carries(), "leave takes it out");
-    // And in again, under its old name with a new id.
+    assert!(!has_vip(), "leave takes it out");
+    // The node rejoins under its old name with a new ID.
     fleet.agent(RS_1.0).join(&format!("{}:7400", LVS_1.1));
     fleet.agent_mut(RS_1.0).start();
     fleet.wait_for_status("it is back", Duration::from_secs(40), |status| {
@@ -277,9 +278,9 @@ fn a_node_that_was_removed_while_it_was_down_is_told_and_leaves_its_kernel_as_it
     });
 }
 
-/// Of two voters the one that stays must have taken the other's vote before its machine may be switched off.
+/// With two voters, the removal must not return until the remaining node is the only voter.
 #[test]
-fn a_leader_that_is_removed_may_be_switched_off_at_once() {
+fn removed_leader_can_be_powered_off_immediately() {
     let options =
         Options { without_witness: true, dedicated_directors: true, ..Options::default() };
     let mut fleet = Fleet::start_on(reference_lab(), &options);
@@ -298,22 +299,22 @@ fn a_leader_that_is_removed_may_be_switched_off_at_once() {
 }
 
 #[test]
-fn a_node_without_which_nothing_could_be_decided_is_not_removed() {
+fn removal_that_would_lose_quorum_is_rejected() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
-    same_revision(&fleet, 1);
+    wait_for_common_revision(&fleet, 1);
     fleet.kill(RS_1.0);
     fleet.wait_for_status("it is missed", Duration::from_secs(20), |status| {
         status.node(RS_1.0).is_some_and(|node| !node.reachable)
     });
-    // The leader says "lately" for some while yet.
+    // Wait until the leader no longer counts the dead node as recently seen.
     std::thread::sleep(pace::scaled(Duration::from_secs(4)));
     let refused = fleet.ctl.run(&["node", "remove", LVS_2.0, "--yes"]);
-    let wanted =
+    let expected =
         format!("removing node `{}` would lose quorum; unreachable voters: {}", LVS_2.0, RS_1.0);
-    assert!(refused.err.contains(&wanted), "{}", refused.err);
+    assert!(refused.err.contains(&expected), "{}", refused.err);
     assert_eq!(refused.code, 1);
-    // The dead one first.
+    // Removing the dead node first succeeds.
     let _removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
     let _removed = fleet.ctl.run(&["node", "remove", LVS_2.0, "--yes"]).expect_success();
     fleet.wait_until_held_by(LVS_1.0);
@@ -326,20 +327,21 @@ fn a_node_is_removed_and_its_agent_cleans_up() {
     fleet.wait_until_held_by(LVS_1.0);
     let _removed = fleet.ctl.run(&["node", "remove", LVS_1.0, "--yes"]).expect_success();
     fleet.wait_until_held_by(LVS_2.0);
-    // Its own agent, which would be asked first, shows it as removed.
-    let all = std::mem::replace(&mut fleet.ctl.endpoints, vec![format!("{}:7400", LVS_2.1)]);
+    // Bypass the removed node's agent, which is the first endpoint and still lists the node as removed.
+    let all_endpoints =
+        std::mem::replace(&mut fleet.ctl.endpoints, vec![format!("{}:7400", LVS_2.1)]);
     let status = fleet.wait_for_status("two nodes are left", Duration::from_secs(20), |status| {
         status.nodes.len() == 2
     });
-    fleet.ctl.endpoints = all;
+    fleet.ctl.endpoints = all_endpoints;
     assert!(status.node(LVS_1.0).is_none());
     fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
     fleet.agent(LVS_1.0).run_subcommand_ok(&["leave"]);
     fleet.wait_until_held_by(LVS_2.0);
 }
 
-/// Whether the document's real server on `rs-1` gets traffic, and why not.
-fn real_server(status: &lvsmesh_tests::ctl::Status) -> Option<(bool, String)> {
+/// Returns whether the real server on `rs-1` gets traffic, and the reason if it does not.
+fn real_server_state(status: &lvsmesh_tests::ctl::Status) -> Option<(bool, String)> {
     let mut all = status.services.iter().flat_map(|service| &service.real_servers);
     let address = format!("{}:80", RS_1.1);
     all.find(|real| real.address == address).map(|real| (real.serving, real.reason.clone()))
@@ -355,21 +357,22 @@ fn a_realserver_that_leaves_gets_no_new_connections() {
     assert!(!pools_and_services.contains(check));
     fleet.apply(&Document { pools_and_services, ..unchecked });
     fleet.wait_for_status("it is ready", Duration::from_secs(40), |status| {
-        real_server(status) == Some((true, String::new()))
+        real_server_state(status) == Some((true, String::new()))
     });
 
-    // Its agent goes, and nobody has removed the node yet.
+    // The agent leaves before the node is removed from the fleet.
     fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
     fleet.agent(RS_1.0).run_subcommand_ok(&["leave"]);
-    let out = |word: &'static str| {
+    let is_excluded = |expected_reason: &'static str| {
         move |status: &lvsmesh_tests::ctl::Status| {
-            real_server(status).is_some_and(|(serving, why)| !serving && why.contains(word))
+            real_server_state(status)
+                .is_some_and(|(serving, reason)| !serving && reason.contains(expected_reason))
         }
     };
     fleet.wait_for_status(
         "it is out",
         Duration::from_secs(20),
-        out("its agent has left the fleet"),
+        is_excluded("its agent has left the fleet"),
     );
 
     let removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
@@ -377,12 +380,12 @@ fn a_realserver_that_leaves_gets_no_new_connections() {
     fleet.wait_for_status(
         "it stays out",
         Duration::from_secs(20),
-        out("remove the real server from the pool"),
+        is_excluded("remove the real server from the pool"),
     );
 }
 
 #[test]
-fn a_real_server_that_joins_again_leaves_its_kernel_alone_until_it_has_the_state() {
+fn rejoining_real_server_keeps_its_kernel_state_until_it_has_caught_up() {
     let mut fleet = Fleet::start();
     let _applied = fleet.ctl.apply(&Document::reference("0s").to_yaml(), &[]).expect_success();
     let has_vip = |fleet: &Fleet| link::has_address(&fleet.lab.node(RS_1.0).namespace, "lo", VIP);

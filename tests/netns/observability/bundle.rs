@@ -1,4 +1,4 @@
-//! `lvsctl debug bundle` of a fleet in which somebody has put a secret wherever one can be put.
+//! `lvsctl debug bundle` redacts secrets from every place that can contain one.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -8,49 +8,51 @@ use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::{Fleet, eventually};
 use nix::sys::signal::Signal;
 
-/// In every secret below.
-const PLANTED: &str = "pl4nt";
+/// A substring of every secret below.
+const SECRET_MARKER: &str = "pl4nt";
 
-/// Of the first revision, which only the history has, and of the second.
-fn document(which: u8) -> Document {
+/// Returns the document for revision 1, which remains only in the history, or for revision 2.
+fn document_with_secrets(revision: u8) -> Document {
     let extra_fleet_keys = format!(
-        ", notifications: {{ mail: {{ to: [pl4nt-{which}@example.org], from: pl4nt@example.org, server: 192.168.3.10, tls: starttls, user: pl4nt-user, password_file: SECRETS/mail }}, \
-         webhooks: [{{ url: 'http://192.168.3.10:81/services/pl4nt-{which}?key=pl4nt' }}] }}"
+        ", notifications: {{ mail: {{ to: [pl4nt-{revision}@example.org], from: pl4nt@example.org, server: 192.168.3.10, tls: starttls, user: pl4nt-user, password_file: SECRETS/mail }}, \
+         webhooks: [{{ url: 'http://192.168.3.10:81/services/pl4nt-{revision}?key=pl4nt' }}] }}"
     );
     let pools_and_services = format!(
         "pools:\n\
-         - {{ name: web, real_servers: [{{ address: {rs}, port: 80 }}], check: {{ kind: http, path: '/up?key=pl4nt-{which}', interval: 500ms, retries: 0, headers: [{{ name: X-Key, value: pl4nt-header-{which} }}] }} }}\n\
-         - {{ name: dns, real_servers: [{{ address: {rs}, port: 53 }}], check: {{ kind: udp, interval: 500ms, payload: 'pl4nt-{which}', reply: 'pl4nt-answer' }} }}\n\
-         - {{ name: found, discovery: {{ http: {{ url: 'http://192.168.3.10:81/list/pl4nt-{which}?key=pl4nt' }} }} }}\n",
+         - {{ name: web, real_servers: [{{ address: {rs}, port: 80 }}], check: {{ kind: http, path: '/up?key=pl4nt-{revision}', interval: 500ms, retries: 0, headers: [{{ name: X-Key, value: pl4nt-header-{revision} }}] }} }}\n\
+         - {{ name: dns, real_servers: [{{ address: {rs}, port: 53 }}], check: {{ kind: udp, interval: 500ms, payload: 'pl4nt-{revision}', reply: 'pl4nt-answer' }} }}\n\
+         - {{ name: found, discovery: {{ http: {{ url: 'http://192.168.3.10:81/list/pl4nt-{revision}?key=pl4nt' }} }} }}\n",
         rs = RS_1.1
     );
     Document { extra_fleet_keys, pools_and_services, ..Document::vip_only() }
 }
 
 #[test]
-fn no_secret_that_somebody_has_written_is_in_a_bundle() {
+fn debug_bundle_contains_no_secrets() {
     let mut fleet = Fleet::start();
     let secrets = fleet.lab.directory("secrets");
     std::fs::write(secrets.join("mail"), "pl4nt-password\n").expect("the lab is writable");
     let agent = fleet.agent_mut(LVS_1.0);
     let config = std::fs::read_to_string(agent.config_path()).expect("it has a configuration");
-    let programs = "\n[notify]\ncommand = [\"/bin/false\", \"--password=pl4nt-notify\"]\npools = true\n\n\
+    let commands = "\n[notify]\ncommand = [\"/bin/false\", \"--password=pl4nt-notify\"]\npools = true\n\n\
          [checks.commands]\nprobe = [\"/bin/false\", \"--token\", \"pl4nt-check\"]\n";
-    std::fs::write(agent.config_path(), config + programs).expect("the lab is writable");
+    std::fs::write(agent.config_path(), config + commands).expect("the lab is writable");
     agent.stop_with(Signal::SIGTERM);
     agent.start();
 
-    for which in [1, 2] {
-        let text = document(which).to_yaml().replace("SECRETS", &secrets.display().to_string());
-        let text = text.replace("\"1111\"", &format!("pl4nt-v{which}"));
-        let reason = format!("because pl4nt-{which}");
+    for revision in [1, 2] {
+        let text = document_with_secrets(revision)
+            .to_yaml()
+            .replace("SECRETS", &secrets.display().to_string());
+        let text = text.replace("\"1111\"", &format!("pl4nt-v{revision}"));
+        let reason = format!("because pl4nt-{revision}");
         let _applied = fleet.ctl.apply(&text, &["--yes", "-m", &reason]).expect_success();
     }
     let drain = ["drain", RS_1.0, "-m", "they \"pay\" for pl4nt"];
     let _drained = fleet.ctl.run(&drain).expect_success();
-    let said = ["override", RS_1.0, "--down", "-m", "pl4nt\nand more pl4nt"];
-    let _said = fleet.ctl.run(&said).expect_success();
-    // What fails tells what it has tried.
+    let override_args = ["override", RS_1.0, "--down", "-m", "pl4nt\nand more pl4nt"];
+    let _overridden = fleet.ctl.run(&override_args).expect_success();
+    // Wait for failures, because their error messages quote the request.
     eventually("sources and checks have failed", Duration::from_secs(30), || {
         let status = fleet.ctl.status()?;
         status.pools.iter().any(|pool| !pool.reason.is_empty()).then_some(())
@@ -62,12 +64,12 @@ fn no_secret_that_somebody_has_written_is_in_a_bundle() {
 
     let file = fleet.ctl.directory.join("bundle.tar.gz");
     let name = file.to_str().expect("its name is text");
-    let made = fleet.ctl.run(&["debug", "bundle", "-f", name]);
-    assert_eq!(made.code, 0, "{}{}", made.out, made.err);
+    let bundled = fleet.ctl.run(&["debug", "bundle", "-f", name]);
+    assert_eq!(bundled.code, 0, "{}{}", bundled.out, bundled.err);
     assert!(
-        made.err.contains(&format!("missing: {}: its agent is unreachable", RS_1.0)),
+        bundled.err.contains(&format!("missing: {}: its agent is unreachable", RS_1.0)),
         "{}",
-        made.err
+        bundled.err
     );
     let mode = std::fs::metadata(&file).expect("it is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -75,9 +77,10 @@ fn no_secret_that_somebody_has_written_is_in_a_bundle() {
     let unpacked = fleet.lab.directory("unpacked");
     let tar = Command::new("tar").arg("-xzf").arg(&file).arg("-C").arg(&unpacked).status();
     assert!(tar.expect("tar is installed").success());
-    let all = Command::new("grep").args(["-r", ""]).arg(&unpacked).output().expect("grep is there");
-    let all = String::from_utf8_lossy(&all.stdout);
-    let leaks: Vec<&str> = all.lines().filter(|line| line.contains(PLANTED)).collect();
+    let contents =
+        Command::new("grep").args(["-r", ""]).arg(&unpacked).output().expect("grep is there");
+    let contents = String::from_utf8_lossy(&contents.stdout);
+    let leaks: Vec<&str> = contents.lines().filter(|line| line.contains(SECRET_MARKER)).collect();
     assert!(leaks.is_empty(), "{leaks:#?}");
     for expected in [
         "/MANIFEST.txt:",
@@ -90,6 +93,6 @@ fn no_secret_that_somebody_has_written_is_in_a_bundle() {
         "document applied",
         "/nodes/rs-1/doctor.txt:fault",
     ] {
-        assert!(all.contains(expected), "{expected} is not in the bundle");
+        assert!(contents.contains(expected), "{expected} is not in the bundle");
     }
 }

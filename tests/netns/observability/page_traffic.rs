@@ -1,4 +1,5 @@
-//! The page in a real browser while IPVS forwards. The fleet is in the virtual machine, behind forwarded ports.
+//! The web UI in a real browser while IPVS forwards traffic. The fleet runs in the virtual machine, behind forwarded
+//! ports.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -11,7 +12,7 @@ use lvsmesh_tests::process::{Process, binary_path};
 use lvsmesh_tests::{Lab, eventually};
 use nix::sys::signal::Signal;
 
-/// Whether that card of the page shows new connections.
+/// Whether the card that matches the CSS selector `card` shows new connections.
 fn is_busy(browser: &Browser, card: &str) -> bool {
     let text = browser
         .run_script(&format!("return document.querySelector(\"{card} .load\")?.textContent"));
@@ -20,37 +21,44 @@ fn is_busy(browser: &Browser, card: &str) -> bool {
 }
 
 #[test]
-fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
+fn web_ui_shows_traffic_distribution_through_a_drain_and_a_failover() {
     let lab = Lab::new(&[CLIENT]);
-    let here = lab.node(CLIENT.0);
+    let client = lab.node(CLIENT.0);
     let boot = || Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
     assert!(boot().arg("--fetch").status().is_ok_and(|status| status.success()), "no kernel");
     let mut command = boot();
     command.args(["--forward", "7400", "--forward", "7403"]).arg(binary_path("stage"));
     let log = lab.directory(CLIENT.0).join("machine.log");
-    let mut machine = Process::start(&here.namespace, "the machine", &mut command, &log).unwrap();
+    let mut machine = Process::start(&client.namespace, "the machine", &mut command, &log).unwrap();
     eventually("the fleet serves", Duration::from_secs(300), || {
         assert_eq!(machine.try_wait(), None, "{}", machine.output());
         machine.output().contains("the fleet serves").then_some(())
     });
     let lvsctl = |arguments: &str| {
-        let mut stage = here.namespace.run_inside(|| TcpStream::connect("127.0.0.1:7400")).unwrap();
+        let mut stage =
+            client.namespace.run_inside(|| TcpStream::connect("127.0.0.1:7400")).unwrap();
         writeln!(stage, "--timeout 60s {arguments}").unwrap();
         let mut printed = String::new();
         stage.read_to_string(&mut printed).unwrap();
         printed
     };
 
-    let browser = Browser::start(&lab, here);
+    let browser = Browser::start(&lab, client);
     browser.resize(1280, 900);
     let link = lvsctl("open --node rs-1 -o jsonpath={.link}");
     let (_, path) = link.trim().split_once(":7403").expect("the link has the page's port");
     browser.open(&format!("https://127.0.0.1:7403{path}"));
-    let server = |(_, at): (&str, Ipv4Addr)| is_busy(&browser, &format!("[data-at='{at}:80']"));
-    let director = |name: &str| is_busy(&browser, &format!("[data-director='{name}']"));
-    let shows = |step: &str, busy: [bool; 4]| {
+    let is_server_busy =
+        |(_, address): (&str, Ipv4Addr)| is_busy(&browser, &format!("[data-at='{address}:80']"));
+    let is_director_busy = |name: &str| is_busy(&browser, &format!("[data-director='{name}']"));
+    let assert_traffic = |step: &str, busy: [bool; 4]| {
         eventually(&format!("{step}: the traffic is {busy:?}"), Duration::from_secs(60), || {
-            ([director(LVS_1.0), director(LVS_2.0), server(RS_1), server(LVS_2)] == busy)
+            ([
+                is_director_busy(LVS_1.0),
+                is_director_busy(LVS_2.0),
+                is_server_busy(RS_1),
+                is_server_busy(LVS_2),
+            ] == busy)
                 .then_some(())
         });
         for (width, height) in [(390, 844), (1280, 900)] {
@@ -64,11 +72,11 @@ fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
             assert_eq!(browser.accessibility_violations(), [""; 0], "{step}, {width}");
         }
     };
-    shows("start", [true, false, true, true]);
+    assert_traffic("start", [true, false, true, true]);
 
     lvsctl("drain rs-1 -m <b>kernel</b>");
     browser.wait_for_text("is drained by operator/ops: <b>kernel</b>");
-    shows("drain", [true, false, false, true]);
+    assert_traffic("drain", [true, false, false, true]);
     assert!(
         !browser.text().contains("still open"),
         "its connections were short: {}",
@@ -77,6 +85,6 @@ fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
 
     lvsctl("failover --to lvs-2");
     browser.wait_for_text("the VIPs moved from lvs-1 to lvs-2");
-    shows("failover", [false, true, false, true]);
+    assert_traffic("failover", [false, true, false, true]);
     machine.stop_with(Signal::SIGTERM);
 }

@@ -1,4 +1,4 @@
-//! One apply or one failover, one trace: at a receiver that this project did not write, and as the agents remember it.
+//! Each apply and each failover is one trace, both at a third-party OTLP receiver and in the agents' own records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -11,16 +11,17 @@ use lvsmesh_tests::{Lab, eventually, link, pace};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-/// Whose a span is, by whatever its resource names the node with.
-fn node(span: &Span) -> Option<String> {
+/// Returns the name of the node that emitted `span`, from its resource attributes.
+fn span_node(span: &Span) -> Option<String> {
     let keys = ["service.instance.id", "host.name", "lvsmesh.node"];
     keys.iter().find_map(|key| span.resource.get(*key)).cloned()
 }
 
 #[test]
 fn one_apply_is_one_trace_with_spans_from_every_node() {
-    let more = [("rs-2", Ipv4Addr::new(192, 168, 3, 4)), ("rs-3", Ipv4Addr::new(192, 168, 3, 5))];
-    let lab = Lab::new(&[LVS_1, LVS_2, RS_1, more[0], more[1], CLIENT]);
+    let extra_servers =
+        [("rs-2", Ipv4Addr::new(192, 168, 3, 4)), ("rs-3", Ipv4Addr::new(192, 168, 3, 5))];
+    let lab = Lab::new(&[LVS_1, LVS_2, RS_1, extra_servers[0], extra_servers[1], CLIENT]);
     let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
     let options = Options {
         otlp_endpoint: Some(receiver.grpc_endpoint.clone()),
@@ -30,16 +31,17 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
     let fleet = Fleet::start_on(lab, &options);
     fleet.wait_until_converged();
     let document = Document::reference("50s");
-    let listed = more.map(|(_, address)| format!("      - {{ address: {address}, port: 80 }}\n"));
+    let listed =
+        extra_servers.map(|(_, address)| format!("      - {{ address: {address}, port: 80 }}\n"));
     let pools_and_services =
         document.pools_and_services.replace("    check:", &(listed.concat() + "    check:"));
     fleet.apply(&Document { pools_and_services, ..document });
     let names: BTreeSet<String> = fleet.node_names().into_iter().collect();
 
-    let traced = |name: &str| -> BTreeMap<String, BTreeSet<String>> {
+    let nodes_by_trace = |name: &str| -> BTreeMap<String, BTreeSet<String>> {
         let mut nodes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for span in receiver.spans().into_iter().filter(|span| span.name == name) {
-            nodes.entry(span.trace.clone()).or_default().extend(node(&span));
+            nodes.entry(span.trace.clone()).or_default().extend(span_node(&span));
         }
         nodes
     };
@@ -47,30 +49,30 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
         "one trace has an apply and spans of all five nodes",
         Duration::from_secs(30),
         || {
-            let applied = traced("raft.apply");
-            let performed = traced("kernel.perform");
-            traced("api.apply").into_keys().find(|trace| {
+            let applied = nodes_by_trace("raft.apply");
+            let performed = nodes_by_trace("kernel.perform");
+            nodes_by_trace("api.apply").into_keys().find(|trace| {
                 applied.get(trace).is_some_and(|nodes| *nodes == names)
                     && performed.contains_key(trace)
             })
         },
     );
 
-    let of_this = || -> Vec<Span> {
+    let trace_spans = || -> Vec<Span> {
         receiver.spans().into_iter().filter(|span| span.trace == trace).collect()
     };
-    // A span is sent when it ends, and by each node in its own time: a parent may come after its children.
+    // Each node exports a span on its own schedule after the span ends, so a parent may arrive after its children.
     let spans = eventually("every span's parent is there", Duration::from_secs(30), || {
-        let spans = of_this();
+        let spans = trace_spans();
         let ids: BTreeSet<&str> = spans.iter().map(|span| span.id.as_str()).collect();
-        let hangs = |span: &Span| {
+        let is_orphan = |span: &Span| {
             span.name != "api.apply"
                 && span.name.contains('.')
                 && !span.parent.is_empty()
                 && !ids.contains(span.parent.as_str())
         };
-        let whole = !spans.iter().any(hangs);
-        whole.then_some(spans)
+        let is_complete = !spans.iter().any(is_orphan);
+        is_complete.then_some(spans)
     });
     for expected in ["api.apply", "raft.propose", "raft.apply", "reconcile.round", "kernel.perform"]
     {
@@ -81,11 +83,13 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
             &format!("the trace has all that {name} did to its kernel"),
             Duration::from_secs(30),
             |status| {
-                let own = |span: &Span| {
-                    span.name == "kernel.perform" && node(span).as_deref() == Some(name)
+                let is_nodes_operation = |span: &Span| {
+                    span.name == "kernel.perform" && span_node(span).as_deref() == Some(name)
                 };
-                let traced = of_this().into_iter().filter(own).count() as u64;
-                traced > 0 && status.node(name).is_some_and(|node| node.operations == traced)
+                let nodes_by_trace =
+                    trace_spans().into_iter().filter(is_nodes_operation).count() as u64;
+                nodes_by_trace > 0
+                    && status.node(name).is_some_and(|node| node.operations == nodes_by_trace)
             },
         );
     }
@@ -93,47 +97,47 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
 
 #[test]
 fn all_signals_arrive_over_http() {
-    all_signals_arrive(format!("http://{}:4318", CLIENT.1));
+    assert_all_signals_arrive(format!("http://{}:4318", CLIENT.1));
 }
 
 #[test]
 fn all_signals_arrive_over_grpc() {
-    all_signals_arrive(format!("http://{}:4317", CLIENT.1));
+    assert_all_signals_arrive(format!("http://{}:4317", CLIENT.1));
 }
 
 #[test]
 fn all_signals_arrive_with_tls_over_http() {
-    all_signals_arrive(format!("https://{FRONT}:4318"));
+    assert_all_signals_arrive(format!("https://{TLS_PROXY}:4318"));
 }
 
 #[test]
 fn all_signals_arrive_with_tls_over_grpc() {
-    all_signals_arrive(format!("https://{FRONT}:4317"));
+    assert_all_signals_arrive(format!("https://{TLS_PROXY}:4317"));
 }
 
-/// Where an nginx speaks TLS for the receiver, which cannot.
-const FRONT: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 11);
+/// Address of the nginx that terminates TLS for the receiver, which does not support TLS.
+const TLS_PROXY: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 11);
 
-fn front(fleet: &Fleet) -> Nginx {
-    link::add_address(&fleet.client().namespace, "eth0", FRONT);
-    let files = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), &FRONT.to_string());
-    let (cert, key, behind) = (files.cert.display(), files.key.display(), CLIENT.1);
+fn start_tls_proxy(fleet: &Fleet) -> Nginx {
+    link::add_address(&fleet.client().namespace, "eth0", TLS_PROXY);
+    let files = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), &TLS_PROXY.to_string());
+    let (cert, key, upstream) = (files.cert.display(), files.key.display(), CLIENT.1);
     let servers = [(4317, "grpc_pass grpc"), (4318, "proxy_pass http")].map(|(port, pass)| {
-        format!("server {{ listen {FRONT}:{port} ssl http2; ssl_certificate {cert}; ssl_certificate_key {key}; location / {{ {pass}://{behind}:{port}; }} }}\n")
+        format!("server {{ listen {TLS_PROXY}:{port} ssl http2; ssl_certificate {cert}; ssl_certificate_key {key}; location / {{ {pass}://{upstream}:{port}; }} }}\n")
     });
     Nginx::start_with_servers(&fleet.lab, fleet.client(), &files, &servers.concat())
 }
 
-/// Traces, metrics, and log lines that name their trace.
-fn all_signals_arrive(endpoint: String) {
+/// Asserts that traces, metrics, and log records with a trace ID reach the receiver at `endpoint`.
+fn assert_all_signals_arrive(endpoint: String) {
     let lab = reference_lab();
     let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
     let options =
         Options { otlp_endpoint: Some(endpoint), trust_fleet_ca: true, ..Options::default() };
     let mut fleet = Fleet::start_on(lab, &options);
-    let _front = front(&fleet);
+    let _proxy = start_tls_proxy(&fleet);
     eventually("nginx listens", Duration::from_secs(20), || {
-        fleet.client().namespace.run_inside(|| std::net::TcpStream::connect((FRONT, 4318))).ok()
+        fleet.client().namespace.run_inside(|| std::net::TcpStream::connect((TLS_PROXY, 4318))).ok()
     });
     fleet.apply(&Document::reference("50s"));
     for (line, span) in [("document applied", "api.apply"), ("performed", "kernel.perform")] {
@@ -141,10 +145,12 @@ fn all_signals_arrive(endpoint: String) {
             let spans = receiver.spans().into_iter().filter(|it| it.name == span);
             let traces: BTreeSet<String> = spans.map(|span| span.trace).collect();
             let logs = receiver.logs();
-            logs.iter().any(|(said, of)| said == line && traces.contains(of)).then_some(())
+            logs.iter()
+                .any(|(message, trace_id)| message == line && traces.contains(trace_id))
+                .then_some(())
         });
     }
-    // They are sent once a minute, and when an agent stops.
+    // Metrics are exported once a minute, and when an agent stops.
     let name = fleet.node_names().remove(0);
     fleet.agent_mut(&name).stop_with(Signal::SIGTERM);
     eventually("metrics", Duration::from_secs(30), || {
@@ -153,7 +159,7 @@ fn all_signals_arrive(endpoint: String) {
 }
 
 #[test]
-fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
+fn failover_is_one_trace_from_last_heartbeat_to_last_announcement() {
     let lab = reference_lab();
     let receiver = OtlpReceiver::start(&lab, lab.node(CLIENT.0));
     let options = Options {
@@ -165,8 +171,8 @@ fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
     fleet.wait_until_converged();
-    let time = |text: &str| Duration::from_nanos(text.parse().expect("nanoseconds"));
-    let traced = |from: &str, cause: &str| {
+    let parse_time = |text: &str| Duration::from_nanos(text.parse().expect("nanoseconds"));
+    let wait_for_failover_trace = |from: &str, cause: &str| {
         let root = eventually("the failover is traced", Duration::from_secs(30), || {
             let mut spans = receiver.spans().into_iter();
             spans.find(|span| {
@@ -174,34 +180,34 @@ fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
             })
         });
         assert_eq!(
-            (root.attributes["cause"].as_str(), node(&root).as_ref()),
+            (root.attributes["cause"].as_str(), span_node(&root).as_ref()),
             (cause, root.attributes.get("to"))
         );
         let spans = receiver.spans();
-        let mut reached = time(&root.start);
+        let mut reached = parse_time(&root.start);
         let steps = ["detect", "elect", "prepare", "announce"].map(|name| {
-            let is_it =
+            let is_step =
                 |span: &&Span| span.parent == root.id && span.name == format!("failover.{name}");
-            let step = spans.iter().find(is_it).unwrap_or_else(|| panic!("no step {name}"));
-            assert_eq!((time(&step.start), &step.trace), (reached, &root.trace), "{name}");
-            reached = time(&step.end);
-            reached - time(&step.start)
+            let step = spans.iter().find(is_step).unwrap_or_else(|| panic!("no step {name}"));
+            assert_eq!((parse_time(&step.start), &step.trace), (reached, &root.trace), "{name}");
+            reached = parse_time(&step.end);
+            reached - parse_time(&step.start)
         });
-        assert_eq!(reached, time(&root.end));
+        assert_eq!(reached, parse_time(&root.end));
         assert!(steps[3] >= Duration::from_secs(5), "the last one is due after 5 s: {steps:?}");
         (root, steps[0])
     };
 
     let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
-    let (_, released) = traced(LVS_1.0, "released");
+    let (_, released) = wait_for_failover_trace(LVS_1.0, "released");
     fleet.lab.cut_off(LVS_2.0);
-    let cut = UNIX_EPOCH.elapsed().expect("it is after 1970");
-    let (root, silent) = traced(LVS_2.0, "silent");
+    let cut_at = UNIX_EPOCH.elapsed().expect("it is after 1970");
+    let (root, silent) = wait_for_failover_trace(LVS_2.0, "silent");
     assert!(silent > released, "the promise had to run out: {silent:?}, {released:?}");
-    assert!(time(&root.start) < cut + silent / 2, "it begins with the last beat");
+    assert!(parse_time(&root.start) < cut_at + silent / 2, "it begins with the last beat");
 
-    let page = fleet.metrics_with_accept(LVS_1.0, "application/openmetrics-text");
-    let claims = page.lines().find(|line| line.starts_with("lvsmesh_lease_claims_total "));
+    let metrics = fleet.metrics_with_accept(LVS_1.0, "application/openmetrics-text");
+    let claims = metrics.lines().find(|line| line.starts_with("lvsmesh_lease_claims_total "));
     assert!(
         claims.is_some_and(|line| line.contains(&format!("# {{trace_id=\"{}\"}}", root.trace))),
         "{claims:?}"
@@ -209,42 +215,42 @@ fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
     assert!(!fleet.metrics(LVS_1.0).contains("trace_id"), "scripts read what they always did");
 }
 
-/// `lvsctl trace REVISION -o json`.
-fn told(fleet: &Fleet, revision: u64) -> Value {
+/// Returns the output of `lvsctl trace REVISION -o json`.
+fn fetch_trace(fleet: &Fleet, revision: u64) -> Value {
     let run = fleet.ctl.run(&["trace", &revision.to_string(), "-o", "json"]).expect_success();
     serde_json::from_str(&run).expect("the answer is JSON")
 }
 
 #[test]
-fn each_node_tells_what_it_did_for_a_change_though_nobody_receives_traces() {
+fn lvsctl_trace_shows_each_nodes_steps_without_an_otlp_receiver() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::reference("50s"));
     fleet.apply(&Document::reference("60s"));
     let names: BTreeSet<String> = fleet.node_names().into_iter().collect();
-    let having = |trace: &Value, name: &str| -> BTreeSet<String> {
+    let nodes_with_step = |trace: &Value, name: &str| -> BTreeSet<String> {
         let steps = trace["steps"].as_array().into_iter().flatten();
         let named = steps.filter(|step| step["name"] == name);
         named.filter_map(|step| step["node"].as_str().map(str::to_owned)).collect()
     };
     let first = eventually("all nodes' steps", Duration::from_secs(30), || {
-        let trace = told(&fleet, 1);
-        let whole = having(&trace, "raft.apply") == names
-            && having(&trace, "reconcile.round") == names
-            && !having(&trace, "kernel.perform").is_empty()
-            && !having(&trace, "api.apply").is_empty();
-        whole.then_some(trace)
+        let trace = fetch_trace(&fleet, 1);
+        let is_complete = nodes_with_step(&trace, "raft.apply") == names
+            && nodes_with_step(&trace, "reconcile.round") == names
+            && !nodes_with_step(&trace, "kernel.perform").is_empty()
+            && !nodes_with_step(&trace, "api.apply").is_empty();
+        is_complete.then_some(trace)
     });
     assert_eq!(
         (&first["steps"][0]["name"], &first["steps"][0]["depth"]),
         (&"api.apply".into(), &0.into())
     );
-    // The real server's side, as an operation of its kernel.
-    let address = first["steps"].as_array().into_iter().flatten().any(|step| {
+    // Adding the VIP on the real server appears as a kernel operation.
+    let has_vip_step = first["steps"].as_array().into_iter().flatten().any(|step| {
         step["node"] == RS_1.0
             && step["what"].as_str().unwrap_or_default().contains(&VIP.to_string())
     });
-    assert!(address, "{first:#}");
-    assert_ne!(first["trace_id"], told(&fleet, 2)["trace_id"]);
+    assert!(has_vip_step, "{first:#}");
+    assert_ne!(first["trace_id"], fetch_trace(&fleet, 2)["trace_id"]);
 
     let _stopped = fleet.agent_mut(RS_1.0).stop_with(Signal::SIGKILL);
     let run = fleet.ctl.run(&["trace", "1"]).expect_success();

@@ -1,4 +1,4 @@
-//! What `deploy/` has for whoever watches a fleet: each query in it finds data in a Prometheus that scrapes one.
+//! The alerts and the dashboard in `deploy/`: each query finds data in a Prometheus that scrapes a fleet.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,12 +9,18 @@ use lvsmesh_tests::peers::Prometheus;
 use lvsmesh_tests::pki::CertificateFiles;
 use lvsmesh_tests::{Fleet, eventually};
 
-/// The HTTP status that the owner of a certificate gets for a page.
-fn status(fleet: &Fleet, who: &CertificateFiles, path: &str) -> String {
+/// Returns the HTTP status code that a client with `identity` gets for `path`.
+fn http_status(fleet: &Fleet, identity: &CertificateFiles, path: &str) -> String {
     let mut command = Command::new("curl");
     command.args(["-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "--resolve"]);
     command.arg(format!("lvsmesh:7400:{}", LVS_1.1)).arg(format!("https://lvsmesh:7400/{path}"));
-    command.arg("--cacert").arg(&who.ca).arg("--cert").arg(&who.cert).arg("--key").arg(&who.key);
+    command
+        .arg("--cacert")
+        .arg(&identity.ca)
+        .arg("--cert")
+        .arg(&identity.cert)
+        .arg("--key")
+        .arg(&identity.key);
     let output =
         fleet.client().namespace.run_inside(|| command.output()).expect("curl is installed");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -43,7 +49,7 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     let mut fleet = Fleet::start();
     fleet.agent(LVS_2.0).append_config("[track]\nuser = 'root'\ncommands.proxy = ['/bin/true']\n");
     fleet.agent_mut(LVS_2.0).restart();
-    // Nobody listens there.
+    // Nothing listens on this real server's port.
     let rest = "pools: [{ name: web, real_servers: [{ address: 192.168.3.10, port: 81 }], check: { kind: tcp, interval: 500ms, retries: 0 } }]\n";
     fleet.apply(&Document { pools_and_services: rest.to_owned(), ..Document::vip_only() });
     fleet.wait_until_held_by(LVS_1.0);
@@ -54,25 +60,28 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
             .count_series(r#"up{fleet="lab", instance=~"lvs-1|lvs-2|rs-1"} == 1"#)
             .filter(|up| *up == 3)
     });
-    let stranger = fleet.ca.issue_node(&fleet.lab.directory("viewer"), "no-member");
+    let non_member = fleet.ca.issue_node(&fleet.lab.directory("viewer"), "no-member");
     for path in ["metrics", "targets"] {
-        assert_eq!([&viewer, &stranger].map(|who| status(&fleet, who, path)), ["200", "403"]);
+        assert_eq!(
+            [&viewer, &non_member].map(|identity| http_status(&fleet, identity, path)),
+            ["200", "403"]
+        );
     }
-    // Those of traffic need IPVS: `tests/lab/ipvs_walkthrough.rs` asks them.
+    // Traffic queries need IPVS, so `tests/lab/ipvs_walkthrough.rs` tests them.
     let mut queries = Prometheus::queries();
     queries.retain(|query| {
-        !["_connections_", "_traffic_", "_active"].iter().any(|of| query.contains(of))
+        !["_connections_", "_traffic_", "_active"].iter().any(|part| query.contains(part))
     });
     assert!(queries.len() > 20, "{queries:?}");
-    let (of_services, others): (Vec<_>, Vec<_>) = queries
+    let (service_queries, other_queries): (Vec<_>, Vec<_>) = queries
         .iter()
         .partition(|query| query.contains("lvsmesh_service_") || query.contains("lvsmesh_pool_"));
-    let find = |query: &String| {
+    let wait_for_data = |query: &String| {
         eventually(&format!("{query} finds data"), Duration::from_secs(60), || {
             prometheus.count_series(query).filter(|found| *found > 0)
         });
     };
-    others.into_iter().for_each(find);
+    other_queries.into_iter().for_each(wait_for_data);
     eventually("each agent has said for a while that it is down", Duration::from_secs(30), || {
         prometheus.count_series("lvsmesh_real_server_up offset 2s == 0").filter(|found| *found == 3)
     });
@@ -82,9 +91,9 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
             .filter(|found| *found == 1)
     });
 
-    // Only now, for where the kernel cannot forward, a service takes the VIP from its holder.
+    // Add a service last, because without IPVS it makes the holder release the VIP.
     let rest = "pools: [{ name: web, real_servers: [], sorry: page }, { name: page, real_servers: [] }, { name: found, discovery: { file: { path: /nonexistent.json } } }]\nservices: [{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }]\n";
     fleet.apply(&Document { pools_and_services: rest.to_owned(), ..Document::vip_only() });
-    assert!(!of_services.is_empty());
-    of_services.into_iter().for_each(find);
+    assert!(!service_queries.is_empty());
+    service_queries.into_iter().for_each(wait_for_data);
 }

@@ -1,4 +1,4 @@
-//! The Debian package on machines that boot with a systemd of their own: over an installation made by hand, over itself, and gone again.
+//! Installing, upgrading and removing the packages, on machines that boot their own systemd.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,20 +13,21 @@ use lvsmesh_tests::site::Site;
 
 const INSTALL: &str = "apt install ./lvsmesh_*.deb";
 
-fn tree() -> &'static Path {
+fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are in the tree")
 }
 
-/// What lvsmesh changes in a kernel without IPVS. The empty hook `clsact` stays: it does nothing, and others may use it.
-const KERNEL: &str = "ip -o address; sysctl -a 2>/dev/null | grep -E 'arp_(ignore|announce)'; nft list ruleset; tc qdisc show | grep -v clsact; tc filter show dev eth0 egress";
+/// Prints the kernel state that lvsmesh changes without IPVS. It omits the empty `clsact` qdisc, which stays because it
+/// has no effect and other programs may use it.
+const DUMP_KERNEL_STATE: &str = "ip -o address; sysctl -a 2>/dev/null | grep -E 'arp_(ignore|announce)'; nft list ruleset; tc qdisc show | grep -v clsact; tc filter show dev eth0 egress";
 
-/// Starts a fleet on the first machine and has the others join it. The second is a director, the third a real server.
-fn start(site: &Site) {
+/// Creates a fleet on the first machine, and joins the second as a director and the third as a real server.
+fn create_fleet(site: &Site) {
     let first = site.machine(LVS_1.0);
-    let said = first.run_ok("lvs-agent init --fleet web && systemctl enable --now lvs-agent");
-    let tokens: Vec<&str> =
-        said.lines().filter(|line| line.starts_with("lvs-agent join")).collect();
-    for (name, join) in [(LVS_2.0, tokens[0]), (RS_1.0, tokens[1])] {
+    let output = first.run_ok("lvs-agent init --fleet web && systemctl enable --now lvs-agent");
+    let join_commands: Vec<&str> =
+        output.lines().filter(|line| line.starts_with("lvs-agent join")).collect();
+    for (name, join) in [(LVS_2.0, join_commands[0]), (RS_1.0, join_commands[1])] {
         site.machine(name).run_ok(&format!("{join} && systemctl enable --now lvs-agent"));
     }
 }
@@ -35,8 +36,8 @@ fn apply(machine: &Machine, document: &str) {
     machine.run_ok(&format!("lvsctl apply -f - <<'END'\n{document}\nEND"));
 }
 
-fn until(machine: &Machine, what: &str, command: &str) {
-    eventually(what, Duration::from_secs(30), || {
+fn wait_for_success(machine: &Machine, description: &str, command: &str) {
+    eventually(description, Duration::from_secs(30), || {
         machine.run(command).status.success().then_some(())
     });
 }
@@ -53,7 +54,7 @@ services:
   - { name: web, vip: web, port: 80, pool: web }";
 
 #[test]
-fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_the_vip_over() {
+fn package_keeps_a_manual_install_running_and_upgrade_hands_over_the_vip() {
     let site = Site::boot(Path::new("/"));
     let first = site.machine(LVS_1.0);
     for name in ["lvs-agent", "lvsctl"] {
@@ -61,14 +62,17 @@ fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_t
             .expect("there is room");
     }
     let unit = "/etc/systemd/system/lvs-agent.service";
-    std::fs::copy(tree().join("deploy/systemd/lvs-agent.service"), first.host_path(unit))
-        .expect("there is room");
+    std::fs::copy(
+        repository_root().join("deploy/systemd/lvs-agent.service"),
+        first.host_path(unit),
+    )
+    .expect("there is room");
     first.run_ok(
         "systemctl daemon-reload; mkdir /etc/lvsmesh; printf '# mine\n[beat]\nprofile = \"wan\"\n' >/etc/lvsmesh/agent.toml",
     );
     for name in [LVS_2.0, RS_1.0] {
         site.machine(name).run_ok(INSTALL);
-        // So that a busy machine does not move the VIP by itself.
+        // Use long leases, so that a busy machine causes no failover.
         site.machine(name).run_ok(
             "sed -i 's/^#profile = .*/[beat]\\nprofile = \"wan\"/' /etc/lvsmesh/agent.toml",
         );
@@ -77,32 +81,32 @@ fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_t
             .run_ok("systemctl start lvs-agent; systemctl is-active lvs-agent || true");
         assert_eq!(start.trim(), "inactive", "a machine that is in no fleet has nothing to run");
     }
-    start(&site);
+    create_fleet(&site);
     apply(first, VIP_ALONE);
     let _echoes = [LVS_1, LVS_2].map(|(name, _)| Echo::start(site.lab.node(name)));
     let prober = Prober::start(site.lab.node(CLIENT.0), VIP);
-    let fresh = Duration::from_secs(1);
-    let holder = |name: &str| {
+    let max_age = Duration::from_secs(1);
+    let wait_for_holder = |name: &str| {
         eventually(&format!("{name} has the VIP"), Duration::from_secs(20), || {
-            (prober.current_responder(fresh)? == name).then_some(())
+            (prober.current_responder(max_age)? == name).then_some(())
         });
     };
-    holder(LVS_1.0);
+    wait_for_holder(LVS_1.0);
 
     let state = "systemctl show --property MainPID lvs-agent; cat /etc/lvsmesh/agent.toml /etc/systemd/system/lvs-agent.service";
     let before = first.run_ok(state);
     assert!(before.contains("# mine"), "{before}");
     first.run_ok(INSTALL);
     assert_eq!(first.run_ok(state), before, "nothing of it is touched");
-    assert_eq!(prober.current_responder(fresh).as_deref(), Some(LVS_1.0));
+    assert_eq!(prober.current_responder(max_age).as_deref(), Some(LVS_1.0));
 
-    let began = Instant::now();
+    let started_at = Instant::now();
     first.run_ok("apt install --reinstall ./lvsmesh_*.deb");
     assert_ne!(first.run_ok(state), before, "the new version runs");
-    holder(LVS_2.0);
+    wait_for_holder(LVS_2.0);
     let log = first.run_ok("journalctl --no-pager --unit lvs-agent");
     assert!(log.contains("lease lost: it was handed over"), "{log}");
-    let silence = prober.longest_outage(began).expect("there were answers");
+    let silence = prober.longest_outage(started_at).expect("there were answers");
     lvsmesh_tests::pace::log_line(&format!(
         "an upgrade: the VIP was silent for {:?}",
         silence.duration
@@ -132,104 +136,104 @@ lvs-agent init --fleet web; systemctl enable --now lvs-agent"#,
     machine.run_ok("curl -s 127.0.0.1:7402/metrics | grep -x 'lvsmesh_notify_scripts_failing 0.0'");
 
     machine.run_ok("apt install --reinstall ./lvsmesh_*.deb");
-    let started = |unit: &str| -> u64 {
+    let start_time = |unit: &str| -> u64 {
         let show = format!("systemctl show --value -p ExecMainStartTimestampMonotonic {unit}");
         machine.run_ok(&show).trim().parse().expect("a number")
     };
-    assert!(started("lvs-scripts") < started("lvs-agent"), "the runner is restarted first");
+    assert!(start_time("lvs-scripts") < start_time("lvs-agent"), "the runner is restarted first");
 }
 
 #[test]
-fn a_machine_without_the_package_has_the_kernel_that_it_had_before() {
+fn removing_the_package_restores_the_kernel_state() {
     let site = Site::boot(Path::new("/"));
     let [first, real_server] = [LVS_1.0, RS_1.0].map(|name| site.machine(name));
-    let before = [first, real_server].map(|machine| machine.run_ok(KERNEL));
+    let before = [first, real_server].map(|machine| machine.run_ok(DUMP_KERNEL_STATE));
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
         site.machine(name).run_ok(INSTALL);
     }
-    start(&site);
+    create_fleet(&site);
     apply(first, &format!("{VIP_ALONE}{SERVICE}"));
-    let serves = "ip -o address show dev lo | grep -q 192.168.3.100";
-    until(real_server, "the real server has the VIP", serves);
-    assert_ne!(real_server.run_ok(KERNEL), before[1]);
+    let has_vip = "ip -o address show dev lo | grep -q 192.168.3.100";
+    wait_for_success(real_server, "the real server has the VIP", has_vip);
+    assert_ne!(real_server.run_ok(DUMP_KERNEL_STATE), before[1]);
 
     real_server.run_ok("apt remove -y lvsmesh");
-    assert_eq!(real_server.run_ok(KERNEL), before[1]);
-    until(
+    assert_eq!(real_server.run_ok(DUMP_KERNEL_STATE), before[1]);
+    wait_for_success(
         first,
         "the fleet knows",
         "lvsctl status | grep -q 'it was taken out of service with `lvs-agent withdraw`'",
     );
 
-    // The machine is still the node that it was.
+    // After a reinstall the machine is still the same node.
     real_server.run_ok(&format!("{INSTALL} && systemctl start lvs-agent"));
-    until(real_server, "the real server has the VIP again", serves);
-    until(
+    wait_for_success(real_server, "the real server has the VIP again", has_vip);
+    wait_for_success(
         first,
         "it is ready",
         "! lvsctl status | grep -q 'it was taken out of service with `lvs-agent withdraw`'",
     );
 
     apply(first, VIP_ALONE);
-    until(first, "the director has the VIP", "lvsctl failover --to lvs-1");
+    wait_for_success(first, "the director has the VIP", "lvsctl failover --to lvs-1");
     for (machine, before) in [first, real_server].into_iter().zip(before) {
         machine.run_ok("apt purge -y lvsmesh");
-        assert_eq!(machine.run_ok(KERNEL), before);
-        let left = "find /etc /run /usr /var/lib -xdev -name '*lvsmesh*' -o -name 'lvs-agent*' -o -name 'lvsctl*' | grep -v /dpkg/";
-        let left = machine.run(left).stdout;
-        assert_eq!(String::from_utf8_lossy(&left), "");
+        assert_eq!(machine.run_ok(DUMP_KERNEL_STATE), before);
+        let leftovers = "find /etc /run /usr /var/lib -xdev -name '*lvsmesh*' -o -name 'lvs-agent*' -o -name 'lvsctl*' | grep -v /dpkg/";
+        let leftovers = machine.run(leftovers).stdout;
+        assert_eq!(String::from_utf8_lossy(&leftovers), "");
     }
 }
 
 #[test]
-fn a_real_server_is_drained_while_its_machine_reboots_and_by_nothing_less() {
+fn real_server_is_drained_on_reboot_but_not_on_restart_or_upgrade() {
     let mut site = Site::boot(Path::new("/"));
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
         site.machine(name).run_ok(INSTALL);
     }
-    start(&site);
+    create_fleet(&site);
     apply(site.machine(LVS_1.0), &format!("{VIP_ALONE}{SERVICE}"));
     let real_server = site.machine(RS_1.0);
-    until(real_server, "it is ready", "lvsctl status | grep -q '1/1 ready'");
-    // What the machine serves ends after the drain, and notes what the fleet knew then.
-    let served = "[Unit]\nAfter=lvs-agent.service\n[Service]\nExecStart=sleep infinity\nExecStop=sh -c 'lvsctl history --acts >/root/known'\n[Install]\nWantedBy=multi-user.target";
-    real_server.run_ok(&format!("printf {served:?} >/etc/systemd/system/page.service"));
+    wait_for_success(real_server, "it is ready", "lvsctl status | grep -q '1/1 ready'");
+    // The application's unit stops after the drain, and records the audit log at that moment.
+    let app_unit = "[Unit]\nAfter=lvs-agent.service\n[Service]\nExecStart=sleep infinity\nExecStop=sh -c 'lvsctl history --acts >/root/known'\n[Install]\nWantedBy=multi-user.target";
+    real_server.run_ok(&format!("printf {app_unit:?} >/etc/systemd/system/page.service"));
     real_server.run_ok("systemctl enable --now lvs-drain page");
 
-    let less = "systemctl restart lvs-agent; systemctl stop lvs-agent; systemctl start lvs-agent; systemctl restart lvs-drain";
-    real_server.run_ok(less);
+    let restarts = "systemctl restart lvs-agent; systemctl stop lvs-agent; systemctl start lvs-agent; systemctl restart lvs-drain";
+    real_server.run_ok(restarts);
     real_server.run_ok("apt install --reinstall ./lvsmesh_*.deb");
     let drains = "lvsctl history --acts | grep -c drain || true";
-    until(site.machine(LVS_1.0), "the fleet answers", "lvsctl history");
+    wait_for_success(site.machine(LVS_1.0), "the fleet answers", "lvsctl history");
     assert_eq!(site.machine(LVS_1.0).run_ok(drains).trim(), "0");
 
-    let drained = |site: &Site, why: &str| {
+    let is_drained = |site: &Site, reason: &str| {
         let status = site.machine(LVS_1.0).run("lvsctl status").stdout;
-        String::from_utf8_lossy(&status).contains(why)
+        String::from_utf8_lossy(&status).contains(reason)
     };
-    let own = "drained by local/rs-1: the machine is shutting down";
-    site.reboot(RS_1.0, |site| assert!(drained(site, own), "while it is down"));
-    let known = site.machine(RS_1.0).run_ok("cat /root/known");
-    assert!(known.contains("drain rs-1: the machine is shutting down"), "{known}");
+    let shutdown_reason = "drained by local/rs-1: the machine is shutting down";
+    site.reboot(RS_1.0, |site| assert!(is_drained(site, shutdown_reason), "while it is down"));
+    let audit_log = site.machine(RS_1.0).run_ok("cat /root/known");
+    assert!(audit_log.contains("drain rs-1: the machine is shutting down"), "{audit_log}");
     eventually("it is taken back", Duration::from_secs(60), || {
-        (!drained(&site, own)).then_some(())
+        (!is_drained(&site, shutdown_reason)).then_some(())
     });
 
-    // It leaves alone what somebody else has drained.
+    // A reboot does not undo an operator's drain.
     site.machine(LVS_1.0).run_ok("lvsctl drain rs-1 -m 'bad disk'");
     site.reboot(RS_1.0, |_| ());
     let done = "systemctl show --property SubState lvs-drain | grep -q exited";
-    until(site.machine(RS_1.0), "it is up and ready", done);
-    assert!(drained(&site, "drained by local/lvs-1: bad disk"));
+    wait_for_success(site.machine(RS_1.0), "it is up and ready", done);
+    assert!(is_drained(&site, "drained by local/lvs-1: bad disk"));
 
-    // Nobody can be told, and it goes down all the same.
+    // The machine still shuts down when no director is reachable to record the drain.
     for name in [LVS_1.0, LVS_2.0] {
         site.machine(name).run_ok("systemctl stop lvs-agent");
     }
     site.reboot(RS_1.0, |_| ());
 }
 
-/// Debian's smallest system with a systemd, made once and kept beside the programs.
+/// Returns a minimal Debian root with systemd, which is built once and cached in the target directory.
 fn fresh_debian() -> PathBuf {
     let target = package_path()
         .parent()
@@ -240,17 +244,17 @@ fn fresh_debian() -> PathBuf {
     if !root.exists() {
         let unfinished = target.join("debian-root.new");
         drop(std::fs::remove_dir_all(&unfinished));
-        // A package runs on the Debian on which it was made, and on later ones.
+        // Use the host's release, because a package runs on the Debian release that built it and on later ones.
         let release = "sed -n 's/^VERSION_CODENAME=//p' /etc/os-release";
         let release = Command::new("sh").args(["-c", release]).output().expect("there is a shell");
         let release = String::from_utf8_lossy(&release.stdout).trim().to_owned();
-        let made = Command::new("mmdebstrap")
+        let bootstrap = Command::new("mmdebstrap")
             .args(["--quiet", "--variant=minbase", "--include=systemd-sysv,iproute2,kmod,nftables"])
             .arg(release)
             .arg(&unfinished)
             .output()
             .expect("mmdebstrap is there: tests/install fresh");
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        assert!(bootstrap.status.success(), "{}", String::from_utf8_lossy(&bootstrap.stderr));
         std::fs::rename(&unfinished, &root).expect("it is in the same directory");
     }
     root
@@ -262,17 +266,17 @@ fn a_fresh_debian_runs_the_programs_and_lintian_has_no_complaint() {
     for name in [LVS_1.0, LVS_2.0, RS_1.0] {
         site.machine(name).run_ok(INSTALL);
     }
-    start(&site);
+    create_fleet(&site);
     let first = site.machine(LVS_1.0);
     apply(first, VIP_ALONE);
-    until(first, "the fleet has no complaint", "lvsctl status");
+    wait_for_success(first, "the fleet has no complaint", "lvsctl status");
 
     let lintian = Command::new("lintian").arg(package_path()).output();
     let lintian = lintian.expect("lintian is there: tests/install fresh");
-    let said = String::from_utf8_lossy(&lintian.stdout);
-    let faults: Vec<&str> = said.lines().filter(|line| line.starts_with(['E', 'W'])).collect();
+    let output = String::from_utf8_lossy(&lintian.stdout);
+    let faults: Vec<&str> = output.lines().filter(|line| line.starts_with(['E', 'W'])).collect();
     assert_eq!(faults, [""; 0]);
-    assert!(lintian.status.success(), "{said}{}", String::from_utf8_lossy(&lintian.stderr));
+    assert!(lintian.status.success(), "{output}{}", String::from_utf8_lossy(&lintian.stderr));
 }
 
 #[test]
@@ -286,7 +290,7 @@ fn the_package_has_the_proto_files_and_the_licence_notices() {
     };
     let docs = root.path().join("usr/share/doc/lvsmesh");
     for file in ["proto/lvsmesh/v1/control.proto", "proto/lvsmesh/v1/desired.proto"] {
-        assert!(read(&docs, file) == read(tree(), file), "{file} differs");
+        assert!(read(&docs, file) == read(repository_root(), file), "{file} differs");
     }
     let notices = read(&docs, "THIRD-PARTY-LICENSES");
     for text in [
@@ -312,19 +316,19 @@ fn the_rpm_installs_upgrades_and_is_removed() {
     let rpm = deb.with_file_name(format!("lvsmesh-{version}-1.{}.rpm", std::env::consts::ARCH));
     std::fs::copy(rpm, machine.host_path("/root/lvsmesh.rpm"))
         .expect("`deploy/package --formats all` has made it");
-    let before = machine.run_ok(KERNEL);
-    // Debian's RPM database does not know that there is a C library.
+    let before = machine.run_ok(DUMP_KERNEL_STATE);
+    // Use `--nodeps`, because Debian's RPM database has no entry for the C library.
     machine.run_ok(
         "rpm -i --nodeps lvsmesh.rpm; lvs-agent init --fleet web; systemctl enable --now lvs-agent",
     );
     machine.run_ok("rpm -q --licensefiles lvsmesh | grep -q THIRD-PARTY-LICENSES");
     apply(machine, VIP_ALONE);
-    until(machine, "it holds", "ip address | grep -q 192.168.3.100");
+    wait_for_success(machine, "it holds", "ip address | grep -q 192.168.3.100");
     let state = "systemctl show --value --property MainPID lvs-agent";
     let running = machine.run_ok(state);
     machine.run_ok("rpm --reinstall --nodeps lvsmesh.rpm; systemctl is-active lvs-agent");
     assert_ne!(machine.run_ok(state), running);
-    until(machine, "it has its document", "lvsctl get | grep -q 192.168.3.100");
+    wait_for_success(machine, "it has its document", "lvsctl get | grep -q 192.168.3.100");
     machine.run_ok("rpm -e lvsmesh; test ! -e /usr/bin/lvs-agent -a -s /etc/lvsmesh/agent.toml");
-    assert_eq!(machine.run_ok(KERNEL), before);
+    assert_eq!(machine.run_ok(DUMP_KERNEL_STATE), before);
 }

@@ -1,5 +1,5 @@
-//! What `README.md` and the manual say about installing and running a fleet is done here as it stands there, on three machines that boot with their own
-//! systemd and have only the package. `tests/lab/ipvs_readme.rs` does the same where the kernel can forward.
+//! Runs the installation commands of `README.md` and the manual verbatim, on three machines that boot their own systemd
+//! and have only the package. `tests/lab/ipvs_readme.rs` does the same with IPVS.
 
 #[path = "../../tidy/manual/markdown.rs"]
 pub(crate) mod markdown;
@@ -14,23 +14,23 @@ use lvsmesh_tests::site::{ROLES, Site};
 
 use markdown::{fenced_blocks, section};
 
-fn page(name: &str) -> String {
+fn read_doc(name: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are in the tree");
     std::fs::read_to_string(root.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-/// The README's block about installing and running a fleet.
-fn commands(readme: &str) -> String {
+/// Returns the shell block of the README's "Install and run" section.
+fn install_commands(readme: &str) -> String {
     let part = section(readme, "## Install and run").expect("the README says how to install");
     let [commands] = &fenced_blocks(part, Some("sh"))[..] else { panic!("not one block: {part}") };
     commands.clone()
 }
 
 #[test]
-fn a_fleet_is_installed_and_run_as_the_readme_says() {
-    let readme = page("README.md");
-    let commands = commands(&readme);
-    // What else there is are scripts, which `tests/tidy` looks at.
+fn readme_commands_install_and_run_a_fleet() {
+    let readme = read_doc("README.md");
+    let commands = install_commands(&readme);
+    // All other commands must be scripts, which `tests/tidy` checks.
     let all = fenced_blocks(&readme, Some("sh")).into_iter().filter(|block| *block != commands);
     let others: Vec<String> = all
         .flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>())
@@ -51,25 +51,25 @@ fn a_fleet_is_installed_and_run_as_the_readme_says() {
             assert!(file.lines().any(|found| found == line), "{name} has no `{line}`:\n{file}");
         }
     }
-    an_operator_comes_and_goes(&site);
-    a_program_that_hangs_is_killed(&site);
+    assert_operator_lifecycle(&site);
+    assert_hung_command_is_killed(&site);
 }
 
 #[test]
-fn the_packaged_agent_reads_bird_as_the_guide_says() {
+fn packaged_agent_reads_bird_sessions_with_the_guides_setup() {
     let site = Site::boot(Path::new("/"));
     let director = site.machine(LVS_1.0);
     site.run_commands("apt install ./lvsmesh_*.deb # on lvs-1\nlvs-agent init --fleet routed && systemctl enable --now lvs-agent # on lvs-1");
-    let guide = fenced_blocks(&page("docs/guides/routed.md"), Some("sh")).remove(0);
+    let guide = fenced_blocks(&read_doc("docs/guides/routed.md"), Some("sh")).remove(0);
     director
         .run_ok(guide.strip_prefix("apt install bird2\n").expect("the machine has BIRD already"));
-    // On a kernel without dummy devices, empty bridges do the same.
+    // On a kernel without dummy devices, use empty bridges instead.
     director.run_ok("until lvsctl status; do sleep 1; done; ip link add probe type dummy || for it in quiet spare ready; do ip link add lvs-$it type bridge; done");
     std::fs::write(director.host_path("/root/routed.yaml"), routed::document("", "", "", []))
         .unwrap();
     director.run_ok("lvsctl apply -f /root/routed.yaml");
     let mut status = String::new();
-    let shown = poll_until(Duration::from_secs(30), || {
+    let matched = poll_until(Duration::from_secs(30), || {
         status = String::from_utf8_lossy(
             &director.run("ip address show lvs-ready; lvsctl status").stdout,
         )
@@ -78,11 +78,11 @@ fn the_packaged_agent_reads_bird_as_the_guide_says() {
             && status.contains(&format!("inet {}/32", routed::VIP)))
         .then_some(())
     });
-    assert!(shown.is_some(), "{status}");
+    assert!(matched.is_some(), "{status}");
 }
 
-/// It runs as another user, so the unit has to let the agent do that.
-fn a_program_that_hangs_is_killed(site: &Site) {
+/// The tracked command runs as another user, so the systemd unit must allow the agent to kill it.
+fn assert_hung_command_is_killed(site: &Site) {
     let director = site.machine(LVS_1.0);
     director.run_ok(
         r#"sed -i '$a [track]\ncommands.hangs = ["/bin/sleep", "600"]\ntimeout = "1s"\ninterval = "1h"' /etc/lvsmesh/agent.toml
@@ -96,55 +96,58 @@ fn a_program_that_hangs_is_killed(site: &Site) {
     });
 }
 
-/// As the manual says. Her machine is one of the fleet's, where without her login she is root alone.
-fn an_operator_comes_and_goes(site: &Site) {
-    let security = page("docs/security.md");
+/// Creates, uses and revokes an operator with the manual's commands. The operator works on a fleet node, where she is
+/// only local root until she logs in.
+fn assert_operator_lifecycle(site: &Site) {
+    let security = read_doc("docs/security.md");
     let part = section(&security, "## Operators").expect("it says how to get one");
-    let [make, take, withdraw] = &fenced_blocks(part, Some("sh"))[..] else {
+    let [create, login, revoke] = &fenced_blocks(part, Some("sh"))[..] else {
         panic!("not three blocks: {part}")
     };
-    let (director, hers) = (site.machine(LVS_1.0), site.machine(RS_1.0));
-    // Where the kernel has no IPVS, both directors give up for want of it, one after the other, and the voters elect another leader each time.
-    let unfit = if Path::new("/proc/net/ip_vs").exists() { 0 } else { 2 };
+    let (director, workstation) = (site.machine(LVS_1.0), site.machine(RS_1.0));
+    // Without IPVS the two directors become ineligible in turn, and each time the voters elect another leader.
+    let ineligible = if Path::new("/proc/net/ip_vs").exists() { 0 } else { 2 };
     eventually("the fleet has settled", Duration::from_secs(60), || {
         let status = director.run("lvsctl status");
         let found = String::from_utf8_lossy(&status.stdout).matches("cannot hold VIPs").count();
-        (status.status.code() != Some(6) && found == unfit).then_some(())
+        (status.status.code() != Some(6) && found == ineligible).then_some(())
     });
-    let who = || hers.run("lvsctl auth whoami");
-    assert!(String::from_utf8_lossy(&who().stdout).contains("local/rs-1"));
-    // Often it is the real server that leads now, which has to let a director lead for this.
-    director.run_ok(make);
-    // As somebody would with scp.
-    std::fs::copy(director.host_path("/root/ada.login"), hers.host_path("/root/ada.login"))
+    let whoami = || workstation.run("lvsctl auth whoami");
+    assert!(String::from_utf8_lossy(&whoami().stdout).contains("local/rs-1"));
+    // The real server is often the leader now, and must transfer leadership to a director for this command.
+    director.run_ok(create);
+    // Copy the file, as a user would with scp.
+    std::fs::copy(director.host_path("/root/ada.login"), workstation.host_path("/root/ada.login"))
         .expect("it was written");
-    let said = hers.run_ok(take);
+    let output = workstation.run_ok(login);
     for expected in ["operator/ada", "editor", "reference"] {
-        assert!(said.contains(expected), "{expected}: {said}");
+        assert!(output.contains(expected), "{expected}: {output}");
     }
-    hers.run_ok(
+    workstation.run_ok(
         "lvsctl get >mine.yaml; sed -i '1i # mine' mine.yaml; lvsctl apply -f mine.yaml; lvsctl auth can-i apply",
     );
-    let refused = hers.run("lvsctl token create");
+    let refused = workstation.run("lvsctl token create");
     let text = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(9), "{text}");
-    let why = "operator/ada has the role editor, but this operation requires the role admin";
-    assert!(text.contains(why), "{text}");
-    director.run_ok(withdraw);
-    let gone =
-        poll_until(Duration::from_secs(10), || (who().status.code() == Some(9)).then_some(()));
-    assert!(gone.is_some(), "{:?}", who());
+    let reason = "operator/ada has the role editor, but this operation requires the role admin";
+    assert!(text.contains(reason), "{text}");
+    director.run_ok(revoke);
+    let revoked =
+        poll_until(Duration::from_secs(10), || (whoami().status.code() == Some(9)).then_some(()));
+    assert!(revoked.is_some(), "{:?}", whoami());
     let history = director.run_ok("lvsctl history");
     assert!(history.contains("operator revoke ada"), "{history}");
 }
 
 #[test]
-fn a_fleet_runs_with_certificates_from_files_as_the_manual_says() {
-    let commands = commands(&page("README.md"));
+fn manual_commands_run_a_fleet_with_certificates_from_files() {
+    let commands = install_commands(&read_doc("README.md"));
     let (install, run) = commands.split_once('\n').expect("several lines");
-    let security = page("docs/security.md");
+    let security = read_doc("docs/security.md");
     let part = section(&security, "## Certificates from files").expect("it says how to make them");
-    let [make, give, operator] = &fenced_blocks(part, Some("sh"))[..] else {
+    let [create_certificates, install_certificates, create_operator] =
+        &fenced_blocks(part, Some("sh"))[..]
+    else {
         panic!("not three blocks: {part}")
     };
     let [configuration] = &fenced_blocks(part, Some("toml"))[..] else {
@@ -153,19 +156,19 @@ fn a_fleet_runs_with_certificates_from_files_as_the_manual_says() {
 
     let site = Site::boot(Path::new("/"));
     let first = site.machine(LVS_1.0);
-    first.run_ok(make);
-    first.run_ok(operator);
+    first.run_ok(create_certificates);
+    first.run_ok(create_operator);
     for (name, roles) in ROLES {
         let machine = site.machine(name);
         machine.run_ok(install);
-        // As somebody would with scp.
+        // Copy the files, as a user would with scp.
         for file in ["ca.pem".to_owned(), format!("{name}.pem"), format!("{name}.key")] {
             let (from, to) =
                 (first.host_path("/root").join(&file), machine.host_path("/root").join(&file));
             let text = std::fs::read(&from).expect("the first machine made it");
             std::fs::write(to, text).expect("there is room");
         }
-        machine.run_ok(give);
+        machine.run_ok(install_certificates);
         let mut file = configuration.clone();
         for (key, value) in [
             ("name", format!("{name:?}")),

@@ -1,7 +1,8 @@
-//! What each release had on disk opens whole.
+//! This version loads the stored data of every release without loss.
 //!
-//! `tests/upgrade/stored/COMMIT/` has the data directory of its agent, stopped cleanly after it had applied the documents of `deploy/examples/`; what its
-//! lvsctl then printed; and a snapshot that it saved. `tests/upgrade/record` makes them.
+//! `tests/upgrade/stored/COMMIT/` has the data directory of that release's agent, stopped cleanly after it applied the
+//! documents in `deploy/examples/`. It also has the output of that release's lvsctl, and a snapshot.
+//! `tests/upgrade/record` creates these files.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
@@ -13,51 +14,55 @@ use lvsmesh_tests::document::{CLIENT, LVS_1};
 use lvsmesh_tests::{Lab, eventually, pace};
 use serde_json::Value;
 
-/// Whether `now` starts with the events of `then`, with every field that they had. The agent composes `text`, and the `reason` of a few kinds, in
-/// the wording of its own release; those only have to be present.
-pub(crate) fn events_are_kept(then: &[Value], now: &[Value]) -> bool {
-    let is_kept = |(then, now): (&Value, &Value)| {
-        let composed = ["on-trial", "confirmed", "taken-back", "pool-short"]
+/// Whether `current` starts with the events of `recorded`, with all their fields. Each release words `text`, and the
+/// `reason` of a few kinds, differently, so these fields only have to be present.
+pub(crate) fn events_are_kept(recorded: &[Value], current: &[Value]) -> bool {
+    let is_kept = |(recorded, current): (&Value, &Value)| {
+        let has_generated_reason = ["on-trial", "confirmed", "taken-back", "pool-short"]
             .iter()
-            .any(|kind| then["kind"] == *kind);
-        then.as_object().expect("an event is an object").iter().all(|(field, value)| {
-            let worded = field == "text" || (field == "reason" && composed);
+            .any(|kind| recorded["kind"] == *kind);
+        recorded.as_object().expect("an event is an object").iter().all(|(field, value)| {
+            let is_generated = field == "text" || (field == "reason" && has_generated_reason);
             // After a downgrade, these two appear only as part of `reason`.
-            let newer = ["author", "message"].contains(&field.as_str()) && now[field].is_null();
-            if worded { now[field].is_string() } else { newer || now[field] == *value }
+            let newer = ["author", "message"].contains(&field.as_str()) && current[field].is_null();
+            if is_generated {
+                current[field].is_string()
+            } else {
+                newer || current[field] == *value
+            }
         })
     };
-    then.len() <= now.len() && then.iter().zip(now).all(is_kept)
+    recorded.len() <= current.len() && recorded.iter().zip(current).all(is_kept)
 }
 
 #[test]
-fn the_disk_and_snapshot_of_cc3fc36_open_whole() {
-    opens_whole("cc3fc36", 2);
+fn data_and_snapshot_of_cc3fc36_load_without_loss() {
+    assert_loads_without_loss("cc3fc36", 2);
 }
 
 #[test]
-fn the_disk_and_snapshot_of_501dff6_open_whole() {
-    opens_whole("501dff6", 3);
+fn data_and_snapshot_of_501dff6_load_without_loss() {
+    assert_loads_without_loss("501dff6", 3);
 }
 
 #[test]
-fn the_disk_and_snapshot_of_eed41bc_open_whole() {
-    opens_whole("eed41bc", 4);
+fn data_and_snapshot_of_eed41bc_load_without_loss() {
+    assert_loads_without_loss("eed41bc", 4);
 }
 
 #[test]
-fn the_disk_and_snapshot_of_the_previous_release_open_whole() {
-    opens_whole(&include_str!("../../upgrade/previous")[..7], 5);
+fn data_and_snapshot_of_the_previous_release_load_without_loss() {
+    assert_loads_without_loss(&include_str!("../../upgrade/previous")[..7], 5);
 }
 
 fn parse(text: &str) -> Value {
     serde_json::from_str(text).expect("it is JSON")
 }
 
-fn opens_whole(release: &str, cluster_version: u32) {
+fn assert_loads_without_loss(release: &str, cluster_version: u32) {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("upgrade/stored").join(release);
-    let stored = |file: &str| directory.join(file);
-    let text = |file: &str| std::fs::read_to_string(stored(file)).expect("it is in the tree");
+    let stored_path = |file: &str| directory.join(file);
+    let text = |file: &str| std::fs::read_to_string(stored_path(file)).expect("it is in the tree");
     let lab = Lab::new(&[LVS_1, CLIENT]);
     let node = lab.node(LVS_1.0);
     let settings = Settings {
@@ -72,8 +77,8 @@ fn opens_whole(release: &str, cluster_version: u32) {
     std::fs::create_dir_all(agent.data_directory()).expect("the lab's directory is writable");
     for file in ["identity.toml", "owned.json", "raft.redb"] {
         let copy = agent.data_directory().join(file);
-        std::fs::copy(stored(file), &copy).expect("the lab's directory is writable");
-        // As the agent had left them; a checkout may not keep who may read what.
+        std::fs::copy(stored_path(file), &copy).expect("the lab's directory is writable");
+        // Restore the agent's file mode, which a checkout does not preserve.
         std::fs::set_permissions(&copy, std::fs::Permissions::from_mode(0o600))
             .expect("the lab's directory is writable");
     }
@@ -86,23 +91,23 @@ fn opens_whole(release: &str, cluster_version: u32) {
         otlp_endpoint: None,
         release_directory: None,
     };
-    // Its comments have the revision, the drains and the overrides.
+    // The comments in the output include the revision, the drains and the overrides.
     eventually("the agent has its state", Duration::from_secs(20), || {
         (ctl.run(&["get", "-o", "yaml"]).out == text("document.yaml")).then_some(())
     });
     let json =
         |command: &[&str]| parse(&ctl.run(&[command, &["-o", "json"]].concat()).expect_success());
     assert_eq!(json(&["history", "-n", "200"]), parse(&text("history.json")));
-    if stored("events.json").exists() {
+    if stored_path("events.json").exists() {
         let list = |events: Value| events.as_array().cloned().expect("a list of events");
-        let (then, now) =
+        let (recorded, current) =
             (list(parse(&text("events.json"))), list(json(&["events", "-n", "1000"])));
-        assert!(!then.is_empty() && events_are_kept(&then, &now), "{now:#?}");
+        assert!(!recorded.is_empty() && events_are_kept(&recorded, &current), "{current:#?}");
     }
     assert_eq!(json(&["upgrade", "status"])["cluster_version"], cluster_version);
 
-    // What the release printed and saved is accepted, and equals what is in force.
+    // The release's document and snapshot are accepted, and equal the current state.
     let applied = parse(&ctl.apply(&text("document.yaml"), &["-o", "json"]).expect_success());
-    let restored = json(&["snapshot", "restore", &stored("snapshot").to_string_lossy()]);
+    let restored = json(&["snapshot", "restore", &stored_path("snapshot").to_string_lossy()]);
     assert_eq!([&applied["unchanged"], &restored["unchanged"]], [true, true]);
 }

@@ -1,4 +1,4 @@
-//! Fleets and clients of released versions beside this one. `tests/upgrade/build` builds the releases.
+//! Compatibility with fleets and clients of released versions. `tests/upgrade/build` builds the releases.
 
 mod clients;
 mod rolling;
@@ -16,24 +16,26 @@ use lvsmesh_tests::{Fleet, Lab, eventually, pace};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-/// Real servers first, the first holder last.
+/// Nodes in upgrade order: real servers first, the initial holder last.
 const NODES: [&str; 3] = [RS_1.0, LVS_2.0, LVS_1.0];
 
-/// Sends the ARP requests. It deletes its neighbour entry for each, which drops the datagrams queued behind that entry, so it cannot be the client.
-const ASKER: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
+/// The machine that sends ARP probes. It cannot be the client, because each probe deletes the neighbour entry, which
+/// drops the datagrams queued on that entry.
+const ARP_CLIENT: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
 
-/// Under the `wan` profile, a failover that waits for the holder's lease to expire loses about 2,000 requests, at one per millisecond. This tells a
-/// planned move from that.
-const PLANNED_MOVE: u64 = 1000;
+/// Maximum number of requests that a planned failover may lose, at one request per millisecond. Under the `wan`
+/// profile, a failover that waits for the lease to expire loses about 2,000.
+const MAX_PLANNED_FAILOVER_LOSS: u64 = 1000;
 
-/// The programs of `previous` (feature level 5), `level4`, `level3` or `oldest` (2).
-fn release(name: &str) -> PathBuf {
+/// Returns the directory with the binaries of `previous` (feature level 5), `level4`, `level3` or `oldest` (level 2).
+fn release_dir(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
     assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build {name}` first");
     directory
 }
 
-/// A VIP and a pool, which a kernel without IPVS can have. `fleet`, `pool`: more keys, each after a comma.
+/// Returns a document with a VIP and a pool, which needs no IPVS. `fleet` and `pool` are extra keys, each preceded by a
+/// comma.
 fn document(fleet: &str, pool: &str) -> Document {
     let pools_and_services = format!(
         "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}]{pool} }}]\n",
@@ -47,8 +49,8 @@ fn document(fleet: &str, pool: &str) -> Document {
     }
 }
 
-/// With a key of level 4, between two of level 3. Nothing listens on that port.
-fn with_url_file(pool: &str) -> Document {
+/// Returns a document with a level-4 webhook key between two level-3 webhooks. Nothing listens on the webhooks' port.
+fn document_with_url_file(pool: &str) -> Document {
     let hook = |path: &str| format!("{{ url: 'http://127.0.0.1:9/{path}' }}");
     let file = "{ url_file: /etc/lvsmesh/secrets/chat }";
     document(
@@ -59,7 +61,7 @@ fn with_url_file(pool: &str) -> Document {
 
 const URL_FILE: &str = "fleet.notifications.webhooks[1].url_file";
 
-fn json(ctl: &Lvsctl, command: &[&str]) -> Value {
+fn run_json(ctl: &Lvsctl, command: &[&str]) -> Value {
     let text = ctl.run(&[command, &["-o", "json"]].concat()).expect_success();
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{command:?}: {error}\n{text}"))
 }
@@ -88,38 +90,38 @@ impl Upgrade {
             release_directory: Some(release.to_owned()),
             ..Options::default()
         };
-        let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, ASKER]), &options);
+        let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, ARP_CLIENT]), &options);
         fleet.apply(&document("", ""));
         let echoes =
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), VIP);
-        let arp = ArpProber::start(fleet.lab.node(ASKER.0), VIP, Duration::from_millis(10));
+        let arp = ArpProber::start(fleet.lab.node(ARP_CLIENT.0), VIP, Duration::from_millis(10));
         let upgrade = Self { prober, _capture: capture, _arp: arp, _echoes: echoes, fleet };
         upgrade.fleet.wait_until_converged();
-        upgrade.holder();
+        upgrade.wait_for_holder();
         upgrade
     }
 
-    /// Waits for an answer from the VIP, and returns who gave it.
-    fn holder(&self) -> String {
+    /// Waits for a reply from the VIP, and returns the name of the node that sent it.
+    fn wait_for_holder(&self) -> String {
         eventually("somebody answers for the VIP", Duration::from_secs(20), || {
             self.prober.current_responder(Duration::from_millis(200))
         })
     }
 
-    /// This version's lvsctl, asking that node alone.
+    /// Returns this version's lvsctl, with the node `name` as its only endpoint.
     fn ctl(&self, name: &str) -> Lvsctl {
         let endpoints = vec![format!("{}:7400", self.fleet.lab.node(name).address)];
         Lvsctl { endpoints, ..self.fleet.ctl.clone() }
     }
 
-    /// The cluster version, as that node has it.
-    fn version_at(&self, name: &str) -> Value {
-        json(&self.ctl(name), &["upgrade", "status"])["cluster_version"].clone()
+    /// Returns the cluster version that the node `name` reports.
+    fn cluster_version_at(&self, name: &str) -> Value {
+        run_json(&self.ctl(name), &["upgrade", "status"])["cluster_version"].clone()
     }
 
-    /// Runs a step, and returns how many of the requests sent meanwhile got no answer.
+    /// Runs `step`, and returns the number of requests that were lost meanwhile.
     fn lost_during(&mut self, step: impl FnOnce(&mut Self)) -> u64 {
         let first = self.prober.sent_count();
         step(self);
@@ -133,9 +135,11 @@ impl Upgrade {
             .saturating_sub(answers.iter().filter(|it| it.question <= last).count() as u64)
     }
 
-    /// Restarts a node with those programs, as the package does. That costs no request, or a planned move if it holds the VIP.
+    /// Restarts a node with the binaries in `release`, or this version's if `None`, as the package does. Asserts that
+    /// no request is lost, or at most those of a planned failover if the node holds the VIP.
     fn install(&mut self, name: &str, release: Option<&Path>) {
-        let (held, revision) = (self.holder() == name, self.fleet.wait_until_converged());
+        let (was_holder, revision) =
+            (self.wait_for_holder() == name, self.fleet.wait_until_converged());
         let lost = self.lost_during(|upgrade| {
             let agent = upgrade.fleet.agent_mut(name);
             let status = agent.stop_with(Signal::SIGTERM);
@@ -143,12 +147,16 @@ impl Upgrade {
             agent.set_release(release);
             agent.start();
             assert_eq!(upgrade.fleet.wait_until_converged(), revision, "after {name}");
-            // An agent that has just started promises nothing for one lease, and the next node must not stop before it does.
+            // A freshly started agent makes no promise for one lease duration, and the next node must not stop before
+            // then.
             std::thread::sleep(Duration::from_secs(3));
         });
         let version = if release.is_some() { "a release" } else { "this version" };
-        pace::log_line(&format!("{name} to {version}, holder {held}: {lost} requests lost"));
-        assert!(lost <= if held { PLANNED_MOVE } else { 0 }, "{name}, holder {held}: {lost} lost");
+        pace::log_line(&format!("{name} to {version}, holder {was_holder}: {lost} requests lost"));
+        assert!(
+            lost <= if was_holder { MAX_PLANNED_FAILOVER_LOSS } else { 0 },
+            "{name}, holder {was_holder}: {lost} lost"
+        );
     }
 
     fn install_everywhere(&mut self, release: Option<&Path>) {
@@ -157,8 +165,8 @@ impl Upgrade {
         }
     }
 
-    /// Moves the VIP, and with it the leadership, to that node.
-    fn lead(&self, name: &str) {
+    /// Moves the VIP, and with it the leadership, to the node `name`.
+    fn fail_over_to(&self, name: &str) {
         let _moved = self.fleet.ctl.run(&["failover", "--to", name]).expect_success();
     }
 }

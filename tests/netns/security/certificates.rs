@@ -1,4 +1,4 @@
-//! Certificates that end, are renewed, or belong to a node that may not do what it asks for.
+//! Certificate expiry and renewal, and the limited permissions of a node's certificate.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use lvsmesh_tests::pki::CertificateFiles;
 use lvsmesh_tests::{Fleet, eventually};
 use nix::sys::signal::Signal;
 
-/// What the test's authority wrote for that node when the fleet was made.
-fn files(fleet: &Fleet, name: &str) -> CertificateFiles {
+/// Returns the certificate files that the test CA issued to the node `name` when the fleet was created.
+fn certificate_files(fleet: &Fleet, name: &str) -> CertificateFiles {
     let directory = fleet.lab.directory(name);
     let file = |suffix: &str| directory.join(format!("{name}{suffix}.pem"));
     CertificateFiles { ca: file("-ca"), cert: file(""), key: file("-key") }
@@ -20,14 +20,14 @@ fn epoch(fleet: &Fleet) -> Option<u64> {
 }
 
 #[test]
-fn a_holder_takes_renewed_certificates_and_a_new_log_level_over_and_goes_on_holding() {
+fn holder_reloads_certificates_and_log_level_without_losing_the_vip() {
     let fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
     let before = epoch(&fleet);
     let (holder, directory) = (fleet.agent(LVS_1.0), fleet.lab.directory(LVS_1.0));
 
-    let _soon =
+    let _expiring =
         fleet.ca.issue_node_with_lifetime(&directory, LVS_1.0, Duration::from_secs(100 * 3600));
     fleet.wait_for_status(
         "the status says when the certificate ends",
@@ -38,7 +38,7 @@ fn a_holder_takes_renewed_certificates_and_a_new_log_level_over_and_goes_on_hold
     let text = std::fs::read_to_string(holder.config_path()).unwrap();
     let changed = text.replace("log = \"info\"", "log = \"debug\"");
     std::fs::write(holder.config_path(), &changed).unwrap();
-    let _fresh = fleet.ca.issue_node(&directory, LVS_1.0);
+    let _renewed = fleet.ca.issue_node(&directory, LVS_1.0);
     holder.process().signal(Signal::SIGHUP);
     eventually("SIGHUP is obeyed", Duration::from_secs(20), || {
         let log = holder.read_log();
@@ -58,11 +58,11 @@ fn a_holder_takes_renewed_certificates_and_a_new_log_level_over_and_goes_on_hold
 }
 
 #[test]
-fn a_node_changes_nothing_in_an_operators_place_and_once_removed_sees_nothing_either() {
+fn node_certificate_cannot_write_and_cannot_read_after_removal() {
     let fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     fleet.wait_until_held_by(LVS_1.0);
-    let node = Lvsctl { identity: Some(files(&fleet, RS_1.0)), ..fleet.ctl.clone() };
+    let node = Lvsctl { identity: Some(certificate_files(&fleet, RS_1.0)), ..fleet.ctl.clone() };
     let other = Document { advert_interval: "2s", ..Document::vip_only() };
 
     eventually("a member may look", Duration::from_secs(20), || {
@@ -71,14 +71,15 @@ fn a_node_changes_nothing_in_an_operators_place_and_once_removed_sees_nothing_ei
     let refused = node.apply(&other.to_yaml(), &[]);
     assert_ne!(refused.code, 0, "{}", refused.out);
     assert!(refused.err.contains("restricted to operators"), "{}", refused.err);
-    // An agent on a realserver still passes on what an operator asks it for.
-    let through = Lvsctl { endpoints: vec![format!("{}:7400", RS_1.1)], ..fleet.ctl.clone() };
-    assert_eq!(through.apply(&other.to_yaml(), &[]).code, 0);
+    // An agent on a real server still forwards an operator's request.
+    let via_real_server =
+        Lvsctl { endpoints: vec![format!("{}:7400", RS_1.1)], ..fleet.ctl.clone() };
+    assert_eq!(via_real_server.apply(&other.to_yaml(), &[]).code, 0);
 
     let _removed = fleet.ctl.run(&["node", "remove", RS_1.0, "--yes"]).expect_success();
-    let left = |endpoint: &str| vec![format!("{endpoint}:7400")];
+    let endpoints_for = |endpoint: &str| vec![format!("{endpoint}:7400")];
     for director in [LVS_1, LVS_2] {
-        let node = Lvsctl { endpoints: left(&director.1.to_string()), ..node.clone() };
+        let node = Lvsctl { endpoints: endpoints_for(&director.1.to_string()), ..node.clone() };
         let refused = node.run(&["get"]);
         assert_ne!(refused.code, 0, "{}", refused.out);
         assert!(refused.err.contains("is not a fleet member"), "{}", refused.err);

@@ -1,4 +1,4 @@
-//! Who may speak to whom.
+//! Mutual TLS authentication of operators and nodes.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use lvsmesh_tests::pki::CertificateAuthority;
 use lvsmesh_tests::{Fleet, Lab};
 
 #[test]
-fn a_stranger_with_another_authoritys_certificate_is_refused() {
+fn client_with_certificate_from_another_ca_is_rejected() {
     let mut fleet = Fleet::start();
     fleet.apply(&Document::vip_only());
     let directory = fleet.lab.directory("stranger");
-    let ours = fleet.ctl.identity.clone().expect("the fleet runs with certificates");
-    let mut theirs = CertificateAuthority::new(FLEET).issue_operator(&directory, "ops");
+    let trusted = fleet.ctl.identity.clone().expect("the fleet runs with certificates");
+    let mut foreign = CertificateAuthority::new(FLEET).issue_operator(&directory, "ops");
 
-    fleet.ctl.identity = Some(theirs.clone());
+    fleet.ctl.identity = Some(foreign.clone());
     let run = fleet.ctl.run(&["status"]);
     assert_ne!(
         run.code, 0,
@@ -23,9 +23,9 @@ fn a_stranger_with_another_authoritys_certificate_is_refused() {
         run.out
     );
 
-    // The right authority to check the agent by, and still the wrong certificate.
-    theirs.ca.clone_from(&ours.ca);
-    fleet.ctl.identity = Some(theirs);
+    // Trust the fleet's CA, but still present the foreign certificate.
+    foreign.ca.clone_from(&trusted.ca);
+    fleet.ctl.identity = Some(foreign);
     let run = fleet.ctl.apply(&Document::reference("50s").to_yaml(), &[]);
     assert_ne!(
         run.code, 0,
@@ -36,16 +36,15 @@ fn a_stranger_with_another_authoritys_certificate_is_refused() {
     fleet.ctl.identity = None;
     assert_ne!(fleet.ctl.run(&["status"]).code, 0, "nor one without any");
 
-    fleet.ctl.identity = Some(ours);
+    fleet.ctl.identity = Some(trusted);
     let status = fleet.wait_for_status("the operator is served", Duration::from_secs(10), |_| true);
     assert!(status.services.is_empty(), "nothing of the stranger's was applied");
 }
 
 #[test]
-fn an_operators_certificate_is_no_nodes() {
+fn operator_certificate_cannot_join_as_a_node() {
     let fleet = Fleet::start();
     let lab = &fleet.lab;
-    // An operator who knows the fleet's address cannot join it as a node.
     let settings = Settings {
         roles: vec!["director"],
         tls: fleet.ctl.identity.clone(),
@@ -62,7 +61,7 @@ fn an_operators_certificate_is_no_nodes() {
 }
 
 #[test]
-fn a_machine_joins_without_token_and_certificates_only_when_told_that_it_is_insecure() {
+fn join_without_token_or_certificates_requires_the_insecure_flag() {
     let lab = Lab::new(&[LVS_1]);
     let settings = Settings {
         roles: vec!["director"],

@@ -1,4 +1,4 @@
-//! Secrets stay out of logs, events, traces and bundles, and other people's text stays text.
+//! Secrets stay out of logs, events, traces and bundles, and control characters in untrusted text are escaped.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,36 +8,37 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::eventually;
 use lvsmesh_tests::fleet::Fleet;
 
-/// Every field that may hold a secret has the marker, and everything that uses one fails.
-fn document(fleet: &Fleet, marker: &str) -> String {
-    let (at, secrets) = (CLIENT.1, fleet.lab.directory("secrets"));
+/// Returns a document with `marker` in every field that may hold a secret. Every check, source and webhook in it fails.
+fn document_with_secrets(fleet: &Fleet, marker: &str) -> String {
+    let (address, secrets) = (CLIENT.1, fleet.lab.directory("secrets"));
     let file = secrets.join("token").display().to_string();
     let url_file = secrets.join("url").display().to_string();
     std::fs::write(&file, marker).expect("the lab's directory is writable");
-    std::fs::write(&url_file, format!("http://{at}:2/{marker}")).expect("the same");
+    std::fs::write(&url_file, format!("http://{address}:2/{marker}")).expect("the same");
     let quick = "interval: 500ms, retries: 0";
-    let server = format!("real_servers: [{{ address: {at}, port: 1 }}]");
+    let server = format!("real_servers: [{{ address: {address}, port: 1 }}]");
     let pools_and_services = format!(
         "pools:
   - {{ name: page, {server}, check: {{ kind: http, path: '/up?key={marker}', body: {marker}, headers: [{{ name: X-Key, value: {marker} }}, {{ name: X-File, value_file: {file} }}], {quick} }} }}
   - {{ name: datagram, {server}, check: {{ kind: udp, payload: {marker}, reply: {marker}, {quick} }} }}
-  - {{ name: listed, discovery: {{ http: {{ url: 'http://{at}:1/sd?key={marker}', token_file: {file}, interval: 500ms }} }} }}
-  - {{ name: keys, discovery: {{ etcd: {{ prefix: /web/, endpoints: ['http://{at}:1'], user: lvs, password_file: {file} }} }} }}
+  - {{ name: listed, discovery: {{ http: {{ url: 'http://{address}:1/sd?key={marker}', token_file: {file}, interval: 500ms }} }} }}
+  - {{ name: keys, discovery: {{ etcd: {{ prefix: /web/, endpoints: ['http://{address}:1'], user: lvs, password_file: {file} }} }} }}
 "
     );
     let mut document = Document { pools_and_services, vrrp_version: 2, ..Document::vip_only() };
     document.extra_fleet_keys += &format!(
-        ", notifications: {{ webhooks: [{{ url: 'http://{at}:1/{marker}', token_file: {file} }}, {{ url_file: {url_file} }}] }}"
+        ", notifications: {{ webhooks: [{{ url: 'http://{address}:1/{marker}', token_file: {file} }}, {{ url_file: {url_file} }}] }}"
     );
     document.to_yaml().replace("pass: \"1111\"", &format!("pass: {marker}"))
 }
 
 #[test]
-fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
+fn secrets_of_any_revision_appear_in_no_log_event_trace_or_bundle() {
     let fleet = Fleet::start();
     let ctl = &fleet.ctl;
     for marker in ["abbaabba", "cddccddc"] {
-        let _applied = ctl.apply(&document(&fleet, marker), &["-m", "failed"]).expect_success();
+        let _applied =
+            ctl.apply(&document_with_secrets(&fleet, marker), &["-m", "failed"]).expect_success();
         let failures = [
             "pool page is down",
             "pool datagram is down",
@@ -59,14 +60,14 @@ fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
     let bundle = String::from_utf8_lossy(&bundle).into_owned();
     assert!(bundle.contains("check.path") && !bundle.contains("effeeffe"), "{bundle}");
 
-    let asked = [
+    let commands = [
         &["events", "-n", "0", "-o", "json"][..],
         &["status", "-o", "json"],
         &["trace", "-o", "json"],
     ];
-    let mut places: Vec<String> = asked.iter().map(|command| ctl.run(command).out).collect();
-    places.extend(fleet.node_names().iter().map(|name| fleet.agent(name).read_log()));
-    for text in places.iter().chain([&bundle]) {
+    let mut outputs: Vec<String> = commands.iter().map(|command| ctl.run(command).out).collect();
+    outputs.extend(fleet.node_names().iter().map(|name| fleet.agent(name).read_log()));
+    for text in outputs.iter().chain([&bundle]) {
         assert!(!text.is_empty());
         let leak = text.lines().find(|line| line.contains("abbaabba") || line.contains("cddccddc"));
         assert_eq!(leak, None);
@@ -74,7 +75,7 @@ fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
 }
 
 #[test]
-fn control_characters_reach_neither_terminal_nor_log_and_a_removed_node_reads_nothing() {
+fn control_characters_are_escaped_and_a_removed_node_gets_no_fleet_state() {
     let cluster = Cluster::start_fleet("strict", true);
     let ctl = cluster.ctl(LVS_1.0);
     let file = cluster.lab.root().join("targets.json");

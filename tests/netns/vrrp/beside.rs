@@ -1,4 +1,5 @@
-//! Beside a real keepalived that was there first, and one that comes later: either version, either family, by multicast and by unicast.
+//! Coexistence with a real keepalived that starts before or after the fleet: both VRRP versions and address families,
+//! by multicast and by unicast.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -13,22 +14,22 @@ use nix::sys::signal::Signal;
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
 
-/// What the fleet and keepalived say alike.
-struct Case {
+/// VRRP settings that the fleet and keepalived share.
+struct VrrpSettings {
     version: u8,
     ipv6: bool,
     unicast: bool,
-    /// The document's, and keepalived's.
+    /// The advert interval, in the document's syntax and in keepalived's.
     interval: (&'static str, &'static str),
 }
 
-impl Case {
+impl VrrpSettings {
     fn vip(&self) -> IpAddr {
         if self.ipv6 { VIP_V6.into() } else { VIP.into() }
     }
 
-    fn address(&self, of: Ipv4Addr) -> IpAddr {
-        if self.ipv6 { ipv6_address(of).into() } else { of.into() }
+    fn address(&self, ipv4: Ipv4Addr) -> IpAddr {
+        if self.ipv6 { ipv6_address(ipv4).into() } else { ipv4.into() }
     }
 
     fn instance(&self) -> Instance {
@@ -41,7 +42,7 @@ impl Case {
 
     fn document(&self) -> Document {
         let peers = if self.unicast {
-            // Of the members only IPv4 addresses are known here.
+            // The fleet has only its members' IPv4 addresses, so list their IPv6 addresses explicitly.
             let mut listed = vec![self.address(PEER.1)];
             if self.ipv6 {
                 listed.extend([LVS_1, LVS_2].map(|(_, address)| self.address(address)));
@@ -60,15 +61,16 @@ impl Case {
         }
     }
 
-    /// keepalived has the VIP; the fleet, of higher priority, takes it, and nobody is asked twice; then keepalived comes anew, and stays backup.
-    fn both_orders(&self) {
+    /// Asserts that the fleet preempts a keepalived master with no request answered twice, and that a restarted
+    /// keepalived stays backup.
+    fn assert_preempts_keepalived(&self) {
         let machines = [LVS_1, LVS_2, RS_1, CLIENT, PEER];
         let lab = if self.ipv6 { Lab::dual_stack(&machines) } else { Lab::new(&machines) };
         let fleet = Fleet::start_on(lab, &Options::default());
         let first = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[self.instance()]);
         first.wait_for_state("MASTER", Duration::from_secs(20));
         let capture = fleet.lab.capture();
-        let asking = ArpProber::start(fleet.client(), self.vip(), Duration::from_millis(10));
+        let arp_prober = ArpProber::start(fleet.client(), self.vip(), Duration::from_millis(10));
 
         fleet.apply(&self.document());
         eventually("the fleet has the VIP", Duration::from_secs(30), || {
@@ -77,7 +79,8 @@ impl Case {
         first.wait_for_state("BACKUP", Duration::from_secs(10));
         let peer = &fleet.lab.node(PEER.0).namespace;
         assert!(!link::has_address(peer, "eth0", self.vip()), "{}", first.output());
-        // Longer than three adverts and its skew: had it not understood one of them, it would have taken over.
+        // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the
+        // adverts.
         pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
             let states = first.states();
             (states.last().map(String::as_str) != Some("BACKUP")).then(|| first.output())
@@ -93,75 +96,83 @@ impl Case {
         pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
             (second.states() != ["BACKUP"]).then(|| second.output())
         });
-        drop(asking);
+        drop(arp_prober);
         assert_eq!(fleet.nodes_with_address(self.vip()).len(), 1);
     }
 }
 
-const SECOND: (&str, &str) = ("1s", "1");
-const FAST: (&str, &str) = ("300ms", "0.3");
+const ONE_SECOND: (&str, &str) = ("1s", "1");
+const SUBSECOND: (&str, &str) = ("300ms", "0.3");
 
 #[test]
-fn keepalived_of_version_2_gives_way_and_stays_backup() {
-    Case { version: 2, ipv6: false, unicast: false, interval: SECOND }.both_orders();
+fn keepalived_with_vrrp_v2_is_preempted_and_stays_backup() {
+    VrrpSettings { version: 2, ipv6: false, unicast: false, interval: ONE_SECOND }
+        .assert_preempts_keepalived();
 }
 
 #[test]
-fn keepalived_of_version_3_gives_way_and_stays_backup() {
-    Case { version: 3, ipv6: false, unicast: false, interval: FAST }.both_orders();
+fn keepalived_with_vrrp_v3_is_preempted_and_stays_backup() {
+    VrrpSettings { version: 3, ipv6: false, unicast: false, interval: SUBSECOND }
+        .assert_preempts_keepalived();
 }
 
 #[test]
-fn keepalived_over_ipv6_gives_way_and_stays_backup() {
-    Case { version: 3, ipv6: true, unicast: false, interval: FAST }.both_orders();
+fn keepalived_over_ipv6_is_preempted_and_stays_backup() {
+    VrrpSettings { version: 3, ipv6: true, unicast: false, interval: SUBSECOND }
+        .assert_preempts_keepalived();
 }
 
 #[test]
-fn keepalived_of_version_2_by_unicast_gives_way_and_stays_backup() {
-    Case { version: 2, ipv6: false, unicast: true, interval: SECOND }.both_orders();
+fn keepalived_with_unicast_vrrp_v2_is_preempted_and_stays_backup() {
+    VrrpSettings { version: 2, ipv6: false, unicast: true, interval: ONE_SECOND }
+        .assert_preempts_keepalived();
 }
 
 #[test]
-fn keepalived_of_version_3_by_unicast_gives_way_and_stays_backup() {
-    Case { version: 3, ipv6: false, unicast: true, interval: FAST }.both_orders();
+fn keepalived_with_unicast_vrrp_v3_is_preempted_and_stays_backup() {
+    VrrpSettings { version: 3, ipv6: false, unicast: true, interval: SUBSECOND }
+        .assert_preempts_keepalived();
 }
 
 #[test]
-fn keepalived_over_ipv6_by_unicast_gives_way_and_stays_backup() {
-    Case { version: 3, ipv6: true, unicast: true, interval: FAST }.both_orders();
+fn keepalived_over_unicast_ipv6_is_preempted_and_stays_backup() {
+    VrrpSettings { version: 3, ipv6: true, unicast: true, interval: SUBSECOND }
+        .assert_preempts_keepalived();
 }
 
-/// A foreign backup takes over when it hears no adverts, and cannot know that the fleet stands still as a whole. What the holder finds when it goes on is another master.
+/// A foreign backup takes over when adverts stop, even if the whole fleet is only paused. The resumed holder then finds
+/// another master.
 #[test]
-fn a_backup_that_took_the_vip_while_the_fleet_stood_still_is_yielded_to() {
+fn holder_yields_to_a_backup_that_took_over_while_the_fleet_was_paused() {
     // The lease must expire before keepalived takes over.
     let options = Options { profile: "default".to_owned(), ..Options::default() };
     let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]), &options);
-    let case = Case { version: 3, ipv6: false, unicast: false, interval: ("100ms", "0.1") };
+    let settings =
+        VrrpSettings { version: 3, ipv6: false, unicast: false, interval: ("100ms", "0.1") };
     let extra_vrrp_keys = String::new();
-    fleet.apply(&Document { attach: "responder", extra_vrrp_keys, ..case.document() });
-    let backup = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[case.instance()]);
+    fleet.apply(&Document { attach: "responder", extra_vrrp_keys, ..settings.document() });
+    let backup = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[settings.instance()]);
     backup.wait_for_state("BACKUP", Duration::from_secs(20));
     let capture = fleet.lab.capture();
-    let _asking = ArpProber::start(fleet.client(), case.vip(), Duration::from_millis(5));
-    let answering = |name: &str| {
+    let _arp_prober = ArpProber::start(fleet.client(), settings.vip(), Duration::from_millis(5));
+    let wait_until_answered_by = |name: &str| {
         eventually(&format!("{name} answers"), Duration::from_secs(20), || {
-            let (node, count) = capture.responder_runs(case.vip()).pop()?;
+            let (node, count) = capture.responder_runs(settings.vip()).pop()?;
             (node == name && count > 10).then_some(())
         });
     };
-    answering(LVS_1.0);
+    wait_until_answered_by(LVS_1.0);
 
-    let all = |signal| {
+    let signal_all = |signal| {
         for name in fleet.node_names() {
             fleet.agent(&name).process().signal(signal);
         }
     };
-    all(Signal::SIGSTOP);
-    // Some 360 ms after the last advert. Guards wait for a second.
+    signal_all(Signal::SIGSTOP);
+    // keepalived takes over about 360 ms after the last advert, well within the guards' timeout of one second.
     backup.wait_for_state("MASTER", Duration::from_secs(10));
-    all(Signal::SIGCONT);
-    answering(PEER.0);
+    signal_all(Signal::SIGCONT);
+    wait_until_answered_by(PEER.0);
     fleet.wait_for_status(
         "the status names whom the holder yields to",
         Duration::from_secs(20),

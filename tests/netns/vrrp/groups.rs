@@ -1,4 +1,5 @@
-//! Several VIP groups: their own VRIDs, versions, families and interfaces, one holder; and a group larger than an advert.
+//! Several VIP groups with different VRIDs, versions, families and interfaces share one holder. One group has addresses
+//! that its adverts do not list.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,12 +14,12 @@ use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::{Lab, eventually, link, pace};
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
-const API: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 120);
-const OTHER: Ipv4Addr = Ipv4Addr::new(10, 4, 0, 100);
-const SIX: &str = "fd00:3::200";
+const API_VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 120);
+const ETH1_VIP: Ipv4Addr = Ipv4Addr::new(10, 4, 0, 100);
+const IPV6_VIP: &str = "fd00:3::200";
 
-/// A second interface, on the same wire and in a network of its own.
-fn second_interface(node: &Node) {
+/// Adds `eth1`, a macvlan on the same link with its own subnet.
+fn add_second_interface(node: &Node) {
     let [.., last] = node.address.octets();
     for arguments in [
         "link add link eth0 name eth1 type macvlan mode bridge".to_owned(),
@@ -34,35 +35,35 @@ fn second_interface(node: &Node) {
     }
 }
 
-/// More addresses than an advert names.
-fn excluded() -> Vec<IpAddr> {
+/// Returns addresses that the group holds but excludes from its adverts.
+fn excluded_addresses() -> Vec<IpAddr> {
     (1..=30).map(|last| IpAddr::from([192, 168, 30, last])).collect()
 }
 
 #[test]
-fn groups_of_every_kind_are_held_and_announced_side_by_side() {
+fn groups_of_every_kind_are_advertised_and_fail_over_together() {
     let lab = Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
     for (name, _) in [LVS_1, LVS_2] {
-        second_interface(lab.node(name));
+        add_second_interface(lab.node(name));
     }
     let mut fleet = Fleet::start_on(lab, &Options::default());
-    let listed: Vec<_> = excluded().iter().map(ToString::to_string).collect();
+    let listed: Vec<_> = excluded_addresses().iter().map(ToString::to_string).collect();
     let extra_vip_groups = format!(
         "  - name: api
-    addresses: [{API}]
+    addresses: [{API_VIP}]
     excluded: [{}]
     interface: eth0
     attach: address
     preference: [{}]
     vrrp: {{ vrid: 52, version: 3, advert_interval: 1s }}
   - name: other
-    addresses: [{OTHER}]
+    addresses: [{ETH1_VIP}]
     interface: eth1
     attach: address
     preference: [{}]
     vrrp: {{ vrid: 51, version: 3, advert_interval: 500ms, priority: 190 }}
   - name: six
-    addresses: ['{SIX}']
+    addresses: ['{IPV6_VIP}']
     interface: eth0
     attach: address
     preference: [{}]
@@ -75,62 +76,70 @@ fn groups_of_every_kind_are_held_and_announced_side_by_side() {
     );
     fleet.apply(&Document { extra_vip_groups, ..Document::vip_only() });
     let capture = fleet.lab.capture();
-    let held = |fleet: &Fleet, name: &str| {
-        let on = |node: &str, interface: &str, address: IpAddr| {
+    let wait_for_holder = |fleet: &Fleet, name: &str| {
+        let has_address = |node: &str, interface: &str, address: IpAddr| {
             link::has_address(&fleet.lab.node(node).namespace, interface, address)
         };
-        let mut wanted: Vec<(&str, IpAddr)> =
-            excluded().into_iter().map(|it| ("eth0", it)).collect();
-        wanted.extend([("eth0", VIP.into()), ("eth0", API.into()), ("eth1", OTHER.into())]);
-        wanted.push(("eth0", SIX.parse().expect("an address")));
+        let mut expected: Vec<(&str, IpAddr)> =
+            excluded_addresses().into_iter().map(|it| ("eth0", it)).collect();
+        expected.extend([
+            ("eth0", VIP.into()),
+            ("eth0", API_VIP.into()),
+            ("eth1", ETH1_VIP.into()),
+        ]);
+        expected.push(("eth0", IPV6_VIP.parse().expect("an address")));
         eventually(&format!("{name} alone holds everything"), Duration::from_secs(30), || {
             let others = [LVS_1.0, LVS_2.0].into_iter().filter(|other| *other != name);
-            let all = wanted.iter().all(|(interface, vip)| on(name, interface, *vip));
-            let none = others
-                .into_iter()
-                .all(|other| !wanted.iter().any(|(interface, vip)| on(other, interface, *vip)));
+            let all = expected.iter().all(|(interface, vip)| has_address(name, interface, *vip));
+            let none = others.into_iter().all(|other| {
+                !expected.iter().any(|(interface, vip)| has_address(other, interface, *vip))
+            });
             (all && none).then_some(())
         });
     };
-    held(&fleet, LVS_1.0);
+    wait_for_holder(&fleet, LVS_1.0);
 
-    // keepalived has two of them, with the same excluded addresses: it drops adverts with another list or count.
+    // keepalived backs up two of the groups, with the same excluded addresses. It drops adverts with a different
+    // address list or count.
     let api = Instance {
         name: "api",
         vrid: 52,
-        excluded: excluded(),
-        ..Instance::backup(3, "1", &[API.into()])
+        excluded: excluded_addresses(),
+        ..Instance::backup(3, "1", &[API_VIP.into()])
     };
     let web = Instance::backup(2, "1", &[VIP.into()]);
     let keepalived = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[web, api]);
     eventually("keepalived has read both", Duration::from_secs(20), || {
-        let begun = |name: &str| !keepalived.states_of(name).is_empty();
-        (begun("web") && begun("api")).then_some(())
+        let has_started = |name: &str| !keepalived.states_of(name).is_empty();
+        (has_started("web") && has_started("api")).then_some(())
     });
     pace::assert_no_fault_for("keepalived backs both up", Duration::from_secs(5), || {
         let states = [keepalived.states_of("web"), keepalived.states_of("api")];
         states.iter().any(|states| *states != ["BACKUP"]).then(|| keepalived.output())
     });
 
-    let seen = |from: &str| -> BTreeSet<(u8, u8, u8)> {
+    let captured = |from: &str| -> BTreeSet<(u8, u8, u8)> {
         let adverts = capture.recent_adverts(Duration::from_secs(3)).into_iter();
-        let of = |frame| match frame {
+        let advert_fields = |frame| match frame {
             Frame::Advert { version, vrid, priority } => Some((version, vrid, priority)),
             Frame::Arp { .. } | Frame::Solicitation { .. } | Frame::Neighbour { .. } => None,
         };
-        adverts.filter(|seen| seen.sender == from).filter_map(|seen| of(seen.frame)).collect()
+        adverts
+            .filter(|captured| captured.sender == from)
+            .filter_map(|captured| advert_fields(captured.frame))
+            .collect()
     };
     let all = BTreeSet::from([(2, 51, 200), (3, 52, 200), (3, 51, 190), (3, 51, 180)]);
     eventually("all four are announced", Duration::from_secs(10), || {
-        (seen(LVS_1.0) == all).then_some(())
+        (captured(LVS_1.0) == all).then_some(())
     });
-    assert_eq!(seen(LVS_2.0), BTreeSet::new());
+    assert_eq!(captured(LVS_2.0), BTreeSet::new());
 
-    // And they move as one.
+    // All groups fail over together.
     fleet.kill(LVS_1.0);
-    held(&fleet, LVS_2.0);
+    wait_for_holder(&fleet, LVS_2.0);
     eventually("the new holder announces all four", Duration::from_secs(10), || {
-        (seen(LVS_2.0) == all).then_some(())
+        (captured(LVS_2.0) == all).then_some(())
     });
     for instance in ["web", "api"] {
         let states = keepalived.states_of(instance);

@@ -1,4 +1,4 @@
-//! VIPs of IPv6: who answers neighbour solicitations, what a client's neighbour cache does, and a real keepalived beside it.
+//! IPv6 VIPs: neighbour solicitations, the client's neighbour cache, and interoperation with a real keepalived.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
@@ -13,24 +13,25 @@ use nix::sys::signal::Signal;
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
 
-/// What RFC 9568 wants first in an advert over IPv6.
+/// RFC 9568 requires a link-local address first in an IPv6 advert.
 const LINK_LOCAL: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x64);
 
-fn dual_stack() -> Document {
+fn dual_stack_document() -> Document {
     Document { addresses: format!("{VIP}, '{VIP_V6}'"), ..Document::vip_only() }
 }
 
-/// A fleet that holds a VIP of each family on its first director. The realserver has the IPv6 one on `lo`, as it would behind a director.
-fn fleet() -> Fleet {
+/// Starts a fleet whose first director holds a VIP of each family. The real server has the IPv6 VIP on `lo`, as it
+/// would behind a director.
+fn dual_stack_fleet() -> Fleet {
     let fleet =
         Fleet::start_on(Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT]), &Options::default());
     link::add_address(&fleet.lab.node(RS_1.0).namespace, "lo", VIP_V6);
-    fleet.apply(&dual_stack());
-    held_by(&fleet, LVS_1.0);
+    fleet.apply(&dual_stack_document());
+    wait_for_holder(&fleet, LVS_1.0);
     fleet
 }
 
-fn held_by(fleet: &Fleet, name: &str) {
+fn wait_for_holder(fleet: &Fleet, name: &str) {
     fleet.wait_until_held_by(name);
     eventually(&format!("{name} alone holds the IPv6 VIP"), Duration::from_secs(20), || {
         (fleet.nodes_with_address(VIP_V6) == [name]).then_some(())
@@ -38,7 +39,7 @@ fn held_by(fleet: &Fleet, name: &str) {
 }
 
 /// Waits until a node answers both datagrams and neighbour solicitations for the VIP, after `since`.
-fn answered_by(name: &str, prober: &Prober, capture: &Capture, since: Instant) {
+fn wait_until_answered_by(name: &str, prober: &Prober, capture: &Capture, since: Instant) {
     eventually(&format!("{name} answers for {VIP_V6}"), Duration::from_secs(20), || {
         let last = prober.replies().pop()?;
         let (node, count) = capture.responder_runs(VIP_V6).pop()?;
@@ -48,34 +49,34 @@ fn answered_by(name: &str, prober: &Prober, capture: &Capture, since: Instant) {
 
 #[test]
 fn one_node_answers_for_an_ipv6_vip_and_another_when_it_is_killed() {
-    let mut fleet = fleet();
+    let mut fleet = dual_stack_fleet();
     let echoes: Vec<_> =
         fleet.node_names().iter().map(|name| Echo::dual_stack(fleet.lab.node(name))).collect();
     let capture = fleet.lab.capture();
     let prober = Prober::start(fleet.client(), VIP_V6);
-    let asking = ArpProber::start(fleet.client(), VIP_V6, Duration::from_millis(10));
-    answered_by(LVS_1.0, &prober, &capture, Instant::now());
+    let ndp_prober = ArpProber::start(fleet.client(), VIP_V6, Duration::from_millis(10));
+    wait_until_answered_by(LVS_1.0, &prober, &capture, Instant::now());
     let status =
         fleet.wait_for_status("the status names the holder", Duration::from_secs(10), |status| {
             status.vips.iter().any(|vip| vip.holder == LVS_1.0)
         });
     assert_eq!(status.vips[0].also_on, Vec::<String>::new());
 
-    let at = fleet.kill(LVS_1.0);
-    answered_by(LVS_2.0, &prober, &capture, at);
-    held_by(&fleet, LVS_2.0);
-    let silence = prober.longest_outage(at).expect("there were answers before and after");
+    let killed_at = fleet.kill(LVS_1.0);
+    wait_until_answered_by(LVS_2.0, &prober, &capture, killed_at);
+    wait_for_holder(&fleet, LVS_2.0);
+    let silence = prober.longest_outage(killed_at).expect("there were answers before and after");
     pace::log_line(&format!("dark for {:?}", silence.duration));
     assert!(silence.duration <= scaled(Duration::from_secs(2)), "dark for {silence:?}");
     let answering: Vec<_> =
         capture.responder_runs(VIP_V6).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [LVS_1.0, LVS_2.0], "who answers changes once, and is never {}", RS_1.0);
-    drop((echoes, asking));
+    drop((echoes, ndp_prober));
 }
 
 #[test]
-fn a_neighbour_cache_follows_the_vip_without_asking() {
-    let mut fleet = fleet();
+fn unsolicited_advertisement_updates_the_clients_neighbour_cache() {
+    let mut fleet = dual_stack_fleet();
     let _echoes: Vec<_> =
         fleet.node_names().iter().map(|name| Echo::dual_stack(fleet.lab.node(name))).collect();
     let client = fleet.client().namespace.clone();
@@ -85,14 +86,14 @@ fn a_neighbour_cache_follows_the_vip_without_asking() {
     });
     assert_eq!(link::neighbour_mac(&client, VIP_V6), Some(mac(&fleet, LVS_1.0)));
 
-    // From here on the client sends nothing to the VIP, so only what it is told can change its mind.
+    // The client sends nothing more to the VIP, so only an unsolicited advertisement can update its cache.
     let capture = fleet.lab.capture();
     fleet.kill(LVS_1.0);
     eventually("the client's cache has the new holder", Duration::from_secs(20), || {
         (link::neighbour_mac(&client, VIP_V6) == Some(mac(&fleet, LVS_2.0))).then_some(())
     });
     let announced = Frame::Neighbour { target: VIP_V6, solicited: false };
-    // The client may have it before the capture does.
+    // The client may process the advertisement before the capture does.
     let frames = eventually("the announcement is captured", Duration::from_secs(5), || {
         let frames = capture.frames();
         frames
@@ -100,17 +101,17 @@ fn a_neighbour_cache_follows_the_vip_without_asking() {
             .any(|seen| seen.sender == LVS_2.0 && seen.frame == announced)
             .then_some(frames)
     });
-    let asked = frames
+    let solicited = frames
         .iter()
         .any(|seen| seen.sender == CLIENT.0 && seen.frame.is_request_for(VIP_V6.into()));
-    assert!(!asked, "{frames:?}");
-    // The other family was announced by the same node in the same breath.
-    held_by(&fleet, LVS_2.0);
+    assert!(!solicited, "{frames:?}");
+    // The same node has also taken over the IPv4 VIP.
+    wait_for_holder(&fleet, LVS_2.0);
 }
 
 #[test]
-fn a_mixed_group_is_announced_by_its_ipv4_addresses_and_one_of_ipv6_alone_over_ipv6() {
-    let fleet = fleet();
+fn dual_stack_group_advertises_over_ipv4_and_ipv6_only_group_over_ipv6() {
+    let fleet = dual_stack_fleet();
     let capture = fleet.lab.capture();
     let advert = |version| Frame::Advert { version, vrid: 51, priority: 200 };
     let seen = |version| {
@@ -131,14 +132,14 @@ fn a_mixed_group_is_announced_by_its_ipv4_addresses_and_one_of_ipv6_alone_over_i
     eventually("the IPv4 address goes", Duration::from_secs(10), || {
         fleet.nodes_with_vip().is_empty().then_some(())
     });
-    // Standbys hear the holder from a link-local address, and do not take it for a stranger.
+    // Standbys receive the holder's adverts from a link-local address, and must not report a foreign router.
     pace::assert_no_fault_for("nobody is foreign", Duration::from_secs(3), || {
         let complaints = fleet.ctl.status()?.all_warnings();
         complaints.contains("VRRP").then_some(complaints)
     });
 }
 
-fn backs_up(addresses: &[Ipv6Addr]) {
+fn assert_keepalived_backs_up_fleet(addresses: &[Ipv6Addr]) {
     let lab = Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
     let mut fleet = Fleet::start_on(lab, &Options::default());
     let listed: Vec<_> = addresses.iter().map(|address| format!("'{address}'")).collect();
@@ -149,7 +150,7 @@ fn backs_up(addresses: &[Ipv6Addr]) {
         extra_vrrp_keys: ", coexist: contest".into(),
         ..Document::vip_only()
     });
-    let held = |fleet: &Fleet, name: &str| {
+    let wait_until_all_held = |fleet: &Fleet, name: &str| {
         eventually(&format!("{name} holds all"), Duration::from_secs(20), || {
             addresses
                 .iter()
@@ -157,19 +158,19 @@ fn backs_up(addresses: &[Ipv6Addr]) {
                 .then_some(())
         });
     };
-    held(&fleet, LVS_1.0);
+    wait_until_all_held(&fleet, LVS_1.0);
 
     let vips: Vec<IpAddr> = addresses.iter().map(|address| (*address).into()).collect();
     let keepalived = Keepalived::start_backup(&fleet.lab, fleet.lab.node(PEER.0), 3, "0.5", &vips);
     keepalived.wait_for_state("BACKUP", Duration::from_secs(20));
-    // Longer than three adverts and its skew: had it not understood one of them, it would have taken over.
+    // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the adverts.
     pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(4), || {
         let states = keepalived.states();
         (states != ["BACKUP"]).then(|| format!("{states:?}\n{}", keepalived.output()))
     });
-    held(&fleet, LVS_1.0);
+    wait_until_all_held(&fleet, LVS_1.0);
 
-    // The standby first, or it would take the VIP from keepalived before it is stopped too.
+    // Stop the standby first, because it would otherwise take the VIP from keepalived.
     for name in [LVS_2.0, LVS_1.0, RS_1.0] {
         fleet.agent_mut(name).stop_with(Signal::SIGTERM);
     }
@@ -190,10 +191,10 @@ fn backs_up(addresses: &[Ipv6Addr]) {
 
 #[test]
 fn keepalived_backs_a_fleet_up_over_ipv6() {
-    backs_up(&[VIP_V6]);
+    assert_keepalived_backs_up_fleet(&[VIP_V6]);
 }
 
 #[test]
 fn keepalived_backs_a_fleet_up_over_ipv6_with_a_link_local_address_first() {
-    backs_up(&[LINK_LOCAL, VIP_V6]);
+    assert_keepalived_backs_up_fleet(&[LINK_LOCAL, VIP_V6]);
 }

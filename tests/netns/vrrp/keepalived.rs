@@ -1,4 +1,4 @@
-//! Next to a real keepalived that backs up the same virtual router.
+//! A real keepalived as backup for the fleet's virtual router.
 
 use std::time::Duration;
 
@@ -8,7 +8,11 @@ use lvsmesh_tests::peers::Keepalived;
 use lvsmesh_tests::{Lab, eventually, link, pace};
 use nix::sys::signal::Signal;
 
-fn backs_up(version: u8, advert_interval: &'static str, keepalived_interval: &'static str) {
+fn assert_keepalived_backs_up_fleet(
+    version: u8,
+    advert_interval: &'static str,
+    keepalived_interval: &'static str,
+) {
     let peer = ("peer", std::net::Ipv4Addr::new(192, 168, 3, 104));
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, peer]);
     let mut fleet = Fleet::start_on(lab, &Options::default());
@@ -30,14 +34,14 @@ fn backs_up(version: u8, advert_interval: &'static str, keepalived_interval: &'s
         &[VIP.into()],
     );
     keepalived.wait_for_state("BACKUP", Duration::from_secs(20));
-    // Longer than three adverts and its skew: had it not understood one of them, it would have taken over.
+    // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the adverts.
     pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
         let states = keepalived.states();
         (states != ["BACKUP"]).then(|| format!("{states:?}\n{}", keepalived.output()))
     });
     assert!(fleet.nodes_with_vip() == [LVS_1.0]);
 
-    // The standby first: a hand-over to it would race with keepalived.
+    // Stop the standby first, because a handover to it would race with keepalived.
     for name in [LVS_2.0, LVS_1.0, RS_1.0] {
         fleet.agent_mut(name).stop_with(Signal::SIGTERM);
     }
@@ -61,10 +65,10 @@ fn backs_up(version: u8, advert_interval: &'static str, keepalived_interval: &'s
 
 #[test]
 fn keepalived_backs_a_fleet_up_with_version_2_and_a_password() {
-    backs_up(2, "1s", "1");
+    assert_keepalived_backs_up_fleet(2, "1s", "1");
 }
 
 #[test]
 fn keepalived_backs_a_fleet_up_with_version_3() {
-    backs_up(3, "500ms", "0.5");
+    assert_keepalived_backs_up_fleet(3, "500ms", "0.5");
 }

@@ -1,4 +1,4 @@
-//! Adverts that are not as they should be: each is counted by its reason, and shown.
+//! Invalid and mismatched adverts are counted by reason and reported in the status.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
 
-fn beside(instance: Instance) -> (Fleet, Keepalived) {
+fn fleet_with_keepalived_master(instance: Instance) -> (Fleet, Keepalived) {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
     let fleet = Fleet::start_on(lab, &Options::default());
     let keepalived = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[instance]);
@@ -22,9 +22,10 @@ fn beside(instance: Instance) -> (Fleet, Keepalived) {
 }
 
 #[test]
-fn a_master_that_drops_our_adverts_is_named_with_the_reason_and_left_alone() {
+fn master_with_another_password_is_reported_and_keeps_the_vip() {
     let pass = Some("2222");
-    let (fleet, keepalived) = beside(Instance { pass, ..Instance::backup(2, "1", &[VIP.into()]) });
+    let (fleet, keepalived) =
+        fleet_with_keepalived_master(Instance { pass, ..Instance::backup(2, "1", &[VIP.into()]) });
     fleet.apply(&Document { extra_vrrp_keys: ", coexist: contest".into(), ..Document::vip_only() });
     fleet.wait_for_status("the status says why", Duration::from_secs(30), |status| {
         let complaints = status.all_warnings();
@@ -32,12 +33,13 @@ fn a_master_that_drops_our_adverts_is_named_with_the_reason_and_left_alone() {
             && complaints
                 .contains("192.168.3.104 ignores our higher-priority adverts: a different password")
     });
-    // It was contested by adverts alone, and neither gives in: at no moment were there two.
+    // The fleet contests the VIP only with adverts and keepalived ignores them, so there are never two holders.
     assert_eq!(fleet.nodes_with_vip(), Vec::<String>::new());
     assert_eq!(keepalived.states().last().map(String::as_str), Some("MASTER"));
     eventually("the metric says it, too", Duration::from_secs(10), || {
-        let page = fleet.metrics(LVS_1.0);
-        page.lines()
+        let metrics = fleet.metrics(LVS_1.0);
+        metrics
+            .lines()
             .any(|line| {
                 line.starts_with("lvsmesh_vrrp_odd_adverts_total{reason=\"authentication\"} ")
                     && !line.ends_with(" 0.0")
@@ -46,8 +48,8 @@ fn a_master_that_drops_our_adverts_is_named_with_the_reason_and_left_alone() {
     });
 }
 
-/// Sends a VRRP message to the group with that TTL.
-fn send(node: &Node, ttl: u32, message: &[u8]) {
+/// Sends `message` to the VRRP multicast group with the given TTL.
+fn send_vrrp(node: &Node, ttl: u32, message: &[u8]) {
     let group = std::net::SocketAddrV4::new(lvsmesh_core::vrrp::GROUP, 0);
     node.namespace
         .run_inside(|| {
@@ -60,29 +62,29 @@ fn send(node: &Node, ttl: u32, message: &[u8]) {
 }
 
 #[test]
-fn what_came_through_a_router_or_cannot_be_read_changes_nothing_and_is_shown() {
+fn adverts_with_wrong_ttl_or_checksum_are_dropped_and_reported() {
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
     let fleet = Fleet::start_on(lab, &Options::default());
     let document = Document::vip_only();
     fleet.apply(&document);
     fleet.wait_until_held_by(LVS_1.0);
     let peer = fleet.lab.node(PEER.0);
-    // What would silence the holder if it were as it should be.
+    // A priority-255 advert with a zero checksum. If it were valid, the holder would yield.
     let hex = "2133ff0101010000c0a8036431313131";
     let mut wire: Vec<u8> = (0..hex.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal"))
+        .map(|offset| u8::from_str_radix(&hex[offset..offset + 2], 16).expect("hexadecimal"))
         .collect();
     wire.extend([0; 4]);
     let wrong_checksum = Advert::decode(&wire, PEER.1, lvsmesh_core::vrrp::GROUP);
     let Err(lvsmesh_core::vrrp::DecodeError::Checksum { expected, .. }) = wrong_checksum else {
         panic!("{wrong_checksum:?}");
     };
-    let mut sound = wire.clone();
-    sound[6..8].copy_from_slice(&expected.to_be_bytes());
+    let mut valid = wire.clone();
+    valid[6..8].copy_from_slice(&expected.to_be_bytes());
     for _ in 0..3 {
-        send(peer, 254, &sound);
-        send(peer, 255, &wire);
+        send_vrrp(peer, 254, &valid);
+        send_vrrp(peer, 255, &wire);
     }
     fleet.wait_for_status("both are shown", Duration::from_secs(20), |status| {
         let complaints = status.all_warnings();
@@ -90,13 +92,13 @@ fn what_came_through_a_router_or_cannot_be_read_changes_nothing_and_is_shown() {
             && complaints.contains("VRRP adverts from 192.168.3.104 are dropped: checksum 0x0000")
     });
     assert_eq!(fleet.nodes_with_vip(), [LVS_1.0]);
-    let page = fleet.metrics(LVS_1.0);
+    let metrics = fleet.metrics(LVS_1.0);
     for reason in ["ttl", "malformed"] {
         let line = format!("lvsmesh_vrrp_odd_adverts_total{{reason=\"{reason}\"}} 3.0");
-        assert!(page.lines().any(|found| found == line), "{line}\n{page}");
+        assert!(metrics.lines().any(|found| found == line), "{line}\n{metrics}");
     }
-    // The same, sound and from the segment, does.
-    send(peer, 255, &sound);
+    // With a correct checksum and TTL 255, the same advert makes the holder yield.
+    send_vrrp(peer, 255, &valid);
     eventually("the holder is silent", Duration::from_secs(10), || {
         fleet.nodes_with_vip().is_empty().then_some(())
     });

@@ -1,4 +1,4 @@
-//! Other people's VRRP: FRR's vrrpd as a peer, Wireshark's dissector as a judge.
+//! Third-party VRRP implementations: FRR's vrrpd as a peer, and Wireshark's dissector as a validator.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,8 +13,14 @@ use nix::sys::signal::Signal;
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
 
-/// FRR is master; the fleet takes the VIP from it and nobody is answered twice; it comes anew and stays backup; the fleet stops and it takes over.
-fn both_orders(version: u8, vip: IpAddr, interval: &'static str, centiseconds: u16) {
+/// Asserts that the fleet preempts an FRR master with no request answered twice, that a restarted FRR stays backup, and
+/// that FRR takes over when the fleet stops.
+fn assert_interoperates_with_frr(
+    version: u8,
+    vip: IpAddr,
+    interval: &'static str,
+    centiseconds: u16,
+) {
     let machines = [LVS_1, LVS_2, RS_1, CLIENT, PEER];
     let lab = if vip.is_ipv4() { Lab::new(&machines) } else { Lab::dual_stack(&machines) };
     Frr::create_macvlan(lab.node(PEER.0), vip);
@@ -22,7 +28,7 @@ fn both_orders(version: u8, vip: IpAddr, interval: &'static str, centiseconds: u
     let first = Frr::start(fleet.lab.node(PEER.0), version, centiseconds, vip);
     first.wait_for_state("Master", Duration::from_secs(20));
     let capture = fleet.lab.capture();
-    let asking = ArpProber::start(fleet.client(), vip, Duration::from_millis(10));
+    let arp_prober = ArpProber::start(fleet.client(), vip, Duration::from_millis(10));
     let document = Document {
         addresses: format!("'{vip}'"),
         vrrp_version: version,
@@ -30,7 +36,7 @@ fn both_orders(version: u8, vip: IpAddr, interval: &'static str, centiseconds: u
         extra_vrrp_keys: ", coexist: contest".into(),
         ..Document::vip_only()
     };
-    // It knows no passwords.
+    // FRR does not support VRRP authentication.
     let text = document.to_yaml().replace(", auth: { pass: \"1111\" }", "");
     let _printed = fleet.ctl.apply(&text, &[]).expect_success();
     eventually("the fleet has the VIP", Duration::from_secs(30), || {
@@ -52,7 +58,7 @@ fn both_orders(version: u8, vip: IpAddr, interval: &'static str, centiseconds: u
         (second.states() != ["Backup"]).then(|| second.output())
     });
     assert_eq!(fleet.nodes_with_address(vip).len(), 1);
-    drop(asking);
+    drop(arp_prober);
 
     for name in fleet.node_names() {
         fleet.agent_mut(&name).stop_with(Signal::SIGTERM);
@@ -61,29 +67,29 @@ fn both_orders(version: u8, vip: IpAddr, interval: &'static str, centiseconds: u
 }
 
 #[test]
-fn frr_of_version_2_gives_way_stays_backup_and_takes_over() {
-    both_orders(2, VIP.into(), "1s", 100);
+fn frr_with_vrrp_v2_is_preempted_stays_backup_and_takes_over() {
+    assert_interoperates_with_frr(2, VIP.into(), "1s", 100);
 }
 
 #[test]
-fn frr_of_version_3_gives_way_stays_backup_and_takes_over() {
-    both_orders(3, VIP.into(), "300ms", 30);
+fn frr_with_vrrp_v3_is_preempted_stays_backup_and_takes_over() {
+    assert_interoperates_with_frr(3, VIP.into(), "300ms", 30);
 }
 
 #[test]
-fn frr_over_ipv6_gives_way_stays_backup_and_takes_over() {
-    both_orders(3, VIP_V6.into(), "300ms", 30);
+fn frr_over_ipv6_is_preempted_stays_backup_and_takes_over() {
+    assert_interoperates_with_frr(3, VIP_V6.into(), "300ms", 30);
 }
 
 #[test]
 fn wireshark_finds_every_advert_well_formed() {
     let lab = Lab::dual_stack(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]);
     let mut fleet = Fleet::start_on(lab, &Options::default());
-    // The unicast group's only router outside the fleet, so that its adverts come by.
+    // Capture on the unicast groups' only external peer, so that their adverts are seen too.
     let peer = fleet.lab.node(PEER.0);
     let tshark = Tshark::start(&fleet.lab, peer);
-    let group = |name: &str, (version, vrid): (u8, u8), addresses: &str, more: &str| {
-        // Version 2 counts whole seconds.
+    let group = |name: &str, (version, vrid): (u8, u8), addresses: &str, extra_keys: &str| {
+        // VRRP version 2 supports only whole seconds.
         let interval = if version == 2 { "1s" } else { "200ms" };
         format!(
             "  - name: {name}
@@ -91,7 +97,7 @@ fn wireshark_finds_every_advert_well_formed() {
     interface: eth0
     attach: address
     preference: [{}]
-    vrrp: {{ vrid: {vrid}, version: {version}, advert_interval: {interval}{more} }}
+    vrrp: {{ vrid: {vrid}, version: {version}, advert_interval: {interval}{extra_keys} }}
 ",
             LVS_1.0
         )
@@ -110,16 +116,16 @@ fn wireshark_finds_every_advert_well_formed() {
         };
         adverts.iter().map(kind).collect()
     };
-    let all = |goodbye: bool| {
+    let expected_kinds = |is_priority_zero: bool| {
         [("2", "51"), ("3", "52"), ("3", "53"), ("3", "54"), ("2", "55")]
-            .map(|(version, vrid)| (version.to_owned(), vrid.to_owned(), goodbye))
+            .map(|(version, vrid)| (version.to_owned(), vrid.to_owned(), is_priority_zero))
     };
     eventually("adverts of all five groups", Duration::from_secs(30), || {
-        kinds(&tshark.adverts()).is_superset(&all(false).into()).then_some(())
+        kinds(&tshark.adverts()).is_superset(&expected_kinds(false).into()).then_some(())
     });
     fleet.agent_mut(LVS_1.0).stop_with(Signal::SIGTERM);
     eventually("and their goodbyes", Duration::from_secs(30), || {
-        kinds(&tshark.adverts()).is_superset(&all(true).into()).then_some(())
+        kinds(&tshark.adverts()).is_superset(&expected_kinds(true).into()).then_some(())
     });
 
     let adverts = tshark.adverts();

@@ -1,4 +1,4 @@
-//! The sources that the suite runs with. A new one needs an entry here and a line in the suite.
+//! The discovery sources under test. A new source needs an implementation here and tests in `discovery.rs`.
 
 use std::path::{Path, PathBuf};
 
@@ -6,38 +6,38 @@ use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{CLIENT, RS_1, VIP};
 use lvsmesh_tests::peers::{Consul, Etcd, Kubernetes, Nacos, NameServer, Nginx, PoolClient};
 
-/// Something that names real servers, on the client's machine.
+/// A discovery source that runs on the client's machine.
 pub(super) trait Registry {
-    /// Starts it, with no real server.
+    /// Starts the source with no real servers.
     fn start(fleet: &Fleet) -> Self;
 
-    /// What the document says: YAML of one line.
+    /// Returns the pool's `discovery` settings for this source, as one line of YAML.
     fn source(&self) -> String;
 
-    /// Names these real servers and no others, by address and port, with their weights.
+    /// Replaces the published real servers. Each entry is `address:port` and a weight.
     fn publish(&mut self, servers: &[(&str, u32)]);
 
-    /// Says something that cannot be understood.
-    fn babble(&mut self);
+    /// Publishes data that yields no valid real server.
+    fn publish_invalid(&mut self);
 
-    /// Is gone from one moment to the next.
+    /// Makes the source unavailable abruptly.
     fn crash(&mut self);
 
-    /// Comes back.
+    /// Makes the source available again after a crash.
     fn resume(&mut self, fleet: &Fleet);
 }
 
-/// In the form of Prometheus' `file_sd`.
-fn groups(servers: &[(&str, u32)]) -> String {
-    let group = |(at, weight): &(&str, u32)| serde_json::json!({ "targets": [at], "labels": { "weight": weight.to_string() } });
+/// Formats `servers` as target groups in Prometheus' `file_sd` format.
+fn file_sd_json(servers: &[(&str, u32)]) -> String {
+    let group = |(target, weight): &(&str, u32)| serde_json::json!({ "targets": [target], "labels": { "weight": weight.to_string() } });
     serde_json::Value::from(servers.iter().map(group).collect::<Vec<_>>()).to_string()
 }
 
-/// As a careful writer does it: a reader sees the old file or the new one.
-pub(super) fn replace(file: &Path, text: &str) {
-    let new = file.with_extension("new");
-    std::fs::write(&new, text).expect("the lab's directory is writable");
-    std::fs::rename(&new, file).expect("the lab's directory is writable");
+/// Replaces `file` atomically.
+pub(super) fn replace_file(file: &Path, text: &str) {
+    let temporary = file.with_extension("new");
+    std::fs::write(&temporary, text).expect("the lab's directory is writable");
+    std::fs::rename(&temporary, file).expect("the lab's directory is writable");
 }
 
 pub(super) struct File(PathBuf);
@@ -52,10 +52,10 @@ impl Registry for File {
     }
 
     fn publish(&mut self, servers: &[(&str, u32)]) {
-        replace(&self.0, &groups(servers));
+        replace_file(&self.0, &file_sd_json(servers));
     }
 
-    fn babble(&mut self) {
+    fn publish_invalid(&mut self) {
         std::fs::write(&self.0, "[{\"targets\": [").expect("the lab's directory is writable");
     }
 
@@ -81,15 +81,15 @@ impl Registry for Dns {
     }
 
     fn publish(&mut self, servers: &[(&str, u32)]) {
-        let record = |(at, weight): &(&str, u32)| {
-            let (address, port) = at.rsplit_once(':').expect("an address with a port");
+        let record = |(target, weight): &(&str, u32)| {
+            let (address, port) = target.rsplit_once(':').expect("an address with a port");
             let name = format!("rs-{}", address.replace('.', "-"));
             format!("_web._tcp IN SRV 0 {weight} {port} {name}\n{name} IN A {address}\n")
         };
         self.0.publish(&servers.iter().map(record).collect::<String>());
     }
 
-    fn babble(&mut self) {
+    fn publish_invalid(&mut self) {
         self.0.publish("_web._tcp IN SRV 0 3 80 nobody");
     }
 
@@ -102,14 +102,14 @@ impl Registry for Dns {
     }
 }
 
-/// Over HTTPS, as pages with tokens are.
+/// An HTTP source. It uses HTTPS, as endpoints with tokens do.
 pub(super) struct Http {
     nginx: Option<Nginx>,
-    page: PathBuf,
+    targets_file: PathBuf,
 }
 
 impl Http {
-    fn nginx(fleet: &Fleet) -> Nginx {
+    fn start_nginx(fleet: &Fleet) -> Nginx {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "web-server");
         Nginx::start(&fleet.lab, fleet.client(), &certificate)
     }
@@ -117,8 +117,8 @@ impl Http {
 
 impl Registry for Http {
     fn start(fleet: &Fleet) -> Self {
-        let page = fleet.lab.directory(CLIENT.0).join("pages/targets");
-        Self { nginx: Some(Self::nginx(fleet)), page }
+        let targets_file = fleet.lab.directory(CLIENT.0).join("pages/targets");
+        Self { nginx: Some(Self::start_nginx(fleet)), targets_file }
     }
 
     fn source(&self) -> String {
@@ -127,11 +127,11 @@ impl Registry for Http {
     }
 
     fn publish(&mut self, servers: &[(&str, u32)]) {
-        replace(&self.page, &groups(servers));
+        replace_file(&self.targets_file, &file_sd_json(servers));
     }
 
-    fn babble(&mut self) {
-        replace(&self.page, "<html>");
+    fn publish_invalid(&mut self) {
+        replace_file(&self.targets_file, "<html>");
     }
 
     fn crash(&mut self) {
@@ -139,17 +139,17 @@ impl Registry for Http {
     }
 
     fn resume(&mut self, fleet: &Fleet) {
-        self.nginx = Some(Self::nginx(fleet));
+        self.nginx = Some(Self::start_nginx(fleet));
     }
 }
 
-/// Over HTTPS, with a token.
-pub(super) struct Catalogue {
+/// Consul's catalog, over HTTPS with a token.
+pub(super) struct ConsulSource {
     consul: Consul,
     token: PathBuf,
 }
 
-impl Registry for Catalogue {
+impl Registry for ConsulSource {
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "consul");
         let consul = Consul::start(&fleet.lab, fleet.client(), &certificate);
@@ -158,9 +158,9 @@ impl Registry for Catalogue {
     }
 
     fn source(&self) -> String {
-        let (at, token) = (CLIENT.1, self.token.display());
+        let (address, token) = (CLIENT.1, self.token.display());
         format!(
-            "consul: {{ service: web, tags: [live], url: 'https://{at}:8501', verify: false, token_file: {token} }}"
+            "consul: {{ service: web, tags: [live], url: 'https://{address}:8501', verify: false, token_file: {token} }}"
         )
     }
 
@@ -168,8 +168,8 @@ impl Registry for Catalogue {
         self.consul.publish(servers);
     }
 
-    /// An instance without an address that machines have, and no other.
-    fn babble(&mut self) {
+    /// Publishes only an instance that has a host name instead of an IP address.
+    fn publish_invalid(&mut self) {
         self.consul.publish(&[("web.lab.test:80", 3)]);
     }
 
@@ -182,13 +182,13 @@ impl Registry for Catalogue {
     }
 }
 
-/// Over HTTPS, with a password.
-pub(super) struct Keys {
+/// An etcd prefix, over HTTPS with a password.
+pub(super) struct EtcdSource {
     etcd: Etcd,
     password: PathBuf,
 }
 
-impl Registry for Keys {
+impl Registry for EtcdSource {
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let etcd = Etcd::start(&fleet.lab, fleet.client(), &certificate);
@@ -197,20 +197,21 @@ impl Registry for Keys {
     }
 
     fn source(&self) -> String {
-        let (at, password) = (CLIENT.1, self.password.display());
-        // One member is dead, which nobody minds.
+        let (address, password) = (CLIENT.1, self.password.display());
+        // One endpoint is dead, which the agent must tolerate.
         format!(
-            "etcd: {{ prefix: /web/, endpoints: ['https://{at}:2377', 'https://{at}:2378'], verify: false, user: root, password_file: {password} }}"
+            "etcd: {{ prefix: /web/, endpoints: ['https://{address}:2377', 'https://{address}:2378'], verify: false, user: root, password_file: {password} }}"
         )
     }
 
-    /// A key for each real server.
+    /// Writes one key per real server.
     fn publish(&mut self, servers: &[(&str, u32)]) {
-        let own = |one: &(&str, u32)| (format!("/web/{}", one.0), groups(&[*one]));
-        self.etcd.publish(&servers.iter().map(own).collect::<Vec<_>>());
+        let key_value =
+            |server: &(&str, u32)| (format!("/web/{}", server.0), file_sd_json(&[*server]));
+        self.etcd.publish(&servers.iter().map(key_value).collect::<Vec<_>>());
     }
 
-    fn babble(&mut self) {
+    fn publish_invalid(&mut self) {
         self.etcd.publish(&[("/web/babble".to_owned(), "{".to_owned())]);
     }
 
@@ -218,26 +219,26 @@ impl Registry for Keys {
         self.etcd.kill();
     }
 
-    /// Its history is gone, so that nobody can go on where they were.
+    /// Also compacts the history, so that a watch cannot resume at its last revision.
     fn resume(&mut self, _: &Fleet) {
         self.etcd.start_again();
         for _ in 0..3 {
-            let _said = self.etcd.etcdctl(&["put", "/other", "x"]);
+            let _output = self.etcd.etcdctl(&["put", "/other", "x"]);
         }
         let revision = self.etcd.etcdctl(&["get", "/other", "-w", "json"]);
         let revision = revision.split("\"revision\":").nth(1).expect("an answer has a revision");
         let end = revision.find(|c: char| !c.is_ascii_digit()).unwrap_or(revision.len());
-        let _said = self.etcd.etcdctl(&["compact", &revision[..end]]);
+        let _output = self.etcd.etcdctl(&["compact", &revision[..end]]);
     }
 }
 
-/// Over HTTPS, with a token and an authority of its own.
-pub(super) struct Slices {
+/// Kubernetes EndpointSlices, over HTTPS with a token and a private CA.
+pub(super) struct KubernetesSource {
     kubernetes: Kubernetes,
     account: [PathBuf; 2],
 }
 
-impl Registry for Slices {
+impl Registry for KubernetesSource {
     fn start(fleet: &Fleet) -> Self {
         let certificate = fleet.ca.issue_node(&fleet.lab.directory(CLIENT.0), "etcd");
         let kubernetes = Kubernetes::start(&fleet.lab, fleet.client(), &certificate);
@@ -246,9 +247,9 @@ impl Registry for Slices {
     }
 
     fn source(&self) -> String {
-        let [token, authority] = self.account.each_ref().map(|file| file.display());
+        let [token, ca] = self.account.each_ref().map(|file| file.display());
         format!(
-            "kubernetes: {{ service: web, port: http, url: 'https://{}:6443', token_file: {token}, ca_file: {authority} }}",
+            "kubernetes: {{ service: web, port: http, url: 'https://{}:6443', token_file: {token}, ca_file: {ca} }}",
             CLIENT.1
         )
     }
@@ -257,8 +258,8 @@ impl Registry for Slices {
         self.kubernetes.publish(servers);
     }
 
-    /// Names in place of addresses.
-    fn babble(&mut self) {
+    /// Publishes host names instead of addresses.
+    fn publish_invalid(&mut self) {
         self.kubernetes.publish_fqdn_endpoints();
     }
 
@@ -271,23 +272,23 @@ impl Registry for Slices {
     }
 }
 
-/// With a password.
-pub(super) struct Instances {
+/// Nacos, with a password.
+pub(super) struct NacosSource {
     nacos: Nacos,
     password: PathBuf,
 }
 
-impl Registry for Instances {
+impl Registry for NacosSource {
     fn start(fleet: &Fleet) -> Self {
         let password = fleet.lab.directory("secrets").join("nacos");
-        replace(&password, Nacos::PASSWORD);
+        replace_file(&password, Nacos::PASSWORD);
         Self { nacos: Nacos::start(&fleet.lab, fleet.client()), password }
     }
 
     fn source(&self) -> String {
-        let (at, password) = (CLIENT.1, self.password.display());
+        let (address, password) = (CLIENT.1, self.password.display());
         format!(
-            "nacos: {{ service: web, group: shop, url: 'http://{at}:8848/nacos', user: lvs, password_file: {password}, interval: 500ms }}"
+            "nacos: {{ service: web, group: shop, url: 'http://{address}:8848/nacos', user: lvs, password_file: {password}, interval: 500ms }}"
         )
     }
 
@@ -295,7 +296,7 @@ impl Registry for Instances {
         self.nacos.publish(servers);
     }
 
-    fn babble(&mut self) {
+    fn publish_invalid(&mut self) {
         self.nacos.publish(&[("web.lab.test:80", 3)]);
     }
 
@@ -308,7 +309,7 @@ impl Registry for Instances {
     }
 }
 
-/// A client that calls an agent which may not lead.
+/// A client that pushes real servers to an agent, which may not be the leader.
 pub(super) struct Push(PoolClient);
 
 impl Registry for Push {
@@ -326,15 +327,15 @@ impl Registry for Push {
     }
 
     fn publish(&mut self, servers: &[(&str, u32)]) {
-        let servers = servers.iter().map(|&(at, weight)| {
-            let (address, port) = at.rsplit_once(':').expect("an address with a port");
+        let servers = servers.iter().map(|&(target, weight)| {
+            let (address, port) = target.rsplit_once(':').expect("an address with a port");
             (address, port.parse().expect("a port"), weight)
         });
         self.0.publish(&servers.collect::<Vec<_>>());
     }
 
-    /// The VIP is no real server.
-    fn babble(&mut self) {
+    /// Publishes the VIP, which is not valid as a real server.
+    fn publish_invalid(&mut self) {
         self.0.publish(&[(&VIP.to_string(), 80, 3)]);
     }
 

@@ -7,27 +7,27 @@ use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{Document, RS_1};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 
-use super::{URL_FILE, document, json, release, with_url_file};
+use super::{URL_FILE, document, document_with_url_file, release_dir, run_json};
 
-fn released(fleet: &Fleet, name: &str) -> Lvsctl {
-    // A node that does not lead, so that the call is forwarded.
+fn released_client(fleet: &Fleet, name: &str) -> Lvsctl {
+    // Use a node that is not the leader, so that the call is forwarded.
     let endpoints = vec![format!("{}:7400", RS_1.1)];
-    Lvsctl { release_directory: Some(release(name)), endpoints, ..fleet.ctl.clone() }
+    Lvsctl { release_directory: Some(release_dir(name)), endpoints, ..fleet.ctl.clone() }
 }
 
 #[test]
 fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
-    let old = released(&fleet, "level3");
-    fleet.apply(&with_url_file(""));
-    let webhooks = || json(&fleet.ctl, &["get"])["fleet"]["notifications"]["webhooks"].clone();
+    let old = released_client(&fleet, "level3");
+    fleet.apply(&document_with_url_file(""));
+    let webhooks = || run_json(&fleet.ctl, &["get"])["fleet"]["notifications"]["webhooks"].clone();
     let before = webhooks();
     assert_eq!(before[1]["url_file"], "/etc/lvsmesh/secrets/chat");
 
-    let seen = old.run(&["get"]).expect_success();
-    assert!(seen.contains(&format!("# {URL_FILE} is omitted")), "{seen}");
-    assert!(old.apply(&seen, &[]).expect_success().contains("nothing changed"));
-    let changed = old.apply(&seen.replace("weight: 1", "weight: 2"), &[]).expect_success();
+    let old_output = old.run(&["get"]).expect_success();
+    assert!(old_output.contains(&format!("# {URL_FILE} is omitted")), "{old_output}");
+    assert!(old.apply(&old_output, &[]).expect_success().contains("nothing changed"));
+    let changed = old.apply(&old_output.replace("weight: 1", "weight: 2"), &[]).expect_success();
     assert!(changed.contains("1 change") && changed.contains(URL_FILE), "{changed}");
     let commands: [&[&str]; 4] = [
         &["realserver", "set", RS_1.0, "--weight", "3", "--confirm-within", "1h"],
@@ -40,14 +40,14 @@ fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
         assert_eq!(webhooks(), before, "{command:?}");
     }
 
-    // A client that knows the key removes it.
+    // A client that supports the key can remove it.
     fleet.apply(&document("", ""));
     assert!(webhooks().is_null());
     let partial = old.run(&["rollback", "1"]);
     assert!(partial.code != 0 && partial.err.contains("too old to roll back"), "{partial:?}");
 }
 
-fn with_level_5_keys() -> Document {
+fn document_with_level_5_keys() -> Document {
     let extra_vip_groups =
         "  - { name: hook, addresses: [], interface: eth0, vrrp: { vrid: 52 } }\n".to_owned();
     Document {
@@ -60,28 +60,28 @@ fn with_level_5_keys() -> Document {
 #[test]
 fn released_clients_roll_back_every_key_or_refuse() {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
-    fleet.apply(&with_level_5_keys());
-    let first = json(&fleet.ctl, &["get"]);
-    // Without any other change, and with one that those clients can see.
+    fleet.apply(&document_with_level_5_keys());
+    let first = run_json(&fleet.ctl, &["get"]);
+    // Test without any other change, and with a change that the old clients can see.
     for pool in ["", ", slow_start: 30s"] {
         fleet.apply(&document("", pool));
-        let before = json(&fleet.ctl, &["get"]);
+        let before = run_json(&fleet.ctl, &["get"]);
         for name in ["level3", "level4"] {
-            let run = released(&fleet, name).run(&["rollback", "1"]);
+            let run = released_client(&fleet, name).run(&["rollback", "1"]);
             assert!(run.code != 0 && run.err.contains("too old to roll back"), "{name}: {run:?}");
         }
-        assert_eq!(json(&fleet.ctl, &["get"]), before);
+        assert_eq!(run_json(&fleet.ctl, &["get"]), before);
     }
-    let _done = released(&fleet, "previous").run(&["rollback", "1"]).expect_success();
-    assert_eq!(json(&fleet.ctl, &["get"]), first);
+    let _done = released_client(&fleet, "previous").run(&["rollback", "1"]).expect_success();
+    assert_eq!(run_json(&fleet.ctl, &["get"]), first);
 }
 
 #[test]
-fn released_clients_save_snapshots_that_are_restored_whole() {
+fn released_clients_save_snapshots_that_restore_without_loss() {
     let fleet = Fleet::start_on(reference_lab(), &Options::default());
     let file = fleet.ctl.directory.join("saved");
     let path = file.to_string_lossy();
-    let saved =
+    let read_snapshot =
         || backup::decode(&std::fs::read(&file).expect("it was saved")).expect("it is whole");
     // The oldest client cannot decode these sources, or this health check. Nothing listens on that port.
     let sources = [
@@ -102,32 +102,34 @@ fn released_clients_save_snapshots_that_are_restored_whole() {
         },
         document("", ", check: { kind: https }, slow_start: 30s"),
         // Keys of level 5, which the next revision leaves only in the history.
-        with_level_5_keys(),
-        with_url_file(", check: [{ kind: http }, { kind: tcp }]"),
+        document_with_level_5_keys(),
+        document_with_url_file(", check: [{ kind: http }, { kind: tcp }]"),
     ];
     for yaml in documents.iter().map(Document::to_yaml) {
         let _applied = fleet.ctl.apply(&yaml, &[]).expect_success();
         let _saved = fleet.ctl.run(&["snapshot", "save", &path]).expect_success();
-        let whole = saved().state;
+        let full_state = read_snapshot().state;
         for name in ["oldest", "level3", "level4", "previous"] {
-            let answer = json(&released(&fleet, name), &["snapshot", "save", &path]);
-            assert_eq!(answer["revision"], whole.revision(), "{name}");
-            let state = saved().state;
-            assert_eq!(state.history(), whole.history(), "{name}");
+            let response = run_json(&released_client(&fleet, name), &["snapshot", "save", &path]);
+            assert_eq!(response["revision"], full_state.revision(), "{name}");
+            let state = read_snapshot().state;
+            assert_eq!(state.history(), full_state.history(), "{name}");
             assert!(
-                state.members().eq(whole.members()) && state.cluster_version() == LEVEL,
+                state.members().eq(full_state.members()) && state.cluster_version() == LEVEL,
                 "{name}"
             );
             if name != "oldest" {
-                let restored = json(&released(&fleet, name), &["snapshot", "restore", &path]);
+                let restored =
+                    run_json(&released_client(&fleet, name), &["snapshot", "restore", &path]);
                 assert_eq!(restored["unchanged"], true, "{name} restores all it knows: {yaml}");
             }
         }
     }
 
-    let expected = json(&fleet.ctl, &["get"]);
-    let _saved = released(&fleet, "oldest").run(&["snapshot", "save", &path]).expect_success();
+    let expected = run_json(&fleet.ctl, &["get"]);
+    let _saved =
+        released_client(&fleet, "oldest").run(&["snapshot", "save", &path]).expect_success();
     fleet.apply(&document("", ""));
     let _restored = fleet.ctl.run(&["snapshot", "restore", &path, "--yes"]).expect_success();
-    assert_eq!(json(&fleet.ctl, &["get"]), expected);
+    assert_eq!(run_json(&fleet.ctl, &["get"]), expected);
 }

@@ -14,39 +14,46 @@ use lvsmesh_tests::{Fleet, disk, eventually, pace};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::{NODES, URL_FILE, Upgrade, assert_refused, document, json, release, with_url_file};
+use super::{
+    NODES, URL_FILE, Upgrade, assert_refused, document, document_with_url_file, release_dir,
+    run_json,
+};
 use crate::releases::stored::events_are_kept;
 
-/// What a fleet has stored, as lvsctl prints it.
+/// A fleet's stored state, as lvsctl prints it.
 #[derive(Debug)]
-struct Stored {
-    /// With drains and overrides in its comments.
+struct StoredState {
+    /// Includes drains and overrides as comments.
     document: String,
     history: Value,
     events: Vec<Value>,
 }
 
-impl Stored {
-    fn of(ctl: &Lvsctl) -> Self {
-        let events = json(ctl, &["events", "-n", "1000"]).as_array().cloned();
+impl StoredState {
+    fn fetch(ctl: &Lvsctl) -> Self {
+        let events = run_json(ctl, &["events", "-n", "1000"]).as_array().cloned();
         Self {
             document: ctl.run(&["get"]).expect_success(),
-            history: json(ctl, &["history", "-n", "200"]),
+            history: run_json(ctl, &["history", "-n", "200"]),
             events: events.expect("a list of events"),
         }
     }
 
-    /// Each node in turn has all of it on its own disk. Moves have added events since.
+    /// Asserts that the fleet, and each node's own replica, still has this state. Failovers may have added events.
     fn assert_kept(&self, upgrade: &Upgrade) {
-        let now = Self::of(&upgrade.fleet.ctl);
-        assert_eq!((&now.document, &now.history), (&self.document, &self.history));
-        assert!(events_are_kept(&self.events, &now.events), "{now:#?}");
+        let current = Self::fetch(&upgrade.fleet.ctl);
+        assert_eq!((&current.document, &current.history), (&self.document, &self.history));
+        assert!(events_are_kept(&self.events, &current.events), "{current:#?}");
         let file = upgrade.fleet.ctl.directory.join("own.snapshot");
         let file = file.to_string_lossy();
         for name in NODES {
             let ctl = upgrade.ctl(name);
             let _saved = ctl.run(&["snapshot", "save", "--stale", &file]).expect_success();
-            assert_eq!(json(&ctl, &["snapshot", "restore", &file])["unchanged"], true, "{name}");
+            assert_eq!(
+                run_json(&ctl, &["snapshot", "restore", &file])["unchanged"],
+                true,
+                "{name}"
+            );
         }
     }
 }
@@ -64,10 +71,10 @@ fn fleet_id(upgrade: &Upgrade, name: &str) -> Option<FleetId> {
 }
 
 #[test]
-fn the_upgraded_survivor_of_a_pair_gets_consent_from_a_release_without_that_call() {
+fn the_upgraded_survivor_of_a_pair_gets_consent_from_a_peer_without_that_rpc() {
     let options = Options {
         without_witness: true,
-        release_directory: Some(release("level4")),
+        release_directory: Some(release_dir("level4")),
         ..Options::default()
     };
     let mut fleet = Fleet::start_on(reference_lab(), &options);
@@ -89,8 +96,8 @@ fn the_upgraded_survivor_of_a_pair_gets_consent_from_a_release_without_that_call
 }
 
 fn assert_replicas_agree(upgrade: &Upgrade) {
-    let examined = upgrade.fleet.ctl.run(&["doctor", "--all"]);
-    assert!(!examined.out.contains("[state]"), "{}", examined.out);
+    let doctor = upgrade.fleet.ctl.run(&["doctor", "--all"]);
+    assert!(!doctor.out.contains("[state]"), "{}", doctor.out);
 }
 
 #[test]
@@ -104,27 +111,27 @@ fn an_upgrade_can_skip_a_release() {
 }
 
 fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
-    let previous = release(name);
+    let previous = release_dir(name);
     let mut upgrade = Upgrade::start(&previous);
     let ctl = upgrade.fleet.ctl.clone();
     let run = |command: &[&str]| ctl.run(command).expect_success();
     run(&["drain", "192.168.3.3:80", "-m", "new kernel: 6.1"]);
-    let planned = upgrade.lost_during(|upgrade| upgrade.lead(LVS_2.0));
+    let planned = upgrade.lost_during(|upgrade| upgrade.fail_over_to(LVS_2.0));
     pace::log_line(&format!("a planned move before the upgrade: {planned} requests lost"));
 
-    let stored = Stored::of(&ctl);
+    let stored = StoredState::fetch(&ctl);
     upgrade.install(RS_1.0, None);
     assert_refused(
         &upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]),
         &["`lvs-1`", &format!("level {LEVEL}")],
     );
-    let status = json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
+    let status = run_json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
     assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
     upgrade.install(LVS_1.0, None);
     upgrade.install(LVS_2.0, None);
     stored.assert_kept(&upgrade);
 
-    // A minute of ordinary work. For the node that joins again, the leader writes a snapshot, and the lease key is replaced.
+    // A minute of normal operation. The rejoining node makes the leader write a snapshot and rotate the lease key.
     let lost = upgrade.lost_during(|upgrade| {
         upgrade.fleet.apply(&document(", failback: never", ", slow_start: 30s"));
         run(&["override", RS_1.0, "--weight", "5"]);
@@ -138,27 +145,27 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
         std::thread::sleep(Duration::from_secs(60));
     });
     assert_eq!(lost, 0);
-    assert_eq!(upgrade.version_at(LVS_1.0), level);
+    assert_eq!(upgrade.cluster_version_at(LVS_1.0), level);
     assert_replicas_agree(&upgrade);
 
-    let stored = Stored::of(&ctl);
+    let stored = StoredState::fetch(&ctl);
     upgrade.install_everywhere(Some(&previous));
     stored.assert_kept(&upgrade);
     upgrade.install_everywhere(None);
     stored.assert_kept(&upgrade);
 
     let lost = upgrade.lost_during(|upgrade| {
-        // The witness answers calls, but applies nothing until the others have the fleet ID.
+        // With a frozen disk the witness answers calls, but applies nothing until the other nodes have the fleet ID.
         let id_before = fleet_id(upgrade, LVS_1.0);
         assert_eq!(id_before.is_some(), level >= Feature::FleetId.level());
         let frozen = disk::delay_syncs(upgrade.fleet.agent(RS_1.0), Duration::from_secs(600));
-        let finalized = json(&upgrade.ctl(RS_1.0), &["upgrade", "finalize"]);
+        let finalized = run_json(&upgrade.ctl(RS_1.0), &["upgrade", "finalize"]);
         let id = eventually("the fleet has an ID", Duration::from_secs(20), || {
             fleet_id(upgrade, LVS_1.0)
         });
         assert_eq!(fleet_id(upgrade, RS_1.0), id_before);
         assert!(id_before.is_none_or(|before| before == id));
-        // After a restart it needs new streams, whose headers have the ID.
+        // After a restart the witness opens new streams, whose headers carry the ID.
         upgrade.fleet.agent(RS_1.0).process().signal(Signal::SIGKILL);
         drop(frozen);
         upgrade.fleet.agent_mut(RS_1.0).stop_with(Signal::SIGKILL);
@@ -168,11 +175,11 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
         });
         assert_eq!(finalized, serde_json::json!({ "from": level, "to": LEVEL }));
         assert_eq!(
-            json(&ctl, &["upgrade", "finalize"]),
+            run_json(&ctl, &["upgrade", "finalize"]),
             serde_json::json!({ "from": LEVEL, "to": LEVEL })
         );
         eventually("every node has the new cluster version", Duration::from_secs(20), || {
-            NODES.iter().all(|name| upgrade.version_at(name) == LEVEL).then_some(())
+            NODES.iter().all(|name| upgrade.cluster_version_at(name) == LEVEL).then_some(())
         });
     });
     assert_eq!(lost, 0);
@@ -183,53 +190,55 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     let agent = upgrade.fleet.agent_mut(RS_1.0);
     agent.stop_with(Signal::SIGTERM);
     agent.set_release(Some(&previous));
-    let fails_with = |output: std::process::Output, expected: &str| {
+    let assert_fails_with = |output: std::process::Output, expected: &str| {
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && message.contains(expected), "{message}");
     };
-    fails_with(agent.run_subcommand(&["run"]), &format!("needs feature level {LEVEL}"));
+    assert_fails_with(agent.run_subcommand(&["run"]), &format!("needs feature level {LEVEL}"));
     agent.wipe_disk();
-    fails_with(
+    assert_fails_with(
         agent.run_subcommand(&["join", &format!("{}:7400", LVS_1.1)]),
         &format!("level {LEVEL} is required"),
     );
 }
 
 #[test]
-fn a_new_key_is_refused_by_name_until_every_node_knows_it_and_then_raises_the_version() {
-    let mut upgrade = Upgrade::start(&release("level3"));
-    let newer = with_url_file("").to_yaml();
+fn a_new_key_is_rejected_until_all_nodes_support_it_then_raises_the_version() {
+    let mut upgrade = Upgrade::start(&release_dir("level3"));
+    let newer = document_with_url_file("").to_yaml();
     let file = upgrade.fleet.ctl.directory.join("document.yaml");
-    let refused = |upgrade: &Upgrade, asked: &str, old: &str| {
-        let (ctl, parts) = (upgrade.ctl(asked), [URL_FILE, old, "upgrade lvs-agent"]);
+    let assert_rejected_via = |upgrade: &Upgrade, endpoint_node: &str, blocking_node: &str| {
+        let (ctl, parts) =
+            (upgrade.ctl(endpoint_node), [URL_FILE, blocking_node, "upgrade lvs-agent"]);
         assert_refused(&ctl.apply(&newer, &[]), &parts);
         assert_refused(&ctl.apply(&newer, &["--confirm-within", "1h"]), &parts);
         assert_refused(&ctl.run(&["plan", "-f", &file.to_string_lossy()]), &parts);
         assert_eq!(upgrade.fleet.wait_until_converged(), 1, "nothing was changed");
     };
-    refused(&upgrade, LVS_1.0, "`lvs-1`");
-    // A new agent that would forward to an old leader, an old one that would forward to a new leader, and a new leader with old members.
+    assert_rejected_via(&upgrade, LVS_1.0, "`lvs-1`");
+    // A new agent that would forward to an old leader, an old one that would forward to a new leader, and a new leader
+    // with old members.
     upgrade.install(LVS_2.0, None);
-    upgrade.lead(LVS_1.0);
-    refused(&upgrade, LVS_2.0, "`lvs-1`");
-    upgrade.lead(LVS_2.0);
-    refused(&upgrade, RS_1.0, "`rs-1`");
-    refused(&upgrade, LVS_2.0, "`lvs-1`");
+    upgrade.fail_over_to(LVS_1.0);
+    assert_rejected_via(&upgrade, LVS_2.0, "`lvs-1`");
+    upgrade.fail_over_to(LVS_2.0);
+    assert_rejected_via(&upgrade, RS_1.0, "`rs-1`");
+    assert_rejected_via(&upgrade, LVS_2.0, "`lvs-1`");
 
     upgrade.install(LVS_1.0, None);
     upgrade.install(RS_1.0, None);
     let ctl = upgrade.ctl(RS_1.0);
     assert!(ctl.apply(&newer, &["--dry-run"]).out.contains("would be raised from 3 to 4"));
     assert_eq!(ctl.apply(&newer, &["--expected-revision", "0"]).code, 5);
-    assert_eq!(upgrade.version_at(LVS_2.0), 3, "neither was a change");
+    assert_eq!(upgrade.cluster_version_at(LVS_2.0), 3, "neither was a change");
     let applied = ctl.apply(&newer, &[]).expect_success();
     assert!(applied.contains("raised from 3 to 4") && applied.contains(URL_FILE), "{applied}");
-    assert_eq!(upgrade.version_at(LVS_2.0), 4);
+    assert_eq!(upgrade.cluster_version_at(LVS_2.0), 4);
 }
 
 #[test]
 fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() {
-    let oldest = release("oldest");
+    let oldest = release_dir("oldest");
     let mut upgrade = Upgrade::start(&oldest);
     let ctl = upgrade.fleet.ctl.clone();
     let slow = document("", ", slow_start: 30s").to_yaml();
@@ -238,15 +247,16 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
     upgrade.install_everywhere(None);
     upgrade.fleet.apply(&document(", failback: never", ", min_healthy: 1"));
     let _undrained = ctl.run(&["undrain", RS_1.0]).expect_success();
-    // The leader looks at every node each ten seconds, and at level 3 would log what it sees.
+    // The leader polls every node every ten seconds, and at level 3 would write the results to the log.
     std::thread::sleep(Duration::from_secs(15));
-    assert_eq!(upgrade.version_at(LVS_1.0), 2);
+    assert_eq!(upgrade.cluster_version_at(LVS_1.0), 2);
     upgrade.install_everywhere(Some(&oldest));
 
-    // A new leader removes a listed real server's node. The old member cannot stop its traffic, so nobody does.
+    // An upgraded leader removes the node of a listed real server. The old member could not stop traffic to that
+    // server, so no director does.
     upgrade.install(LVS_2.0, None);
-    upgrade.lead(LVS_2.0);
-    let removed = json(&upgrade.ctl(LVS_2.0), &["node", "remove", RS_1.0, "--yes"]);
+    upgrade.fail_over_to(LVS_2.0);
+    let removed = run_json(&upgrade.ctl(LVS_2.0), &["node", "remove", RS_1.0, "--yes"]);
     assert_eq!(removed["keeps_traffic"], true, "{removed}");
     let agent = upgrade.fleet.agent_mut(RS_1.0);
     agent.stop_with(Signal::SIGTERM);
@@ -257,15 +267,15 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
         status.node(RS_1.0).is_some_and(|node| node.reachable && node.raft != "learner")
     });
 
-    // Level 3 is reached beside the release of that level.
+    // The cluster version can rise to 3 while a node runs the level-3 release.
     assert_refused(&upgrade.ctl(LVS_2.0).run(&["drain", RS_1.0]), &["`drain`", "level 3"]);
-    upgrade.install(RS_1.0, Some(&release("level3")));
+    upgrade.install(RS_1.0, Some(&release_dir("level3")));
     upgrade.install(LVS_1.0, None);
     let drained = ctl.run(&["drain", RS_1.0]);
     assert!(drained.code == 0 && drained.err.contains("raised from 2 to 3"), "{drained:?}");
     upgrade.fleet.apply(&document("", ", slow_start: 30s"));
     upgrade.fleet.wait_until_converged();
-    assert_eq!(upgrade.version_at(LVS_2.0), 3);
+    assert_eq!(upgrade.cluster_version_at(LVS_2.0), 3);
     assert_replicas_agree(&upgrade);
 }
 
@@ -274,7 +284,7 @@ fn a_mixed_pair_fails_over_in_both_directions() {
     let options = Options {
         without_witness: true,
         dedicated_directors: true,
-        release_directory: Some(release("previous")),
+        release_directory: Some(release_dir("previous")),
         ..Options::default()
     };
     let mut fleet = Fleet::start_on(reference_lab(), &options);
