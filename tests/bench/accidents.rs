@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::accidents::{ACCIDENTS, Accident, IPVS_ACCIDENTS};
 use lvsmesh_tests::cluster::{Cluster, Software};
-use lvsmesh_tests::{Lab, pace};
+use lvsmesh_tests::{Lab, timing};
 
 const STRICT: Software = Software::Lvsmesh("strict");
 const CONTENDERS: [Software; 3] =
@@ -38,7 +38,7 @@ struct Measurement {
 }
 
 fn run_round(accident: &Accident, software: Software) -> Measurement {
-    let mut cluster = Cluster::new(software, pace::profile(), true);
+    let mut cluster = Cluster::new(software, timing::profile(), true);
     let clients = accident.set_up(&mut cluster);
     let (capture, started_at) = (cluster.lab.capture(), Instant::now());
     (accident.inject_fault)(&mut cluster);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use lvsmesh_tests::cluster::{Cluster, RS_2, Software};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 use socket2::{Domain, Socket, Type};
 
 const CLIENT_OCTETS: std::ops::Range<u8> = 200..224;
@@ -132,7 +132,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
 
     /// Opens a TCP connection from `client` and returns the name of the server that responds.
     fn connect(&self, client: SocketAddr) -> std::io::Result<[u8; 4]> {
-        let (timeout, mut name) = (pace::scaled(Duration::from_secs(10)), [0; 4]);
+        let (timeout, mut name) = (timing::scaled(Duration::from_secs(10)), [0; 4]);
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.bind(&client.into())?;
@@ -146,7 +146,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
     /// clients do. Port 0 creates a new flow.
     fn send_request(&self, client: SocketAddr) -> std::io::Result<String> {
         let (to, mut name) = (SocketAddr::from((VIP, self.port)), [0; 4]);
-        let timeout = pace::scaled(Duration::from_secs(1));
+        let timeout = timing::scaled(Duration::from_secs(1));
         if self.scenario.1 == "tcp" {
             name = self.connect(SocketAddr::new(client.ip(), 0))?;
         } else {
@@ -274,7 +274,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow_start} }}, {{ name: sorry,
 }
 
 fn cluster_with_many_clients() -> Cluster {
-    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), pace::profile(), false);
+    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), timing::profile(), false);
     cluster.enable_load_balancing();
     cluster.boot(true);
     let addresses: Vec<String> =

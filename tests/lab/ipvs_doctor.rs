@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
-use lvsmesh_tests::{Fleet, Lab, pace};
+use lvsmesh_tests::{Fleet, Lab, timing};
 
 /// Disables automatic loading of kernel modules. Stores the previous `modprobe` path and restores it on drop.
 struct ModuleLoadingGuard(String);
@@ -43,7 +43,7 @@ services:
 /// emulated machine's disk can be slow.
 fn wait_for_doctor_output(fleet: &Fleet, expected: &[&str], absent: &[&str]) {
     let mut output = String::new();
-    let matched = pace::poll_until(Duration::from_secs(30), || {
+    let matched = timing::poll_until(Duration::from_secs(30), || {
         output = fleet.ctl.run(&["--timeout", "60s", "doctor", "--all"]).out;
         let matched = expected.iter().all(|part| output.contains(part));
         (matched && !absent.iter().any(|part| output.contains(part))).then_some(())

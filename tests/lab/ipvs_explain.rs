@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
-use lvsmesh_tests::pace::poll_until;
 use lvsmesh_tests::reference::ReferenceDeployment;
+use lvsmesh_tests::timing::poll_until;
 
 #[test]
 fn explain_shows_kernel_weights_and_overrides_reach_the_kernels() {

@@ -6,7 +6,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::pages::HttpClient;
 use lvsmesh_tests::probe::ArpProber;
 use lvsmesh_tests::reference::{ReferenceDeployment, failures_outside_windows};
-use lvsmesh_tests::{eventually, pace, scaled};
+use lvsmesh_tests::{eventually, scaled, timing};
 use nix::sys::signal::Signal;
 
 /// Asserts that eight connections all succeed. Repeats until both servers respond, because `wlc` sends all connections
@@ -19,7 +19,7 @@ fn assert_both_servers_answer(deployment: &ReferenceDeployment, phase: &str) {
             .all(|server| pages.iter().any(|page| page == server))
             .then_some(pages)
     });
-    pace::log_line(&format!("{phase}: {pages:?}"));
+    timing::log_line(&format!("{phase}: {pages:?}"));
 }
 
 fn wait_for_ten_requests(client: &HttpClient) {
@@ -40,10 +40,10 @@ fn all_connections_succeed_before_and_after_failover_and_failback() {
 
     let killed_at = deployment.fleet.kill(LVS_1.0);
     let failover_window = deployment.measure_failover(&prober, killed_at, LVS_2.0);
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "killed: {:?} dark (profile {})",
         failover_window.outage.duration,
-        pace::profile()
+        timing::profile()
     ));
     deployment.fleet.wait_until_held_by(LVS_2.0);
     assert_both_servers_answer(&deployment, "while the dual-role node holds and the other is down");
@@ -58,10 +58,10 @@ fn all_connections_succeed_before_and_after_failover_and_failback() {
         .run(&["--timeout", "60s", "failover", "--to", LVS_1.0])
         .expect_success();
     let failback_window = deployment.measure_failover(&prober, requested_at, LVS_1.0);
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "moved back: {:?} dark (profile {})",
         failback_window.outage.duration,
-        pace::profile()
+        timing::profile()
     ));
     deployment.fleet.wait_until_held_by(LVS_1.0);
     deployment.wait_until_ready();
@@ -70,7 +70,7 @@ fn all_connections_succeed_before_and_after_failover_and_failback() {
 
     let requests = client.requests();
     let lost = failures_outside_windows(&requests, &[failover_window, failback_window]);
-    pace::log_line(&format!("{} requests", requests.len()));
+    timing::log_line(&format!("{} requests", requests.len()));
     assert!(lost.is_empty(), "requests were lost while nothing was wrong: {lost:#?}");
 }
 
@@ -84,10 +84,10 @@ fn partitioned_holder_is_replaced_without_duplicate_responses() {
     let cut_at = Instant::now();
     deployment.fleet.lab.cut_off(LVS_1.0);
     let window = deployment.measure_failover(&prober, cut_at, LVS_2.0);
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "cut: {:?} dark (profile {})",
         window.outage.duration,
-        pace::profile()
+        timing::profile()
     ));
     deployment.fleet.wait_until_held_by(LVS_2.0);
     wait_for_ten_requests(&client);
@@ -120,7 +120,7 @@ fn planned_moves_with_dual_role_node_lose_few_requests_and_none_in_between() {
                 let run = deployment.fleet.ctl.run(&["failover", "--to", to]);
                 if run.code != 0 {
                     refused += 1;
-                    pace::log_line(&format!("not moved to {to} at once: {}", run.err.trim()));
+                    timing::log_line(&format!("not moved to {to} at once: {}", run.err.trim()));
                     deployment.fleet.print_diagnostics();
                 }
                 (run.code == 0).then_some(())
@@ -138,9 +138,9 @@ fn planned_moves_with_dual_role_node_lose_few_requests_and_none_in_between() {
         matching.map(|window| window.outage.duration).max().unwrap_or_default()
     };
     let (sent, unanswered) = prober.finish();
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "{ROUNDS} planned moves to the dual-role node and back (profile {}): {failed} of {} requests failed; {unanswered} of {sent} datagrams lost; dark for at most {:?} on the way there and {:?} on the way back",
-        pace::profile(),
+        timing::profile(),
         requests.len(),
         max_downtime(LVS_2.0),
         max_downtime(LVS_1.0),
@@ -187,9 +187,9 @@ fn clean_stop_of_dual_role_holder_loses_few_requests_and_none_afterwards() {
     let requests = client.requests();
     let failed = requests.iter().filter(|request| request.result.is_err()).count();
     let (sent, unanswered) = prober.finish();
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "{ROUNDS} moves to the dual-role node, and its agent stopped (profile {}): {failed} of {} requests failed; {unanswered} of {sent} datagrams lost; dark for at most {max_downtime:?} after a stop",
-        pace::profile(),
+        timing::profile(),
         requests.len(),
     ));
     let lost = failures_outside_windows(&requests, &windows);
@@ -259,10 +259,10 @@ fn all_connections_succeed_with_arp_responder_on_either_holder() {
 
     let killed_at = deployment.fleet.kill(LVS_1.0);
     let failover_window = deployment.measure_failover(&prober, killed_at, LVS_2.0);
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "killed: {:?} dark (profile {})",
         failover_window.outage.duration,
-        pace::profile()
+        timing::profile()
     ));
     wait_for_sole_holder(&deployment, LVS_2.0);
     assert_both_servers_answer(&deployment, "while the dual-role node holds and the other is down");

@@ -8,7 +8,7 @@ use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::pages::fetch;
 use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
 use lvsmesh_tests::site::Site;
-use lvsmesh_tests::{Lab, eventually, pace};
+use lvsmesh_tests::{Lab, eventually, timing};
 
 use crate::markdown::{fenced_blocks, section};
 
@@ -24,12 +24,12 @@ fn first_block(page: &str, heading: &str, language: &str) -> String {
 /// Waits until a command on that machine exits with `code` and prints `expected`.
 fn wait_for_command_output(site: &Site, machine: &str, command: &str, code: i32, expected: &str) {
     let mut last_output = String::new();
-    let matched = pace::poll_until(TIMEOUT, || {
+    let matched = timing::poll_until(TIMEOUT, || {
         let output = site.machine(machine).run(&format!("{command} 2>&1"));
         last_output = String::from_utf8_lossy(&output.stdout).into_owned();
         (output.status.code() == Some(code) && last_output.contains(expected)).then_some(())
     });
-    pace::log_line(&format!("$ {command}\n{last_output}"));
+    timing::log_line(&format!("$ {command}\n{last_output}"));
     assert!(matched.is_some(), "`{command}` did not exit with {code} and print {expected:?}");
 }
 

@@ -110,7 +110,7 @@ fn test_schedulers(variant: ForwardingVariant, filter: fn(Scheduler) -> bool) {
             variant.name(),
             scheduler.name()
         );
-        lvsmesh_tests::pace::log_line(&format!(
+        lvsmesh_tests::timing::log_line(&format!(
             "combination {} {}: ok",
             variant.name(),
             scheduler.name()

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 use scene::{Case, PathTestbed};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -54,7 +54,7 @@ fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
         assert_eq!(scene.unreachable_services(), broken);
         assert!(started_at.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
     }
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "all reported after {:?}\n{}",
         started_at.elapsed(),
         scene.lvsctl("probe no-vip").out
@@ -70,7 +70,7 @@ fn misconfigurations_are_reported_with_the_failing_hop_until_repaired() {
         );
     }
     let (explain, doctor) = (scene.lvsctl("explain no-vip").out, scene.lvsctl("doctor lvs-1").out);
-    pace::log_line(&(explain.clone() + &doctor));
+    timing::log_line(&(explain.clone() + &doctor));
     assert!(
         explain.contains("unknown: via lvs-1")
             && explain.contains("ip address add 192.168.3.100 dev lo")
@@ -174,7 +174,7 @@ fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
         Case("idle-unprobed", "probe: false", ""),
     ]);
     for next in [LVS_2.0, LVS_1.0] {
-        pace::assert_no_fault_for("all are served", Duration::from_secs(40), || {
+        timing::assert_no_fault_for("all are served", Duration::from_secs(40), || {
             let failing = [scene.unreachable_services(), scene.services_not_serving()];
             failing
                 .iter()

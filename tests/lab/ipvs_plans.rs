@@ -8,7 +8,7 @@ use lvsmesh_tests::connections::{Connections, start_tcp_echo};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::reference::http_timeout;
-use lvsmesh_tests::{Fleet, Lab, pace};
+use lvsmesh_tests::{Fleet, Lab, timing};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::strategy::ValueTree as _;
@@ -92,7 +92,7 @@ fn plan_predicts_kernel_operations_and_broken_connections() {
             let operations = node["operations"].as_array().into_iter().flatten();
             let mut predicted: Vec<&str> =
                 operations.filter_map(|it| it["what"].as_str()).collect();
-            pace::poll_until(Duration::from_secs(3), || {
+            timing::poll_until(Duration::from_secs(3), || {
                 (logged_operations(&fleet, node).len() >= before + predicted.len()).then_some(())
             });
             let mut performed = logged_operations(&fleet, node).split_off(before);

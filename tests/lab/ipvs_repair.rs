@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::reference::ReferenceDeployment;
-use lvsmesh_tests::{eventually, link, pace};
+use lvsmesh_tests::{eventually, link, timing};
 use nix::sys::signal::Signal;
 
 use crate::ipvs_table::ipvsadm_listing;
@@ -38,7 +38,7 @@ fn cleared_ipvs_table_is_restored_and_reported_as_drift() {
         let table = ipvsadm_listing(&deployment, LVS_1.0);
         (table.contains("-> 192.168.3.3:80") && table.contains("-> 192.168.3.102:80")).then_some(())
     });
-    pace::log_line(&format!("back after {:?}", cleared_at.elapsed()));
+    timing::log_line(&format!("back after {:?}", cleared_at.elapsed()));
     let status = deployment.fleet.wait_for_status(
         "the drift is reported",
         Duration::from_secs(10),
@@ -48,7 +48,7 @@ fn cleared_ipvs_table_is_restored_and_reported_as_drift() {
                 .is_some_and(|node| node.drift_repaired > before && !node.last_drift.is_empty())
         },
     );
-    pace::log_line(&status.node(LVS_1.0).map(|node| node.last_drift.clone()).unwrap_or_default());
+    timing::log_line(&status.node(LVS_1.0).map(|node| node.last_drift.clone()).unwrap_or_default());
     let _pages = deployment.fetch_many(2);
 }
 

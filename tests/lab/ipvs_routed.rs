@@ -1,7 +1,7 @@
 //! Traffic through routed VIP groups behind a real router. `netns/routed.rs` tests only the announcements.
 
 mod accidents;
-mod counting;
+mod connection_counts;
 mod hashing;
 
 use std::collections::BTreeSet;

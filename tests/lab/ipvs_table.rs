@@ -48,7 +48,7 @@ fn ipvs_list_matches_ipvsadm_byte_for_byte() {
         if from_lvsctl == from_ipvsadm { Ok(from_lvsctl) } else { Err((from_lvsctl, from_ipvsadm)) }
     };
     let mut last_mismatch = None;
-    let listing = lvsmesh_tests::pace::poll_until(Duration::from_secs(10), || {
+    let listing = lvsmesh_tests::timing::poll_until(Duration::from_secs(10), || {
         compare_listings().map_err(|pair| last_mismatch = Some(pair)).ok()
     });
     let listing = listing.unwrap_or_else(|| panic!("ours and ipvsadm's: {last_mismatch:#?}"));
@@ -61,7 +61,7 @@ fn ipvs_list_matches_ipvsadm_byte_for_byte() {
 
     let _pages = deployment.fetch_many(4);
     let mut last_mismatch = None;
-    let busy = lvsmesh_tests::pace::poll_until(Duration::from_secs(20), || {
+    let busy = lvsmesh_tests::timing::poll_until(Duration::from_secs(20), || {
         compare_listings().map_err(|pair| last_mismatch = Some(pair)).ok()
     });
     assert!(busy.is_some(), "with connections, ours and ipvsadm's: {last_mismatch:#?}");

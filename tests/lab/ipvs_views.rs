@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, RS_1, VIP};
-use lvsmesh_tests::pace::poll_until;
 use lvsmesh_tests::reference::ReferenceDeployment;
+use lvsmesh_tests::timing::poll_until;
 use lvsmesh_tests::{eventually, scaled};
 
 /// ipvsadm commands that create every kind of service, destination and tunnel, in addition to the fleet's service.
@@ -115,7 +115,7 @@ fn all_views_match_ipvsadm_and_saved_table_is_restored_completely() {
             status.vips.iter().any(|vip| !vip.holder.is_empty() && vip.holder != LVS_1.0)
         }) {
             let moved = deployment.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
-            lvsmesh_tests::pace::log_line(&format!("moved back: {}{}", moved.out, moved.err));
+            lvsmesh_tests::timing::log_line(&format!("moved back: {}{}", moved.out, moved.err));
         }
         for _ in 0..6 {
             drop(deployment.fetch_once());

@@ -11,7 +11,7 @@ use lvsmesh_tests::peers::{Consul, Prometheus};
 use lvsmesh_tests::pki::{CertificateAuthority, CertificateFiles};
 use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
 use lvsmesh_tests::site::Site;
-use lvsmesh_tests::{Lab, eventually, link, pace};
+use lvsmesh_tests::{Lab, eventually, link, timing};
 
 use crate::markdown::{fenced_blocks, section};
 
@@ -48,7 +48,7 @@ fn wait_until_served(site: &Site, server: &str) {
 /// Waits until the output of `command` on the first director satisfies `predicate`.
 fn wait_for_command_output(site: &Site, command: &str, predicate: impl Fn(&str) -> bool) {
     let mut output = String::new();
-    let matched = pace::poll_until(TIMEOUT, || {
+    let matched = timing::poll_until(TIMEOUT, || {
         output = String::from_utf8_lossy(&site.machine(LVS_1.0).run(command).stdout).into_owned();
         predicate(&output).then_some(())
     });

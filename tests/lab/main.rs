@@ -5,16 +5,16 @@
 
 mod ipvs_checks;
 mod ipvs_combined;
+mod ipvs_connection_survival;
 mod ipvs_degraded;
 mod ipvs_differential;
+mod ipvs_discovery;
 mod ipvs_doctor;
 mod ipvs_drain;
 mod ipvs_explain;
 mod ipvs_failover;
-mod ipvs_found;
 mod ipvs_import;
 mod ipvs_instance;
-mod ipvs_keep;
 mod ipvs_manual;
 mod ipvs_modes;
 mod ipvs_paths;

@@ -2,8 +2,8 @@
 
 mod documents;
 mod drift;
-mod forms;
+mod file_encodings;
 mod plans;
-mod quiet;
+mod restart;
 mod safe_changes;
 mod schema;

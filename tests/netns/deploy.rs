@@ -12,7 +12,7 @@ use std::time::Duration;
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::pages::{HttpClient, WebServer};
 use lvsmesh_tests::site::Site;
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 
 use crate::releases::readme::markdown::fenced_blocks;
 
@@ -34,7 +34,7 @@ fn guide_code_block(guide: &str, language: &str, index: usize) -> String {
 
 /// Returns the `[beat]` section of `agent.toml` for the test's timing profile.
 fn timing_config() -> String {
-    format!("[beat]\nprofile = {:?}\n", pace::profile())
+    format!("[beat]\nprofile = {:?}\n", timing::profile())
 }
 
 /// Returns the first join token in the output of `init`, which is the token for directors.

@@ -1,6 +1,6 @@
 //! A former holder stops answering for the VIPs.
 
-mod gate;
+mod egress_filter;
 mod guard;
 mod responder;
 mod watcher;

@@ -2,6 +2,6 @@
 
 mod deployed;
 mod discovery;
-mod notices;
 mod notifications;
+mod notify_hooks;
 mod publishing;

@@ -2,7 +2,7 @@
 
 mod bundle;
 mod doctor;
-mod page;
-mod page_traffic;
 mod trace;
 mod watching;
+mod web_ui;
+mod web_ui_traffic;

@@ -8,7 +8,7 @@ use lvsmesh_tests::peers::bgp::{BIRD_CONF, Speaker};
 use lvsmesh_tests::peers::debian::Debian;
 use lvsmesh_tests::routed::Daemon::{Bird, Bird3, Frr, Frr10};
 use lvsmesh_tests::routed::{Daemon, Network, RoutedFleet, VIP, VIP6, document};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 use nix::sys::signal::Signal;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,12 +32,12 @@ fn start_fleet(daemons: [Daemon; 3], extra_config: &str) -> RoutedFleet {
 /// Waits until the lvsctl `command` prints `text`, and returns its exit code.
 fn wait_for_output(fleet: &RoutedFleet, command: &str, text: &str) -> i32 {
     let run = || fleet.ctl.run(&command.split(' ').collect::<Vec<_>>());
-    let found = pace::poll_until(TIMEOUT, || Some(run()).filter(|it| it.out.contains(text)));
+    let found = timing::poll_until(TIMEOUT, || Some(run()).filter(|it| it.out.contains(text)));
     found.unwrap_or_else(|| panic!("lvsctl {command} does not print {text:?}: {:?}", run())).code
 }
 
 fn wait_until_healthy(fleet: &RoutedFleet) {
-    let found = pace::poll_until(TIMEOUT, || {
+    let found = timing::poll_until(TIMEOUT, || {
         Some(fleet.ctl.run(&["status"])).filter(|it| it.code == 0 && !it.out.contains("WARNINGS"))
     });
     assert!(found.is_some(), "{:?}", fleet.ctl.run(&["status"]));
@@ -65,7 +65,7 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
             .then_some(())
     });
     wait_until_healthy(&fleet);
-    pace::log_line(&fleet.ctl.run(&["status"]).out);
+    timing::log_line(&fleet.ctl.run(&["status"]).out);
     assert!(!fleet.ctl.run(&["doctor", "--all"]).out.contains("bgp"));
     let asymmetric_route = "ip link add m0 up type veth; ip route add default dev m0; sysctl net.ipv4.conf.all.rp_filter=1";
     fleet.network.lab.run_on("lvs-3", asymmetric_route);
@@ -130,7 +130,7 @@ fn failed_agent_leaves_the_next_hops_but_a_restart_sends_no_bgp_update() {
     wait_until_healthy(&fleet);
     let updates = fleet.network.router.update_count();
     (1..=3).for_each(|number| fleet.agent(number).restart());
-    pace::assert_no_fault_for("the router hears nothing", Duration::from_secs(12), || {
+    timing::assert_no_fault_for("the router hears nothing", Duration::from_secs(12), || {
         let now = fleet.network.router.update_count();
         (now != updates).then(|| format!("{updates} updates became {now}"))
     });
@@ -171,8 +171,8 @@ fn assert_router_sees_med(fleet: &RoutedFleet, number: u8, med: Option<&str>) {
             meds.ne(med).then(|| format!("lvs-{number}, {family}, expected {med:?}: {routes}"))
         })
     };
-    pace::poll_until(TIMEOUT, || mismatch().is_none().then_some(()));
-    pace::assert_no_fault_for("the routes", Duration::from_secs(3), mismatch);
+    timing::poll_until(TIMEOUT, || mismatch().is_none().then_some(()));
+    timing::assert_no_fault_for("the routes", Duration::from_secs(3), mismatch);
 }
 
 #[test]

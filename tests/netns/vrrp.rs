@@ -1,8 +1,8 @@
 //! VRRP adverts, and other VRRP routers on the segment.
 
-mod beside;
+mod coexistence;
 mod groups;
+mod invalid_adverts;
 mod ipv6;
 mod keepalived;
-mod odd;
-mod others;
+mod third_party;

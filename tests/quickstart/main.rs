@@ -13,7 +13,7 @@ use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::pages::{HttpClient, Request};
 use lvsmesh_tests::probe::Prober;
 use lvsmesh_tests::reference::{FailoverWindow, ReferenceDeployment, failures_outside_windows};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 use print::{format_duration, print_command, print_heading, print_line};
 
 fn main() -> ExitCode {
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    pace::extend_timeouts();
+    timing::extend_timeouts();
     std::panic::set_hook(Box::new(|panic| {
         let message = panic.payload_as_str().unwrap_or_default();
         print_line(&format!("\nerror: {}", summary(message)));

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use lvsmesh_tests::pace;
+use lvsmesh_tests::timing;
 
 /// Prints a line and flushes it, because the user reads the output live.
 pub(crate) fn print_line(line: &str) {
@@ -22,7 +22,7 @@ pub(crate) fn print_command(command: &str) {
 }
 
 fn is_emulated() -> bool {
-    pace::slowdown_factor() > 2
+    timing::slowdown_factor() > 2
 }
 
 /// States how the times that follow differ from those of a real fleet.

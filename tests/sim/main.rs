@@ -34,8 +34,8 @@ mod network;
 mod node;
 mod probes;
 mod rng;
+mod rollback_checker;
 mod site;
-mod trials;
 mod world;
 
 use std::ops::Range;

@@ -1,11 +1,11 @@
 //! The discrete-event simulation: a global true time, five machines, the network between them, and injected faults.
 
-mod asking;
+mod agent_tasks;
+mod client_requests;
 mod controllers;
-mod duties;
 pub(crate) mod liveness;
-mod mishaps;
 mod moves;
+mod operations_and_faults;
 pub(crate) mod pairs;
 pub(crate) mod restores;
 mod segments;
@@ -31,9 +31,9 @@ use crate::fleet;
 use crate::network::Network;
 use crate::node::{Clock, DiskBug, Machine};
 use crate::rng::Rng;
-use crate::trials::RollbackChecker;
-pub(crate) use duties::DisabledRule;
-use duties::LivenessState;
+use crate::rollback_checker::RollbackChecker;
+pub(crate) use agent_tasks::DisabledRule;
+use agent_tasks::LivenessState;
 use moves::PlannedMoves;
 
 /// True time in nanoseconds since the simulation's start.

@@ -6,9 +6,10 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, in its helpers too")]
 
 mod addresses;
+mod arp_ndp_sockets;
 mod config;
+mod egress_filter;
 mod events;
-mod gate;
 mod golden;
 mod ipvs;
 mod ipvsadm;
@@ -17,7 +18,6 @@ mod listing;
 mod marks;
 mod namespace;
 mod plans;
-mod questions;
 
 use std::net::SocketAddr;
 

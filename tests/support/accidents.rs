@@ -52,7 +52,7 @@ impl Accident {
         };
         let mut last = find_mismatch()?;
         for _ in 0..5 {
-            sleep(crate::pace::scaled(Duration::from_secs(1)));
+            sleep(crate::timing::scaled(Duration::from_secs(1)));
             last = find_mismatch()?;
         }
         Some(last.to_owned())
@@ -129,7 +129,7 @@ fn boot_with_slow_disks(cluster: &mut Cluster) {
 /// Waits until `name` serves the second VIP. A timeout is not an error, because no director takes over under `strict`.
 fn wait_for_second_vip_on(cluster: &Cluster, name: &str) {
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), SECOND_VIP);
-    crate::pace::poll_until(Duration::from_secs(10), || {
+    crate::timing::poll_until(Duration::from_secs(10), || {
         clients.served_by().filter(|by| by == name)
     });
 }

@@ -10,9 +10,9 @@ use nix::sys::signal::Signal;
 
 use crate::lab::{Lab, Node};
 use crate::netns::Namespace;
-use crate::pace;
 use crate::pki::CertificateFiles;
 use crate::process::{Process, binary_path};
+use crate::timing;
 
 /// Settings for an agent's `agent.toml`, apart from its addresses and directories.
 #[derive(Clone, Debug)]
@@ -244,7 +244,7 @@ impl Agent {
         );
         let mut process = process.unwrap_or_else(|error| panic!("{error}"));
         let mut buffer = [0_u8; 1024];
-        let ready = pace::poll_until(Duration::from_secs(30), || {
+        let ready = timing::poll_until(Duration::from_secs(30), || {
             if let Some(status) = process.try_wait() {
                 return Some(Err(status));
             }
@@ -330,7 +330,7 @@ impl Agent {
         let log = self.directory.join("strace.out");
         let strace = Process::start(&self.namespace, "strace", &mut command, &log)
             .expect("strace is installed");
-        pace::eventually("strace has attached", Duration::from_secs(10), || {
+        timing::eventually("strace has attached", Duration::from_secs(10), || {
             let status = std::fs::read_to_string(thread.join("status")).ok()?;
             (!status.contains("TracerPid:\t0\n")).then_some(())
         });

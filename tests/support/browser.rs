@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use crate::lab::{Lab, Node};
 use crate::netns::Namespace;
-use crate::pace::eventually;
 use crate::peers::venv;
 use crate::process::Process;
+use crate::timing::eventually;
 
 const CHROMEDRIVER_PORT: u16 = 9515;
 const CHROMIUM_DEBUG_PORT: u16 = 9222;

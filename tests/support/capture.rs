@@ -17,8 +17,8 @@ use nix::sys::time::TimeVal;
 use socket2::{SockFilter, SockRef};
 
 use crate::netns::Namespace;
-use crate::pace;
 use crate::split_brain::Detector;
+use crate::timing;
 
 /// Drops IPv4 other than VRRP. Also drops outgoing frames, because only the ingress port identifies the sender.
 const FILTER: [SockFilter; 8] = {
@@ -214,7 +214,7 @@ impl Capture {
         let (thread_frames, stop_flag, thread_detector) =
             (Arc::clone(&frames), Arc::clone(&stop), Arc::clone(&detector));
         let reader = std::thread::spawn(move || {
-            pace::raise_thread_priority();
+            timing::raise_thread_priority();
             let mut buffer = [0_u8; 256];
             let mut control = nix::cmsg_space!(u32);
             let mut responders = Responders::default();
@@ -378,7 +378,7 @@ mod tests {
         (0..MAX_BACKLOG).for_each(|_| client(request(2)));
         client(request(1));
         drop(frames_lock);
-        pace::eventually("the capture has both replies", Duration::from_secs(20), || {
+        timing::eventually("the capture has both replies", Duration::from_secs(20), || {
             second(reply);
             (capture.responder_runs(VIP).len() == 2).then_some(())
         });

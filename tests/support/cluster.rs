@@ -21,9 +21,9 @@ use crate::ctl::{Lvsctl, Status};
 use crate::disk::{self, SmallDisk};
 use crate::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::probe::Echo;
 use crate::process::{Process, binary_path};
+use crate::timing;
 
 /// The directors' default gateway, on `eth0`.
 pub const GATEWAY: (&str, Ipv4Addr) = ("gateway", Ipv4Addr::new(192, 168, 3, 1));
@@ -97,7 +97,7 @@ impl Cluster {
     /// Starts a fleet of both directors with the given policy. With `witness`, the first real server joins too.
     #[must_use]
     pub fn start_fleet(no_quorum: &'static str, witness: bool) -> Self {
-        let mut cluster = Self::new(Software::Lvsmesh(no_quorum), pace::profile(), false);
+        let mut cluster = Self::new(Software::Lvsmesh(no_quorum), timing::profile(), false);
         cluster.boot(witness);
         cluster
     }
@@ -144,7 +144,7 @@ impl Cluster {
     #[track_caller]
     pub fn wait_for_output(&self, name: &str, command: &str, code: i32, text: &str) {
         let run = || self.ctl(name).run(&command.split(' ').collect::<Vec<_>>());
-        let found = pace::poll_until(Duration::from_secs(40), || {
+        let found = timing::poll_until(Duration::from_secs(40), || {
             Some(run())
                 .filter(|it| it.code == code && (it.out.contains(text) || it.err.contains(text)))
         });
@@ -172,7 +172,7 @@ impl Cluster {
             DIRECTORS.iter().for_each(|name| self.start(name));
             let log =
                 || std::fs::read_to_string(self.lab.directory(LVS_1.0).join("keepalived.log"));
-            pace::eventually("keepalived is master", Duration::from_secs(20), || {
+            timing::eventually("keepalived is master", Duration::from_secs(20), || {
                 (log().ok()?.matches("Entering MASTER").count() == 2).then_some(())
             });
             return;
@@ -198,7 +198,7 @@ impl Cluster {
             voters == self.agents.len().min(3)
                 && status.nodes.iter().all(|node| node.reachable && node.converged)
         });
-        pace::eventually("the first director holds", Duration::from_secs(30), || {
+        timing::eventually("the first director holds", Duration::from_secs(30), || {
             (self.ctl(LVS_1.0).run(&["failover", "--to", LVS_1.0]).code == 0).then_some(())
         });
     }
@@ -419,7 +419,7 @@ pools:
         mut predicate: impl FnMut(&Status) -> bool,
     ) -> Status {
         let mut last = None;
-        let found = pace::poll_until(Duration::from_secs(60), || {
+        let found = timing::poll_until(Duration::from_secs(60), || {
             last = self.ctl(name).status();
             last.clone().filter(&mut predicate)
         });

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use crate::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
 use crate::machine::{Machine, package_path};
-use crate::pace::{self, poll_until};
 use crate::probe::{Echo, probe_once};
+use crate::timing::{self, poll_until};
 
 /// The directors. A test uses the first two or all three.
 pub const DIRECTORS: [(&str, Ipv4Addr); 3] =
@@ -154,7 +154,7 @@ impl Testbed {
 
     /// Waits until director `name` answers the client.
     pub fn wait_until_held_by(&self, name: &str) {
-        pace::eventually(&format!("{name} answers"), Duration::from_secs(30), || {
+        timing::eventually(&format!("{name} answers"), Duration::from_secs(30), || {
             (probe_once(self.lab.node(CLIENT.0), VIP)? == name).then_some(())
         });
     }

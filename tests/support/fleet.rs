@@ -13,7 +13,7 @@ use crate::ctl::{Lvsctl, Status};
 use crate::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use crate::lab::{Lab, Node};
 use crate::pki::CertificateAuthority;
-use crate::{link, pace};
+use crate::{link, timing};
 
 /// A running fleet in its own lab.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            profile: pace::profile().to_owned(),
+            profile: timing::profile().to_owned(),
             otlp_endpoint: None,
             realtime: false,
             egress_filter: true,
@@ -148,9 +148,9 @@ impl Fleet {
 
     /// Prints the status and every agent's log, for debugging.
     pub fn print_diagnostics(&self) {
-        pace::log_line(&format!("--- status\n{}", self.ctl.run(&["status", "-o", "json"]).out));
+        timing::log_line(&format!("--- status\n{}", self.ctl.run(&["status", "-o", "json"]).out));
         for name in self.node_names() {
-            pace::log_line(&format!("--- log of {name}\n{}", self.agent(&name).read_log()));
+            timing::log_line(&format!("--- log of {name}\n{}", self.agent(&name).read_log()));
         }
     }
 
@@ -185,12 +185,15 @@ impl Fleet {
         mut predicate: impl FnMut(&Status) -> bool,
     ) -> Status {
         let mut last = None;
-        let found = pace::poll_until(timeout, || {
+        let found = timing::poll_until(timeout, || {
             last = self.ctl.status();
             last.clone().filter(&mut predicate)
         });
         found.unwrap_or_else(|| {
-            panic!("not within {:?}: {description}; the status is {last:#?}", pace::scaled(timeout))
+            panic!(
+                "not within {:?}: {description}; the status is {last:#?}",
+                timing::scaled(timeout)
+            )
         })
     }
 
@@ -218,14 +221,14 @@ impl Fleet {
 
     /// Waits until `name` is the only node that has the VIP.
     pub fn wait_until_held_by(&self, name: &str) {
-        pace::eventually(&format!("{name} alone holds the VIP"), Duration::from_secs(20), || {
+        timing::eventually(&format!("{name} alone holds the VIP"), Duration::from_secs(20), || {
             (self.nodes_with_vip() == [name]).then_some(())
         });
     }
 
     /// Waits until exactly one node has the VIP, and returns its name.
     pub fn wait_for_holder(&self) -> String {
-        pace::eventually("one node alone holds the VIP", Duration::from_secs(20), || {
+        timing::eventually("one node alone holds the VIP", Duration::from_secs(20), || {
             match self.nodes_with_vip().as_slice() {
                 [name] => Some(name.clone()),
                 _ => None,

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 use crate::capture::Capture;
 use crate::netns::{self, Namespace};
-use crate::pace::log_line;
-use crate::{link, pace};
+use crate::timing::log_line;
+use crate::{link, timing};
 
 /// First three octets of the management network on `mgmt0`.
 const MANAGEMENT_SUBNET: [u8; 3] = [172, 31, 0];
@@ -391,7 +391,7 @@ fn print_logs(root: &Path) {
     for file in log_files(root) {
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        let max_lines = if pace::slowdown_factor() > 1 { 40 } else { 60 };
+        let max_lines = if timing::slowdown_factor() > 1 { 40 } else { 60 };
         log_line(&format!("--- the last lines of {}", file.display()));
         for line in lines.iter().skip(lines.len().saturating_sub(max_lines)) {
             log_line(line);

@@ -34,7 +34,6 @@ pub mod link;
 pub mod machine;
 pub mod monitor;
 pub mod netns;
-pub mod pace;
 pub mod pages;
 pub mod peers;
 pub mod pki;
@@ -45,8 +44,9 @@ pub mod reference;
 pub mod routed;
 pub mod site;
 pub mod split_brain;
+pub mod timing;
 pub mod watcher;
 
 pub use fleet::Fleet;
 pub use lab::Lab;
-pub use pace::{eventually, scaled};
+pub use timing::{eventually, scaled};

@@ -13,8 +13,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::lab::Lab;
-use crate::pace::poll_until;
 use crate::process::{Process, binary_path};
+use crate::timing::poll_until;
 
 /// Arguments: the machine's name, the directory for its files, the Debian root (the overlay's lower layer), and its
 /// cgroups.
@@ -139,7 +139,7 @@ impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = self.run("journalctl --no-pager --unit lvs-agent | tail -n 100");
-            crate::pace::log_line(&format!(
+            crate::timing::log_line(&format!(
                 "{}: {}",
                 self.name,
                 String::from_utf8_lossy(&log.stdout)

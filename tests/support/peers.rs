@@ -1,6 +1,5 @@
 //! Third-party programs that a fleet must interoperate with.
 
-mod awkward;
 pub mod bgp;
 mod consul;
 pub mod debian;
@@ -15,6 +14,7 @@ mod mail_server;
 mod nacos;
 mod name_server;
 mod nginx;
+mod nonconforming;
 mod pool_client;
 mod prometheus;
 mod receiver;
@@ -25,7 +25,6 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-pub use awkward::start_nonconforming_servers;
 pub use consul::Consul;
 pub use dig::dig;
 pub use etcd::Etcd;
@@ -38,6 +37,7 @@ pub use mail_server::{Mail, MailServer};
 pub use nacos::Nacos;
 pub use name_server::NameServer;
 pub use nginx::Nginx;
+pub use nonconforming::start_nonconforming_servers;
 pub use pool_client::PoolClient;
 pub use prometheus::Prometheus;
 pub use receiver::{OtlpReceiver, Span};
@@ -45,8 +45,8 @@ pub use reflecting_client::call_with_python;
 pub use tshark::{DecodedAdvert, Tshark};
 
 use crate::lab::Node;
-use crate::pace;
 use crate::process::Process;
+use crate::timing;
 
 fn start(node: &Node, name: &str, command: &mut Command, log: PathBuf) -> Process {
     Process::start(&node.namespace, name, command, &log).unwrap_or_else(|error| panic!("{error}"))
@@ -61,7 +61,7 @@ fn start(node: &Node, name: &str, command: &mut Command, log: PathBuf) -> Proces
 fn wait_for_listener(node: &Node, port: u16) {
     assert!(port < 32_768, "port {port} is in the ephemeral range");
     let endpoint = format!("{}:{port}", node.address);
-    pace::eventually(&format!("somebody listens on {endpoint}"), Duration::from_secs(20), || {
+    timing::eventually(&format!("somebody listens on {endpoint}"), Duration::from_secs(20), || {
         node.namespace.run_inside(|| std::net::TcpStream::connect(&endpoint)).ok()
     });
 }

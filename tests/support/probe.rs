@@ -12,7 +12,7 @@ use nix::sys::socket::sockopt::RcvBufForce;
 
 use crate::lab::Node;
 use crate::split_brain::Detector;
-use crate::{link, pace};
+use crate::{link, timing};
 
 /// The discard port. It has no virtual service, so the holder itself receives the datagram.
 const PORT: u16 = 9;
@@ -46,7 +46,7 @@ impl Echo {
         let stop = Arc::new(AtomicBool::new(false));
         let (stop_flag, name) = (Arc::clone(&stop), node.name.clone());
         let thread = std::thread::spawn(move || {
-            pace::raise_thread_priority();
+            timing::raise_thread_priority();
             let mut buffer = [0_u8; 64];
             while !stop_flag.load(Ordering::Relaxed) {
                 if let Ok((length, from)) = socket.recv_from(&mut buffer) {
@@ -151,7 +151,7 @@ impl Prober {
         let send_socket = socket.try_clone().expect("a socket can be cloned");
         let (stop_flag, counter) = (Arc::clone(&stop_sender), Arc::clone(&sent_count));
         let sender = std::thread::spawn(move || {
-            pace::raise_thread_priority();
+            timing::raise_thread_priority();
             let mut next = Instant::now();
             while !stop_flag.load(Ordering::Relaxed) {
                 let question = counter.fetch_add(1, Ordering::Relaxed) + 1;
@@ -167,7 +167,7 @@ impl Prober {
         let detector = Arc::new(Detector::new(&[]));
         let (stop_flag, thread_detector) = (Arc::clone(&stop_reader), Arc::clone(&detector));
         let reader = std::thread::spawn(move || {
-            pace::raise_thread_priority();
+            timing::raise_thread_priority();
             let mut first_responders = BTreeMap::new();
             let mut buffer = [0_u8; 64];
             while !stop_flag.load(Ordering::Relaxed) {

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, SysconfVar, sysconf};
 
 use crate::netns::Namespace;
-use crate::pace::poll_until;
+use crate::timing::poll_until;
 
 /// A running process, which is killed on drop.
 #[derive(Debug)]

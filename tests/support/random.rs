@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::pace;
+use crate::timing;
 
 #[derive(Debug)]
 pub struct Random(u64);
@@ -13,7 +13,7 @@ impl Random {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let seed = std::env::var("LVSMESH_SEED").map_or(seed, |it| it.parse().expect("a number"));
-        pace::log_line(&format!("LVSMESH_SEED={seed}"));
+        timing::log_line(&format!("LVSMESH_SEED={seed}"));
         Self(seed)
     }
 

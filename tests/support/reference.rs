@@ -9,14 +9,14 @@ use crate::document::{Document, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
 use crate::pages::{HttpClient, Request, WebServer, fetch};
 use crate::probe::{Echo, Outage, Prober};
-use crate::{Fleet, eventually, pace, scaled};
+use crate::{Fleet, eventually, scaled, timing};
 
 /// Address of the virtual HTTP service.
 pub const HTTP_SERVICE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(VIP), 80);
 
 #[must_use]
 pub fn http_timeout() -> Duration {
-    pace::request_timeout(Duration::from_millis(500))
+    timing::request_timeout(Duration::from_millis(500))
 }
 
 /// A fleet whose real servers run web servers.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
 use crate::machine::{Machine, package_path};
-use crate::pace;
 use crate::pages::{WebServer, fetch};
+use crate::timing;
 
 /// Each machine's name and the value of `roles` in its `agent.toml`.
 pub const ROLES: [(&str, &str); 3] = [
@@ -99,10 +99,10 @@ impl Site {
             let line = token.map_or_else(|| line.to_owned(), |token| line.replace("TOKEN", token));
             let output = map_in_parallel(&targets, |(_, machine)| {
                 let output = machine.run_ok(&line);
-                if line.starts_with("apt install") && pace::profile() != "default" {
+                if line.starts_with("apt install") && timing::profile() != "default" {
                     machine.run_ok(&format!(
                         "sed -i 's/^#profile = .*/[beat]\\nprofile = {:?}/' /etc/lvsmesh/agent.toml",
-                        pace::profile()
+                        timing::profile()
                     ));
                 }
                 output
@@ -120,7 +120,7 @@ impl Site {
         assert!(status.starts_with("lvsctl status"), "it shows what came of the rest: {status}");
         let has_ipvs = Lab::has_ipvs();
         let mut last = String::new();
-        let up = pace::poll_until(Duration::from_secs(30), || {
+        let up = timing::poll_until(Duration::from_secs(30), || {
             let Output { status, stdout, stderr } = self.machine(LVS_1.0).run(status);
             let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
             let lists_all_nodes = ROLES.iter().all(|(name, _)| out.contains(name));
@@ -132,7 +132,7 @@ impl Site {
         });
         assert!(up.is_some(), "the fleet is not up: {last}");
         if has_ipvs {
-            let timeout = pace::scaled(Duration::from_secs(2));
+            let timeout = timing::scaled(Duration::from_secs(2));
             let client = &self.lab.node(CLIENT.0).namespace;
             let response = client.run_inside(|| fetch((VIP, 80).into(), timeout));
             let response =

@@ -17,8 +17,8 @@ use nix::net::if_::if_nametoindex;
 
 use crate::capture::{Capture, CapturedFrame, Frame};
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::probe::{ProbeReply, Prober};
+use crate::timing;
 
 /// Source address of the ARP probes. No lab machine uses it, so the changing MAC addresses overwrite no needed ARP
 /// entry.
@@ -102,7 +102,7 @@ impl Watcher {
         let arp_sent_count = Arc::new(AtomicU32::new(0));
         let (stop_flag, counter, mac) = (Arc::clone(&stop), Arc::clone(&arp_sent_count), from.mac);
         let asking = from.namespace.spawn_thread(move || {
-            pace::raise_thread_priority();
+            timing::raise_thread_priority();
             let interface = if_nametoindex("eth0").expect("a machine of a lab has eth0");
             let target = LinkTarget::new(interface).expect("eth0 is there");
             let sender = FrameSender::open().expect("root may open a packet socket");
@@ -153,7 +153,7 @@ impl Watcher {
             matches!(captured.frame, Frame::Arp { sender: PROBE_SOURCE, asker: [_, _, number @ ..], .. }
                 if !end.is_after_request(u32::from_be_bytes(number)))
         };
-        pace::eventually("the capture catches up", Duration::from_secs(20), || {
+        timing::eventually("the capture catches up", Duration::from_secs(20), || {
             self.capture.frames_after(end.frame_count).iter().any(is_later).then_some(())
         });
         self.since(start).claims.is_empty()

@@ -7,8 +7,8 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
-use lvsmesh_tests::pace;
 use lvsmesh_tests::reference::ReferenceDeployment;
+use lvsmesh_tests::timing;
 
 fn main() -> io::Result<()> {
     let mut deployment = ReferenceDeployment::start();
@@ -24,7 +24,7 @@ fn main() -> io::Result<()> {
         .client()
         .namespace
         .spawn_thread(move || web_ui_listener.incoming().try_for_each(|browser| relay(browser?)));
-    pace::log_line("the fleet serves");
+    timing::log_line("the fleet serves");
     for connection in command_listener.incoming() {
         let (mut connection, mut line) = (connection?, String::new());
         BufReader::new(&connection).read_line(&mut line)?;

@@ -2,7 +2,7 @@
 
 mod keys;
 mod responder;
-mod without;
+mod without_quorum;
 
 use std::net::{IpAddr, SocketAddr};
 use std::process::Command;

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status};
 
 use crate::agent::{Fleet, channel};
 use crate::members::{are_all_voters, raft_term_metric};
-use crate::{WAIT_TIMEOUT, own, roles};
+use crate::{WAIT_TIMEOUT, builtin_ca, roles};
 
 /// Each row lists caller types and the methods that accept them. Nodes mark their calls as forwarded for an admin,
 /// except to join or renew.
@@ -138,7 +138,7 @@ impl Caller {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_caller_type_is_authorized_only_for_its_methods() {
     let fleet = Fleet::with_builtin_ca("720h").await;
-    let (n1, [director_token, token]) = own::init_fleet_with_tokens(&fleet).await;
+    let (n1, [director_token, token]) = builtin_ca::init_fleet_with_tokens(&fleet).await;
     let (operator, _) = roles::create_operator_with_lifetime(&n1, "ada", "admin", 20_000).await;
     let operator = channel(&n1, Some(&operator));
     let mut stream = ControlClient::new(operator.clone())
@@ -146,8 +146,9 @@ async fn each_caller_type_is_authorized_only_for_its_methods() {
         .await
         .unwrap()
         .into_inner();
-    let director = own::join_with_token(&fleet, "n2", "director", &n1, &director_token).await;
-    let witness = own::join_with_token(&fleet, "n3", "realserver", &n1, &token).await;
+    let director =
+        builtin_ca::join_with_token(&fleet, "n2", "director", &n1, &director_token).await;
+    let witness = builtin_ca::join_with_token(&fleet, "n3", "realserver", &n1, &token).await;
     n1.wait_for_status("three voters", |status| are_all_voters(status, 3)).await;
     let (removed, server) =
         (fleet.create_agent("n4", &["realserver"]), fleet.create_agent("n5", &["realserver"]));

@@ -16,7 +16,7 @@ use tonic::Code;
 
 use crate::WAIT_TIMEOUT;
 use crate::agent::{self, Agent, Credentials, Fleet};
-use crate::own::{init_fleet_with_tokens, join_with_token, run_command};
+use crate::builtin_ca::{init_fleet_with_tokens, join_with_token, run_command};
 
 /// Continuous client load: requests on new connections with the current certificate, requests on one long-lived
 /// connection, and a watch stream.

@@ -7,6 +7,7 @@
 )]
 
 mod agent;
+mod builtin_ca;
 mod callers;
 mod clients;
 mod disasters;
@@ -14,12 +15,11 @@ mod identity;
 mod keys;
 mod members;
 mod overrides;
-mod own;
 mod plan;
 mod replicas;
 mod reports;
 mod roles;
-mod trial;
+mod rollback;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 use crate::agent::{self, Agent, Credentials, Fleet};
-use crate::{WAIT_TIMEOUT, apply_request, node_revisions, own};
+use crate::{WAIT_TIMEOUT, apply_request, builtin_ca, node_revisions};
 
 fn drain_request(target: &str, undo: bool) -> DrainRequest {
     DrainRequest { what: target.into(), undo, ..DrainRequest::default() }
@@ -89,9 +89,9 @@ async fn external_certificate_roles_apply_on_every_agent_and_default_to_admin() 
 #[tokio::test(flavor = "multi_thread")]
 async fn real_server_may_drain_only_itself_and_cannot_read_secrets() {
     let fleet = Fleet::with_builtin_ca("720h").await;
-    let (n1, [_, token]) = own::init_fleet_with_tokens(&fleet).await;
-    let n2 = own::join_with_token(&fleet, "n2", "realserver", &n1, &token).await;
-    let n3 = own::join_with_token(&fleet, "n3", "realserver", &n1, &token).await;
+    let (n1, [_, token]) = builtin_ca::init_fleet_with_tokens(&fleet).await;
+    let n2 = builtin_ca::join_with_token(&fleet, "n2", "realserver", &n1, &token).await;
+    let n3 = builtin_ca::join_with_token(&fleet, "n3", "realserver", &n1, &token).await;
     n1.local_control().apply(apply_request_with_servers([&n2, &n3])).await.unwrap();
     n2.wait_for_status("revision 1 everywhere", |status| node_revisions(status) == [1, 1, 1]).await;
 
@@ -205,8 +205,8 @@ pub(crate) async fn create_operator_with_lifetime(
 #[tokio::test(flavor = "multi_thread")]
 async fn operator_certificates_are_issued_audited_and_revoked() {
     let fleet = Fleet::with_builtin_ca("720h").await;
-    let (one, [director_token, _]) = own::init_fleet_with_tokens(&fleet).await;
-    let two = own::join_with_token(&fleet, "n2", "director", &one, &director_token).await;
+    let (one, [director_token, _]) = builtin_ca::init_fleet_with_tokens(&fleet).await;
+    let two = builtin_ca::join_with_token(&fleet, "n2", "director", &one, &director_token).await;
     two.wait_for_status("two voters", |status| {
         status.quorum && status.nodes.iter().filter(|node| node.raft == "voter").count() == 2
     })

@@ -1,16 +1,16 @@
 //! Planner tests. The reference deployment has directors `lvs-1` (.101) and `lvs-2` (.102), real servers `lvs-2` and
 //! `web-1` (.3), and VIP .100.
 
-mod chain;
 mod checks;
 mod combined;
 mod host;
+mod incremental_planning;
 mod listeners;
 mod overrides;
-mod placer;
 mod readiness;
 mod routed;
 mod sorry;
+mod weight_explanations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
+mod change_confirmation;
 mod events;
-mod past;
 mod sources;
-mod trial;
+mod state_at_time;
 
 mod access;
 

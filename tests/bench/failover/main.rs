@@ -20,7 +20,7 @@
 //! them. See `MAX_DOWNTIME_RATIOS` and [`check_thresholds`].
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
-mod strain;
+mod stress;
 
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
@@ -33,9 +33,9 @@ use lvsmesh_tests::fleet::{Fleet, Options as FleetOptions};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::watcher::{ClaimKind, Mark, Observations, Watcher};
-use lvsmesh_tests::{Lab, eventually, link, pace};
+use lvsmesh_tests::{Lab, eventually, link, timing};
 use nix::sys::signal::Signal;
-use strain::{Stress, run_stress_test};
+use stress::{Stress, run_stress_test};
 
 const KEEPALIVED_1: (&str, Ipv4Addr) = ("old-1", Ipv4Addr::new(192, 168, 3, 104));
 const KEEPALIVED_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
@@ -413,7 +413,7 @@ fn format_timing(profile: &str) -> String {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    pace::enable_realtime_probes();
+    timing::enable_realtime_probes();
     let scheduling = match (options.realtime, options.nice) {
         (true, _) => Scheduling::RealTime,
         (false, true) => Scheduling::Nice,
@@ -520,7 +520,7 @@ const PAIR_MAX_DOWNTIME_RATIOS: [Option<f64>; 5] = [Some(0.15), Some(0.25), None
 /// Prints each threshold and returns whether all are met. Downtime ratios must be within their limits, and no request
 /// may be answered twice. Planned events must lose no datagram. Failover after a kill must take at most half as long as
 /// after a silent failure. Each run under load must pass [`strain::StressResult::passed`].
-fn check_thresholds(rows: &[(Row, Row)], under_load: &[strain::StressResult], pair: bool) -> bool {
+fn check_thresholds(rows: &[(Row, Row)], under_load: &[stress::StressResult], pair: bool) -> bool {
     let mut passed = true;
     let mut check = |label: String, is_met: bool| {
         println!("{} {label}", if is_met { "met   " } else { "MISSED" });

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::routed::{CLIENT, RoutedFleet, SERVICE, VIP, director, document, real_server};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 use nix::sys::signal::Signal;
 
 use super::{
@@ -72,7 +72,7 @@ fn route_survives_loss_of_all_agents_of_quorum_or_of_a_tracked_file() {
     wait_for_weight(&fleet, &["lvs-1"], 2, 1);
 
     fleet.agent(1).stop_with(Signal::SIGKILL);
-    pace::assert_no_fault_for("the route stays", Duration::from_secs(7), || {
+    timing::assert_no_fault_for("the route stays", Duration::from_secs(7), || {
         (fleet.network.next_hops(VIP).len() != 3).then(|| "a next hop went".to_owned())
     });
     open_connections(&fleet, 30);
@@ -143,7 +143,7 @@ fn director_without_reachable_servers_gets_no_traffic_after_quorum_loss() {
     for number in [1, 3] {
         fleet.agent(number).stop_with(Signal::SIGKILL);
     }
-    pace::assert_no_fault_for("clients are served", Duration::from_secs(30), || {
+    timing::assert_no_fault_for("clients are served", Duration::from_secs(30), || {
         open_connections(&fleet, 5);
         Some(fleet.network.next_hops(VIP).join(" ")).filter(|hops| hops.contains("lvs-2"))
     });
@@ -168,7 +168,7 @@ fn director_sets_weight_0_for_servers_that_only_it_cannot_reach() {
     });
 
     fleet.agent(2).restart();
-    pace::assert_no_fault_for("a restart keeps the weight at 0", Duration::from_secs(8), || {
+    timing::assert_no_fault_for("a restart keeps the weight at 0", Duration::from_secs(8), || {
         open_connections(&fleet, 10);
         Some(fleet.network.shell_output("lvs-2", "ipvsadm -Sn"))
             .filter(|table| !table.contains("-w 0"))
@@ -178,7 +178,7 @@ fn director_sets_weight_0_for_servers_that_only_it_cannot_reach() {
     fleet.network.wait_for_next_hops(&[1, 3]);
     fleet.agent(2).stop_with(Signal::SIGKILL);
     fleet.agent(2).start();
-    pace::assert_no_fault_for("a restart does not make it ready", Duration::from_secs(8), || {
+    timing::assert_no_fault_for("a restart does not make it ready", Duration::from_secs(8), || {
         (fleet.network.next_hops(VIP).len() != 2).then(|| "it has a route".to_owned())
     });
 

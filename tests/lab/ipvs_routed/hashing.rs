@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lvsmesh_tests::routed::{CLIENT, RoutedFleet, SERVICE, VIP, director, document, real_server};
-use lvsmesh_tests::{eventually, pace, scaled};
+use lvsmesh_tests::{eventually, scaled, timing};
 
 use super::{
     ALL_DIRECTORS, TIMEOUT, equal_weights, lvsctl, open_connections, start_routed_fleet,
@@ -80,7 +80,7 @@ fn server_order_of_rebooted_director_is_ignored_while_log_lists_it_ready() {
     fleet.power_on(1);
     wait_for_weight(&fleet, &["lvs-1"], 5, 0);
     assert_ne!(server_order(&fleet, "lvs-1"), order_in_use);
-    pace::assert_no_fault_for("lvs-3 keeps its order", Duration::from_secs(30), || {
+    timing::assert_no_fault_for("lvs-3 keeps its order", Duration::from_secs(30), || {
         Some(server_order(&fleet, "lvs-3")).filter(|current| *current != order_in_use)
     });
 
@@ -196,7 +196,7 @@ fn directors_hash_identically_after_random_changes_and_a_reboot() {
     }
     fleet.wait_until_ready();
     // Retry because slow starts must end, and the last change may have reached the directors in different batches.
-    let agreed = pace::poll_until(TIMEOUT, || {
+    let agreed = timing::poll_until(TIMEOUT, || {
         let first = server_per_flow(&fleet, 1);
         [2, 3].iter().all(|number| server_per_flow(&fleet, *number) == first).then_some(first)
     });

@@ -10,8 +10,8 @@ use std::sync::LazyLock;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::fleet::{Options, reference_lab};
-use lvsmesh_tests::pace::log_line;
 use lvsmesh_tests::process::binary_path;
+use lvsmesh_tests::timing::log_line;
 
 /// Command lines, run in order. `!` marks bad input, which changes nothing. `~` compares only the first line of output,
 /// because the rest varies.

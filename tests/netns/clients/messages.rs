@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, RS_2};
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
-use lvsmesh_tests::pace;
 use lvsmesh_tests::process::binary_path;
+use lvsmesh_tests::timing;
 
 const DH_SERVICE: &str = "
 pools: [{ name: web, real_servers: [{ address: 192.168.3.7, port: 80 }, { address: 192.168.3.8, port: 80 }] }]
@@ -115,7 +115,7 @@ fn errors_and_warnings_name_their_cause() {
 fn node_that_has_not_started_yet_raises_no_unreachable_event() {
     let mut cluster = Cluster::start_fleet("strict", true);
     cluster.run_join_command(RS_2.0);
-    pace::assert_no_fault_for("no event", Duration::from_secs(6), || {
+    timing::assert_no_fault_for("no event", Duration::from_secs(6), || {
         Some(cluster.ctl(LVS_1.0).run(&["events"]).out)
             .filter(|all| all.contains("rs-2 is unreachable"))
     });

@@ -68,7 +68,7 @@ impl Shell {
 
     fn wait_for_output(&mut self, words: &[&str]) {
         let found = || words.iter().all(|word| self.unread_output().contains(word)).then_some(());
-        if lvsmesh_tests::pace::poll_until(Duration::from_secs(20), found).is_none() {
+        if lvsmesh_tests::timing::poll_until(Duration::from_secs(20), found).is_none() {
             panic!("{words:?} are not all in {:?}", self.unread_output());
         }
         self.read_offset = std::fs::read(&self.screen_log).map_or(0, |screen| screen.len());

@@ -69,7 +69,7 @@ fn run_on_control_node(
         .output()
         .expect("Ansible is installed");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    lvsmesh_tests::pace::log_line(&text);
+    lvsmesh_tests::timing::log_line(&text);
     let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '-');
     assert!(
         words.all(|word| lvsmesh_agent::pki::join_token::JoinToken::read(word).is_err()),

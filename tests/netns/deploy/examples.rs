@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::pace;
 use lvsmesh_tests::site::Site;
+use lvsmesh_tests::timing;
 
 use super::{A, MACHINES, guide_code_block};
 
@@ -28,7 +28,7 @@ fn each_guide_shows_real_output() {
         for step in guide_code_block(guide, "text", 0).split("$ ").skip(1) {
             let (command, expected) = step.split_once('\n').unwrap();
             let mut outputs = Vec::new();
-            let matched = pace::poll_until(Duration::from_secs(10), || {
+            let matched = timing::poll_until(Duration::from_secs(10), || {
                 outputs.push(site.machine(A).run_ok(&format!("{command} 2>&1 || true")));
                 (letters(outputs.last()?) == letters(expected)).then_some(())
             });

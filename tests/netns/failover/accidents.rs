@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use lvsmesh_tests::accidents::ACCIDENTS;
 use lvsmesh_tests::cluster::{Cluster, Software};
-use lvsmesh_tests::pace;
+use lvsmesh_tests::timing;
 
 fn assert_survives(name: &str) {
     let accident = ACCIDENTS.iter().find(|accident| accident.name == name).expect("it is listed");
     let policy = if accident.keeps_quorum { "strict" } else { "vrrp-fallback" };
-    let mut cluster = Cluster::new(Software::Lvsmesh(policy), pace::profile(), false);
+    let mut cluster = Cluster::new(Software::Lvsmesh(policy), timing::profile(), false);
     let _capture = cluster.lab.capture();
     let clients = accident.set_up(&mut cluster);
     (accident.inject_fault)(&mut cluster);
     clients.wait_until_served_by(accident.expected_server);
     // Longer than a lease, and longer than a move to a higher-ranked director takes.
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(4), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(4), || {
         clients.served_by().filter(|by| by != accident.expected_server)
     });
     clients.wait_until_served_by(accident.expected_server);

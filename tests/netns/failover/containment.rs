@@ -7,7 +7,7 @@ use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2};
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, VIP};
 use lvsmesh_tests::peers::{Instance, Keepalived};
-use lvsmesh_tests::{link, pace};
+use lvsmesh_tests::{link, timing};
 
 use super::partial_faults::{
     HOLDER, STANDBY, assert_vip_stays_on, start_serving_fleet, wait_for_metric,
@@ -143,7 +143,7 @@ fn a_slow_netlink_call_neither_stalls_the_lease_nor_expires_the_address() {
     let namespace = &cluster.lab.node(HOLDER).namespace;
     let _slow =
         cluster.agents[HOLDER].delay_system_calls("renewal", "sendto", Duration::from_secs(5));
-    pace::assert_no_fault_for("the address stays", Duration::from_secs(7), || {
+    timing::assert_no_fault_for("the address stays", Duration::from_secs(7), || {
         (!link::has_address(namespace, "eth0", VIP)).then(|| "it is gone".to_owned())
     });
     clients.wait_until_served_by(HOLDER);

@@ -9,7 +9,7 @@ use lvsmesh_tests::ctl::Status;
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::peers::MailServer;
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 
 const BACKEND: &str = "192.168.3.4:80";
 
@@ -117,7 +117,7 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
         "{drained:?}"
     );
     // Long enough for the standby to find the backend down too, a result that is not in the log.
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(12), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(12), || {
         clients.served_by().filter(|by| by != LVS_1.0)
     });
     let status = cluster.ctl(LVS_2.0).run(&["status"]).out;
@@ -156,7 +156,7 @@ fn full_disks_on_all_nodes_keep_the_vip_up_and_logs_recover_with_free_space() {
     let bulky = Document { pools_and_services, ..cluster.document() }.to_yaml();
     assert_ne!(cluster.ctl(LVS_1.0).apply(&bulky, &["--timeout", "3s"]).code, 0);
     cluster.wait_for_status(LVS_2.0, "the status says why", has_warning("No space left on device"));
-    pace::assert_no_fault_for("the holder keeps the VIP", Duration::from_secs(4), || {
+    timing::assert_no_fault_for("the holder keeps the VIP", Duration::from_secs(4), || {
         (handovers() != before).then(|| "it handed over".to_owned())
     });
     eventually("the VIP is served", Duration::from_secs(5), || clients.served_by());

@@ -6,7 +6,7 @@ use lvsmesh_tests::ctl::FailbackStatus;
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::probe::{Echo, Prober};
-use lvsmesh_tests::{Fleet, eventually, pace};
+use lvsmesh_tests::{Fleet, eventually, timing};
 
 /// Starts a fleet with the failback `policy`. The VIP is on every director's `lo`, and the first director holds it.
 fn start_fleet(policy: &str) -> (Fleet, Vec<Echo>) {
@@ -63,7 +63,7 @@ fn policy_never_keeps_the_vip_on_the_new_holder() {
     let epoch = kill_preferred_director(&mut fleet);
     fleet.agent_mut(LVS_1.0).start();
     fleet.wait_until_converged();
-    pace::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
         let current = holder_and_epoch(&fleet)?;
         (current != (LVS_2.0.to_owned(), epoch)).then(|| format!("{current:?} holds"))
     });
@@ -93,7 +93,7 @@ fn policy_immediate_fails_back_without_losing_a_datagram() {
     });
     let silence = prober.longest_outage(started_at).expect("there were answers throughout");
     let (sent, lost) = prober.finish();
-    pace::log_line(&format!("{lost} of {sent} datagrams lost, dark for {:?}", silence.duration));
+    timing::log_line(&format!("{lost} of {sent} datagrams lost, dark for {:?}", silence.duration));
     assert_eq!(lost, 0, "of {sent}; the longest silence: {silence:?}");
     let status = fleet.ctl.status().expect("the fleet answers");
     assert_eq!(status.vips[0].failback, None, "the VIP is where it is preferred");
@@ -120,7 +120,7 @@ fn manual_failover_suspends_failback_until_preferred_director_was_down() {
     let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).expect_success();
     let epoch = wait_for_holder(&fleet, LVS_2.0);
     assert_eq!(wait_for_pending_failback(&fleet, "operator").to, LVS_1.0);
-    pace::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
         let current = holder_and_epoch(&fleet)?;
         (current != (LVS_2.0.to_owned(), epoch)).then(|| format!("{current:?} holds"))
     });

@@ -13,7 +13,7 @@ use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, SECOND_VIP, Softwar
 use lvsmesh_tests::document::{CLIENT, Document, RS_1, VIP};
 use lvsmesh_tests::process::Process;
 use lvsmesh_tests::random::Random;
-use lvsmesh_tests::{disk, pace};
+use lvsmesh_tests::{disk, timing};
 use nix::sys::signal::Signal;
 
 const VIPS: [(Ipv4Addr, &str); 2] = [(VIP, "eth0"), (SECOND_VIP, "eth2")];
@@ -63,7 +63,7 @@ struct Site {
 impl Site {
     fn start(witness: bool) -> Self {
         // Two directors may answer for a moment when a network is repaired.
-        let mut cluster = Cluster::new(Software::Lvsmesh("vrrp-fallback"), pace::profile(), true);
+        let mut cluster = Cluster::new(Software::Lvsmesh("vrrp-fallback"), timing::profile(), true);
         cluster.boot(witness);
         let clients =
             VIPS.map(|(vip, _)| (vip, NewClients::start(cluster.lab.node(CLIENT.0), vip)));
@@ -104,7 +104,7 @@ impl Site {
         if conflicts || !self.faults.insert((machine, fault)) {
             return;
         }
-        pace::log_line(&format!("{machine}: {fault:?}"));
+        timing::log_line(&format!("{machine}: {fault:?}"));
         let agent = &self.cluster.agents[machine];
         match fault {
             Fault::Stopped => self.cluster.stop(machine),
@@ -121,7 +121,7 @@ impl Site {
     }
 
     fn repair(&mut self, (machine, fault): (&'static str, Fault)) {
-        pace::log_line(&format!("{machine}: no longer {fault:?}"));
+        timing::log_line(&format!("{machine}: no longer {fault:?}"));
         self.faults.remove(&(machine, fault));
         self.update_switch_ports(machine);
         match fault {
@@ -130,7 +130,7 @@ impl Site {
                 let agent = self.cluster.agents.get_mut(machine).expect("it is a member");
                 agent.process().signal(Signal::SIGCONT);
                 // The guard kills a paused holder, and systemd would restart it.
-                pace::poll_until(Duration::from_secs(1), || {
+                timing::poll_until(Duration::from_secs(1), || {
                     agent.restart_if_exited().then_some(())
                 });
             }
@@ -150,7 +150,7 @@ impl Site {
         let Some(director) = self.running_directors().pop() else { return };
         let document = Document { attach, ..self.cluster.document() };
         let code = self.cluster.ctl(director).apply(&document.to_yaml(), &["--timeout", "3s"]).code;
-        pace::log_line(&format!("{director}: apply `attach: {attach}` exits with {code}"));
+        timing::log_line(&format!("{director}: apply `attach: {attach}` exits with {code}"));
     }
 
     /// Performs one random fault, repair or change. A repair is more likely the more faults are active.
@@ -208,13 +208,13 @@ impl Site {
 
     fn wait_for_invariants(&self, extra_check: impl Fn() -> Option<String>) {
         let mut last = None;
-        let settled = pace::poll_until(Duration::from_secs(40), || {
+        let settled = timing::poll_until(Duration::from_secs(40), || {
             last = self.find_violation().or_else(&extra_check);
             last.is_none().then_some(())
         });
         if settled.is_none() {
             for name in self.running_directors() {
-                pace::log_line(&format!(
+                timing::log_line(&format!(
                     "on {name}:\n{}",
                     self.cluster.ctl(name).run(&["status"]).out
                 ));

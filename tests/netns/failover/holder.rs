@@ -7,7 +7,7 @@ use lvsmesh_tests::capture::{Capture, Frame};
 use lvsmesh_tests::cluster::{Cluster, NewClients, Software};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
-use lvsmesh_tests::{Fleet, eventually, pace, scaled};
+use lvsmesh_tests::{Fleet, eventually, scaled, timing};
 use nix::sys::signal::Signal;
 
 /// A fleet whose first director holds the VIP, with probers and a packet capture.
@@ -49,7 +49,7 @@ impl ProbedFleet {
         self.fleet.wait_until_held_by(LVS_2.0);
         let silence =
             self.prober.longest_outage(since).expect("there were answers before and after");
-        pace::log_line(&format!(
+        timing::log_line(&format!(
             "dark for {:?} ({} to {})",
             silence.duration, silence.responder_before, silence.responder_after
         ));
@@ -155,7 +155,7 @@ fn repeated_manual_failovers_cause_at_most_one_second_of_downtime() {
     let last = if moves % 2 == 1 { LVS_2.0 } else { LVS_1.0 };
     probed.wait_until_answered_by(last, Instant::now());
     let silence = probed.prober.longest_outage(started_at).expect("there were answers throughout");
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "{moves} moves; dark for at most {:?}, the slowest answer took {slowest:?}",
         silence.duration
     ));
@@ -179,7 +179,7 @@ fn an_idle_fleet_keeps_its_holder() {
         || probed.fleet.ctl.status().and_then(|status| status.vips.first().map(|vip| vip.epoch));
     let before = epoch();
     assert!(before.is_some_and(|epoch| epoch > 0), "{before:?}");
-    pace::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("the holder stays", Duration::from_secs(5), || {
         let attached = probed.fleet.nodes_with_vip();
         (attached != [LVS_1.0]).then(|| format!("{attached:?} have the VIP"))
     });
@@ -199,7 +199,7 @@ fn slow_interface_queries_do_not_move_the_vip() {
     clients.wait_until_served_by(LVS_1.0);
     let holder = &cluster.agents[LVS_1.0];
     let _slow = holder.delay_system_calls("lease", "socket", Duration::from_secs(5));
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
         clients.served_by().filter(|by| by != LVS_1.0)
     });
     clients.wait_until_served_by(LVS_1.0);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, GATEWAY, NewClients, Software};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 
 pub(super) const HOLDER: &str = LVS_1.0;
 pub(super) const STANDBY: &str = LVS_2.0;
 
 /// Starts a fleet whose directors track an application, and clients that the holder serves.
 pub(super) fn start_serving_fleet(policy: &'static str, witness: bool) -> (Cluster, NewClients) {
-    let mut cluster = Cluster::new(Software::Lvsmesh(policy), pace::profile(), false);
+    let mut cluster = Cluster::new(Software::Lvsmesh(policy), timing::profile(), false);
     DIRECTORS.iter().for_each(|name| cluster.set_tracked_app_health(name, true));
     cluster.boot(witness);
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
@@ -24,7 +24,7 @@ pub(super) fn start_serving_fleet(policy: &'static str, witness: bool) -> (Clust
 /// Asserts that the director `name` serves the VIP, and that no other node does for longer than a takeover takes.
 pub(super) fn assert_vip_stays_on(clients: &NewClients, name: &str) {
     clients.wait_until_served_by(name);
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(5), || {
         clients.served_by().filter(|by| by != name)
     });
     clients.wait_until_served_by(name);

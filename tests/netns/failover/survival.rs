@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, NewClients};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 
 fn wait_for_warnings(cluster: &Cluster, lines: &[&str]) {
     let description = format!("status warns: {lines:?}");
@@ -27,7 +27,7 @@ fn assert_can_stop_is_accurate(cluster: &mut Cluster, node: &str, survivor: Opti
             clients.served_by().is_none().then_some(())
         }),
     }
-    pace::assert_no_fault_for("that lasts", Duration::from_secs(4), || {
+    timing::assert_no_fault_for("that lasts", Duration::from_secs(4), || {
         clients.served_by().filter(|by| Some(by.as_str()) != survivor)
     });
     if let Some(survivor) = survivor {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
-use lvsmesh_tests::{Fleet, pace};
+use lvsmesh_tests::{Fleet, timing};
 
 #[test]
 fn failing_tracked_command_moves_the_vips_unless_it_fails_everywhere() {
@@ -32,7 +32,7 @@ fn failing_tracked_command_moves_the_vips_unless_it_fails_everywhere() {
             .iter()
             .all(|name| status.all_warnings().contains(&format!("{name}: {reason}")))
     });
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(3), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(3), || {
         Some(fleet.nodes_with_vip())
             .filter(|on| *on != [LVS_1.0])
             .map(|on| format!("it is on {on:?}"))
@@ -40,7 +40,7 @@ fn failing_tracked_command_moves_the_vips_unless_it_fails_everywhere() {
 
     make_pass(LVS_2.0);
     fleet.wait_until_held_by(LVS_2.0);
-    pace::eventually("an event says why it moved", Duration::from_secs(20), || {
+    timing::eventually("an event says why it moved", Duration::from_secs(20), || {
         fleet.ctl.run(&["events"]).out.contains(&format!("on lvs-1 {reason}")).then_some(())
     });
     let refused = fleet.ctl.run(&["failover", "--to", LVS_1.0]);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_tests::capture::Frame;
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::fleet::{self, Options};
-use lvsmesh_tests::{Fleet, eventually, pace};
+use lvsmesh_tests::{Fleet, eventually, timing};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -114,7 +114,7 @@ fn killed_guard_is_restarted_and_can_still_relinquish_the_lease() {
     eventually("there is another", Duration::from_secs(10), || {
         guard_pid(&probed.fleet, LVS_1.0).filter(|pid| *pid != first)
     });
-    pace::assert_no_fault_for("the holder stays", Duration::from_secs(2), || {
+    timing::assert_no_fault_for("the holder stays", Duration::from_secs(2), || {
         let attached = probed.fleet.nodes_with_vip();
         (attached != [LVS_1.0]).then(|| format!("{attached:?} have the VIP"))
     });

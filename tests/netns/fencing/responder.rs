@@ -9,7 +9,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP, VIP_V6}
 use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
 use lvsmesh_tests::netns::Namespace;
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
-use lvsmesh_tests::{Lab, eventually, link, pace, scaled};
+use lvsmesh_tests::{Lab, eventually, link, scaled, timing};
 use nix::sys::signal::{Signal, kill};
 
 use super::guard::guard_pid;
@@ -76,7 +76,7 @@ impl ProbedFleet {
         self.wait_until_answered_by(LVS_2.0, since);
         self.assert_sole_holder(LVS_2.0);
         let silence = self.prober.longest_outage(since).expect("there were answers all along");
-        pace::log_line(&format!("responder: dark for {:?}", silence.duration));
+        timing::log_line(&format!("responder: dark for {:?}", silence.duration));
         assert!(silence.duration <= scaled(Duration::from_secs(2)), "dark for {silence:?}");
         self.assert_answer_order(&[LVS_1.0, LVS_2.0]);
     }
@@ -251,7 +251,7 @@ fn attach_mode_can_be_changed_while_the_vip_is_in_use() {
     probed.wait_until_answered_by(LVS_1.0, Instant::now());
     probed.assert_sole_holder(LVS_1.0);
     let silence = probed.prober.longest_outage(changed_at).expect("there were answers all along");
-    pace::log_line(&format!("changing how the VIP is attached: dark for {:?}", silence.duration));
+    timing::log_line(&format!("changing how the VIP is attached: dark for {:?}", silence.duration));
     assert!(silence.duration <= scaled(Duration::from_secs(2)), "dark for {silence:?}");
     probed.assert_answer_order(&[LVS_1.0]);
 }

@@ -35,7 +35,7 @@ use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::random::Random;
 use lvsmesh_tests::watcher::{Claim, ClaimKind, Mark, Watcher};
-use lvsmesh_tests::{Lab, eventually, link, pace, split_brain};
+use lvsmesh_tests::{Lab, eventually, link, split_brain, timing};
 use nix::sys::signal::{Signal, kill};
 
 use super::guard::{guard_pid, kill_with_guard};
@@ -96,7 +96,7 @@ impl Site {
         let echoes =
             fleet.node_names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let watcher = Watcher::start(&fleet.lab, fleet.client(), VIP);
-        let profile = Profile::named(pace::profile()).expect("the lab's profile is one");
+        let profile = Profile::named(timing::profile()).expect("the lab's profile is one");
         let promise_duration = profile.span().promise;
         Self {
             watcher,
@@ -200,7 +200,7 @@ impl Site {
         let holders: Vec<String> = tenures.map(|(_, name)| name).collect();
         let (arp_probes, datagrams) = self.watcher.sent_since(mark);
         let description = format!("{fault:?} on {holder} for {duration:?}; holders {holders:?}");
-        pace::log_line(&format!(
+        timing::log_line(&format!(
             "{description}: {arp_probes} asked by ARP and {datagrams} by datagram, claims {:?}",
             observed.claim_runs()
         ));
@@ -242,7 +242,10 @@ impl Site {
                 moved += u32::from(next_holder != holder);
                 holder = next_holder;
             }
-            pace::log_line(&format!("{fault:?}: the VIP moved in {moved} of {} rounds", rounds()));
+            timing::log_line(&format!(
+                "{fault:?}: the VIP moved in {moved} of {} rounds",
+                rounds()
+            ));
             assert!(moved > 0, "{fault:?} never moved the VIP");
         }
     }
@@ -255,7 +258,7 @@ fn is_in_flight_reply(fault: Fault, holder: &str, late: &[Claim], fault_mark: Ma
     let predates_fault =
         matches!(claim.way, ClaimKind::Answer(request) if fault_mark.is_after_request(request));
     if stopped && predates_fault && claim.by == holder {
-        pace::log_line(&format!("{fault:?}: one answer was under way: {claim:?}"));
+        timing::log_line(&format!("{fault:?}: one answer was under way: {claim:?}"));
     }
     stopped && predates_fault && claim.by == holder
 }
@@ -352,7 +355,7 @@ fn assert_keepalived_split_brain(fault_name: &str, mut fault: impl FnMut(&mut Op
         });
         let (double_answers, probes) =
             (watcher.since(mark).double_answers().len(), watcher.sent_since(mark).0);
-        pace::log_line(&format!(
+        timing::log_line(&format!(
             "{fault_name}, round {round}: of {probes} questions {double_answers} were answered by two"
         ));
         drop((master, backup));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lvsmesh_tests::document::{CLIENT, LVS_1, VIP};
 use lvsmesh_tests::pages::HttpClient;
 use lvsmesh_tests::site::Site;
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 
 use super::{A, B};
 use crate::releases::readme::markdown::fenced_blocks;
@@ -29,7 +29,7 @@ fn assert_output_matches_guide(site: &Site, block: &str) {
             .collect::<String>()
     };
     let mut output = String::new();
-    let matched = pace::poll_until(Duration::from_secs(30), || {
+    let matched = timing::poll_until(Duration::from_secs(30), || {
         output = String::from_utf8_lossy(&site.machine(A).run(command).stdout).into_owned();
         expected.lines().map(normalize).eq(output.lines().map(normalize)).then_some(())
     });
@@ -116,7 +116,9 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
     let has_vip =
         |name: &str| !site.machine(name).run_ok(&format!("ip address show to {VIP}")).is_empty();
     let assert_replica_has_no_vip = || {
-        pace::assert_no_fault_for("no VIP", Duration::from_secs(6), || has_vip(B).then(String::new))
+        timing::assert_no_fault_for("no VIP", Duration::from_secs(6), || {
+            has_vip(B).then(String::new)
+        })
     };
     site.machine(B).retry_until_ok(&write_query);
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use lvsmesh_tests::cluster::{Cluster, GATEWAY, NewClients};
 use lvsmesh_tests::document::{CLIENT, Document};
 use lvsmesh_tests::process::Process;
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 
 use super::{A, B, reload_with};
 
@@ -131,7 +131,7 @@ fn an_outage_of_the_provider_is_reported_and_causes_one_handover() {
         cluster.wait_for_status(A, "the VIP moves", |status| status.vips[0].holder == B).vips[0]
             .epoch;
     cluster.wait_for_output(A, "status -o json", 3, "vip-unclaimed");
-    pace::assert_no_fault_for("it stays, and status fails", Duration::from_secs(15), || {
+    timing::assert_no_fault_for("it stays, and status fails", Duration::from_secs(15), || {
         let (run, status) = (cluster.ctl(A).run(&["status"]), cluster.ctl(A).status()?);
         (run.code != 3 || status.vips[0].epoch != epoch).then_some(run.out)
     });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, Software};
 use lvsmesh_tests::document::{CLIENT, Document, VIP};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 use nix::sys::signal::Signal;
 
 use super::{A, B, reload_with, start_runner};
@@ -21,7 +21,7 @@ fn recording_script(group: &str, rest: &str) -> String {
 fn wait_for_calls(cluster: &Cluster, name: &str, group: &str, expected: &str) {
     let path = cluster.lab.directory(name).join(group);
     let calls = || std::fs::read_to_string(&path).unwrap_or_default().trim().replace('\n', " ");
-    pace::poll_until(Duration::from_secs(25), || (calls() == expected).then_some(()));
+    timing::poll_until(Duration::from_secs(25), || (calls() == expected).then_some(()));
     assert_eq!(calls(), expected, "on {name}");
 }
 
@@ -66,7 +66,7 @@ fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_lo
     runner.stop_with(Signal::SIGKILL);
     std::thread::sleep(Duration::from_secs(1));
     runner = start_runner(&cluster, A);
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(7), || {
         clients.served_by().filter(|by| by != A)
     });
     wait_for_calls(&cluster, A, "web", "MASTER");
@@ -83,7 +83,7 @@ fn a_mandatory_item_survives_a_reload_and_a_restart_of_the_runner_but_not_its_lo
     eventually("nobody serves", Duration::from_secs(10), || {
         clients.served_by().is_none().then_some(())
     });
-    pace::assert_no_fault_for("nobody serves", Duration::from_secs(3), || clients.served_by());
+    timing::assert_no_fault_for("nobody serves", Duration::from_secs(3), || clients.served_by());
     let _runner = start_runner(&cluster, A);
     clients.wait_until_served_by(A);
 }
@@ -121,7 +121,7 @@ fn reload_applies_checks_and_notify_command_and_reports_rejected_settings() {
 
 #[test]
 fn group_without_addresses_has_one_master_and_reruns_master_after_a_split() {
-    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), pace::profile(), true);
+    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), timing::profile(), true);
     cluster.boot(false);
     let _runners = reload_with(&cluster, &recording_script("role", ""));
     let add = "vip add role addresses=[] interface=eth0 vrrp.vrid=60 --wait ready";

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use lvsmesh_tests::differential::{Scenario, Testbed};
 use lvsmesh_tests::document::{CLIENT, VIP};
-use lvsmesh_tests::pace;
 use lvsmesh_tests::probe::probe_once;
+use lvsmesh_tests::timing;
 
 use super::{A, B};
 use crate::releases::readme::markdown::{fenced_blocks, section};
@@ -64,7 +64,7 @@ fn start_side_by_side(setup: &Scenario) -> Testbed {
 
 fn assert_sole_master(bench: &Testbed, holder: &str) {
     bench.wait_until_held_by(holder);
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(8), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(8), || {
         probe_once(bench.lab.node(CLIENT.0), VIP).filter(|by| by != holder)
     });
     for (name, machine) in &bench.machines {

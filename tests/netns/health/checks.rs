@@ -9,7 +9,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::peers::{HealthServer, MailServer, NameServer, Nginx};
 use lvsmesh_tests::pki::CertificateAuthority;
-use lvsmesh_tests::{Fleet, eventually, link, pace};
+use lvsmesh_tests::{Fleet, eventually, link, timing};
 
 /// Commands that health checks may run, for `agent.toml`.
 const COMMANDS: &str = r#"[checks.commands]
@@ -128,7 +128,7 @@ fn each_health_check_kind_reports_the_expected_result() {
     fleet.apply(&Document { pools_and_services, ..Document::vip_only() });
 
     let mut failures = vec!["no status".to_owned()];
-    let matched = pace::poll_until(Duration::from_secs(30), || {
+    let matched = timing::poll_until(Duration::from_secs(30), || {
         failures = mismatches(&fleet.ctl.status()?);
         failures.is_empty().then_some(())
     });

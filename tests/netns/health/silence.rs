@@ -10,7 +10,7 @@ use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::FLEET;
 use lvsmesh_tests::pki::CertificateAuthority;
-use lvsmesh_tests::{Lab, pace};
+use lvsmesh_tests::{Lab, timing};
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
 
@@ -32,7 +32,7 @@ pub(super) fn single_director_fleet(lab: &Lab) -> (Agent, Lvsctl) {
     let settings = Settings {
         roles: vec!["director"],
         tls: Some(authority.issue_node(&lab.directory(DIRECTOR.0), DIRECTOR.0)),
-        profile: pace::profile().to_owned(),
+        profile: timing::profile().to_owned(),
         realtime: false,
         egress_filter: false,
         otlp_endpoint: None,
@@ -84,7 +84,7 @@ fn unresponsive_servers_do_not_delay_failure_detection_with_few_descriptors() {
     agent.limit_open_files(MAX_OPEN_FILES);
     agent.start();
     let document = document();
-    pace::eventually("the document is taken", Duration::from_secs(60), || {
+    timing::eventually("the document is taken", Duration::from_secs(60), || {
         (ctl.apply(&document, &["--yes"]).code == 0).then_some(())
     });
 
@@ -94,15 +94,15 @@ fn unresponsive_servers_do_not_delay_failure_detection_with_few_descriptors() {
         lines.filter(|line| line.contains(pool)).map(str::to_owned).collect::<Vec<_>>()
     };
     // As documented, a real server is queued with the unresponsive ones until its first response.
-    pace::eventually("the one that is to die has answered", Duration::from_secs(120), || {
+    timing::eventually("the one that is to die has answered", Duration::from_secs(120), || {
         probes.try_iter().find(|at| at.ip() == VICTIM)
     });
-    pace::eventually("most silent ones are found", Duration::from_secs(120), || {
+    timing::eventually("most silent ones are found", Duration::from_secs(120), || {
         (down_log_lines("pool=silent").len() > UNRESPONSIVE_SERVERS as usize / 2).then_some(())
     });
     assert_eq!(down_log_lines("pool=well"), Vec::<String>::new());
     route(SERVERS.0, &format!("add blackhole {VICTIM} table local"));
-    pace::eventually("the dead one is found", MAX_DETECTION_TIME * 2, || {
+    timing::eventually("the dead one is found", MAX_DETECTION_TIME * 2, || {
         (!down_log_lines("pool=well").is_empty()).then_some(())
     });
     let found = down_log_lines("pool=well");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use lvsmesh_tests::ctl::{Lvsctl, RealServerStatus};
 use lvsmesh_tests::document::FLEET;
 use lvsmesh_tests::pages::WebServer;
-use lvsmesh_tests::{Lab, pace};
+use lvsmesh_tests::{Lab, timing};
 use nix::sys::signal::{Signal, kill};
 
 use super::silence::{DIRECTOR, SERVERS, single_director_fleet};
@@ -86,11 +86,11 @@ fn min_healthy_and_quorum_hold_during_flapping_and_pause_marks_no_server_down() 
     };
     let all: BTreeSet<u16> = SERVER_PORTS.collect();
     let mut servers = serve(&all);
-    pace::eventually("the document is taken", Duration::from_secs(60), || {
+    timing::eventually("the document is taken", Duration::from_secs(60), || {
         (ctl.apply(&document(), &["--yes"]).code == 0).then_some(())
     });
     let wait_until_all_serve = || {
-        pace::eventually("all serve", Duration::from_secs(60), || {
+        timing::eventually("all serve", Duration::from_secs(60), || {
             (serving_counts(&ctl) == [SERVER_PORTS.len(), SERVER_PORTS.len(), 0]).then_some(())
         });
     };

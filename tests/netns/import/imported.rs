@@ -10,7 +10,7 @@ use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::lab::ipv6_address;
 use lvsmesh_tests::peers::start_nonconforming_servers;
 use lvsmesh_tests::probe::{Echo, probe_once};
-use lvsmesh_tests::{Fleet, Lab, eventually, pace};
+use lvsmesh_tests::{Fleet, Lab, eventually, timing};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -148,7 +148,7 @@ fn a_virtual_mac_moves_with_the_holder_and_no_standby_sends_from_it() {
         // The standby must not send from the virtual MAC even if an operator brings the device up and uses it.
         fleet.lab.run_on(standby, "d=$(ip -o link | grep -o 'lvsvr[^@]*'); ip link set $d up; ping -c1 -w1 -I $d 192.168.3.3 || true");
         fleet.lab.run_on(RS_1.0, &format!("ip neighbour flush all; ping -c1 -w1 {VIP} || true"));
-        pace::assert_no_fault_for("the holder answers", Duration::from_secs(2), || {
+        timing::assert_no_fault_for("the holder answers", Duration::from_secs(2), || {
             probe_once(fleet.client(), VIP).filter(|name| name != holder)
         });
         assert_eq!(packets_sent(standby), before.0);

@@ -8,7 +8,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
-use lvsmesh_tests::{Lab, eventually, link, pace, scaled};
+use lvsmesh_tests::{Lab, eventually, link, scaled, timing};
 
 const OLD_1: (&str, Ipv4Addr) = ("old-1", Ipv4Addr::new(192, 168, 3, 104));
 const OLD_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
@@ -94,7 +94,10 @@ impl Site {
         let lost = self.lost_datagrams(since);
         let since = since.started_at;
         let silence = self.prober.longest_outage(since).expect("there were answers before");
-        pace::log_line(&format!("{step}: dark for {:?}, {lost} datagrams lost", silence.duration));
+        timing::log_line(&format!(
+            "{step}: dark for {:?}, {lost} datagrams lost",
+            silence.duration
+        ));
         // Three advert intervals plus the skew time of priority 100, and a margin for the kernel and this machine.
         let max_downtime = scaled(Duration::from_millis(3610 + 1000));
         assert!(silence.duration <= max_downtime, "{step}: dark for {silence:?}");
@@ -139,7 +142,7 @@ impl Site {
                     .contains("answers ARP or NDP for 192.168.3.100 but sends no VRRP adverts")
             },
         );
-        pace::assert_no_fault_for(
+        timing::assert_no_fault_for(
             "the fleet claims nothing",
             Duration::from_secs(seconds),
             attached,
@@ -168,7 +171,7 @@ fn fleet_replaces_a_running_keepalived_pair_with_bounded_downtime() {
     site.apply_yielding_document();
     let silence = site.prober.longest_outage(start.started_at).expect("it answers");
     let lost = site.lost_datagrams(start);
-    pace::log_line(&format!(
+    timing::log_line(&format!(
         "a fleet beside the pair: dark for {:?}, {lost} lost",
         silence.duration
     ));
@@ -261,7 +264,7 @@ fn keepalived_on_the_directors_is_replaced_one_machine_at_a_time() {
             },
         );
         assert_eq!(status.leader, LVS_2.0, "where nobody else has the VIP");
-        pace::assert_no_fault_for("nothing changes", Duration::from_secs(5), || {
+        timing::assert_no_fault_for("nothing changes", Duration::from_secs(5), || {
             let last = site.prober.replies().pop()?;
             (last.by != LVS_1.0).then(|| format!("{last:?}"))
         });

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{CLIENT, Document};
 use lvsmesh_tests::peers::NameServer;
-use lvsmesh_tests::{Fleet, eventually, pace};
+use lvsmesh_tests::{Fleet, eventually, timing};
 
 use registries::{
     ConsulSource, Dns, EtcdSource, File, Http, KubernetesSource, NacosSource, Push, Registry,
@@ -55,9 +55,9 @@ fn assert_stale_pool_is_kept(
             status.pools.iter().any(|pool| pool.state == "stale" && is_new(&pool.reason))
         },
     );
-    pace::log_line(&format!("{description}: {:?}", status.pools));
+    timing::log_line(&format!("{description}: {:?}", status.pools));
     let expected = weight_map(expected);
-    pace::assert_no_fault_for(description, Duration::from_millis(2500), || {
+    timing::assert_no_fault_for(description, Duration::from_millis(2500), || {
         let found = real_servers(fleet);
         (found != expected).then(|| format!("{found:?} instead of {expected:?}"))
     });

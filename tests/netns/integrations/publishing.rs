@@ -5,7 +5,7 @@ mod registries;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{Document, VIP};
-use lvsmesh_tests::{Fleet, eventually, pace};
+use lvsmesh_tests::{Fleet, eventually, timing};
 
 use registries::{ConsulRegistry, DnsZone, EtcdRegistry, Registry};
 
@@ -70,7 +70,7 @@ fn assert_services_are_published<R: Registry>() {
         .wait_for_status("there is a leader", Duration::from_secs(20), |it| !it.leader.is_empty());
     fleet.kill(&leader.leader);
     let longer_than_ttl = TTL + Duration::from_secs(4);
-    pace::assert_no_fault_for("after the leader's end", longer_than_ttl, || {
+    timing::assert_no_fault_for("after the leader's end", longer_than_ttl, || {
         lookup_mismatch(&registry, WEB, true)
     });
     fleet.apply(&document_with_services(&[WEB, MAIL], Some(&target)));
@@ -81,7 +81,7 @@ fn assert_services_are_published<R: Registry>() {
     if R::EXPIRES_ENTRIES {
         wait_for_registry(&registry, "nobody would answer", MAIL, false);
     } else {
-        pace::assert_no_fault_for("a name keeps its last address", TTL / 2, || {
+        timing::assert_no_fault_for("a name keeps its last address", TTL / 2, || {
             lookup_mismatch(&registry, MAIL, true)
         });
     }
@@ -140,7 +140,7 @@ fn consul_check_is_critical_while_no_director_can_serve_the_vip() {
         let checks = registry.checks("web");
         (checks.contains("critical") && registry.lookup("web").is_empty()).then_some(())
     });
-    pace::assert_no_fault_for("and stays so", TTL / 2, || lookup_mismatch(&registry, WEB, false));
+    timing::assert_no_fault_for("and stays so", TTL / 2, || lookup_mismatch(&registry, WEB, false));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn preexisting_dns_record_is_kept_when_publishing_ends() {
     wait_for_registry(&zone, "published", MAIL, true);
     fleet.apply(&document_with_services(&[WEB, MAIL], None));
     wait_for_registry(&zone, "published no more", MAIL, false);
-    pace::assert_no_fault_for("the zone's own records stay", TTL / 2, || {
+    timing::assert_no_fault_for("the zone's own records stay", TTL / 2, || {
         lookup_mismatch(&zone, WEB, true)
     });
 }

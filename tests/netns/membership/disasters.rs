@@ -5,7 +5,7 @@ use std::time::Duration;
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients};
 use lvsmesh_tests::disk::SmallDisk;
 use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::{Fleet, eventually, link, pace};
+use lvsmesh_tests::{Fleet, eventually, link, timing};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -39,7 +39,7 @@ fn force_new_fleet_restores_vips_on_the_survivor_and_fences_old_majority() {
     // The other two nodes return with their disks, and form a majority of the old epoch.
     fleet.agent_mut(LVS_1.0).start();
     fleet.agent_mut(RS_1.0).start();
-    pace::assert_no_fault_for("the survivor alone has the VIP", Duration::from_secs(6), || {
+    timing::assert_no_fault_for("the survivor alone has the VIP", Duration::from_secs(6), || {
         let attached = fleet.nodes_with_vip();
         (attached != [LVS_2.0]).then(|| format!("{attached:?} have the VIP"))
     });

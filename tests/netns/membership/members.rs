@@ -6,7 +6,7 @@ use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::document::{Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::pki::CertificateAuthority;
-use lvsmesh_tests::{Fleet, Lab, eventually, link, pace};
+use lvsmesh_tests::{Fleet, Lab, eventually, link, timing};
 use nix::sys::signal::Signal;
 
 fn wait_for_common_revision(fleet: &Fleet, min_revision: u64) -> u64 {
@@ -228,7 +228,7 @@ fn holder_without_quorum_releases_the_vip() {
     eventually("nobody has the VIP", Duration::from_secs(10), || {
         fleet.nodes_with_vip().is_empty().then_some(())
     });
-    pace::assert_no_fault_for("nobody takes it again", Duration::from_secs(3), || {
+    timing::assert_no_fault_for("nobody takes it again", Duration::from_secs(3), || {
         let attached = fleet.nodes_with_vip();
         (!attached.is_empty()).then(|| format!("{attached:?} have the VIP"))
     });
@@ -263,7 +263,7 @@ fn node_removed_while_down_reports_removal_and_keeps_its_kernel_state() {
     let list = node_ctl.run(&["node", "list"]).expect_success();
     let line = list.lines().find(|line| line.starts_with(RS_1.0)).unwrap_or_default();
     assert!(line.contains("removed"), "{list}");
-    pace::assert_no_fault_for("its kernel stays as it is", Duration::from_secs(3), || {
+    timing::assert_no_fault_for("its kernel stays as it is", Duration::from_secs(3), || {
         (!has_vip()).then(|| "the VIP has gone from lo".to_owned())
     });
     fleet.agent_mut(RS_1.0).stop_with(Signal::SIGTERM);
@@ -308,7 +308,7 @@ fn removal_that_would_lose_quorum_is_rejected() {
         status.node(RS_1.0).is_some_and(|node| !node.reachable)
     });
     // Wait until the leader no longer counts the dead node as recently seen.
-    std::thread::sleep(pace::scaled(Duration::from_secs(4)));
+    std::thread::sleep(timing::scaled(Duration::from_secs(4)));
     let refused = fleet.ctl.run(&["node", "remove", LVS_2.0, "--yes"]);
     let expected =
         format!("removing node `{}` would lose quorum; unreachable voters: {}", LVS_2.0, RS_1.0);
@@ -394,7 +394,7 @@ fn rejoining_real_server_keeps_its_kernel_state_until_it_has_caught_up() {
     fleet.agent(RS_1.0).run_subcommand_ok(&["join", &LVS_1.1.to_string(), "--replace"]);
     fleet.lab.cut_off(RS_1.0);
     fleet.agent_mut(RS_1.0).start();
-    pace::assert_no_fault_for("the VIP stays", Duration::from_secs(3), || {
+    timing::assert_no_fault_for("the VIP stays", Duration::from_secs(3), || {
         (!has_vip(&fleet)).then(|| "it is gone".to_owned())
     });
     fleet.lab.reconnect(RS_1.0);

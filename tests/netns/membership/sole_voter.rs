@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, NewClients};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 
 const D1: &str = LVS_1.0;
 const D2: &str = LVS_2.0;
@@ -74,7 +74,7 @@ fn wait_until_serving(cluster: &Cluster, clients: &NewClients, name: &str) -> u6
 }
 
 fn assert_does_not_lead(cluster: &Cluster, name: &str) {
-    pace::assert_no_fault_for("it does not lead", Duration::from_secs(4), || {
+    timing::assert_no_fault_for("it does not lead", Duration::from_secs(4), || {
         cluster.ctl(name).status().map(|status| status.leader).filter(|leader| leader == name)
     });
 }

@@ -62,7 +62,7 @@ fn to_set(lines: &[String]) -> BTreeSet<String> {
 /// Waits until `doctor --all` reports exactly the `expected` findings.
 fn wait_for_findings(fleet: &Fleet, description: &str, expected: &BTreeSet<String>) {
     let mut last = BTreeSet::new();
-    let matched = lvsmesh_tests::pace::poll_until(Duration::from_secs(30), || {
+    let matched = lvsmesh_tests::timing::poll_until(Duration::from_secs(30), || {
         last = parse_findings(&fleet.ctl.run(&["doctor", "--all", "-o", "json"]));
         (last == *expected).then_some(())
     });

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, reference_lab};
 use lvsmesh_tests::peers::{Nginx, OtlpReceiver, Span};
-use lvsmesh_tests::{Lab, eventually, link, pace};
+use lvsmesh_tests::{Lab, eventually, link, timing};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -254,7 +254,7 @@ fn lvsctl_trace_shows_each_nodes_steps_without_an_otlp_receiver() {
 
     let _stopped = fleet.agent_mut(RS_1.0).stop_with(Signal::SIGKILL);
     let run = fleet.ctl.run(&["trace", "1"]).expect_success();
-    pace::log_line(&run);
+    timing::log_line(&run);
     assert!(run.contains("rs-1 is missing: "), "{run}");
     assert!(run.contains("kernel.perform: "), "{run}");
     let unknown = fleet.ctl.run(&["trace", "9"]);

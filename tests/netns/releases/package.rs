@@ -107,7 +107,7 @@ fn package_keeps_a_manual_install_running_and_upgrade_hands_over_the_vip() {
     let log = first.run_ok("journalctl --no-pager --unit lvs-agent");
     assert!(log.contains("lease lost: it was handed over"), "{log}");
     let silence = prober.longest_outage(started_at).expect("there were answers");
-    lvsmesh_tests::pace::log_line(&format!(
+    lvsmesh_tests::timing::log_line(&format!(
         "an upgrade: the VIP was silent for {:?}",
         silence.duration
     ));

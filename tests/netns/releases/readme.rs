@@ -8,9 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
-use lvsmesh_tests::pace::{eventually, poll_until};
 use lvsmesh_tests::routed;
 use lvsmesh_tests::site::{ROLES, Site};
+use lvsmesh_tests::timing::{eventually, poll_until};
 
 use markdown::{fenced_blocks, section};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, LVS_1};
-use lvsmesh_tests::{Lab, eventually, pace};
+use lvsmesh_tests::{Lab, eventually, timing};
 use serde_json::Value;
 
 /// Whether `current` starts with the events of `recorded`, with all their fields. Each release words `text`, and the
@@ -68,7 +68,7 @@ fn assert_loads_without_loss(release: &str, cluster_version: u32) {
     let settings = Settings {
         roles: vec!["director"],
         tls: None,
-        profile: pace::profile().to_owned(),
+        profile: timing::profile().to_owned(),
         realtime: false,
         egress_filter: false,
         otlp_endpoint: None,

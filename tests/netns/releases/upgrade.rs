@@ -12,7 +12,7 @@ use lvsmesh_tests::ctl::{CtlOutput, Lvsctl};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
-use lvsmesh_tests::{Fleet, Lab, eventually, pace};
+use lvsmesh_tests::{Fleet, Lab, eventually, timing};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -126,7 +126,7 @@ impl Upgrade {
         let first = self.prober.sent_count();
         step(self);
         let last = self.prober.sent_count();
-        let caught_up = pace::poll_until(Duration::from_secs(20), || {
+        let caught_up = timing::poll_until(Duration::from_secs(20), || {
             self.prober.replies_after(last + 500).first().map(drop)
         });
         assert!(caught_up.is_some(), "the VIPs go down for the VIP");
@@ -152,7 +152,9 @@ impl Upgrade {
             std::thread::sleep(Duration::from_secs(3));
         });
         let version = if release.is_some() { "a release" } else { "this version" };
-        pace::log_line(&format!("{name} to {version}, holder {was_holder}: {lost} requests lost"));
+        timing::log_line(&format!(
+            "{name} to {version}, holder {was_holder}: {lost} requests lost"
+        ));
         assert!(
             lost <= if was_holder { MAX_PLANNED_FAILOVER_LOSS } else { 0 },
             "{name}, holder {was_holder}: {lost} lost"

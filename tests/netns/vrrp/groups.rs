@@ -11,7 +11,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::peers::{Instance, Keepalived};
-use lvsmesh_tests::{Lab, eventually, link, pace};
+use lvsmesh_tests::{Lab, eventually, link, timing};
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
 const API_VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 120);
@@ -113,7 +113,7 @@ fn groups_of_every_kind_are_advertised_and_fail_over_together() {
         let has_started = |name: &str| !keepalived.states_of(name).is_empty();
         (has_started("web") && has_started("api")).then_some(())
     });
-    pace::assert_no_fault_for("keepalived backs both up", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("keepalived backs both up", Duration::from_secs(5), || {
         let states = [keepalived.states_of("web"), keepalived.states_of("api")];
         states.iter().any(|states| *states != ["BACKUP"]).then(|| keepalived.output())
     });

@@ -8,7 +8,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP, VIP_V6}
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::peers::Keepalived;
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober, probe_once};
-use lvsmesh_tests::{Lab, eventually, link, pace, scaled};
+use lvsmesh_tests::{Lab, eventually, link, scaled, timing};
 use nix::sys::signal::Signal;
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
@@ -66,7 +66,7 @@ fn one_node_answers_for_an_ipv6_vip_and_another_when_it_is_killed() {
     wait_until_answered_by(LVS_2.0, &prober, &capture, killed_at);
     wait_for_holder(&fleet, LVS_2.0);
     let silence = prober.longest_outage(killed_at).expect("there were answers before and after");
-    pace::log_line(&format!("dark for {:?}", silence.duration));
+    timing::log_line(&format!("dark for {:?}", silence.duration));
     assert!(silence.duration <= scaled(Duration::from_secs(2)), "dark for {silence:?}");
     let answering: Vec<_> =
         capture.responder_runs(VIP_V6).into_iter().map(|(node, _)| node).collect();
@@ -133,7 +133,7 @@ fn dual_stack_group_advertises_over_ipv4_and_ipv6_only_group_over_ipv6() {
         fleet.nodes_with_vip().is_empty().then_some(())
     });
     // Standbys receive the holder's adverts from a link-local address, and must not report a foreign router.
-    pace::assert_no_fault_for("nobody is foreign", Duration::from_secs(3), || {
+    timing::assert_no_fault_for("nobody is foreign", Duration::from_secs(3), || {
         let complaints = fleet.ctl.status()?.all_warnings();
         complaints.contains("VRRP").then_some(complaints)
     });
@@ -164,7 +164,7 @@ fn assert_keepalived_backs_up_fleet(addresses: &[Ipv6Addr]) {
     let keepalived = Keepalived::start_backup(&fleet.lab, fleet.lab.node(PEER.0), 3, "0.5", &vips);
     keepalived.wait_for_state("BACKUP", Duration::from_secs(20));
     // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the adverts.
-    pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(4), || {
+    timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(4), || {
         let states = keepalived.states();
         (states != ["BACKUP"]).then(|| format!("{states:?}\n{}", keepalived.output()))
     });

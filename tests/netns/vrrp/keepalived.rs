@@ -5,7 +5,7 @@ use std::time::Duration;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::peers::Keepalived;
-use lvsmesh_tests::{Lab, eventually, link, pace};
+use lvsmesh_tests::{Lab, eventually, link, timing};
 use nix::sys::signal::Signal;
 
 fn assert_keepalived_backs_up_fleet(
@@ -35,7 +35,7 @@ fn assert_keepalived_backs_up_fleet(
     );
     keepalived.wait_for_state("BACKUP", Duration::from_secs(20));
     // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the adverts.
-    pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
         let states = keepalived.states();
         (states != ["BACKUP"]).then(|| format!("{states:?}\n{}", keepalived.output()))
     });

@@ -3,7 +3,7 @@
 
 use lvsmesh_core::lease::Profile;
 
-use super::duties::{DisabledRule, LivenessState};
+use super::agent_tasks::{DisabledRule, LivenessState};
 use super::{Event, MS, NODE_COUNT, RunConfig, Time, Violation, World};
 use crate::faults::Fault;
 use crate::fleet;

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::lab::Node;
-use crate::{link, pace};
+use crate::{link, timing};
 
 /// Interval between two clients, and each client's timeout.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -35,7 +35,7 @@ impl NewClients {
         let (attempts, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
         let (thread_attempts, stop_flag) = (Arc::clone(&attempts), Arc::clone(&stop));
         let thread = node.namespace.spawn_thread(move || {
-            pace::raise_thread_priority();
+            timing::raise_thread_priority();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime needs only descriptors").block_on(async {
                 let (connection, handle, _) =
@@ -44,14 +44,14 @@ impl NewClients {
                 let mut buffer = [0; 64];
                 while !stop_flag.load(Ordering::Relaxed) {
                     let started_at = Instant::now();
-                    let next = started_at + pace::scaled(INTERVAL);
+                    let next = started_at + timing::scaled(INTERVAL);
                     link::flush_neighbour(&handle, vip.into())
                         .await
                         .expect("root may forget neighbours");
                     let socket =
                         UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("some port is free");
                     socket
-                        .set_read_timeout(Some(pace::scaled(INTERVAL)))
+                        .set_read_timeout(Some(timing::scaled(INTERVAL)))
                         .expect("the timeout is not zero");
                     let length =
                         socket.send_to(b"?", (vip, 9)).and_then(|_| socket.recv(&mut buffer));
@@ -74,7 +74,7 @@ impl NewClients {
         let mut recent = attempts
             .iter()
             .rev()
-            .take_while(|it| it.finished_at.elapsed() < pace::scaled(RECENT_WINDOW));
+            .take_while(|it| it.finished_at.elapsed() < timing::scaled(RECENT_WINDOW));
         recent.find_map(|attempt| attempt.answered_by.clone())
     }
 
@@ -82,11 +82,11 @@ impl NewClients {
     #[must_use]
     pub fn are_served(&self) -> bool {
         self.served_by().is_some()
-            && self.downtime(Instant::now() - pace::scaled(RECENT_WINDOW)).is_zero()
+            && self.downtime(Instant::now() - timing::scaled(RECENT_WINDOW)).is_zero()
     }
 
     pub fn wait_until_served_by(&self, name: &str) {
-        pace::eventually(&format!("{name} serves new clients"), Duration::from_secs(40), || {
+        timing::eventually(&format!("{name} serves new clients"), Duration::from_secs(40), || {
             self.served_by().filter(|by| by == name)
         });
     }

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use super::debian::Debian;
 use super::{frr, start};
 use crate::lab::{Node, ipv6_address};
-use crate::pace;
 use crate::process::Process;
+use crate::timing;
 
 /// The shipped configurations.
 pub const BIRD_CONF: &str = include_str!("../../../deploy/routing/bird.conf");
@@ -32,7 +32,7 @@ pub struct Speaker {
 
 /// Returns the BFD interval in ms. A busy or emulated machine cannot sustain the examples' 300 ms.
 fn bfd_interval_ms() -> u32 {
-    if pace::slowdown_factor() > 2 { 2000 } else { 1000 }
+    if timing::slowdown_factor() > 2 { 2000 } else { 1000 }
 }
 
 impl Speaker {
@@ -88,7 +88,7 @@ impl Speaker {
         std::fs::write(path.join("vtysh.conf"), "").expect("/tmp is writable");
         let processes = ["zebra", "bfdd", "bgpd"].map(|name| {
             let process = frr::start_daemon(debian, node, path, name, "/dev/null".as_ref());
-            pace::eventually(&format!("{name} listens"), Duration::from_secs(20), || {
+            timing::eventually(&format!("{name} listens"), Duration::from_secs(20), || {
                 path.join(format!("{name}.vty")).exists().then_some(())
             });
             process
@@ -107,7 +107,7 @@ impl Speaker {
     }
 
     fn wait_for_control_socket(mut self) -> Self {
-        pace::eventually("BIRD listens", Duration::from_secs(20), || {
+        timing::eventually("BIRD listens", Duration::from_secs(20), || {
             assert!(self.processes[0].try_wait().is_none(), "BIRD: {}", self.processes[0].output());
             self.socket_path().exists().then_some(())
         });

@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::start;
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::pki::CertificateFiles;
 use crate::process::Process;
+use crate::timing;
 
 /// ACL token for the API. Requests without a token are denied.
 const TOKEN: &str = "7a1c4f0e-5b3d-4e92-9f6a-2d8b1c0e3f47";
@@ -148,7 +148,7 @@ impl Consul {
         command.current_dir(&self.directory);
         let log = self.directory.join("consul.log");
         self.process = Some(start(&self.node, "consul", &mut command, log));
-        pace::eventually("Consul has a leader", Duration::from_secs(30), || {
+        timing::eventually("Consul has a leader", Duration::from_secs(30), || {
             let response = self.request("GET", "/v1/health/service/consul?passing", "").ok()?;
             response.contains("serfHealth").then_some(())
         });

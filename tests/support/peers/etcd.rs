@@ -10,9 +10,9 @@ use serde_json::Value;
 
 use super::start;
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::pki::CertificateFiles;
 use crate::process::Process;
+use crate::timing;
 
 const PASSWORD: &str = "sesame";
 
@@ -144,7 +144,7 @@ impl Etcd {
             .arg(&self.certificate.key);
         self.process =
             Some(start(&self.node, "etcd", &mut command, self.directory.join("etcd.log")));
-        pace::eventually("etcd answers", Duration::from_secs(30), || {
+        timing::eventually("etcd answers", Duration::from_secs(30), || {
             self.try_etcdctl(&["get", "/"], None).ok().map(drop)
         });
     }

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use super::debian::Debian;
 use super::start;
 use crate::lab::Node;
-use crate::pace;
 use crate::process::Process;
+use crate::timing;
 
 /// vrrpd and zebra on `eth0` of a machine outside the fleet, with VRID 51 and priority 100.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl Frr {
             chown(path, Some(user.uid), Some(user.gid)).expect("root may give files away");
         }
         let zebra = start_daemon(Debian::Host, node, path, "zebra", Path::new("/dev/null"));
-        pace::eventually("zebra listens", Duration::from_secs(20), || {
+        timing::eventually("zebra listens", Duration::from_secs(20), || {
             path.join("zserv.api").exists().then_some(())
         });
         let vrrpd = start_daemon(Debian::Host, node, path, "vrrpd", &config);
@@ -88,7 +88,7 @@ impl Frr {
 
     /// Waits until the virtual router is in `state`.
     pub fn wait_for_state(&self, state: &str, timeout: Duration) {
-        pace::eventually(&format!("vrrpd enters {state}"), timeout, || {
+        timing::eventually(&format!("vrrpd enters {state}"), timeout, || {
             (self.states().last().map(String::as_str) == Some(state)).then_some(())
         });
     }

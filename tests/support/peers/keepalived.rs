@@ -11,8 +11,8 @@ use nix::unistd::Pid;
 
 use super::start;
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::process::Process;
+use crate::timing;
 
 /// A running keepalived process.
 #[derive(Debug)]
@@ -214,7 +214,7 @@ impl Keepalived {
 
     /// Waits until the instance `web` is in `state`.
     pub fn wait_for_state(&self, state: &str, timeout: Duration) {
-        pace::eventually(
+        timing::eventually(
             &format!("keepalived enters {state}; it said {:?}", self.states()),
             timeout,
             || (self.states().last().map(String::as_str) == Some(state)).then_some(()),

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 use super::{Etcd, start};
 use crate::document::VIP;
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::pki::CertificateFiles;
 use crate::process::Process;
+use crate::timing;
 
 /// Bearer token with full access to the cluster.
 const ADMIN_TOKEN: &str = "sesame-and-poppy";
@@ -75,7 +75,7 @@ kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir
     pub fn run_as_admin(directory: &Path, node: &Node, script: &str) -> Option<String> {
         let output =
             node.namespace.run_inside(|| admin_command(directory, script).output()).ok()?;
-        pace::log_line(&String::from_utf8_lossy(&output.stderr));
+        timing::log_line(&String::from_utf8_lossy(&output.stderr));
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
@@ -179,7 +179,7 @@ kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir
     /// Starts the API server again, with its existing data.
     pub fn start_again(&mut self) {
         self.process = Some(self.start_api_server(&self.node));
-        pace::eventually("the API server has its namespace", Duration::from_secs(60), || {
+        timing::eventually("the API server has its namespace", Duration::from_secs(60), || {
             self.try_request("GET", "/api/v1/namespaces/default", &Value::Null).ok()
         });
     }

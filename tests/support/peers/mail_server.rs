@@ -8,9 +8,9 @@ use serde::Deserialize;
 
 use super::start;
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::pki::CertificateFiles;
 use crate::process::Process;
+use crate::timing;
 
 /// An SMTP server on port 25.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl MailServer {
         command.args(tls.into_iter().flat_map(|files| [&files.cert, &files.key]));
         let mut process =
             start(node, "aiosmtpd", &mut command, lab.directory(&node.name).join("mail.log"));
-        pace::eventually("the mail server listens", Duration::from_secs(20), || {
+        timing::eventually("the mail server listens", Duration::from_secs(20), || {
             assert!(
                 process.try_wait().is_none(),
                 "no aiosmtpd in {}: tests/run puts it there, as do `python3 -m venv` and `pip install aiosmtpd`\n{}",
@@ -71,7 +71,7 @@ impl MailServer {
     /// Waits for exactly `count` mails. Panics if there are more, or still fewer after 90 s (scaled).
     #[must_use]
     pub fn wait_for_mails(&self, count: usize) -> Vec<Mail> {
-        let mails = pace::eventually(&format!("{count} mails"), Duration::from_secs(90), || {
+        let mails = timing::eventually(&format!("{count} mails"), Duration::from_secs(90), || {
             Some(self.mails()).filter(|mails| mails.len() >= count)
         });
         assert_eq!(mails.len(), count, "{mails:#?}");

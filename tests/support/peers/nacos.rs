@@ -11,8 +11,8 @@ use nix::sys::signal::Signal;
 
 use super::start;
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::process::Process;
+use crate::timing;
 
 /// A Nacos server on port 8848, with the single user `lvs`. It loses all state, including logins, when it stops.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl Nacos {
         };
         let mut process = launch();
         let login = format!("auth/login?username=lvs&password={}", Self::PASSWORD);
-        let token = pace::eventually("Nacos lets its user in", Duration::from_secs(30), || {
+        let token = timing::eventually("Nacos lets its user in", Duration::from_secs(30), || {
             // On a busy machine, r-nacos 0.8.8 may apply its log before it is initialised. It then panics, but keeps
             // running without the user.
             if process.output().contains("panicked at") {

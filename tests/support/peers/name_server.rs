@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 
 use super::start;
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::process::Process;
+use crate::timing;
 
 /// A BIND server with one zone, `lab.test`.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl NameServer {
         let process = self.process.as_ref().expect("the name server runs");
         process.signal(Signal::SIGHUP);
         let loaded = format!("zone lab.test/IN: loaded serial {}", self.serial);
-        pace::eventually("the zone is loaded", Duration::from_secs(20), || {
+        timing::eventually("the zone is loaded", Duration::from_secs(20), || {
             process.output().contains(&loaded).then_some(())
         });
     }
@@ -96,7 +96,7 @@ impl NameServer {
         let mut command = Command::new("named");
         command.args(["-g", "-4", "-n", "1", "-c"]).arg(self.directory.join("named.conf"));
         let process = start(node, "named", &mut command, log);
-        pace::eventually("the name server runs", Duration::from_secs(20), || {
+        timing::eventually("the name server runs", Duration::from_secs(20), || {
             process.output().lines().any(|line| line.ends_with(" running")).then_some(())
         });
         self.process = Some(process);

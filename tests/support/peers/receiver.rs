@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::{start, venv};
 use crate::lab::{Lab, Node};
-use crate::pace;
 use crate::process::Process;
+use crate::timing;
 
 /// A running Rotel, from the Python virtual environment that `tests/run` creates.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl OtlpReceiver {
             .args(["traces", "metrics", "logs"].iter().flat_map(|signal| ["--debug-log", signal]));
         let process =
             start(node, "rotel", &mut command, lab.directory(&node.name).join("rotel.log"));
-        pace::eventually("the OTLP receiver listens", Duration::from_secs(20), || {
+        timing::eventually("the OTLP receiver listens", Duration::from_secs(20), || {
             node.namespace.run_inside(|| std::net::TcpStream::connect(&grpc)).ok()
         });
         Self {

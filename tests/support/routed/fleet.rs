@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::network::{CLIENT, Daemon, Network, VIP, VIP6, director, real_server};
 use crate::agent::{Agent, Settings};
 use crate::ctl::Lvsctl;
-use crate::pace;
 use crate::pki::CertificateAuthority;
+use crate::timing;
 
 const FLEET: &str = "routed";
 
@@ -67,7 +67,7 @@ impl RoutedFleet {
             let settings = Settings {
                 roles: roles.to_vec(),
                 tls,
-                profile: pace::profile().to_owned(),
+                profile: timing::profile().to_owned(),
                 realtime: false,
                 egress_filter: true,
                 otlp_endpoint: None,
@@ -100,7 +100,7 @@ impl RoutedFleet {
             release_directory: None,
         };
         let voters = agents.len().min(5);
-        pace::eventually("the directors vote", Duration::from_secs(60), || {
+        timing::eventually("the directors vote", Duration::from_secs(60), || {
             let status = ctl.status()?;
             (status.nodes.iter().filter(|it| it.raft == "voter").count() == voters
                 && status.nodes.iter().all(|it| it.converged))
@@ -122,7 +122,7 @@ impl RoutedFleet {
 
     /// Waits until every reachable kernel has the newest revision.
     pub fn wait_until_converged(&self) {
-        pace::eventually("the kernels match the document", Duration::from_secs(30), || {
+        timing::eventually("the kernels match the document", Duration::from_secs(30), || {
             let status = self.ctl.status()?;
             status
                 .nodes
@@ -149,7 +149,7 @@ impl RoutedFleet {
                 .collect::<Vec<_>>()
         };
         let found =
-            pace::poll_until(Duration::from_secs(60) / pace::slowdown_factor().min(4), || {
+            timing::poll_until(Duration::from_secs(60) / timing::slowdown_factor().min(4), || {
                 Some(self.status()).filter(|it| states(it) == expected)
             });
         found.unwrap_or_else(|| {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::servers;
 use crate::connections::Connections;
 use crate::lab::{Lab, Node, ipv6_address};
-use crate::pace;
 use crate::peers::bgp::{BIRD_CONF, Speaker};
 use crate::peers::debian::Debian;
+use crate::timing;
 
 /// The routed IPv4 VIP.
 pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 10);
@@ -158,7 +158,7 @@ impl Network {
             "for role in master backup; do ipvsadm --stop-daemon $role || true; done; echo 1 >/proc/sys/net/ipv4/vs/expire_nodest_conn; ipvsadm -C
              for device in quiet spare ready; do ip link del lvs-$device || true; done",
         );
-        pace::poll_until(Duration::from_secs(3), || {
+        timing::poll_until(Duration::from_secs(3), || {
             (self.shell_output(name, "cat /proc/net/ip_vs_conn").lines().count() == 1).then_some(())
         });
         self.lab.run_on(name, "echo 0 >/proc/sys/net/ipv4/vs/expire_nodest_conn");
@@ -198,7 +198,7 @@ impl Network {
     pub fn wait_for_next_hops(&self, numbers: &[u8]) {
         let expected: Vec<String> = numbers.iter().map(|number| director(*number).0).collect();
         let found =
-            pace::poll_until(Duration::from_secs(60) / pace::slowdown_factor().min(4), || {
+            timing::poll_until(Duration::from_secs(60) / timing::slowdown_factor().min(4), || {
                 (self.next_hops(VIP) == expected).then_some(())
             });
         assert!(
@@ -212,7 +212,7 @@ impl Network {
     /// Opens connections to the service.
     #[must_use]
     pub fn connect(&self, count: usize) -> Connections {
-        Connections::open(self.client(), SERVICE, count, pace::scaled(Duration::from_secs(3)))
+        Connections::open(self.client(), SERVICE, count, timing::scaled(Duration::from_secs(3)))
     }
 
     /// Returns the number of TCP packets that a director's IPVS has forwarded for `vip`.

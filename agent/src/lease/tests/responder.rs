@@ -9,7 +9,7 @@ use lvsmesh_core::packet::ndp::{self, Advertisement};
 use lvsmesh_kernel::clock::raw_now;
 
 use super::super::interface::resolve_interface;
-use super::without::policy_command;
+use super::without_quorum::policy_command;
 use super::*;
 use crate::lease::arp_responder::{Reply, Responder};
 

@@ -2,8 +2,8 @@
 
 mod device;
 mod faults;
-mod recorded;
-mod room;
+mod golden_encodings;
+mod large_snapshots;
 
 use std::path::PathBuf;
 

@@ -194,7 +194,7 @@ fn per_service_drain_affects_only_that_service_and_is_deleted_with_it() {
     });
     let mut fleet = TestFleet::with_ready_nodes(document);
     fleet.set_drained_for_service(3, Some("web"), true);
-    chain::assert_explanations_match_plan(&fleet.state, false);
+    weight_explanations::assert_explanations_match_plan(&fleet.state, false);
     let drain_reasons = |fleet: &TestFleet| {
         let views = explain(&fleet.state);
         views.into_iter().map(|view| view.real_servers[0].reason.clone()).collect::<Vec<_>>()

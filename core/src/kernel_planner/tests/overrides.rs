@@ -31,7 +31,7 @@ fn override_replaces_weight_or_health_but_not_drain_or_readiness() {
         setup(&mut fleet);
         let before = fleet.table();
         fleet.set_override(3, Some(verdict));
-        chain::assert_explanations_match_plan(&fleet.state, false);
+        weight_explanations::assert_explanations_match_plan(&fleet.state, false);
         assert_eq!(fleet.table(), [(100, table.to_vec())], "{case}");
         let view = explain(&fleet.state).remove(0).real_servers.remove(0);
         assert_eq!(format!("{} {}", view.serving, view.reason.unwrap()), reason, "{case}");

@@ -1,8 +1,8 @@
 //! Tests the invariants of a diff on random kernel states and on common operational cases.
 
-mod foresight;
 mod host;
 mod paths;
+mod preview;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

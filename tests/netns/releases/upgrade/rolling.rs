@@ -10,7 +10,7 @@ use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, reference_lab};
 use lvsmesh_tests::probe::Echo;
-use lvsmesh_tests::{Fleet, disk, eventually, pace};
+use lvsmesh_tests::{Fleet, disk, eventually, timing};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -117,7 +117,7 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     let run = |command: &[&str]| ctl.run(command).expect_success();
     run(&["drain", "192.168.3.3:80", "-m", "new kernel: 6.1"]);
     let planned = upgrade.lost_during(|upgrade| upgrade.fail_over_to(LVS_2.0));
-    pace::log_line(&format!("a planned move before the upgrade: {planned} requests lost"));
+    timing::log_line(&format!("a planned move before the upgrade: {planned} requests lost"));
 
     let stored = StoredState::fetch(&ctl);
     upgrade.install(RS_1.0, None);

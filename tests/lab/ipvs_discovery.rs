@@ -7,7 +7,7 @@ use lvsmesh_tests::connections::{Connections, start_tcp_echo};
 use lvsmesh_tests::document::{Document, LVS_2, RS_1};
 use lvsmesh_tests::lab::Lab;
 use lvsmesh_tests::reference::{HTTP_SERVICE, http_timeout};
-use lvsmesh_tests::{Fleet, pace};
+use lvsmesh_tests::{Fleet, timing};
 
 #[test]
 fn server_removed_from_discovery_drains_without_breaking_connections() {
@@ -55,7 +55,7 @@ fn server_removed_from_discovery_drains_without_breaking_connections() {
         servers.filter(|server| server.address == removed).any(|server| server.weight == 0)
     });
     // Three times as long as an idle real server takes to leave.
-    pace::assert_no_fault_for("open connections go on", Duration::from_secs(12), || {
+    timing::assert_no_fault_for("open connections go on", Duration::from_secs(12), || {
         let current = connections.probe_servers();
         (current != answers).then(|| format!("{current:?} instead of {answers:?}"))
     });

@@ -9,7 +9,7 @@ use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::lab::ipv6_address;
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::ArpProber;
-use lvsmesh_tests::{Lab, eventually, link, pace};
+use lvsmesh_tests::{Lab, eventually, link, timing};
 use nix::sys::signal::Signal;
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
@@ -81,7 +81,7 @@ impl VrrpSettings {
         assert!(!link::has_address(peer, "eth0", self.vip()), "{}", first.output());
         // Longer than three advert intervals plus the skew time, so keepalived would take over if it rejected the
         // adverts.
-        pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
+        timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
             let states = first.states();
             (states.last().map(String::as_str) != Some("BACKUP")).then(|| first.output())
         });
@@ -93,7 +93,7 @@ impl VrrpSettings {
 
         let second = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[self.instance()]);
         second.wait_for_state("BACKUP", Duration::from_secs(20));
-        pace::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
+        timing::assert_no_fault_for("keepalived stays BACKUP", Duration::from_secs(5), || {
             (second.states() != ["BACKUP"]).then(|| second.output())
         });
         drop(arp_prober);
@@ -178,7 +178,7 @@ fn holder_yields_to_a_backup_that_took_over_while_the_fleet_was_paused() {
         Duration::from_secs(20),
         |status| status.warnings.iter().any(|line| line.contains(&PEER.1.to_string())),
     );
-    pace::assert_no_fault_for("keepalived keeps it", Duration::from_secs(2), || {
+    timing::assert_no_fault_for("keepalived keeps it", Duration::from_secs(2), || {
         (backup.states().last().map(String::as_str) != Some("MASTER")).then(|| backup.output())
     });
     let logged = fleet.agent(LVS_1.0).read_log();

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::lab::{Lab, Node};
-use crate::pace::eventually;
 use crate::process::Process;
+use crate::timing::eventually;
 
 /// Starts the servers on `node` and waits until they listen.
 #[must_use]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_tests::routed::{CLIENT, VIP, director, document, real_server};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::{eventually, timing};
 use nix::sys::signal::Signal;
 
 use super::{
@@ -59,7 +59,7 @@ fn drain_discovery_and_plan_count_connections_on_non_leader_directors() {
     publish_targets(1);
     wait_for_weight(&fleet, &ALL_DIRECTORS, 2, 0);
     let listed = || fleet.network.shell_output("lvs-1", "ipvsadm -Sn").contains(&address);
-    pace::assert_no_fault_for("it stays for its connections", Duration::from_secs(8), || {
+    timing::assert_no_fault_for("it stays for its connections", Duration::from_secs(8), || {
         (!listed()).then(|| "it was removed".to_owned())
     });
     drop(third);
@@ -79,7 +79,7 @@ fn agent_restart_does_not_end_a_drain_early() {
     eventually("it counts", TIMEOUT, || drain.output().contains(" on lvs-3").then_some(()));
     fleet.agent(3).stop_with(Signal::SIGKILL);
     // The route of lvs-3 expires meanwhile, but the connections are idle, so no other director sees them.
-    pace::assert_no_fault_for("the drain waits", Duration::from_secs(12), || {
+    timing::assert_no_fault_for("the drain waits", Duration::from_secs(12), || {
         drain.try_wait().map(|_| drain.output())
     });
     fleet.agent(3).start();

@@ -372,7 +372,7 @@ proptest! {
                 }
             }
         }
-        chain::assert_explanations_match_plan(&fleet.state, is_holder);
+        weight_explanations::assert_explanations_match_plan(&fleet.state, is_holder);
         let parts = fleet.state.parts();
         prop_assert_eq!(State::from_parts(parts.clone()).map(|state| state.parts()), Ok(parts));
     }

@@ -8,7 +8,7 @@ use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP, VIP_V6}
 use lvsmesh_tests::fleet::{Fleet, Options};
 use lvsmesh_tests::peers::{DecodedAdvert, Frr, Tshark};
 use lvsmesh_tests::probe::ArpProber;
-use lvsmesh_tests::{Lab, eventually, pace};
+use lvsmesh_tests::{Lab, eventually, timing};
 use nix::sys::signal::Signal;
 
 const PEER: (&str, Ipv4Addr) = ("peer", Ipv4Addr::new(192, 168, 3, 104));
@@ -43,7 +43,7 @@ fn assert_interoperates_with_frr(
         (fleet.nodes_with_address(vip).len() == 1).then_some(())
     });
     first.wait_for_state("Backup", Duration::from_secs(10));
-    pace::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
         (first.states().last().map(String::as_str) != Some("Backup")).then(|| first.output())
     });
     eventually("the new holder is asked and answers", Duration::from_secs(10), || {
@@ -54,7 +54,7 @@ fn assert_interoperates_with_frr(
 
     let second = Frr::start(fleet.lab.node(PEER.0), version, centiseconds, vip);
     second.wait_for_state("Backup", Duration::from_secs(20));
-    pace::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
+    timing::assert_no_fault_for("vrrpd stays Backup", Duration::from_secs(5), || {
         (second.states() != ["Backup"]).then(|| second.output())
     });
     assert_eq!(fleet.nodes_with_address(vip).len(), 1);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::connections::{Connections, start_tcp_echo};
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::{Fleet, Lab, eventually, pace, scaled};
+use lvsmesh_tests::{Fleet, Lab, eventually, scaled, timing};
 
 const ECHO_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(VIP), 80);
 
@@ -65,7 +65,7 @@ fn fail_over_and_count_survivors(
     let _killed: Instant = fleet.kill(LVS_1.0);
     fleet.wait_until_held_by(LVS_2.0);
     let after = connections.probe_servers();
-    pace::log_line(&format!("before {servers:?}, after {after:?}"));
+    timing::log_line(&format!("before {servers:?}, after {after:?}"));
     after.iter().zip(servers).filter(|(after, before)| after == before).count()
 }
 
@@ -113,7 +113,7 @@ fn read_ipvs_sysctl(fleet: &Fleet, node: &str, name: &str) -> String {
 /// Waits until the output of `lvsctl ipvs VIEW` for `node` contains `expected`.
 fn wait_for_ipvs_output(fleet: &Fleet, node: &str, view: &str, expected: &str) {
     let mut output = String::new();
-    let matched = pace::poll_until(Duration::from_secs(20), || {
+    let matched = timing::poll_until(Duration::from_secs(20), || {
         output = fleet.ctl.run(&["ipvs", view, "--node", node]).out;
         output.contains(expected).then_some(())
     });
@@ -148,7 +148,7 @@ fn connections_survive_failover_with_sync_and_sync_role_follows_holder() {
             let count = listing.lines().filter(|line| line.contains("ESTABLISHED")).count();
             (count >= 6).then_some(count)
         });
-    pace::log_line(&format!("the backup knows {synced_count} connections"));
+    timing::log_line(&format!("the backup knows {synced_count} connections"));
     let survivors = fail_over_and_count_survivors(&mut fleet, &mut connections, &servers);
     assert_eq!(survivors, 6, "connections were lost");
     wait_for_ipvs_output(&fleet, LVS_2.0, "daemon", "master sync daemon");
