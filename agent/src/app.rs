@@ -51,7 +51,7 @@ use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::Leader;
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::local_service_health::{Observer, ObserverSenders};
 use crate::fleet::removal_detection::{self, MembershipState};
 use crate::fleet::served_state::ServedState;
 use crate::fleet::status_report_store::StatusReports;
@@ -107,8 +107,10 @@ pub async fn run(
     }
     let (hangups, mut stop_signals) = Signals::register()?.split();
     Runner::in_run_dir(&config.run_dir).agent_started().await;
+    let senders = ObserverSenders::default();
     let mut agent =
-        Agent::start(&config, Arc::new(identity), credentials.clone(), keys, telemetry).await?;
+        Agent::start(&config, Arc::new(identity), credentials.clone(), keys, &senders, telemetry)
+            .await?;
     let fleet = &agent.handover.fleet;
     tracing::info!(
         node = config.name,
@@ -122,7 +124,8 @@ pub async fn run(
         path: path.to_owned(),
         config: agent.config.clone(),
         allowed_programs: Arc::clone(&agent.allowed_programs),
-        observer: agent.handover.observer.clone(),
+        config_warning: senders.faults.config_warning.clone(),
+        notify_results: senders.notify_results.clone(),
         credentials,
         log_filter: telemetry.log(),
         last_certificate_warning: None,
@@ -153,6 +156,7 @@ impl Agent {
         identity: Arc<Identity>,
         credentials: Option<Credentials>,
         key_store: Option<KeyStore>,
+        senders: &ObserverSenders,
         telemetry: &Telemetry,
     ) -> Result<Self, AppError> {
         // Bind the ports first, so that nothing has to be undone if another program uses them.
@@ -246,7 +250,12 @@ impl Agent {
             raft: raft.clone(),
             serving: serving.clone(),
             lease: lease.clone(),
-            observer: Observer::new(&lease, report_rx.clone()),
+            observer: Observer::new(
+                lease.tenure.clone(),
+                lease.outlook.clone(),
+                report_rx.clone(),
+                senders,
+            ),
             report: report_rx,
             clone_detector: CloneDetector::default(),
             listeners: Listeners::default(),
@@ -280,7 +289,7 @@ impl Agent {
             reports: StatusReports::default(),
         };
 
-        let wiring = Wiring::new(fleet, local, sessions, telemetry);
+        let wiring = Wiring::new(fleet, local, senders, sessions, telemetry);
         let mut agent = Self {
             config: current_config,
             allowed_programs: Arc::clone(&wiring.handles.programs),

@@ -17,12 +17,12 @@ use lvsmesh_core::kernel_planner::{Interfaces, ListenAddress};
 use lvsmesh_core::model::{Listen, NodeName};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::local_service_health::{Observer, ProbeTemplates};
 use crate::fleet::node_status::{format_listen_address, successful_responses};
 
 /// Number of ticks between queries of the real servers' agents.
@@ -33,6 +33,8 @@ const AGENT_POLL_TICKS: u64 = 3;
 pub(crate) struct DataPath {
     pub(crate) fleet: FleetHandle,
     pub(crate) observer: Observer,
+    pub(crate) path_faults: watch::Sender<BTreeMap<String, Fault>>,
+    pub(crate) probe_templates: watch::Sender<ProbeTemplates>,
     pub(crate) interfaces: Interfaces,
     pub(crate) monitor_state: Arc<Mutex<MonitorState>>,
 }
@@ -99,9 +101,7 @@ impl DataPath {
                 }
                 self.run_round(&mut monitor_state).await;
             }
-            self.observer
-                .own_path_faults
-                .send_replace(monitor_state.faults(&self.fleet.identity.name));
+            self.path_faults.send_replace(monitor_state.faults(&self.fleet.identity.name));
         }
     }
 

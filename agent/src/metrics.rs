@@ -229,7 +229,7 @@ const METRICS: &[Measure] = &[
         |s| count_sample(s.observer.notify_results.borrow().failures_by_script().len())),
     counter("notify.script_failures", "Failed runs of notify scripts", |s| count_sample(s.observer.notify_results.borrow().failure_count)),
     gauge("raft.diverged_nodes", "On the leader: nodes whose replicated state or log contradicts its own",
-        |s| count_sample(s.observer.faults.borrow().diverged.len())),
+        |s| count_sample(s.observer.faults.diverged.borrow().len())),
     gauge("publishing.failing", "Registries that this node cannot publish to", |s| count_sample(s.unpublished.len())),
     gauge("certificate.expiring", "1 while this node warns that its certificate or CA expires soon, has expired or is not valid yet", |s| s.credentials.iter().flat_map(|files| bool_sample(files.warning(SystemTime::now()).is_some())).collect()),
     gauge("node.ready", "1 if the node has configured itself as a real server without errors", |s| node_ready_samples(&s.raft.state.borrow().state)),

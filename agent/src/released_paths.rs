@@ -1,6 +1,7 @@
 //! Names and paths of earlier releases. Nothing in this repository uses them.
 
 mod methods;
+pub(crate) mod tasks;
 
 pub use {
     crate::controllers::election_priority as standing,

@@ -1,11 +1,10 @@
 //! Binds the ports that are not needed to serve traffic. A failure is reported as a warning and retried.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_kernel::chain;
 use tokio::sync::watch;
-
-use crate::fleet::node_faults::NodeFaults;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -18,17 +17,17 @@ pub(super) async fn bind_with_retry<
     key: &'static str,
     first: Result<T, E>,
     retry: impl Fn() -> F,
-    faults: watch::Sender<NodeFaults>,
+    errors: watch::Sender<BTreeMap<&'static str, String>>,
 ) -> T {
     let mut attempt = first;
     loop {
         match attempt {
             Ok(listener) => {
-                faults.send_modify(|faults| drop(faults.listener_errors.remove(key)));
+                errors.send_modify(|errors| drop(errors.remove(key)));
                 return listener;
             }
-            Err(error) => faults.send_modify(|faults| {
-                if faults.listener_errors.insert(key, chain(&error)).is_none() {
+            Err(error) => errors.send_modify(|errors| {
+                if errors.insert(key, chain(&error)).is_none() {
                     tracing::warn!("{}; retrying in the background", chain(&error));
                 }
             }),

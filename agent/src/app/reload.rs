@@ -12,7 +12,7 @@ use tokio::time::interval;
 
 use crate::config::Config;
 use crate::external_clients::tls;
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::notify_results::NotifyResults;
 use crate::health::AllowedPrograms;
 use crate::scripts::Runner;
 use crate::telemetry::LogFilter;
@@ -26,7 +26,9 @@ pub(super) struct Reloader {
     /// The configuration in use.
     pub(super) config: watch::Sender<Arc<Config>>,
     pub(super) allowed_programs: Arc<AllowedPrograms>,
-    pub(super) observer: Observer,
+    pub(super) config_warning: watch::Sender<Option<String>>,
+    /// Shared with the notify hooks, to clear the failures of scripts that a reload removes.
+    pub(super) notify_results: watch::Sender<NotifyResults>,
     pub(super) credentials: Option<Credentials>,
     pub(super) log_filter: LogFilter,
     /// The last warning about the certificates, so that it is logged once.
@@ -80,8 +82,7 @@ impl Reloader {
             Some(name) => next.notify_scripts.contains_key(name),
             None => !next.notify.is_empty(),
         };
-        self.observer
-            .notify_results
+        self.notify_results
             .send_modify(|results| results.failing.retain(|(key, _), _| is_configured(key)));
         self.allowed_programs.reload(&next);
         self.config.send_replace(Arc::new(next));
@@ -109,7 +110,7 @@ impl Reloader {
                     .into(),
             ),
         };
-        self.observer.faults.send_modify(|faults| faults.config_warning = warning);
+        self.config_warning.send_replace(warning);
         self.reload_certificates().await;
     }
 

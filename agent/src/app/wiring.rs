@@ -26,6 +26,7 @@ use crate::discovery::push_queue::PushQueues;
 use crate::doctor::Doctor;
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::local_service_health::ObserverSenders;
 use crate::fleet::removal_detection::{self, MembershipCheck};
 use crate::fleet::status_reports;
 use crate::health::{self, slow_start};
@@ -45,25 +46,27 @@ use crate::ui::sessions::Sessions;
 use crate::ui::{ListenError, UiListener, WebUi};
 use crate::{discovery, routed_vips, service_registration};
 
-pub(super) struct Wiring {
+pub(super) struct Wiring<'a> {
     pub(super) handles: Handles,
     local: Arc<LocalNode>,
+    senders: &'a ObserverSenders,
     metrics: Sources,
     routed_rounds: watch::Sender<Option<RoutedRound>>,
     /// The claimed VIP groups whose routes are installed.
     groups_with_routes: watch::Sender<BTreeSet<String>>,
 }
 
-impl Wiring {
+impl<'a> Wiring<'a> {
     pub(super) fn new(
         fleet: FleetHandle,
         local: Arc<LocalNode>,
+        senders: &'a ObserverSenders,
         sessions: Option<Sessions>,
         telemetry: &Telemetry,
     ) -> Self {
         let config = &local.config;
         let failures = Arc::new(health::saved_failures::load(&config.run_dir));
-        local.observer.routed_results.send_modify(|results| results.failures = failures);
+        senders.routed_results.send_modify(|results| results.failures = failures);
         let metrics = Sources {
             served: fleet.serving.subscribe(),
             observer: local.observer.clone(),
@@ -90,7 +93,7 @@ impl Wiring {
         let kernel = KernelReader {
             fleet: fleet.clone(),
             owner_record,
-            probe_templates: local.observer.probe_templates.subscribe(),
+            probe_templates: senders.probe_templates.subscribe(),
         };
         let routed_rounds = watch::Sender::default();
         let handles = Handles {
@@ -105,6 +108,8 @@ impl Wiring {
             data_path: DataPath {
                 fleet: fleet.clone(),
                 observer: local.observer.clone(),
+                path_faults: senders.own_path_faults.clone(),
+                probe_templates: senders.probe_templates.clone(),
                 interfaces: config.interfaces.clone(),
                 monitor_state: Arc::default(),
             },
@@ -121,7 +126,7 @@ impl Wiring {
             hash_order: hash_scheduler_sync::HashOrder {
                 fleet: fleet.clone(),
                 rounds: routed_rounds.subscribe(),
-                routes: local.observer.routes.subscribe(),
+                routes: senders.routes.subscribe(),
                 report: local.report.clone(),
             },
             pools: PoolSync { fleet: fleet.clone(), push_queues: PushQueues::default() },
@@ -155,6 +160,7 @@ impl Wiring {
         Self {
             handles,
             local,
+            senders,
             metrics,
             routed_rounds,
             groups_with_routes: watch::Sender::default(),
@@ -212,7 +218,7 @@ impl Wiring {
         let (kernel_events_tx, kernel_events) = mpsc::channel(reconcile::KERNEL_EVENT_CAPACITY);
         let (reinsert_tx, reinsert_rx) = mpsc::channel(1);
         let served = fleet.serving.subscribe();
-        let routed_results = self.local.observer.routed_results.subscribe();
+        let routed_results = self.senders.routed_results.subscribe();
         let initial = reconcile::local_health_overlay::overlay(
             served.borrow().clone(),
             &routed_results.borrow().failures,
@@ -228,8 +234,11 @@ impl Wiring {
             );
             spawn.task("mandatory tracking", self.until_shutdown(mandatory));
             let (sender, routing_state) = watch::channel(applied.borrow().clone());
-            let rollback =
-                routing_rollback::run(self.fleet(), sender, self.local.observer.faults.clone());
+            let rollback = routing_rollback::run(
+                self.fleet(),
+                sender,
+                self.senders.faults.reverted_revision.clone(),
+            );
             spawn.task("rollback of routes", self.until_shutdown(rollback));
             let routing = reconcile::routing::Routing {
                 interfaces: interfaces.clone(),
@@ -247,11 +256,11 @@ impl Wiring {
                 fleet: self.fleet(),
                 rounds: self.routed_rounds.subscribe(),
                 tracked: self.local.tracked.clone(),
-                probe_results: self.local.observer.routed_results.subscribe(),
+                probe_results: self.senders.routed_results.subscribe(),
                 daemon: self.local.config.routing.clone(),
                 hash_order: self.handles.hash_order.clone(),
                 put_back: reinsert_tx.clone(),
-                routes: self.local.observer.routes.clone(),
+                routes: self.senders.routes.clone(),
             };
             spawn.task("routed VIPs", routed_vips::run(routed, self.shutdown_token()));
         }
@@ -310,7 +319,7 @@ impl Wiring {
         spawn: &mut Spawner<'_>,
         links: watch::Receiver<reconcile::Links>,
     ) {
-        let LocalNode { config, serving, observer, health_view, tracked, .. } = &*self.local;
+        let LocalNode { config, serving, health_view, tracked, .. } = &*self.local;
         let resources = health::CheckResources {
             own: self.local.identity.id,
             files: raise_open_file_limit(),
@@ -321,19 +330,19 @@ impl Wiring {
             serving.clone(),
             resources.clone(),
             Arc::clone(health_view),
-            observer.routed_results.clone(),
+            self.senders.routed_results.clone(),
             self.shutdown_token(),
         );
         let probes = health::run(
             serving.clone(),
             resources,
-            observer.check_progress.clone(),
+            self.senders.check_progress.clone(),
             self.shutdown_token(),
         );
         spawn.task_on_own_thread("health checks", async {
             ((), ()) = tokio::join!(probes, standby)
         });
-        let (run_dir, results) = (config.run_dir.clone(), observer.routed_results.subscribe());
+        let (run_dir, results) = (config.run_dir.clone(), self.senders.routed_results.subscribe());
         spawn.task(
             "saved failures",
             health::saved_failures::run(run_dir, results, self.shutdown_token()),
@@ -401,7 +410,7 @@ impl Wiring {
             groups_with_routes: self.groups_with_routes.clone(),
             fleet: self.fleet(),
             config: self.local.current_config.clone(),
-            results: observer.notify_results.clone(),
+            results: self.senders.notify_results.clone(),
             report: self.local.report.clone(),
             tracked: self.local.tracked.clone(),
         };
@@ -459,9 +468,10 @@ impl Wiring {
             membership: handles.fleet.membership.clone(),
         };
         spawn.task("status reports", status_reports::run_collector(self.fleet(), stop()));
-        let consent = sole_voter_consent::run(self.fleet(), observer.faults.clone());
+        let consent =
+            sole_voter_consent::run(self.fleet(), self.senders.faults.awaiting_consent.clone());
         spawn.task("sole voter consent", self.when_director_or_voter(self.until_shutdown(consent)));
-        let comparison = divergence::run(self.fleet(), observer.faults.clone());
+        let comparison = divergence::run(self.fleet(), self.senders.faults.diverged.clone());
         spawn
             .task("divergence check", self.when_director_or_voter(self.until_shutdown(comparison)));
         spawn.task("idle channels", handles.fleet.channels.clone().close_idle(stop()));
@@ -487,6 +497,7 @@ impl Wiring {
             notification_failures: self.local.notification_failures.clone(),
             registry_failures: self.local.registry_failures.clone(),
             observer: observer.clone(),
+            other_path_faults: self.senders.other_path_faults.clone(),
         };
         spawn.task(
             "event monitor",
@@ -498,11 +509,11 @@ impl Wiring {
         );
         spawn.task(
             "ranking",
-            self.when_director_or_voter(director_ranking::run(
+            self.when_director_or_voter(self.until_shutdown(director_ranking::rank_directors(
                 handles.handover.clone(),
                 config.track.interval,
-                stop(),
-            )),
+                self.senders.failover.clone(),
+            ))),
         );
         spawn.task(
             "failover traces",
@@ -524,7 +535,12 @@ impl Wiring {
             // On its own thread, because listing routes and addresses blocks.
             spawn.task_on_own_thread(
                 "uplink probes",
-                uplinks::run(raft.clone(), interfaces.clone(), observer.clone(), stop()),
+                self.until_shutdown(uplinks::probe_uplinks(
+                    raft.clone(),
+                    interfaces.clone(),
+                    observer.clone(),
+                    self.senders.uplinks.clone(),
+                )),
             );
         }
     }
@@ -543,10 +559,10 @@ impl Wiring {
             metrics::export(&meter, &self.metrics);
             spawn.task("IPVS counters", sources().run_traffic_refresh(self.shutdown_token()));
         }
-        let (listen, faults) = (&self.local.config.listen, &self.local.observer.faults);
+        let (listen, errors) = (&self.local.config.listen, &self.senders.faults.listener_errors);
         if let Some((first, address)) = ui.zip(listen.page) {
             let listener =
-                bind_with_retry("page", first, move || UiListener::bind(address), faults.clone());
+                bind_with_retry("page", first, move || UiListener::bind(address), errors.clone());
             let (ui, stop) = (self.handles.ui.clone(), self.shutdown_token());
             spawn.task("web UI", async move {
                 if let Some(listener) = stop.run_until_cancelled(listener).await {
@@ -556,7 +572,7 @@ impl Wiring {
         }
         let (address, metrics, stop) = (listen.metrics, sources(), self.shutdown_token());
         let endpoint =
-            bind_with_retry("metrics", endpoint, move || Endpoint::bind(address), faults.clone());
+            bind_with_retry("metrics", endpoint, move || Endpoint::bind(address), errors.clone());
         spawn.task("metrics endpoint", async move {
             if let Some(endpoint) = stop.run_until_cancelled(endpoint).await {
                 endpoint.serve(metrics, stop).await;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
+use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::{
     ClusterSample, Fact, FailureTracker, Leadership, MonitoredComponent, NodeMonitor,
@@ -18,6 +19,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::internal::v1::SelfResponse;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +34,7 @@ use crate::raft::RaftStatus;
 const LOCAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between status queries to all nodes.
 const QUERY_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Dependencies of the event recorder.
 #[derive(Clone, Debug)]
 pub struct EventMonitor {
@@ -39,6 +42,7 @@ pub struct EventMonitor {
     pub(crate) notification_failures: DeliveryFailures,
     pub(crate) registry_failures: DeliveryFailures,
     pub(crate) observer: Observer,
+    pub(crate) other_path_faults: watch::Sender<BTreeMap<String, Fault>>,
 }
 
 /// Runs until `shutdown` is cancelled.
@@ -100,7 +104,7 @@ async fn record_events(monitor: &EventMonitor) {
             (partners, script_failures) = Default::default();
         }
         if leads != Leadership::Own {
-            monitor.observer.other_path_faults.send_modify(BTreeMap::clear);
+            monitor.other_path_faults.send_modify(BTreeMap::clear);
         }
         if is_holder && leads != Leadership::Own {
             let is_query_due = queried_at.elapsed() >= QUERY_INTERVAL;
@@ -114,7 +118,6 @@ async fn record_events(monitor: &EventMonitor) {
             let responses = monitor.fleet.collect_statuses().await;
             let others = responses.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
             monitor
-                .observer
                 .other_path_faults
                 .send_replace(path_faults_by_service(others.flat_map(|(_, response)| response)));
             let responses =
@@ -204,7 +207,7 @@ fn failing_components(
         .errors_by_target()
         .into_iter()
         .map(|(name, reason)| (MonitoredComponent::Target(redacted(&name)), reason));
-    let diverged = monitor.observer.faults.borrow().diverged.clone().into_iter();
+    let diverged = monitor.observer.faults.diverged.borrow().clone().into_iter();
     let replicas = diverged
         .filter(|_| state.allows(Feature::DivergenceEvents))
         .map(|(node, difference)| (MonitoredComponent::Replica(node), difference));

@@ -15,9 +15,9 @@ use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::FitnessReport;
 use prost::Message as _;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 
 use super::vip_handover::{self, Handover};
 use crate::fleet::fitness_report::{decode, encode};
@@ -25,14 +25,22 @@ use crate::fleet::fleet_view::{hold_state, node_ids, node_view};
 use crate::fleet::local_service_health::FailoverState;
 use crate::lease::{LeaseCommand, Tenure};
 
+#[doc(hidden)]
+pub use crate::released_paths::tasks::run_director_ranking as run;
+
 /// Below cluster version 5: interval at which a holder without faults polls the other voters' status.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until `shutdown` is cancelled. `track_interval` is the time between two runs of a tracked item.
-pub async fn run(handover: Handover, track_interval: Duration, shutdown: CancellationToken) {
+/// Runs until the lease thread exits. `track_interval` is the time between two runs of a tracked item.
+pub(crate) async fn rank_directors(
+    handover: Handover,
+    track_interval: Duration,
+    failover_state: watch::Sender<FailoverState>,
+) {
     let driver = Driver {
         controller: Controller::new(handover.fleet.identity.id, track_interval, raw_now()),
         handover,
+        failover_state,
         reports: Reports::default(),
         posture: Posture::default(),
         handover_tasks: JoinSet::new(),
@@ -40,11 +48,12 @@ pub async fn run(handover: Handover, track_interval: Duration, shutdown: Cancell
         polled_at: Mono(0),
         takeover_counts: BTreeMap::new(),
     };
-    shutdown.run_until_cancelled(driver.run()).await;
+    driver.run().await;
 }
 
 struct Driver {
     handover: Handover,
+    failover_state: watch::Sender<FailoverState>,
     controller: Controller,
     reports: Reports<FitnessReport>,
     posture: Posture,
@@ -106,7 +115,7 @@ impl Driver {
         {
             self.poll_voters(now, &view);
         }
-        self.handover.observer.failover.send_replace(FailoverState {
+        self.failover_state.send_replace(FailoverState {
             own_id,
             view,
             is_lagging: decision.lagging,

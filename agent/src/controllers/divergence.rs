@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::doctor::state_consistency::compare_with;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_faults::NodeFaults;
 
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -26,7 +25,10 @@ struct Replica {
     difference: Option<String>,
 }
 
-pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
+pub(crate) async fn run(
+    fleet: FleetHandle,
+    diverged_nodes: watch::Sender<BTreeMap<String, String>>,
+) {
     let mut replicas = BTreeMap::<NodeId, Replica>::new();
     loop {
         sleep(COMPARE_INTERVAL).await;
@@ -72,13 +74,13 @@ pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
             Some((name.clone(), line))
         };
         let diverged: BTreeMap<String, String> = replicas.iter().filter_map(fault).collect();
-        faults.send_modify(|faults| {
+        diverged_nodes.send_modify(|current| {
             for (node, description) in
-                diverged.iter().filter(|(node, _)| !faults.diverged.contains_key(*node))
+                diverged.iter().filter(|(node, _)| !current.contains_key(*node))
             {
                 tracing::error!(node, "a node has diverged from the leader: {description}");
             }
-            faults.diverged = diverged;
+            *current = diverged;
         });
     }
 }

@@ -15,7 +15,6 @@ use tokio::time::sleep;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_faults::NodeFaults;
 use crate::raft::Applied;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,18 +23,18 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn run(
     fleet: FleetHandle,
     routing: watch::Sender<Applied>,
-    faults: watch::Sender<NodeFaults>,
+    reverted_revision: watch::Sender<Option<u64>>,
 ) {
     tokio::select! {
-        () = publish_routing_state(&fleet, &routing, &faults) => {}
-        () = report_reverts(&fleet, faults.subscribe()) => {}
+        () = publish_routing_state(&fleet, &routing, &reverted_revision) => {}
+        () = report_reverts(&fleet, reverted_revision.subscribe()) => {}
     }
 }
 
 async fn publish_routing_state(
     fleet: &FleetHandle,
     routing: &watch::Sender<Applied>,
-    faults: &watch::Sender<NodeFaults>,
+    reverted_revision: &watch::Sender<Option<u64>>,
 ) {
     let (mut applied, mut countdown) = (fleet.raft.state.clone(), Countdown::default());
     // The revision whose deadline passed while this node was the holder, and the state to route by instead.
@@ -54,9 +53,8 @@ async fn publish_routing_state(
         let reverted_state =
             overdue.as_ref().and_then(|(_, reverted_state)| reverted_state.clone());
         let reverted = reverted_state.is_some().then_some(revision);
-        if faults.send_if_modified(|it| {
-            std::mem::replace(&mut it.reverted_revision, reverted) != reverted
-        }) && reverted_state.is_some()
+        if reverted_revision.send_if_modified(|it| std::mem::replace(it, reverted) != reverted)
+            && reverted_state.is_some()
         {
             tracing::warn!(
                 revision,
@@ -74,11 +72,11 @@ async fn publish_routing_state(
 
 /// Reports a local revert to the leader, because a restarted leader restarts its countdown and would still accept a
 /// confirmation.
-async fn report_reverts(fleet: &FleetHandle, mut faults: watch::Receiver<NodeFaults>) {
-    while faults.wait_for(|faults| faults.reverted_revision.is_some()).await.is_ok() {
+async fn report_reverts(fleet: &FleetHandle, mut reverted_revision: watch::Receiver<Option<u64>>) {
+    while reverted_revision.wait_for(Option::is_some).await.is_ok() {
         // A leader that can commit usually rolls back by itself meanwhile.
         sleep(CHECK_INTERVAL * 2).await;
-        let Some(revision) = faults.borrow().reverted_revision else { continue };
+        let Some(revision) = *reverted_revision.borrow() else { continue };
         let (context, request) = (
             CallContext::for_node(&fleet.identity.name),
             ReportRevertRequest { id: fleet.identity.id.0, revision },

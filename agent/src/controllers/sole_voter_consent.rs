@@ -11,18 +11,18 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_faults::{NodeFaults, restored_disk_message};
+use crate::fleet::node_faults::restored_disk_message;
 use crate::transport::channels::one_line;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Runs until the Raft thread exits.
-pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
+pub(crate) async fn run(fleet: FleetHandle, awaiting_consent: watch::Sender<Vec<String>>) {
     let mut status = fleet.raft.status.clone();
     loop {
         let awaited = status.borrow().awaited.clone();
         if awaited.is_empty() {
-            faults.send_modify(|faults| faults.awaiting_consent.clear());
+            awaiting_consent.send_modify(Vec::clear);
             if status.wait_for(|status| !status.awaited.is_empty()).await.is_err() {
                 return;
             }
@@ -39,13 +39,11 @@ pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
                 fleet.raft.allow_leading_alone(position);
             }
             let reasons: Vec<String> = results.into_iter().filter_map(Result::err).collect();
-            faults.send_modify(|faults| {
-                for reason in
-                    reasons.iter().filter(|reason| !faults.awaiting_consent.contains(reason))
-                {
+            awaiting_consent.send_modify(|current| {
+                for reason in reasons.iter().filter(|reason| !current.contains(reason)) {
                     tracing::warn!("{reason}");
                 }
-                faults.awaiting_consent = reasons;
+                *current = reasons;
             });
         }
         sleep(RETRY_DELAY).await;

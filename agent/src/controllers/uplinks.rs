@@ -16,12 +16,14 @@ use lvsmesh_core::model::{NoQuorum, Vip};
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 
-use crate::fleet::local_service_health::Observer;
+use crate::fleet::local_service_health::{Observer, UplinkSenders};
 use crate::raft::RaftHandle;
 use probe::{Probe, Target};
 use reception::ReceiveMonitor;
+
+#[doc(hidden)]
+pub use crate::released_paths::tasks::run_uplink_probes as run;
 
 /// Interval between probes. Shorter than [`lvsmesh_core::director_ranking::CONFIRM_DELAY`], so that all directors
 /// detect a dead gateway before one of them acts.
@@ -30,17 +32,13 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 /// Interval at which the probe targets are recomputed from routes and addresses.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until `shutdown` is cancelled.
-pub async fn run(
+/// Never returns.
+pub(crate) async fn probe_uplinks(
     raft: RaftHandle,
     interfaces: Interfaces,
     observer: Observer,
-    shutdown: CancellationToken,
+    senders: UplinkSenders,
 ) {
-    shutdown.run_until_cancelled(probe_uplinks(&raft, &interfaces, &observer)).await;
-}
-
-async fn probe_uplinks(raft: &RaftHandle, interfaces: &Interfaces, observer: &Observer) {
     let mut ticks = interval(PROBE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut uplinks, mut reception, mut groups) =
@@ -68,11 +66,11 @@ async fn probe_uplinks(raft: &RaftHandle, interfaces: &Interfaces, observer: &Ob
         connected.extend(lost.map(|group| (group.clone(), false)));
         let needed: &[Vip] =
             if document.fleet.no_quorum == NoQuorum::Strict { &[] } else { &groups };
-        observer.receiving_groups.send_replace(reception.poll_counters(needed));
-        observer
+        senders.receiving_groups.send_replace(reception.poll_counters(needed));
+        senders
             .receives_nothing
             .send_replace(connected.iter().any(|(group, up)| !up && reception.is_silent(group)));
-        observer.connected.send_if_modified(|current| {
+        senders.connected.send_if_modified(|current| {
             *current != connected && {
                 *current = connected;
                 true

@@ -76,7 +76,7 @@ impl DataPath {
             .extend(state.members().filter(|it| it.is_director()).flat_map(|it| &it.addresses));
         let sources = monitor_state.probe_sources.clone();
         let (sample, templates) = spawn_blocking(move || sample::read(&sources)).await.ok()??;
-        self.observer.probe_templates.send_replace(templates);
+        self.probe_templates.send_replace(templates);
         let probes = due.iter().enumerate().map(|(position, (index, _))| {
             let (source, reply) = replies.get(&position)?;
             sample.probe(

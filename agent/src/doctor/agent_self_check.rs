@@ -161,7 +161,7 @@ impl Doctor {
             failed.iter().map(|reason| Finding::warning(Check::Configuration, reason, remedy)),
         );
         let (config, remedy) = (
-            self.observer.faults.borrow().config_warning.clone(),
+            self.observer.faults.config_warning.borrow().clone(),
             "the agent keeps its previous settings",
         );
         findings
@@ -182,8 +182,8 @@ impl Doctor {
         findings.extend(
             self.observer
                 .faults
-                .borrow()
                 .listener_errors
+                .borrow()
                 .values()
                 .map(|reason| Finding::warning(Check::Port, reason, remedy)),
         );

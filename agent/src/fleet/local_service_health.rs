@@ -15,10 +15,10 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
-use super::node_faults::NodeFaults;
+use super::node_faults::{FaultSenders, NodeFaults};
 use super::notify_results::NotifyResults;
 use super::route_announcement_status::OwnRoutes;
-use crate::lease::{LeaseHandle, LeaseStatus, Tenure};
+use crate::lease::{LeaseStatus, Tenure};
 use crate::reconcile::NodeReport;
 
 /// Health checks that have no result yet, on the node that runs them.
@@ -73,38 +73,72 @@ pub(crate) struct FailoverState {
 /// By service and real server: when the persistence templates of probes expire.
 pub(crate) type ProbeTemplates = BTreeMap<(ServiceKey, IpAddr), Vec<Instant>>;
 
-/// Observations that this node's controllers share through `watch` channels. Clones share the channels.
+/// Read access to the observations that this node's tasks publish.
 #[derive(Clone, Debug)]
 pub struct Observer {
     tenure: watch::Receiver<Tenure>,
     lease_status: watch::Receiver<LeaseStatus>,
     report: watch::Receiver<NodeReport>,
     /// By VIP group: whether the gateway or an arbiter responds on the group's interface.
-    pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
+    pub(crate) connected: watch::Receiver<BTreeMap<String, bool>>,
     /// Whether an interface with an unresponsive gateway receives no frames at all.
-    pub(crate) receives_nothing: watch::Sender<bool>,
+    pub(crate) receives_nothing: watch::Receiver<bool>,
     /// The VIP groups whose interfaces have received frames, and since when.
-    pub(crate) receiving_groups: watch::Sender<(BTreeSet<String>, Mono)>,
+    pub(crate) receiving_groups: watch::Receiver<(BTreeSet<String>, Mono)>,
+    pub(crate) failover: watch::Receiver<FailoverState>,
+    pub(crate) check_progress: watch::Receiver<CheckProgress>,
+    pub(crate) routes: watch::Receiver<OwnRoutes>,
+    pub(crate) faults: NodeFaults,
+    pub(crate) notify_results: watch::Receiver<NotifyResults>,
+    /// Data path faults on this director, by service.
+    pub(crate) own_path_faults: watch::Receiver<BTreeMap<String, Fault>>,
+    /// Data path faults on the other directors, by service. Empty unless this node is the leader.
+    pub(crate) other_path_faults: watch::Receiver<BTreeMap<String, Fault>>,
+}
+
+/// The writing ends of an [`Observer`]. At startup, each task gets only the senders that it owns.
+#[derive(Debug, Default)]
+pub(crate) struct ObserverSenders {
+    pub(crate) uplinks: UplinkSenders,
     pub(crate) failover: watch::Sender<FailoverState>,
     pub(crate) check_progress: watch::Sender<CheckProgress>,
     pub(crate) routes: watch::Sender<OwnRoutes>,
-    pub(crate) faults: watch::Sender<NodeFaults>,
+    pub(crate) faults: FaultSenders,
     pub(crate) notify_results: watch::Sender<NotifyResults>,
     pub(crate) routed_results: watch::Sender<RoutedResults>,
-    /// Data path faults on this director, by service.
     pub(crate) own_path_faults: watch::Sender<BTreeMap<String, Fault>>,
-    /// Data path faults on the other directors, by service. Empty unless this node is the leader.
     pub(crate) other_path_faults: watch::Sender<BTreeMap<String, Fault>>,
     pub(crate) probe_templates: watch::Sender<ProbeTemplates>,
 }
 
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UplinkSenders {
+    pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
+    pub(crate) receives_nothing: watch::Sender<bool>,
+    pub(crate) receiving_groups: watch::Sender<(BTreeSet<String>, Mono)>,
+}
+
 impl Observer {
-    pub(crate) fn new(lease: &LeaseHandle, report: watch::Receiver<NodeReport>) -> Self {
+    pub(crate) fn new(
+        tenure: watch::Receiver<Tenure>,
+        lease_status: watch::Receiver<LeaseStatus>,
+        report: watch::Receiver<NodeReport>,
+        senders: &ObserverSenders,
+    ) -> Self {
         Self {
-            tenure: lease.tenure.clone(),
-            lease_status: lease.outlook.clone(),
+            tenure,
+            lease_status,
             report,
-            ..Self::default()
+            connected: senders.uplinks.connected.subscribe(),
+            receives_nothing: senders.uplinks.receives_nothing.subscribe(),
+            receiving_groups: senders.uplinks.receiving_groups.subscribe(),
+            failover: senders.failover.subscribe(),
+            check_progress: senders.check_progress.subscribe(),
+            routes: senders.routes.subscribe(),
+            faults: senders.faults.subscribe(),
+            notify_results: senders.notify_results.subscribe(),
+            own_path_faults: senders.own_path_faults.subscribe(),
+            other_path_faults: senders.other_path_faults.subscribe(),
         }
     }
 
@@ -190,23 +224,12 @@ impl Observer {
 /// An observer for a node that never holds the VIPs.
 impl Default for Observer {
     fn default() -> Self {
-        Self {
-            tenure: watch::channel(Tenure::None).1,
-            lease_status: watch::channel(LeaseStatus::default()).1,
-            report: watch::channel(NodeReport::default()).1,
-            connected: watch::Sender::default(),
-            receives_nothing: watch::Sender::default(),
-            receiving_groups: watch::Sender::default(),
-            failover: watch::Sender::default(),
-            check_progress: watch::Sender::default(),
-            routes: watch::Sender::default(),
-            faults: watch::Sender::default(),
-            notify_results: watch::Sender::default(),
-            routed_results: watch::Sender::default(),
-            own_path_faults: watch::Sender::default(),
-            other_path_faults: watch::Sender::default(),
-            probe_templates: watch::Sender::default(),
-        }
+        Self::new(
+            watch::channel(Tenure::None).1,
+            watch::channel(LeaseStatus::default()).1,
+            watch::channel(NodeReport::default()).1,
+            &ObserverSenders::default(),
+        )
     }
 }
 

@@ -2,18 +2,41 @@
 
 use std::collections::BTreeMap;
 
-#[derive(Clone, Debug, Default)]
+use tokio::sync::watch;
+
+#[derive(Clone, Debug)]
 pub(crate) struct NodeFaults {
     /// Why this node, as the sole voter, does not campaign.
-    pub(crate) awaiting_consent: Vec<String>,
+    pub(crate) awaiting_consent: watch::Receiver<Vec<String>>,
     /// On the leader, by node name: how the node's replica differs from the leader's, and the remedy.
-    pub(crate) diverged: BTreeMap<String, String>,
+    pub(crate) diverged: watch::Receiver<BTreeMap<String, String>>,
     /// The unconfirmed revision whose routes and rules this director has reverted.
-    pub(crate) reverted_revision: Option<u64>,
+    pub(crate) reverted_revision: watch::Receiver<Option<u64>>,
     /// By key in `agent.toml`: why an optional listener is not bound. These are only warnings.
-    pub(crate) listener_errors: BTreeMap<&'static str, String>,
+    pub(crate) listener_errors: watch::Receiver<BTreeMap<&'static str, String>>,
     /// Warning that `agent.toml` is invalid or not applied.
-    pub(crate) config_warning: Option<String>,
+    pub(crate) config_warning: watch::Receiver<Option<String>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FaultSenders {
+    pub(crate) awaiting_consent: watch::Sender<Vec<String>>,
+    pub(crate) diverged: watch::Sender<BTreeMap<String, String>>,
+    pub(crate) reverted_revision: watch::Sender<Option<u64>>,
+    pub(crate) listener_errors: watch::Sender<BTreeMap<&'static str, String>>,
+    pub(crate) config_warning: watch::Sender<Option<String>>,
+}
+
+impl FaultSenders {
+    pub(super) fn subscribe(&self) -> NodeFaults {
+        NodeFaults {
+            awaiting_consent: self.awaiting_consent.subscribe(),
+            diverged: self.diverged.subscribe(),
+            reverted_revision: self.reverted_revision.subscribe(),
+            listener_errors: self.listener_errors.subscribe(),
+            config_warning: self.config_warning.subscribe(),
+        }
+    }
 }
 
 /// Returns the fault message for a pair whose only voter has lost entries that the other director has.
@@ -28,11 +51,13 @@ impl NodeFaults {
     pub(crate) fn messages(&self) -> Vec<String> {
         let diverged = self
             .diverged
-            .iter()
+            .borrow()
+            .clone()
+            .into_iter()
             .map(|(node, difference)| format!("node {node} has diverged: {difference}"));
-        let reverted = self.reverted_revision.map(|revision| {
+        let reverted = self.reverted_revision.borrow().map(|revision| {
             format!("it reverted the routes and rules of unconfirmed revision {revision}; the rollback needs a quorum")
         });
-        self.awaiting_consent.iter().cloned().chain(diverged).chain(reverted).collect()
+        self.awaiting_consent.borrow().clone().into_iter().chain(diverged).chain(reverted).collect()
     }
 }

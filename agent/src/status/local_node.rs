@@ -101,13 +101,13 @@ impl LocalStatus for LocalNode {
         let missing_listeners = self.listeners.missing_listeners(&applied, self.identity.id);
         let missing_listeners: Vec<String> =
             missing_listeners.iter().map(format_listen_address).collect();
-        let faults = self.observer.faults.borrow().messages();
+        let faults = self.observer.faults.messages();
         let stopping = self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
         let lagging = self.observer.failover.borrow().is_lagging;
         let reporting = self.observer.failover.borrow().view.nodes.keys().map(|id| id.0).collect();
         let listener_errors =
-            self.observer.faults.borrow().listener_errors.values().cloned().collect();
-        let config_warning = Vec::from_iter(self.observer.faults.borrow().config_warning.clone());
+            self.observer.faults.listener_errors.borrow().values().cloned().collect();
+        let config_warning = Vec::from_iter(self.observer.faults.config_warning.borrow().clone());
         let notify = self.observer.notify_results.borrow().clone();
         let unready_reason = report
             .ineligible

@@ -1,0 +1,34 @@
+//! Released entry points of tasks that now take their own senders. Their results were never readable from outside.
+
+use std::time::Duration;
+
+use lvsmesh_core::kernel_planner::Interfaces;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::controllers::director_ranking::rank_directors;
+use crate::controllers::uplinks::probe_uplinks;
+use crate::controllers::vip_handover::Handover;
+use crate::fleet::local_service_health::{Observer, UplinkSenders};
+use crate::raft::RaftHandle;
+
+pub async fn run_uplink_probes(
+    raft: RaftHandle,
+    interfaces: Interfaces,
+    observer: Observer,
+    shutdown: CancellationToken,
+) {
+    shutdown
+        .run_until_cancelled(probe_uplinks(raft, interfaces, observer, UplinkSenders::default()))
+        .await;
+}
+
+pub async fn run_director_ranking(
+    handover: Handover,
+    track_interval: Duration,
+    shutdown: CancellationToken,
+) {
+    shutdown
+        .run_until_cancelled(rank_directors(handover, track_interval, watch::Sender::default()))
+        .await;
+}
