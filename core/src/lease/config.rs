@@ -13,7 +13,7 @@ pub struct LeaseConfig {
     pub timing: Timing,
     /// Raft's *persisted* term at startup. It covers earlier runs' votes: older HOLDs are refused (ADR 0002 rule 7).
     pub term: u64,
-    /// Only for tests.
+    /// Has no effect without the `fault-injection` feature.
     #[doc(hidden)]
     pub faults: Faults,
 }
@@ -25,15 +25,18 @@ impl LeaseConfig {
         Self { id, group: 0, timing, term, faults: Faults::default() }
     }
 
+    /// Returns the faults that are in effect. All lease code reads them here, so other builds have none.
+    pub(super) fn injected_faults(&self) -> Faults {
+        if cfg!(feature = "fault-injection") { self.faults } else { Faults::default() }
+    }
+
     /// Returns how long the holder relies on a promise that it requested with `span`.
     pub(super) fn lease_duration(&self, span: Span) -> Duration {
-        if self.faults.lease_outlives_promise { span.promise * 2 } else { span.lease }
+        if self.injected_faults().lease_outlives_promise { span.promise * 2 } else { span.lease }
     }
 }
 
 /// Fault injection for tests: each flag disables one safety rule, to show that the tests detect its absence.
-///
-/// The agent cannot enable them: it uses only [`LeaseConfig::new`], which sets none.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(

@@ -54,7 +54,7 @@ impl Lease {
     /// Whether this node is an eligible voter, and leads a term in which it has not yet had a tenure.
     fn is_leader_awaiting_tenure(&self) -> bool {
         let is_term_spent =
-            self.last_spent_term >= self.raft.term && !self.config.faults.term_reused;
+            self.last_spent_term >= self.raft.term && !self.config.injected_faults().term_reused;
         let is_leader = self.raft.leader == Some(self.config.id);
         let may_hold = self.standing.eligible && self.voters.contains(self.config.id);
         self.tenure.is_none() && is_leader && may_hold && !is_term_spent
@@ -74,7 +74,7 @@ impl Lease {
         if tenure.phase != Phase::Asking {
             out.push(Effect::Release { epoch: tenure.term, why: reason });
         }
-        if self.config.faults.kept_after_relinquishing && reason == Loss::Abdicated {
+        if self.config.injected_faults().kept_after_relinquishing && reason == Loss::Abdicated {
             self.tenure = Some(tenure);
         } else {
             self.last_spent_term = tenure.term;
@@ -124,7 +124,8 @@ impl Lease {
         let Some(tenure) = self.tenure.as_ref().filter(|tenure| tenure.term == ack.term) else {
             return;
         };
-        let stamp = if self.config.faults.lease_from_arrival { now } else { ack.echoed_stamp };
+        let stamp =
+            if self.config.injected_faults().lease_from_arrival { now } else { ack.echoed_stamp };
         let Some(until) = tenure.requested.ack_valid_until(stamp, &self.config) else { return };
         if let Some(voter) = self.voters.get_mut(from) {
             voter.acked_stamp = voter.acked_stamp.max(Some(stamp));

@@ -50,7 +50,7 @@ impl RequestedDurations {
             self.previous =
                 Some((self.span, self.span_since)).filter(|_| self.last_hold_at.is_some());
             (self.span, self.span_since) = (desired, now);
-            let needs_cap = is_shorter && !config.faults.shorter_uncapped;
+            let needs_cap = is_shorter && !config.injected_faults().shorter_uncapped;
             cap = needs_cap.then(|| now.after(config.lease_duration(desired)));
         }
         self.last_hold_at = Some(now);
@@ -60,12 +60,12 @@ impl RequestedDurations {
     /// Returns until when an ACK for the HOLD with this stamp counts, or `None` if that HOLD is too old.
     pub(super) fn ack_valid_until(&self, stamp: Mono, config: &LeaseConfig) -> Option<Mono> {
         let current_lease = config.lease_duration(self.span);
-        if stamp >= self.span_since || config.faults.worth_of_present_span {
+        if stamp >= self.span_since || config.injected_faults().worth_of_present_span {
             return Some(stamp.after(current_lease));
         }
         let (span, since) = self.previous?;
         let uncapped_until = stamp.after(config.lease_duration(span));
-        let uncapped = config.faults.shorter_uncapped;
+        let uncapped = config.injected_faults().shorter_uncapped;
         let cap = if uncapped { uncapped_until } else { self.span_since.after(current_lease) };
         (stamp >= since).then_some(uncapped_until.min(cap))
     }

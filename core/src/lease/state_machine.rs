@@ -148,7 +148,7 @@ impl Lease {
     pub fn may_emit(&self, now: Mono) -> bool {
         let holding = self.tenure.as_ref().is_some_and(|tenure| tenure.phase == Phase::Holding);
         let valid = self.lease_until().is_some_and(|until| now < until);
-        holding && (valid || self.config.faults.emission_unchecked)
+        holding && (valid || self.config.injected_faults().emission_unchecked)
     }
 
     #[must_use]

@@ -11,7 +11,7 @@ use crate::time::Mono;
 impl Lease {
     /// Returns until when this node must not help elect `candidate`, or `None` if it may do so now.
     pub(super) fn blocked_until(&self, candidate: NodeId, now: Mono) -> Option<Mono> {
-        let faults = &self.config.faults;
+        let faults = self.config.injected_faults();
         if faults.gate_open {
             return None;
         }
@@ -71,7 +71,7 @@ impl Lease {
         if request.binding {
             let supersedes_tenure =
                 self.tenure.as_ref().is_some_and(|tenure| tenure.term < request.term);
-            if supersedes_tenure && !self.config.faults.outvoted_unnoticed {
+            if supersedes_tenure && !self.config.injected_faults().outvoted_unnoticed {
                 self.end_tenure(now, Loss::Deposed, None, out);
             }
             self.voted_term = self.voted_term.max(request.term);
@@ -135,7 +135,7 @@ impl Lease {
         (term, last_seq): (u64, u64),
         successor: Option<NodeId>,
     ) {
-        let unfenced = self.config.faults.relinquish_unfenced;
+        let unfenced = self.config.injected_faults().relinquish_unfenced;
         let Some(promise) = self.promise.as_mut() else { return };
         // A promise for a HOLD that was sent after the RELINQUISH may back a lease that is in use.
         let covered = promise.seq <= last_seq || unfenced;
