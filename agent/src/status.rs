@@ -26,6 +26,7 @@ use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
 use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
+use lvsmesh_proto::internal::status::{LEASE_AUTHORITY, Severity, SyncState};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
@@ -42,7 +43,7 @@ use crate::raft::RaftStatus;
 pub(crate) use historical_status::past_status;
 use services::{add_service_warnings, pending_checks, service_status};
 use sole_voter::{demotion_warning, stop_warning};
-use warnings::{Severity, Warnings};
+use warnings::Warnings;
 
 /// Builds the status of the whole fleet.
 #[must_use]
@@ -245,7 +246,7 @@ fn with_verdict(vip: v1::VipStatus, facts: &Facts) -> v1::VipStatus {
 
 /// Returns `lease`, or the name of the `no_quorum` policy under which the holder serves without a lease.
 fn holder_authority(holder: &SelfResponse) -> String {
-    let name = if holder.unleased.is_empty() { "lease" } else { &holder.unleased };
+    let name = if holder.unleased.is_empty() { LEASE_AUTHORITY } else { &holder.unleased };
     name.to_owned()
 }
 
@@ -300,11 +301,11 @@ fn pool_statuses(state: &State) -> Vec<v1::PoolStatus> {
         };
         let discovered = state.discovered(&pool.name);
         let (sync_state, reason) = match discovered.map(|discovered| &discovered.status) {
-            Some(SourceStatus::Synced) => ("synced", ""),
-            Some(SourceStatus::Stale(reason)) => ("stale", reason.as_str()),
-            Some(SourceStatus::Lost(reason)) => ("lost", reason.as_str()),
-            None if source == "listed" => ("", ""),
-            None => ("lost", "no response from the discovery source yet"),
+            Some(SourceStatus::Synced) => (SyncState::Synced.name(), ""),
+            Some(SourceStatus::Stale(reason)) => (SyncState::Stale.name(), reason.as_str()),
+            Some(SourceStatus::Lost(reason)) => (SyncState::Lost.name(), reason.as_str()),
+            None if matches!(pool.source, PoolSource::Listed(_)) => ("", ""),
+            None => (SyncState::Lost.name(), "no response from the discovery source yet"),
         };
         let count = discovered.map_or(listed, |discovered| discovered.real_servers.len());
         v1::PoolStatus {
@@ -353,7 +354,7 @@ fn collect_warnings(
             ));
         } else if has_no_holder {
             warnings.push(format!("VIP group {} has no holder", vip.name));
-        } else if vip.authority != "lease" {
+        } else if !vip.has_lease() {
             warnings.push(format!(
                 "DEGRADED: {} holds VIP group {} without a lease, as allowed by `no_quorum: {}`",
                 vip.holder, vip.name, vip.authority
@@ -399,14 +400,16 @@ fn collect_warnings(
     warnings
         .set_context(Severity::Trouble, format!("journalctl -u lvs-agent  # on {}", status.leader));
     warnings.extend(
-        status.pools.iter().filter(|pool| !matches!(pool.state.as_str(), "" | "synced")).map(
-            |pool| {
+        status
+            .pools
+            .iter()
+            .filter(|pool| matches!(pool.sync_state(), Some(SyncState::Stale | SyncState::Lost)))
+            .map(|pool| {
                 format!(
                     "pool {}: its {} discovery source is {}: {}",
                     pool.name, pool.source, pool.state, pool.reason
                 )
-            },
-        ),
+            }),
     );
     directors::add_director_warnings(&mut warnings, state, responses, &impact.fleet_view);
     warnings.set_context(Severity::Trouble, "lvsctl ipvs list --all");

@@ -28,8 +28,10 @@ pub mod v1 {
     tonic::include_proto!("lvsmesh.v1");
 }
 
-/// `lvsmesh.internal.v1`: the agent-to-agent API and the on-disk formats.
+/// Unstable: the agent-to-agent API and on-disk formats (`lvsmesh.internal.v1`), and typed status values.
 pub mod internal {
+    pub mod status;
+
     #[allow(
         clippy::all,
         clippy::allow_attributes_without_reason,

@@ -20,7 +20,7 @@ const ROOMS: [(&str, &[&str]); 6] = [
         "time", "version",
     ]),
     ("common", &["lib", "otlp", "text", "tree"]),
-    ("proto", &["lib", "backup", "convert", "json", "version"]),
+    ("proto", &["lib", "internal", "backup", "convert", "json", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "data_path",
         "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "pki",

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::pki::ca_rotation::RotationStep;
 use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_proto::internal::status::CertificateSource;
 use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, LeaseKey};
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -20,9 +21,9 @@ pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
     let reports = pki.fleet.query_members().await;
     let state = pki.fleet.applied_state();
     let made_by = match (&pki.keys, &pki.credentials) {
-        (Some(_), _) => "fleet",
-        (None, Some(_)) => "files",
-        (None, None) => "none",
+        (Some(_), _) => CertificateSource::BuiltInCa,
+        (None, Some(_)) => CertificateSource::Files,
+        (None, None) => CertificateSource::Disabled,
     };
     let node = |member: &lvsmesh_core::model::Member| {
         let unavailable = |reason: &str| v1::NodeCertificate {
@@ -40,7 +41,7 @@ pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
         v1::NodeCertificate { node: member.name.clone(), ..certificate }
     };
     v1::ListCertificatesResponse {
-        made_by: made_by.to_owned(),
+        made_by: made_by.name().to_owned(),
         nodes: state.members().map(node).collect(),
         rotation: rotation_status(&state, &reports),
     }

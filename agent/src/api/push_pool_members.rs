@@ -9,6 +9,7 @@ use std::pin::Pin;
 use futures_util::{Stream, StreamExt as _};
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::model::{Discovery, PoolSource, RealServer};
+use lvsmesh_proto::internal::status::SyncState;
 use lvsmesh_proto::v1::{FoundServer, SyncPoolRequest, SyncPoolResponse};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -179,12 +180,12 @@ fn pool_status(fleet: &FleetHandle, pool: &str) -> SyncPoolResponse {
     let state = fleet.applied_state();
     let Some(discovered) = state.discovered(pool) else { return SyncPoolResponse::default() };
     let (state, reason) = match &discovered.status {
-        SourceStatus::Synced => ("synced", ""),
-        SourceStatus::Stale(reason) => ("stale", reason.as_str()),
-        SourceStatus::Lost(reason) => ("lost", reason.as_str()),
+        SourceStatus::Synced => (SyncState::Synced, ""),
+        SourceStatus::Stale(reason) => (SyncState::Stale, reason.as_str()),
+        SourceStatus::Lost(reason) => (SyncState::Lost, reason.as_str()),
     };
     SyncPoolResponse {
-        state: state.to_owned(),
+        state: state.name().to_owned(),
         reason: reason.to_owned(),
         real_servers: u32::try_from(discovered.real_servers.len()).unwrap_or(u32::MAX),
     }

@@ -17,6 +17,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::ipvs::{Connections, Ipvs};
 use lvsmesh_kernel::{KernelError, chain};
+use lvsmesh_proto::internal::status::FailbackCondition;
 use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse, SelfResponse};
 use lvsmesh_proto::v1::FailbackStatus;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -150,8 +151,11 @@ impl FailbackController {
     async fn fail_back_to(&mut self, handover: &Handover, to: &Member) {
         let name = &to.name;
         tracing::info!(to = name, "starting failback to the preferred director");
-        let moving =
-            FailbackStatus { to: name.clone(), waits_for: "move".into(), ..Default::default() };
+        let moving = FailbackStatus {
+            to: name.clone(),
+            waits_for: FailbackCondition::MoveFinished.name().into(),
+            ..Default::default()
+        };
         handover.failback.set_status(Some(moving));
         match vip_handover::move_vips(
             handover,
@@ -294,15 +298,15 @@ fn count_known_connections(mut digests: BTreeSet<u64>) -> Result<usize, KernelEr
 fn waiting_status(to: &str, until: &Until) -> FailbackStatus {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let (waits_for, remaining_ms, reason) = match until {
-        Until::Fit(reason) => ("fit", 0, reason.as_str()),
-        Until::Proven(remaining) => ("time", millis(*remaining), ""),
-        Until::Synchronised(reason) => ("connections", 0, reason.as_str()),
-        Until::Operator => ("operator", 0, ""),
-        Until::Pause(remaining) => ("pause", millis(*remaining), ""),
+        Until::Fit(reason) => (FailbackCondition::Eligible, 0, reason.as_str()),
+        Until::Proven(remaining) => (FailbackCondition::DelayElapsed, millis(*remaining), ""),
+        Until::Synchronised(reason) => (FailbackCondition::ConnectionsSynced, 0, reason.as_str()),
+        Until::Operator => (FailbackCondition::OperatorResumes, 0, ""),
+        Until::Pause(remaining) => (FailbackCondition::BackoffElapsed, millis(*remaining), ""),
     };
     FailbackStatus {
         to: to.to_owned(),
-        waits_for: waits_for.to_owned(),
+        waits_for: waits_for.name().to_owned(),
         remaining_ms,
         reason: reason.to_owned(),
     }

@@ -13,6 +13,7 @@ use lvsmesh_core::model::Forwarding;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::next_hop;
 use lvsmesh_kernel::vip_probe::{ProbeChannels, Stream};
+use lvsmesh_proto::internal::status::HopResult;
 use lvsmesh_proto::v1;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
@@ -114,13 +115,13 @@ impl DataPath {
         let hop = |(hop, confirmed): (Hop, bool)| {
             let passed = confirmed && failed.is_none_or(|failed| hop < failed);
             let result = if failed == Some(hop) {
-                "failed"
+                HopResult::Failed
             } else if passed {
-                "ok"
+                HopResult::Passed
             } else {
-                "unknown"
+                HopResult::Unknown
             };
-            v1::ProbedHop { name: hop.name().to_owned(), result: result.to_owned() }
+            v1::ProbedHop { name: hop.name().to_owned(), result: result.name().to_owned() }
         };
         let (cause, fix) = diagnosis.map(|it| (it.cause, it.fix)).unwrap_or_default();
         v1::ProbedPath {

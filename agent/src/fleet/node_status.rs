@@ -10,6 +10,7 @@ use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::convert::{Entry, decode_entry};
+use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
 use lvsmesh_proto::v1;
 use tokio::task::JoinSet;
@@ -157,15 +158,15 @@ pub(crate) fn base_node_status(
         })
     });
     let raft_role = match member {
-        Some(member) if status.voters.contains(&id) && member.is_director() => "voter",
-        Some(_) if status.voters.contains(&id) => "witness",
-        Some(_) | None => "learner",
+        Some(member) if status.voters.contains(&id) && member.is_director() => RaftRole::Voter,
+        Some(_) if status.voters.contains(&id) => RaftRole::Witness,
+        Some(_) | None => RaftRole::Learner,
     };
     v1::NodeStatus {
         id: id.0,
         name: name.to_owned(),
         roles: roles.into_iter().flatten().collect(),
-        raft: raft_role.to_owned(),
+        raft: raft_role.name().to_owned(),
         addresses: member
             .iter()
             .flat_map(|member| &member.addresses)

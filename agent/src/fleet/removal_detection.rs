@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::internal::v1::{GreetRequest, SelfRequest, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -79,9 +80,9 @@ impl NonMember {
     #[must_use]
     pub const fn label(&self) -> &'static str {
         match self.kind {
-            NonMemberKind::Removed => "removed",
-            NonMemberKind::Copy => "copy",
-            NonMemberKind::Superseded => "superseded",
+            NonMemberKind::Removed => RaftRole::Removed.name(),
+            NonMemberKind::Copy => RaftRole::Copy.name(),
+            NonMemberKind::Superseded => RaftRole::Superseded.name(),
         }
     }
 

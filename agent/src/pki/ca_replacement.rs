@@ -9,6 +9,7 @@ use lvsmesh_core::pki::ca_rotation::{Authority, NodeProgress, RotationStep};
 use lvsmesh_core::pki::ca_rotation::{Next, RotationBlocker};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::chain;
+use lvsmesh_proto::internal::status::RotationPhase;
 use lvsmesh_proto::v1;
 
 use super::handle::Pki;
@@ -88,7 +89,9 @@ pub(crate) fn rotation_status(state: &State, answers: &NodeResponses) -> Option<
     Some(v1::Rotation {
         from: state.authorities().current.as_ref().map_or_else(String::new, |ca| id(ca.pin)),
         to: id(rotation.next.pin),
-        step: if rotation.signs { "sign" } else { "trust" }.to_owned(),
+        step: if rotation.signs { RotationPhase::Sign } else { RotationPhase::Trust }
+            .name()
+            .to_owned(),
         waits_for: waits_for.into_iter().filter_map(to_awaited).collect(),
         without: rotation.without.iter().filter_map(|id| name(*id)).collect(),
         author: rotation.author.clone(),

@@ -5,9 +5,10 @@ use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::service_health::{Facts, Reason};
 use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Severity, Warnings};
+use super::warnings::Warnings;
 use crate::fleet::node_status::{NodeResponses, reported_holder, successful_responses};
 
 /// Adds warnings about VIP groups that the holder cannot serve, or whose adverts do not reach a standby.

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::{HistoricalState, State};
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Severity, Warnings};
+use super::warnings::Warnings;
 use super::{add_service_warnings, routed_vips, service_status};
 use crate::fleet::node_status::base_node_status;
 use crate::raft::RaftStatus;

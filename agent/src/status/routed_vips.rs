@@ -8,9 +8,10 @@ use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 
-use super::warnings::{Severity, Warnings};
+use super::warnings::Warnings;
 use crate::fleet::node_status::{NodeResponses, format_service_key};
 use crate::fleet::route_announcement_status::{director_routes, forwarding_directors};
 

@@ -3,9 +3,10 @@
 use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
 use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
+use lvsmesh_proto::internal::status::{RealServerState, Severity};
 use lvsmesh_proto::v1;
 
-use super::warnings::{Severity, Warnings};
+use super::warnings::Warnings;
 use crate::fleet::fleet_service_health::health_checker_status;
 use crate::fleet::node_status::{NodeResponses, format_service_key};
 use crate::raft::RaftStatus;
@@ -72,15 +73,16 @@ fn real_server_statuses(
         reason: view.reason.clone().unwrap_or_default(),
         intended: Some(view.meant),
         state: match () {
-            () if view.is_ready() => "serves",
-            () if view.drained && view.meant => "drains",
+            () if view.is_ready() => RealServerState::Serving,
+            () if view.drained && view.meant => RealServerState::Drained,
             () if !pool_is_active && !view.failing && (view.meant || view.reason.is_none()) => {
-                "stands-by"
+                RealServerState::Standby
             }
-            () if view.reason.is_none() => "idle",
-            () if view.meant => "drains",
-            () => "down",
+            () if view.reason.is_none() => RealServerState::Idle,
+            () if view.meant => RealServerState::Drained,
+            () => RealServerState::Down,
         }
+        .name()
         .to_owned(),
     };
     views.iter().map(status).collect()

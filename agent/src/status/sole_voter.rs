@@ -3,6 +3,7 @@
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::NodeStatus;
 
 use crate::fleet::node_faults::restored_disk_message;
@@ -76,7 +77,10 @@ pub(super) fn report_restored_disk(nodes: &mut [NodeStatus], responses: &NodeRes
     } else {
         (second, first, first_response)
     };
-    let is_learner = ahead_response.status.as_ref().is_some_and(|status| status.raft == "learner");
+    let is_learner = ahead_response
+        .status
+        .as_ref()
+        .is_some_and(|status| status.raft_role() == Some(RaftRole::Learner));
     if is_learner && first_response.commit != second_response.commit && behind.faults.is_empty() {
         let fault = restored_disk_message(&behind.name, &ahead.name);
         behind.warnings.push(fault.clone());

@@ -4,29 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::kernel_planner::RealServerView;
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
-
-/// Severity of a warning, ordered most severe first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Severity {
-    /// Clients are not served.
-    Outage,
-    /// An operator should investigate.
-    #[default]
-    Trouble,
-    /// The fleet works, but possibly not as expected.
-    Note,
-}
-
-impl Severity {
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Outage => "outage",
-            Self::Trouble => "trouble",
-            Self::Note => "note",
-        }
-    }
-}
 
 /// Accumulates warnings. Each pushed line gets the severity and command of the last [`Self::set_context`] call.
 #[derive(Debug, Default)]

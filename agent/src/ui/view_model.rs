@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
+use lvsmesh_core::service_health::Level;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1::{
     DirectorRoute, RealServerStatus, ServiceStatus, StatusResponse, Traffic, WatchTrafficResponse,
@@ -26,7 +27,7 @@ pub(super) fn fleet_json(
         .map(|it| json!({ "weight": it.weight, "what": it.what, "command": it.command }));
     let vips = status.vips.iter().map(|it| {
         let mut vip = json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder });
-        if matches!(it.verdict.as_str(), "down" | "unknown") {
+        if matches!(it.level(), Some(Level::Down | Level::Unknown)) {
             vip["failing"] = true.into();
         }
         if let Some(routed) = &it.routed {
@@ -41,7 +42,7 @@ pub(super) fn fleet_json(
         vip
     });
     let nodes = status.nodes.iter().map(|it| {
-        let is_director = it.roles.iter().any(|role| role == "director");
+        let is_director = it.is_director();
         let mut node =
             json!({ "name": it.name, "director": is_director, "reachable": it.reachable });
         if !it.unready.is_empty() {

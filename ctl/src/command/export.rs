@@ -57,10 +57,7 @@ impl Export {
                     control.status(request).await
                 })
                 .await?;
-            let directors = status
-                .nodes
-                .into_iter()
-                .filter(|node| node.roles.iter().any(|role| role == "director"));
+            let directors = status.nodes.into_iter().filter(v1::NodeStatus::is_director);
             known.directors = directors
                 .map(|node| (node.name, node.addresses.iter().flat_map(|it| it.parse()).collect()))
                 .collect();

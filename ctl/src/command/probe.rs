@@ -1,5 +1,6 @@
 //! `lvsctl probe`.
 
+use lvsmesh_proto::internal::status::HopResult;
 use lvsmesh_proto::v1;
 
 use crate::client::{Client, Retry};
@@ -38,7 +39,12 @@ impl Probe {
             response.errors.iter().map(|error| format!("error: {error}\n")).collect();
         if response.paths.is_empty() {
             stderr += &format!("no director forwards there; see `lvsctl explain {service}`\n");
-        } else if response.paths.iter().flat_map(|it| &it.hops).all(|hop| hop.result == "unknown") {
+        } else if response
+            .paths
+            .iter()
+            .flat_map(|it| &it.hops)
+            .all(|hop| hop.outcome() == Some(HopResult::Unknown))
+        {
             stderr +=
                 "nothing could be tested: a probe needs a single TCP port and a second machine\n";
         }

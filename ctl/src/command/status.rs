@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
@@ -63,8 +64,7 @@ fn format_status(format: Format, status: &v1::StatusResponse) -> Result<String, 
 fn no_quorum_error(status: &v1::StatusResponse) -> Failure {
     let failure = |message: &str| Failure::new(Exit::NoQuorum, message);
     let responder = status.nodes.iter().find(|node| node.name == status.answered_by);
-    if responder.is_some_and(|node| matches!(node.raft.as_str(), "removed" | "copy" | "superseded"))
-    {
+    if responder.is_some_and(|node| node.raft_role().is_some_and(RaftRole::is_former_member)) {
         let message = format!(
             "{} is not a fleet member: see its warnings in the status output above",
             status.answered_by
@@ -75,7 +75,7 @@ fn no_quorum_error(status: &v1::StatusResponse) -> Failure {
     if let Some(fault) = status.nodes.iter().find_map(|node| node.faults.first()) {
         return failure("no quorum").hint(fault);
     }
-    let voters = status.nodes.iter().filter(|node| node.raft != "learner");
+    let voters = status.nodes.iter().filter(|node| node.raft_role() != Some(RaftRole::Learner));
     let reachable_voters = voters.clone().filter(|node| node.reachable).count();
     if reachable_voters > voters.count() / 2 {
         return failure("no leader yet: an election is in progress").hint("try again in a moment");

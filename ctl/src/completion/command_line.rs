@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
+use lvsmesh_proto::internal::status::RealServerState;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
@@ -68,7 +69,10 @@ impl CommandLine {
             let sorry_servers = service.sorry.into_iter().flat_map(|sorry| sorry.real_servers);
             service.real_servers.into_iter().chain(sorry_servers)
         });
-        all.filter(|it| !self.has_subcommand("undrain") || it.state == "drains").collect()
+        all.filter(|it| {
+            !self.has_subcommand("undrain") || it.serving_state() == Some(RealServerState::Drained)
+        })
+        .collect()
     }
 
     pub(super) fn fetch_revisions(&self) -> Vec<v1::Revision> {

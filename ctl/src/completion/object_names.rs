@@ -33,7 +33,7 @@ fn unique_candidates<'a>(
 pub(super) fn candidates(names: Names, line: &CommandLine) -> Vec<CompletionCandidate> {
     match names {
         Names::Nodes | Names::Directors => {
-            let is_director = |it: &v1::NodeStatus| it.roles.iter().any(|role| role == "director");
+            let is_director = |it: &v1::NodeStatus| it.is_director();
             let nodes = line.fetch_status().nodes.into_iter();
             let nodes = nodes.filter(|node| names == Names::Nodes || is_director(node));
             nodes.map(|node| candidate(&node.name, &node.roles.join(", "))).collect()

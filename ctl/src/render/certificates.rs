@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lvsmesh_proto::internal::status::{CertificateSource, RotationPhase};
 use lvsmesh_proto::v1::{
     Authority, Awaited, ListCertificatesResponse, NodeCertificate, RotateAuthorityResponse,
     Rotation,
@@ -19,10 +20,16 @@ fn short_id(id: &str) -> &str {
 
 /// Renders `lvsctl ca status`: the issuer, any rotation in progress, the CAs and the node certificates.
 pub(crate) fn status_report(response: &ListCertificatesResponse) -> String {
-    let issuer_line = match response.made_by.as_str() {
-        "fleet" => "certificates are issued and renewed by the built-in CA\n",
-        "files" => "certificates come from the files in agent.toml (external CA)\n",
-        _ => return "TLS is disabled: the agents run with --insecure\n".to_owned(),
+    let issuer_line = match response.source() {
+        Some(CertificateSource::BuiltInCa) => {
+            "certificates are issued and renewed by the built-in CA\n"
+        }
+        Some(CertificateSource::Files) => {
+            "certificates come from the files in agent.toml (external CA)\n"
+        }
+        Some(CertificateSource::Disabled) | None => {
+            return "TLS is disabled: the agents run with --insecure\n".to_owned();
+        }
     };
     let mut text = issuer_line.to_owned();
     if let Some(rotation) = &response.rotation {
@@ -33,9 +40,13 @@ pub(crate) fn status_report(response: &ListCertificatesResponse) -> String {
 
 fn rotation_progress(rotation: &Rotation) -> String {
     let (from, to) = (short_id(&rotation.from), short_id(&rotation.to));
-    let step = match rotation.step.as_str() {
-        "trust" => format!("step 1 of 2, adding {to} to the trusted CAs of every node"),
-        _ => format!("step 2 of 2, reissuing all certificates from {to}"),
+    let step = match rotation.phase() {
+        Some(RotationPhase::Trust) => {
+            format!("step 1 of 2, adding {to} to the trusted CAs of every node")
+        }
+        Some(RotationPhase::Sign) | None => {
+            format!("step 2 of 2, reissuing all certificates from {to}")
+        }
     };
     let (since, author) = (time(rotation.begun_unix_ms), &rotation.author);
     let mut lines = format!("CA {to} is replacing {from}, started {since} by {author}: {step}\n");

@@ -1,6 +1,7 @@
 //! How the directors announce routed VIP groups.
 
 use lvsmesh_core::command::Announcement;
+use lvsmesh_core::routed_vips::Bfd;
 use lvsmesh_proto::v1::{DirectorRoute, VipStatus};
 
 use super::Align::{Left, Right};
@@ -40,11 +41,12 @@ fn route_row(group: String, route: &DirectorRoute) -> [String; 7] {
         false => "unknown".to_owned(),
     };
     let bgp = count(route.sessions.iter().filter(|it| it.state == "Established").count());
-    let off = !route.sessions.is_empty() && route.sessions.iter().all(|it| it.bfd == "off");
+    let off = !route.sessions.is_empty()
+        && route.sessions.iter().all(|it| it.bfd_state() == Some(Bfd::Off));
     let bfd = if off {
         "off".to_owned()
     } else {
-        count(route.sessions.iter().filter(|it| it.bfd == "up").count())
+        count(route.sessions.iter().filter(|it| it.bfd_state() == Some(Bfd::Up)).count())
     };
     let counted = route.route().is_some() && route.packets_unknown.is_empty();
     let packets = if counted { route.packets_per_second.to_string() } else { "-".to_owned() };

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use lvsmesh_core::service_health::{Level, Reason as Why};
+use lvsmesh_proto::internal::status::RealServerState;
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, VipStatus};
 
 #[derive(Debug)]
@@ -60,6 +61,7 @@ impl fmt::Display for Verdict {
 /// Whether the real server's state is intended by the document or an operator, rather than caused by a failure.
 pub(crate) fn is_intended(real_server: &RealServerStatus) -> bool {
     real_server.intended.unwrap_or(
-        (real_server.serving || real_server.reason.is_empty()) && real_server.state != "down",
+        (real_server.serving || real_server.reason.is_empty())
+            && real_server.serving_state() != Some(RealServerState::Down),
     )
 }

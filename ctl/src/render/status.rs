@@ -1,5 +1,6 @@
 //! Output of `lvsctl status`.
 
+use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::v1::{
     DrainStatus, NodeStatus, OverrideStatus, PoolStatus, RealServerStatus, ServiceStatus,
     SorryStatus, StatusResponse, VipStatus,
@@ -269,11 +270,15 @@ pub(crate) fn degraded_reasons(status: &StatusResponse) -> Vec<String> {
                 "VIP group {name} is held but not announced by {}{detail}",
                 vip.holder
             ));
-        } else if let Some(reason) = vip.reasons.first().filter(|_| vip.verdict == "down") {
+        } else if let Some(reason) =
+            vip.reasons.first().filter(|_| vip.level() == Some(Level::Down))
+        {
             lines.push(format!("VIP group {name} is down: {}", reason.message));
         } else if vip.disconnected {
             lines.push(format!("VIP group {name} may be down: its holder {} reaches neither the gateway nor an arbiter", vip.holder));
-        } else if let Some(reason) = vip.reasons.first().filter(|_| vip.verdict == "unknown") {
+        } else if let Some(reason) =
+            vip.reasons.first().filter(|_| vip.level() == Some(Level::Unknown))
+        {
             lines.push(format!("VIP group {name} may be down: {}", reason.message));
         } else if !vip_holder::is_leased(vip) {
             lines.push(format!("VIP group {name} is held without a lease"));

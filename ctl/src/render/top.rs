@@ -5,6 +5,7 @@ mod rows;
 
 use std::collections::VecDeque;
 
+use lvsmesh_proto::internal::status::Severity;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::{Event, Traffic, WatchTrafficResponse};
 use serde::Serialize;
@@ -135,9 +136,10 @@ pub(crate) fn plain_report(sample: &WatchTrafficResponse) -> String {
 /// Returns the summary line, and up to `max_concerns` problems.
 fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<StyledLine> {
     let status = sample.status.clone().unwrap_or_default();
-    let count_concerns =
-        |weight: &str| status.concerns.iter().filter(|it| it.weight == weight).count();
-    let (outages, troubles) = (count_concerns("outage"), count_concerns("trouble"));
+    let count_concerns = |severity: Severity| {
+        status.concerns.iter().filter(|it| it.severity() == Some(severity)).count()
+    };
+    let (outages, troubles) = (count_concerns(Severity::Outage), count_concerns(Severity::Trouble));
     let state = match outages {
         0 if status.vips.is_empty() && status.services.is_empty() => "no services yet",
         0 => "serving",
@@ -156,15 +158,12 @@ fn header_lines(sample: &WatchTrafficResponse, max_concerns: usize) -> Vec<Style
     );
     let mut lines =
         vec![if outages == 0 { StyledLine::plain(summary) } else { StyledLine::error(summary) }];
-    let problems = status.concerns.iter().filter(|it| it.weight != "note");
+    let problems = status.concerns.iter().filter(|it| it.severity() != Some(Severity::Note));
     for concern in problems.take(max_concerns) {
-        let sign = if concern.weight == "outage" { "✕" } else { "!" };
+        let is_outage = concern.severity() == Some(Severity::Outage);
+        let sign = if is_outage { "✕" } else { "!" };
         let text = format!("{sign} {}  `{}`", concern.what, concern.command);
-        lines.push(if concern.weight == "outage" {
-            StyledLine::error(text)
-        } else {
-            StyledLine::warning(text)
-        });
+        lines.push(if is_outage { StyledLine::error(text) } else { StyledLine::warning(text) });
     }
     if outages + troubles > max_concerns {
         lines.push(StyledLine::warning(format!(

@@ -1,10 +1,11 @@
 //! Formats a VIP group's holder, lease and pending failback, for `status` and `vip status`.
 
+use lvsmesh_proto::internal::status::FailbackCondition;
 use lvsmesh_proto::v1::{FailbackStatus, VipStatus};
 
 /// Returns `false` only if the group is held without a lease. An empty `authority` counts as leased.
 pub(super) fn is_leased(vip: &VipStatus) -> bool {
-    matches!(vip.authority.as_str(), "" | "lease")
+    vip.authority.is_empty() || vip.has_lease()
 }
 
 /// Formats the remaining lease time, or the fallback mode under which the group is held without a lease.
@@ -31,18 +32,22 @@ pub(super) fn format_holder(vip: &VipStatus) -> String {
 pub(super) fn format_pending_failback(failback: &FailbackStatus) -> String {
     let FailbackStatus { to, waits_for, remaining_ms, reason } = failback;
     let seconds = remaining_ms.div_ceil(1000);
-    match waits_for.as_str() {
-        "time" => format!("failback to {to} in {seconds} s"),
-        "pause" => {
+    match failback.awaited_condition() {
+        Some(FailbackCondition::DelayElapsed) => format!("failback to {to} in {seconds} s"),
+        Some(FailbackCondition::BackoffElapsed) => {
             format!("failback to {to} in {seconds} s at the earliest: the last attempt failed")
         }
-        "fit" => format!("failback to {to} when it is eligible: {reason}"),
-        "connections" => format!("failback to {to} when it has caught up: {reason}"),
-        "operator" => format!(
+        Some(FailbackCondition::Eligible) => {
+            format!("failback to {to} when it is eligible: {reason}")
+        }
+        Some(FailbackCondition::ConnectionsSynced) => {
+            format!("failback to {to} when it has caught up: {reason}")
+        }
+        Some(FailbackCondition::OperatorResumes) => format!(
             "failback to {to} is suspended after a manual failover, until the VIPs move or {to} restarts (`lvsctl failover --to {to}` moves them back)"
         ),
-        "move" => format!("failback to {to} now"),
+        Some(FailbackCondition::MoveFinished) => format!("failback to {to} now"),
         // A condition that only a newer agent defines.
-        other => format!("failback to {to}: {other} {reason}"),
+        None => format!("failback to {to}: {waits_for} {reason}"),
     }
 }

@@ -95,7 +95,7 @@ pub(super) async fn node_diagnostics(
 ) {
     let mut nodes: Vec<&v1::NodeStatus> = status.nodes.iter().collect();
     // Directors come first, so that the size limit drops other nodes' files.
-    let is_director = |node: &v1::NodeStatus| node.roles.iter().any(|role| role == "director");
+    let is_director = |node: &v1::NodeStatus| node.is_director();
     nodes.sort_by_key(|node| (!is_director(node), node.name.clone()));
     let requests =
         iter(nodes).map(|node| collect_node(client, node, is_director(node), &status.answered_by));

@@ -63,11 +63,8 @@ pub(super) async fn query_all_directors<A>(
             control.status(request).await
         })
         .await?;
-    let directors = status
-        .nodes
-        .into_iter()
-        .filter(|node| node.roles.iter().any(|role| role == "director"))
-        .map(|node| node.name);
+    let directors =
+        status.nodes.into_iter().filter(|node| node.is_director()).map(|node| node.name);
     let mut names: Vec<String> = directors.collect();
     names.sort_unstable();
     let (mut responses, mut unreachable) = (Vec::new(), Vec::new());

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::service_health::Level;
 use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
 
@@ -152,8 +153,10 @@ fn unserved_reason(vip: &VipStatus) -> Option<String> {
         return Some(crate::render::routed_vips::unserved_message(vip));
     }
     let tracked = Why::TrackedItemFails(String::new());
-    let failure =
-        vip.reasons.first().filter(|it| vip.verdict == "down" || it.kind == tracked.kind());
+    let failure = vip
+        .reasons
+        .first()
+        .filter(|it| vip.level() == Some(Level::Down) || it.kind == tracked.kind());
     let reason = failure
         .filter(|_| !vip.silent || vip.external_priority == 0)
         .map_or(&vip.unclaimed_reason, |it| &it.message);

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use lvsmesh_core::events::Kind;
 use lvsmesh_proto::v1::Event;
 
 use super::rows::format_si;
@@ -33,7 +34,7 @@ pub(super) fn render_graph(
         let index = visible
             .partition_point(|(sample_ms, _)| *sample_ms < event.unix_ms)
             .min(graph_width - 1);
-        let lost = event.kind == "vips-lost";
+        let lost = event.event_kind() == Some(Kind::VipsLost);
         let label = if lost { "✕ nobody".to_owned() } else { format!("▲ {}", event.node) };
         for (mark, letter) in marks.iter_mut().skip(index).zip(label.chars()) {
             *mark = letter;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::Announcement;
 use lvsmesh_core::service_health::Level;
+use lvsmesh_proto::internal::status::RealServerState;
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, Traffic, WatchTrafficResponse};
 
 /// A traffic column. Rows are sorted by severity first, and then by the selected column.
@@ -222,14 +223,14 @@ fn service_rows(sample: &WatchTrafficResponse) -> Vec<(Row, Vec<Row>)> {
 }
 
 fn real_server_row(status: &RealServerStatus, traffic_by_address: &BTreeMap<&str, Traffic>) -> Row {
-    let (rank, sign) = match status.state.as_str() {
-        "down" => (1, "✕"),
-        "drains" => (2, "◐"),
-        "serves" => (3, "●"),
-        _ => (4, "○"),
+    let (rank, sign) = match status.serving_state() {
+        Some(RealServerState::Down) => (1, "✕"),
+        Some(RealServerState::Drained) => (2, "◐"),
+        Some(RealServerState::Serving) => (3, "●"),
+        Some(RealServerState::Idle | RealServerState::Standby) | None => (4, "○"),
     };
     let node = if status.node.is_empty() { String::new() } else { format!(" {}", status.node) };
-    let weight = if status.state == "serves" {
+    let weight = if status.serving_state() == Some(RealServerState::Serving) {
         format!(", weight {}", status.weight)
     } else {
         String::new()

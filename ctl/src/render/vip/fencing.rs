@@ -3,6 +3,7 @@
 
 use lvsmesh_core::model::{Attach, Failback, NoQuorum, text};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_proto::internal::status::RaftRole;
 use lvsmesh_proto::v1::{FailbackStatus, NodeStatus, StatusResponse, VipStatus};
 
 use crate::render::vip_holder::{format_pending_failback, is_leased};
@@ -83,9 +84,8 @@ pub(super) fn describe_split_brain(
 
 /// Returns the effective no-quorum policy, and the number of voting directors that determined it.
 pub(super) fn resolve_policy(policy: NoQuorum, status: &StatusResponse) -> (Policy, usize) {
-    let is_voting_director = |node: &&NodeStatus| {
-        node.raft == "voter" && node.roles.iter().any(|role| role == "director")
-    };
+    let is_voting_director =
+        |node: &&NodeStatus| node.raft_role() == Some(RaftRole::Voter) && node.is_director();
     let directors = status.nodes.iter().filter(is_voting_director).count();
     (Policy::resolve(policy, directors), directors)
 }

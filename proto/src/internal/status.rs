@@ -1,0 +1,209 @@
+//! Types for the states that the gRPC API sends as text.
+//!
+//! Accessors return `None` for an empty field, and for a value that only a newer version knows.
+
+use lvsmesh_core::events::Kind;
+use lvsmesh_core::routed_vips::Bfd;
+use lvsmesh_core::service_health::Level;
+
+use crate::v1;
+
+/// Defines an enum with the text of each variant.
+macro_rules! text_enum {
+    ($(#[$meta:meta])* $type:ident { $($(#[$variant_meta:meta])* $variant:ident = $text:literal,)+ }) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        $(#[$meta])*
+        pub enum $type {
+            $($(#[$variant_meta])* $variant,)+
+        }
+
+        impl $type {
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $text,)+
+                }
+            }
+
+            #[must_use]
+            pub fn from_name(name: &str) -> Option<Self> {
+                [$(Self::$variant),+].into_iter().find(|value| value.name() == name)
+            }
+        }
+    };
+}
+
+text_enum!(RaftRole {
+    Voter = "voter",
+    Witness = "witness",
+    Learner = "learner",
+    Removed = "removed",
+    Copy = "copy",
+    Superseded = "superseded",
+});
+
+text_enum!(
+    /// Severity of a concern, ordered most severe first.
+    #[derive(Default)]
+    Severity {
+        /// Clients are not served.
+        Outage = "outage",
+        #[default]
+        Trouble = "trouble",
+        /// The fleet works, but possibly not as expected.
+        Note = "note",
+    }
+);
+
+text_enum!(RealServerState {
+    Serving = "serves",
+    Drained = "drains",
+    Down = "down",
+    Idle = "idle",
+    Standby = "stands-by",
+});
+
+text_enum!(SyncState { Synced = "synced", Stale = "stale", Lost = "lost", });
+
+text_enum!(HopResult { Passed = "ok", Failed = "failed", Unknown = "unknown", });
+
+text_enum!(FailbackCondition {
+    Eligible = "fit",
+    DelayElapsed = "time",
+    ConnectionsSynced = "connections",
+    OperatorResumes = "operator",
+    BackoffElapsed = "pause",
+    MoveFinished = "move",
+});
+
+text_enum!(CertificateSource { BuiltInCa = "fleet", Files = "files", Disabled = "none", });
+
+text_enum!(RotationPhase { Trust = "trust", Sign = "sign", });
+
+/// `VipStatus.authority` of a holder with a lease. Other values name a `no_quorum` policy.
+pub const LEASE_AUTHORITY: &str = "lease";
+
+fn parse_level(verdict: &str) -> Option<Level> {
+    Level::ALL.into_iter().find(|level| level.name() == verdict)
+}
+
+impl RaftRole {
+    #[must_use]
+    pub const fn is_former_member(self) -> bool {
+        matches!(self, Self::Removed | Self::Copy | Self::Superseded)
+    }
+}
+
+impl v1::NodeStatus {
+    #[must_use]
+    pub fn raft_role(&self) -> Option<RaftRole> {
+        RaftRole::from_name(&self.raft)
+    }
+
+    #[must_use]
+    pub fn is_director(&self) -> bool {
+        self.roles.iter().any(|role| role == "director")
+    }
+}
+
+impl v1::VipStatus {
+    #[must_use]
+    pub fn level(&self) -> Option<Level> {
+        parse_level(&self.verdict)
+    }
+
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        self.authority == LEASE_AUTHORITY
+    }
+}
+
+impl v1::ServiceStatus {
+    #[must_use]
+    pub fn level(&self) -> Option<Level> {
+        parse_level(&self.verdict)
+    }
+}
+
+impl v1::BgpSession {
+    #[must_use]
+    pub fn bfd_state(&self) -> Option<Bfd> {
+        [Bfd::Off, Bfd::Down, Bfd::Up].into_iter().find(|state| state.name() == self.bfd)
+    }
+}
+
+impl v1::Event {
+    #[must_use]
+    pub fn event_kind(&self) -> Option<Kind> {
+        Kind::named(&self.kind)
+    }
+}
+
+impl v1::Concern {
+    #[must_use]
+    pub fn severity(&self) -> Option<Severity> {
+        Severity::from_name(&self.weight)
+    }
+}
+
+impl v1::RealServerStatus {
+    #[must_use]
+    pub fn serving_state(&self) -> Option<RealServerState> {
+        RealServerState::from_name(&self.state)
+    }
+}
+
+impl v1::PoolStatus {
+    #[must_use]
+    pub fn sync_state(&self) -> Option<SyncState> {
+        SyncState::from_name(&self.state)
+    }
+}
+
+impl v1::ProbedHop {
+    #[must_use]
+    pub fn outcome(&self) -> Option<HopResult> {
+        HopResult::from_name(&self.result)
+    }
+}
+
+impl v1::FailbackStatus {
+    #[must_use]
+    pub fn awaited_condition(&self) -> Option<FailbackCondition> {
+        FailbackCondition::from_name(&self.waits_for)
+    }
+}
+
+impl v1::ListCertificatesResponse {
+    #[must_use]
+    pub fn source(&self) -> Option<CertificateSource> {
+        CertificateSource::from_name(&self.made_by)
+    }
+}
+
+impl v1::Rotation {
+    #[must_use]
+    pub fn phase(&self) -> Option<RotationPhase> {
+        RotationPhase::from_name(&self.step)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_texts_parse_and_unknown_ones_are_none() {
+        let raft_role =
+            |text: &str| v1::NodeStatus { raft: text.into(), ..Default::default() }.raft_role();
+        assert_eq!(raft_role("witness"), Some(RaftRole::Witness));
+        assert_eq!((raft_role(""), raft_role("observer")), (None, None));
+        let level =
+            |text: &str| v1::VipStatus { verdict: text.into(), ..Default::default() }.level();
+        assert_eq!(
+            (level("down"), level("unknown"), level("")),
+            (Some(Level::Down), Some(Level::Unknown), None)
+        );
+        assert_eq!(RealServerState::from_name("stands-by"), Some(RealServerState::Standby));
+    }
+}
