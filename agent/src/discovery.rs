@@ -173,7 +173,7 @@ impl<P: Proposer, U: ConnectionTracker> PoolSyncer<P, U> {
                 Ok(Targets { real_servers, unhealthy, ignored }) => {
                     (Ok(real_servers), unhealthy, ignored)
                 }
-                Err(reason) => (Err(reason), BTreeSet::new(), Vec::new()),
+                Err(error) => (Err(error.to_string()), BTreeSet::new(), Vec::new()),
             };
             let (result, unusable) =
                 filter_usable_real_servers(result, self.state.borrow().state.document());

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::source::Source;
 use crate::external_clients::consul as wire;
+use crate::external_clients::error::ClientError;
 use crate::external_clients::http_exchange::percent_encode;
 use crate::external_clients::secret_files::Secrets;
 
@@ -33,6 +34,24 @@ pub(super) struct Consul {
     index: Option<u64>,
     /// Result of a blocking query that `snapshot` has not returned yet.
     pending_targets: Option<Targets>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConsulError {
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("consul at {url}: {cause}")]
+    Response { url: String, cause: ResponseError },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ResponseError {
+    #[error(transparent)]
+    Unsuccessful(ClientError),
+    #[error("invalid response from Consul: {0}")]
+    InvalidJson(serde_json::Error),
+    #[error("{first_warning}")]
+    NoUsableInstance { first_warning: String },
 }
 
 #[derive(Debug, Deserialize)]
@@ -86,7 +105,7 @@ impl Consul {
     async fn fetch_instances(
         &self,
         after_index: Option<u64>,
-    ) -> Result<(Option<u64>, Targets), String> {
+    ) -> Result<(Option<u64>, Targets), ConsulError> {
         let ConsulSource { service, datacenter, tags, .. } = &self.source;
         let mut path = format!("/v1/health/service/{}?", percent_encode(service));
         // Writing to a String cannot fail.
@@ -101,22 +120,31 @@ impl Consul {
             let _ = write!(path, "index={index}&wait={}s", BLOCKING_QUERY_WAIT.as_secs());
             timeout += BLOCKING_QUERY_WAIT + BLOCKING_QUERY_WAIT / 16;
         }
-        let with_context = |reason: String| self.api.format_error(&reason);
+        let with_url = |cause| ConsulError::Response {
+            url: self.source.url.trim_end_matches('/').to_owned(),
+            cause,
+        };
         let response = self.api.request(path.trim_end_matches(['?', '&']), None, timeout).await?;
         let index = response.headers.get("x-consul-index");
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-        let body = response.into_success_body().map_err(|error| with_context(error.into()))?;
+        let body = response
+            .into_success_body()
+            .map_err(|error| with_url(ResponseError::Unsuccessful(error)))?;
         let instances: Vec<Instance> = serde_json::from_slice(&body)
-            .map_err(|error| with_context(format!("invalid response from Consul: {error}")))?;
+            .map_err(|error| with_url(ResponseError::InvalidJson(error)))?;
         let found = instances_to_targets(&instances);
         match found.ignored.first() {
-            Some(warning) if found.real_servers.is_empty() => Err(with_context(warning.clone())),
+            Some(warning) if found.real_servers.is_empty() => {
+                Err(with_url(ResponseError::NoUsableInstance { first_warning: warning.clone() }))
+            }
             Some(_) | None => Ok((index, found)),
         }
     }
 }
 
 impl Source for Consul {
+    type Error = ConsulError;
+
     async fn wait_until_due(&mut self) {
         sleep(if self.index.is_some() { MIN_QUERY_INTERVAL } else { RETRY_DELAY }).await;
         while let Some(last_index) = self.index {
@@ -135,7 +163,7 @@ impl Source for Consul {
         }
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
+    async fn snapshot(&mut self) -> Result<Targets, ConsulError> {
         if let Some(pending) = self.pending_targets.take() {
             return Ok(pending);
         }

@@ -6,10 +6,14 @@
 mod name_servers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hickory_resolver::net::NetError;
+use hickory_resolver::proto::ProtoError;
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use lvsmesh_core::discovery::Targets;
@@ -33,12 +37,39 @@ pub(super) struct Dns {
     name_servers: Option<NameServers>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{name}: {cause}")]
+pub(super) struct DnsError {
+    name: String,
+    cause: ResolveError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ResolveError {
+    #[error(transparent)]
+    InvalidName(ProtoError),
+    #[error("port: required for A and AAAA records")]
+    MissingPort,
+    #[error("{}: {cause}", path.display())]
+    UnreadableResolvConf { path: PathBuf, cause: io::Error },
+    #[error("{}: {cause}", path.display())]
+    InvalidResolvConf { path: PathBuf, cause: Box<NetError> },
+    #[error(transparent)]
+    BuildResolver(NetError),
+    #[error("{}", .0.to_string().lines().next().unwrap_or_default())]
+    Lookup(NetError),
+    #[error("target {0} has no address")]
+    TargetWithoutAddress(Box<Name>),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+}
+
 impl Dns {
     pub(super) fn new(source: &DnsSource) -> Self {
         Self { source: source.clone(), resolv_conf: ResolvConf::default(), name_servers: None }
     }
 
-    async fn resolve_real_servers(&mut self) -> Result<Vec<RealServer>, String> {
+    async fn resolve_real_servers(&mut self) -> Result<Vec<RealServer>, ResolveError> {
         let name = parse_fqdn(&self.source.name)?;
         // Read resolv.conf every time, because it may change while the previous servers still respond.
         let addresses = match self.source.servers.as_slice() {
@@ -54,7 +85,7 @@ impl Dns {
         let found = match self.source.record {
             DnsRecord::Srv => resolve_srv(servers, &name).await?,
             DnsRecord::A | DnsRecord::Aaaa => {
-                let port = self.source.port.ok_or("port: required for A and AAAA records")?;
+                let port = self.source.port.ok_or(ResolveError::MissingPort)?;
                 resolve_addresses(servers, &name, self.source.record == DnsRecord::Aaaa)
                     .await?
                     .into_iter()
@@ -70,26 +101,29 @@ impl Dns {
 }
 
 impl Source for Dns {
+    type Error = DnsError;
+
     async fn wait_until_due(&mut self) {
         sleep(self.source.interval).await;
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
+    async fn snapshot(&mut self) -> Result<Targets, DnsError> {
         let result = timeout(SNAPSHOT_TIMEOUT, self.resolve_real_servers())
             .await
-            .unwrap_or_else(|_| Err(format!("no response within {SNAPSHOT_TIMEOUT:?}")));
+            .unwrap_or(Err(ResolveError::Timeout(SNAPSHOT_TIMEOUT)));
         if result.is_err() {
             // Reconnect for the next snapshot.
             self.name_servers = None;
         }
-        let real_servers = result.map_err(|error| format!("{}: {error}", self.source.name))?;
+        let real_servers =
+            result.map_err(|cause| DnsError { name: self.source.name.clone(), cause })?;
         Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }
 }
 
-fn parse_fqdn(name: &str) -> Result<Name, String> {
+fn parse_fqdn(name: &str) -> Result<Name, ResolveError> {
     // `from_ascii` accepts `_web._tcp`, which IDNA would reject.
-    let mut name = Name::from_ascii(name).map_err(|error| error.to_string())?;
+    let mut name = Name::from_ascii(name).map_err(ResolveError::InvalidName)?;
     name.set_fqdn(true);
     Ok(name)
 }
@@ -108,7 +142,7 @@ async fn resolve_addresses(
     servers: &NameServers,
     name: &Name,
     is_ipv6: bool,
-) -> Result<Vec<IpAddr>, String> {
+) -> Result<Vec<IpAddr>, ResolveError> {
     let record_type = if is_ipv6 { RecordType::AAAA } else { RecordType::A };
     let answer = servers.lookup(name, record_type).await?;
     Ok(answer.iter().flat_map(|answer| answer.answers()).filter_map(record_address).collect())
@@ -118,13 +152,13 @@ async fn resolve_addresses(
 async fn resolve_srv_target(
     servers: &NameServers,
     name: Name,
-) -> Result<(Name, Vec<IpAddr>), String> {
+) -> Result<(Name, Vec<IpAddr>), ResolveError> {
     let mut addresses = resolve_addresses(servers, &name, false).await?;
     if addresses.is_empty() {
         addresses = resolve_addresses(servers, &name, true).await?;
     }
     if addresses.is_empty() {
-        Err(format!("target {name} has no address"))
+        Err(ResolveError::TargetWithoutAddress(Box::new(name)))
     } else {
         Ok((name, addresses))
     }
@@ -133,7 +167,7 @@ async fn resolve_srv_target(
 async fn resolve_srv(
     servers: &NameServers,
     name: &Name,
-) -> Result<BTreeMap<SocketAddr, u32>, String> {
+) -> Result<BTreeMap<SocketAddr, u32>, ResolveError> {
     let Some(answer) = servers.lookup(name, RecordType::SRV).await? else {
         return Ok(BTreeMap::new());
     };

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use data_encoding::BASE64;
-use lvsmesh_common::text::{self, Text};
+use data_encoding::{BASE64, DecodeError};
+use lvsmesh_common::text::{self, SyntaxError, Text, Unreadable};
 use lvsmesh_core::discovery::{Targets, targets};
-use lvsmesh_core::document::Value;
+use lvsmesh_core::document::{Fault, Value};
 use lvsmesh_core::model::EtcdSource;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::external_clients::error::ClientError;
 use crate::external_clients::etcd::{EtcdClient, Pair};
 use crate::external_clients::secret_files::Secrets;
 
@@ -27,6 +28,26 @@ pub(super) struct Etcd {
     revision: Option<u64>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EtcdError {
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("etcd: {0}")]
+    NoValidValue(ValueError),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("{key}: {cause}")]
+    Base64 { key: String, cause: DecodeError },
+    #[error("{key}: {cause}")]
+    Unreadable { key: String, cause: Unreadable },
+    #[error("{}", cause.format_for_file(key))]
+    Syntax { key: String, cause: SyntaxError },
+    #[error("{key}: {cause}")]
+    InvalidTargets { key: String, cause: Fault },
+}
+
 impl Etcd {
     pub(super) fn new(source: &EtcdSource, secrets: &Secrets) -> Self {
         Self { client: EtcdClient::new(source, secrets), revision: None }
@@ -34,6 +55,8 @@ impl Etcd {
 }
 
 impl Source for Etcd {
+    type Error = EtcdError;
+
     async fn wait_until_due(&mut self) {
         let Some(revision) = self.revision else { return sleep(RETRY_DELAY).await };
         sleep(MIN_WATCH_INTERVAL).await;
@@ -43,19 +66,19 @@ impl Source for Etcd {
         }
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
+    async fn snapshot(&mut self) -> Result<Targets, EtcdError> {
         self.revision = None;
         let range = self.client.list().await?;
         self.revision = range.header.revision.parse().ok();
-        parse_key_values(&range.kvs).map_err(|reason| format!("etcd: {reason}"))
+        parse_key_values(&range.kvs).map_err(EtcdError::NoValidValue)
     }
 }
 
 /// Parses the real servers of all keys. An invalid value is skipped with a warning, because keys may have different
 /// writers. Fails if all values are invalid.
-fn parse_key_values(pairs: &[Pair]) -> Result<Targets, String> {
+fn parse_key_values(pairs: &[Pair]) -> Result<Targets, ValueError> {
     let mut merged = Targets::default();
-    let mut errors = Vec::new();
+    let mut errors: Vec<ValueError> = Vec::new();
     for pair in pairs {
         let key = BASE64.decode(pair.key.as_bytes()).unwrap_or_default();
         let key = String::from_utf8_lossy(&key).into_owned();
@@ -66,26 +89,27 @@ fn parse_key_values(pairs: &[Pair]) -> Result<Targets, String> {
                     .ignored
                     .extend(found.ignored.iter().map(|reason| format!("{key}: {reason}")));
             }
-            Err(reason) => errors.push(reason),
+            Err(error) => errors.push(error),
         }
     }
-    match errors.first() {
-        Some(reason) if errors.len() == pairs.len() => Err(reason.clone()),
-        Some(_) | None => {
-            merged.ignored.extend(errors);
-            Ok(merged)
-        }
+    if !errors.is_empty() && errors.len() == pairs.len() {
+        return Err(errors.swap_remove(0));
     }
+    merged.ignored.extend(errors.iter().map(ValueError::to_string));
+    Ok(merged)
 }
 
-fn parse_value(key: &str, value: &str) -> Result<Targets, String> {
-    let with_key = |error: String| format!("{key}: {error}");
-    let value = BASE64.decode(value.as_bytes()).map_err(|error| with_key(error.to_string()))?;
-    let value = Text::decode(value).map_err(|error| with_key(error.to_string()))?;
-    let tree = text::json(&value).map_err(|fault| fault.format_for_file(key).to_string())?;
+fn parse_value(key: &str, value: &str) -> Result<Targets, ValueError> {
+    let value = BASE64
+        .decode(value.as_bytes())
+        .map_err(|cause| ValueError::Base64 { key: key.to_owned(), cause })?;
+    let value = Text::decode(value)
+        .map_err(|cause| ValueError::Unreadable { key: key.to_owned(), cause })?;
+    let tree =
+        text::json(&value).map_err(|cause| ValueError::Syntax { key: key.to_owned(), cause })?;
     let is_list = matches!(tree, Value::List(_));
     let tree = if is_list { tree } else { Value::List(vec![tree]) };
-    targets(&tree).map_err(|fault| with_key(fault.to_string()))
+    targets(&tree).map_err(|cause| ValueError::InvalidTargets { key: key.to_owned(), cause })
 }
 
 #[cfg(test)]
@@ -112,7 +136,7 @@ mod tests {
         let found = parse_key_values(&[first, bad, second]).unwrap();
         assert_eq!(found.real_servers.len(), 3, "one writer's fault is not the others'");
         assert!(found.ignored[0].starts_with("web/c:1"), "{:?}", found.ignored);
-        let error = parse_key_values(&[pair("web/c", "{}")]).unwrap_err();
+        let error = parse_key_values(&[pair("web/c", "{}")]).unwrap_err().to_string();
         assert_eq!(error, "web/c: [0].targets: is missing");
         assert_eq!(parse_key_values(&[]).unwrap(), Targets::default());
     }

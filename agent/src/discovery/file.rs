@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_common::text;
+use lvsmesh_common::text::{self, SyntaxError, Unreadable};
 use lvsmesh_core::discovery::{Targets, targets};
+use lvsmesh_core::document::Fault;
 use lvsmesh_core::model::FileSource;
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
@@ -26,6 +27,22 @@ pub(super) struct File {
     interval: Duration,
     changed: Arc<Notify>,
     watcher: Option<RecommendedWatcher>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileError {
+    #[error(transparent)]
+    ReadTask(JoinError),
+    #[error("{name}: unsupported file extension: expected .json, .yaml or .yml")]
+    UnsupportedExtension { name: String },
+    #[error("{name}: {cause}")]
+    Unreadable { name: String, cause: Unreadable },
+    #[error("{name}: {cause}; {hint}")]
+    HiddenBySandbox { name: String, cause: Unreadable, hint: String },
+    #[error("{}", cause.format_for_file(name))]
+    Syntax { name: String, cause: SyntaxError },
+    #[error("{name}: {cause}")]
+    InvalidTargets { name: String, cause: Fault },
 }
 
 impl File {
@@ -78,6 +95,8 @@ impl File {
 }
 
 impl Source for File {
+    type Error = FileError;
+
     async fn wait_until_due(&mut self) {
         self.ensure_watcher();
         // Wake on a change or after the poll interval.
@@ -86,10 +105,10 @@ impl Source for File {
         }
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
+    async fn snapshot(&mut self) -> Result<Targets, FileError> {
         let path = self.path.clone();
         // A large file is slow to read, and a network file system may block forever.
-        spawn_blocking(move || read_targets(&path)).await.map_err(|error| error.to_string())?
+        spawn_blocking(move || read_targets(&path)).await.map_err(FileError::ReadTask)?
     }
 }
 
@@ -106,24 +125,20 @@ fn file_fingerprint(path: &Path) -> Option<[i64; 5]> {
     ])
 }
 
-fn read_targets(path: &Path) -> Result<Targets, String> {
+fn read_targets(path: &Path) -> Result<Targets, FileError> {
     let name = path.display().to_string();
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let parse = match extension.to_ascii_lowercase().as_str() {
         "json" => text::json,
         "yaml" | "yml" => text::yaml,
-        _ => {
-            return Err(format!(
-                "{name}: unsupported file extension: expected .json, .yaml or .yml"
-            ));
-        }
+        _ => return Err(FileError::UnsupportedExtension { name }),
     };
-    let text = text::file(path).map_err(|error| match sandbox_paths::hidden_path_hint(path) {
-        Some(hint) => format!("{name}: {error}; {hint}"),
-        None => format!("{name}: {error}"),
+    let text = text::file(path).map_err(|cause| match sandbox_paths::hidden_path_hint(path) {
+        Some(hint) => FileError::HiddenBySandbox { name: name.clone(), cause, hint },
+        None => FileError::Unreadable { name: name.clone(), cause },
     })?;
-    let tree = parse(&text).map_err(|fault| fault.format_for_file(&name))?;
-    targets(&tree).map_err(|fault| format!("{name}: {fault}"))
+    let tree = parse(&text).map_err(|cause| FileError::Syntax { name: name.clone(), cause })?;
+    targets(&tree).map_err(|cause| FileError::InvalidTargets { name, cause })
 }
 
 #[cfg(test)]
@@ -146,7 +161,7 @@ mod tests {
         let directory_prefix = format!("{}/", directory.path().display());
         read_targets(&path)
             .map(|read| read.real_servers)
-            .map_err(|fault| fault.replace(&directory_prefix, ""))
+            .map_err(|error| error.to_string().replace(&directory_prefix, ""))
     }
 
     #[test]
@@ -257,7 +272,7 @@ mod tests {
             path: path.to_str().unwrap().to_owned(),
             interval: Duration::from_millis(100),
         });
-        let error = file.snapshot().await.unwrap_err();
+        let error = file.snapshot().await.unwrap_err().to_string();
         assert!(error.starts_with(path.to_str().unwrap()), "{error}");
         std::fs::write(&path, "[]").unwrap();
         timeout(Duration::from_secs(20), file.wait_until_due()).await.expect("its interval passes");

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use lvsmesh_common::text::{self, Text};
+use lvsmesh_common::text::{self, SyntaxError, Text, Unreadable};
 use lvsmesh_core::discovery::{Targets, targets};
+use lvsmesh_core::document::Fault;
 use lvsmesh_core::model::HttpSource;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::external_clients::error::ClientError;
 use crate::external_clients::http::Request;
 use crate::external_clients::http_exchange::HttpResponse;
 use crate::external_clients::secret_files::Secrets;
@@ -25,49 +27,64 @@ pub(super) struct Http {
     secrets: Secrets,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HttpError {
+    #[error("{url}: {cause}")]
+    Request { url: String, cause: ClientError },
+    #[error("{url}: {cause}")]
+    Unreadable { url: String, cause: Unreadable },
+    #[error("{}", cause.format_for_file(url))]
+    Syntax { url: String, cause: SyntaxError },
+    #[error("{url}: {cause}")]
+    InvalidTargets { url: String, cause: Fault },
+}
+
 impl Http {
     pub(super) fn new(source: &HttpSource, secrets: &Secrets) -> Self {
         Self { source: source.clone(), secrets: secrets.clone() }
     }
 
     /// Returns the URL without its query string, which may contain a secret.
-    fn redacted_url(&self) -> &str {
-        self.source.url.split('?').next().unwrap_or_default()
+    fn redacted_url(&self) -> String {
+        self.source.url.split('?').next().unwrap_or_default().to_owned()
     }
 
-    async fn fetch(&self) -> Result<Targets, String> {
+    fn request_error(&self, cause: ClientError) -> HttpError {
+        HttpError::Request { url: self.redacted_url(), cause }
+    }
+
+    async fn fetch(&self) -> Result<Targets, HttpError> {
         let HttpSource { url, token_file, verify, tls, .. } = &self.source;
-        let redacted_url = self.redacted_url();
-        let with_url = |reason: String| format!("{redacted_url}: {reason}");
         let request =
             Request::with_files(url, token_file.as_deref(), (tls, *verify), &self.secrets);
         let HttpResponse { status, body, whole: is_complete, .. } =
             async { request?.fetch(MAX_RESPONSE_BYTES).await }
                 .await
-                .map_err(|error| with_url(error.into()))?;
+                .map_err(|cause| self.request_error(cause))?;
         if status != StatusCode::OK {
-            return Err(with_url(format!("HTTP {status}")));
+            return Err(self.request_error(ClientError::Status { status, detail: String::new() }));
         }
         if !is_complete {
-            return Err(with_url(format!(
-                "the response is larger than {} MiB",
-                MAX_RESPONSE_BYTES >> 20
-            )));
+            return Err(self.request_error(ClientError::TooLarge(MAX_RESPONSE_BYTES)));
         }
-        let text = Text::decode(body).map_err(|error| with_url(error.to_string()))?;
-        let tree = text::json(&text).map_err(|fault| fault.format_for_file(redacted_url))?;
-        targets(&tree).map_err(|fault| with_url(fault.to_string()))
+        let text = Text::decode(body)
+            .map_err(|cause| HttpError::Unreadable { url: self.redacted_url(), cause })?;
+        let tree = text::json(&text)
+            .map_err(|cause| HttpError::Syntax { url: self.redacted_url(), cause })?;
+        targets(&tree)
+            .map_err(|cause| HttpError::InvalidTargets { url: self.redacted_url(), cause })
     }
 }
 
 impl Source for Http {
+    type Error = HttpError;
+
     async fn wait_until_due(&mut self) {
         sleep(self.source.interval).await;
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
-        let timeout_error =
-            |_| format!("{}: no response within {REQUEST_TIMEOUT:?}", self.redacted_url());
+    async fn snapshot(&mut self) -> Result<Targets, HttpError> {
+        let timeout_error = |_| self.request_error(ClientError::Timeout(REQUEST_TIMEOUT));
         timeout(REQUEST_TIMEOUT, self.fetch()).await.map_err(timeout_error)?
     }
 }
@@ -112,6 +129,7 @@ mod tests {
                 .snapshot()
                 .await
                 .map(|found| found.real_servers)
+                .map_err(|error| error.to_string())
         };
         let found = lvsmesh_core::model::RealServer::new([10, 0, 0, 1].into(), 80, 3);
         assert_eq!(fetch("/web", Some("open\n")).await, Ok(vec![found]));

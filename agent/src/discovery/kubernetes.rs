@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::source::Source;
 use crate::external_clients::http::Lines;
 use crate::external_clients::secret_files::Secrets;
-use api::{Api, InClusterConfig, WatchError};
+use api::{Api, ApiError, InClusterConfig, KubernetesError, WatchError};
 use endpoint_slices::{Slices, WatchEvent};
 
 /// The API server ends a watch after this time. The next watch resumes from the last resource version.
@@ -85,29 +85,34 @@ async fn wait_for_changes(
             }
             WatchEvent::Unchanged => {}
             WatchEvent::RelistNeeded(reason) => {
-                return Err(WatchError { reason, is_permanent: false });
+                return Err(WatchError {
+                    reason: ApiError::WatchEvent(reason),
+                    is_permanent: false,
+                });
             }
         }
     }
 }
 
 impl Source for Kubernetes {
+    type Error = KubernetesError;
+
     async fn wait_until_due(&mut self) {
         let Some(slices) = &mut self.slices else { return sleep(RETRY_DELAY).await };
         if let Err(WatchError { reason, is_permanent }) =
             wait_for_changes(&self.api, slices, &mut self.watch).await
         {
-            tracing::debug!(reason, "relisting EndpointSlices");
+            tracing::debug!(reason = reason.to_string(), "relisting EndpointSlices");
             (self.slices, self.watch) = (None, None);
             sleep(if is_permanent { RETRY_DELAY } else { DEBOUNCE_DELAY }).await;
         }
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
+    async fn snapshot(&mut self) -> Result<Targets, KubernetesError> {
         let slices = match &self.slices {
             Some(slices) => slices,
             None => self.slices.insert(self.api.list().await?),
         };
-        slices.targets(self.port.as_deref()).map_err(|reason| self.api.format_error(&reason))
+        slices.targets(self.port.as_deref()).map_err(|error| self.api.error_with_url(error.into()))
     }
 }

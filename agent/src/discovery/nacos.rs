@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::external_clients::error::ClientError;
 use crate::external_clients::http::Request;
 use crate::external_clients::http_exchange::{HttpResponse, percent_encode};
 use crate::external_clients::secret_files::Secrets;
@@ -30,6 +31,31 @@ pub(super) struct Nacos {
     secrets: Secrets,
     /// Access token from the last login. Kept until the server rejects it.
     token: Option<Secret>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("nacos at {url}: {cause}")]
+pub(super) struct NacosError {
+    url: String,
+    cause: FetchError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("API not found; `url` usually ends in /nacos")]
+    ApiNotFound,
+    #[error("authentication required: set `user` and `password_file`")]
+    MissingCredentials,
+    #[error("login failed for `user` with the password in {password_file}")]
+    LoginFailed { password_file: String },
+    #[error("HTTP {0}")]
+    Status(StatusCode),
+    #[error("invalid response from Nacos: {0}")]
+    InvalidJson(serde_json::Error),
+    #[error("{first_warning}")]
+    NoUsableInstance { first_warning: String },
 }
 
 #[derive(Debug, Deserialize)]
@@ -64,7 +90,7 @@ impl Nacos {
         Self { source: source.clone(), secrets: secrets.clone(), token: None }
     }
 
-    async fn fetch(&mut self) -> Result<Targets, String> {
+    async fn fetch(&mut self) -> Result<Targets, FetchError> {
         let NacosSource { service, group, namespace, .. } = &self.source;
         let mut query =
             format!("?serviceName={}&groupName={}", percent_encode(service), percent_encode(group));
@@ -82,15 +108,17 @@ impl Nacos {
             found.ignored.push("instance health: Nacos has reached its protection threshold and reports all instances as healthy".to_owned());
         }
         match found.ignored.first() {
-            Some(reason) if found.real_servers.is_empty() => Err(reason.clone()),
+            Some(warning) if found.real_servers.is_empty() => {
+                Err(FetchError::NoUsableInstance { first_warning: warning.clone() })
+            }
             Some(_) | None => Ok(found),
         }
     }
 
-    async fn log_in(&mut self) -> Result<(), String> {
+    async fn log_in(&mut self) -> Result<(), FetchError> {
         self.token = None;
         let (Some(user), Some(file)) = (&self.source.user, &self.source.password_file) else {
-            return Err("authentication required: set `user` and `password_file`".to_owned());
+            return Err(FetchError::MissingCredentials);
         };
         let password = self.secrets.read(file)?;
         let form = format!(
@@ -100,7 +128,7 @@ impl Nacos {
         );
         let response = self.send_request(LOGIN_PATHS, "", Some(form)).await?;
         if is_auth_failure(&response) {
-            return Err(format!("login failed for `user` with the password in {file}"));
+            return Err(FetchError::LoginFailed { password_file: file.clone() });
         }
         self.token = Some(parse_response::<Login>(response)?.access_token.into());
         Ok(())
@@ -112,7 +140,7 @@ impl Nacos {
         paths: [&str; 2],
         query: &str,
         form: Option<String>,
-    ) -> Result<HttpResponse, String> {
+    ) -> Result<HttpResponse, FetchError> {
         for path in paths {
             let url = format!("{}{path}{query}", self.source.url.trim_end_matches('/'));
             let tls = (&self.source.tls, self.source.verify);
@@ -131,20 +159,21 @@ impl Nacos {
                 return Ok(response);
             }
         }
-        Err("API not found; `url` usually ends in /nacos".to_owned())
+        Err(FetchError::ApiNotFound)
     }
 }
 
 impl Source for Nacos {
+    type Error = NacosError;
+
     async fn wait_until_due(&mut self) {
         sleep(self.source.interval).await;
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
+    async fn snapshot(&mut self) -> Result<Targets, NacosError> {
         let found = timeout(REQUEST_TIMEOUT, self.fetch()).await;
-        let found =
-            found.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
-        found.map_err(|reason| format!("nacos at {}: {reason}", self.source.url))
+        let found = found.unwrap_or_else(|_| Err(ClientError::Timeout(REQUEST_TIMEOUT).into()));
+        found.map_err(|cause| NacosError { url: self.source.url.clone(), cause })
     }
 }
 
@@ -152,13 +181,12 @@ fn is_auth_failure(response: &HttpResponse) -> bool {
     [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status)
 }
 
-fn parse_response<T: DeserializeOwned>(response: HttpResponse) -> Result<T, String> {
+fn parse_response<T: DeserializeOwned>(response: HttpResponse) -> Result<T, FetchError> {
     // Omit Nacos's error text: it contains a timestamp, and each distinct reason creates a Raft log entry.
     if response.status != StatusCode::OK {
-        return Err(format!("HTTP {}", response.status));
+        return Err(FetchError::Status(response.status));
     }
-    serde_json::from_slice(&response.into_success_body()?)
-        .map_err(|error| format!("invalid response from Nacos: {error}"))
+    serde_json::from_slice(&response.into_success_body()?).map_err(FetchError::InvalidJson)
 }
 
 /// Converts instances to real servers. If any weight is fractional, all weights are multiplied by 100.
@@ -269,7 +297,7 @@ mod tests {
         std::fs::write(&file, "wrong\n").unwrap();
         let refused =
             format!("nacos at {url}: login failed for `user` with the password in {file}");
-        assert_eq!(nacos.snapshot().await.unwrap_err(), refused);
+        assert_eq!(nacos.snapshot().await.unwrap_err().to_string(), refused);
         std::fs::write(&file, "a&b\n").unwrap();
         nacos.token = Some("ended".into());
         let found = nacos.snapshot().await.unwrap().real_servers;

@@ -14,6 +14,10 @@ pub(super) struct Push {
     snapshot_count: u64,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("no SyncPool client is connected")]
+pub(super) struct NoClient;
+
 impl Push {
     pub(super) fn new(queues: &PushQueues, pool: &str) -> Self {
         Self { channel: queues.channel_for(pool), snapshot_count: 0 }
@@ -21,6 +25,8 @@ impl Push {
 }
 
 impl Source for Push {
+    type Error = NoClient;
+
     async fn wait_until_due(&mut self) {
         // The caller waits for another snapshot, so it has processed the last one.
         self.channel.send_if_modified(|state| {
@@ -31,10 +37,10 @@ impl Source for Push {
         let _update = state.wait_for(|state| state.count != self.snapshot_count).await;
     }
 
-    async fn snapshot(&mut self) -> Result<Targets, String> {
+    async fn snapshot(&mut self) -> Result<Targets, NoClient> {
         let state = self.channel.borrow().clone();
         self.snapshot_count = state.count;
-        let real_servers = state.real_servers.ok_or("no SyncPool client is connected")?;
+        let real_servers = state.real_servers.ok_or(NoClient)?;
         Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }
 }

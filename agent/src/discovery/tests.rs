@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::{sleep, timeout};
 
-use super::dns::ResolvConf;
+use super::dns::{DnsError, ResolvConf};
 use super::*;
 use crate::fixtures::{ReservedPort, TestFleet, reference_document};
 use crate::fleet::leader_task::drive_while_leading;
@@ -311,7 +311,7 @@ fn dns_source(server: SocketAddr, record: DnsRecord, query_name: &str) -> DnsSou
     }
 }
 
-fn format_real_servers(result: Result<Targets, String>) -> Vec<String> {
+fn format_real_servers(result: Result<Targets, DnsError>) -> Vec<String> {
     result
         .unwrap()
         .real_servers
@@ -343,7 +343,7 @@ async fn srv_records_yield_target_addresses_ports_and_weights() {
         srv_record(10, 3, 80, "gone.example."),
         a_record("one.example.", 1),
     ]);
-    let error = source.snapshot().await.unwrap_err();
+    let error = source.snapshot().await.unwrap_err().to_string();
     assert_eq!(error, "_web._tcp.example: target gone.example. has no address");
 
     server.set_records(vec![srv_record(0, 0, 0, ".")]);
@@ -445,7 +445,8 @@ async fn changed_resolv_conf_applies_to_next_query() {
 async fn unresponsive_name_server_fails_snapshot_within_seconds() {
     let server = MockNameServer::start().await;
     let mut source = Dns::new(&dns_source(server.address, DnsRecord::A, "web.example"));
-    let error = timeout(Duration::from_secs(15), source.snapshot()).await.unwrap().unwrap_err();
+    let error =
+        timeout(Duration::from_secs(15), source.snapshot()).await.unwrap().unwrap_err().to_string();
     assert!(error.starts_with("web.example: "), "{error}");
     server.set_records(vec![a_record("web.example.", 3)]);
     assert_eq!(format_real_servers(source.snapshot().await), ["10.0.0.3:80 2"], "and it recovers");

@@ -121,7 +121,9 @@ impl Group {
         if let Some(at) = label.or(group_weight) {
             match parse_weight(at.value) {
                 Ok(weight) => group.weight = weight,
-                Err(reason) if at.path.ends_with(".labels.weight") => faults.add(&at.path, reason),
+                Err(reason) if at.path.ends_with(".labels.weight") => {
+                    faults.add(&at.path, reason.to_string());
+                }
                 // Earlier releases ignored these spellings, so an invalid value must not fail the whole file.
                 Err(reason) => ignored.push(format!("{}: {reason}", at.path)),
             }
@@ -172,7 +174,13 @@ fn find_weight_label<'a>(labels: &At<'a>, faults: &mut Faults) -> Option<At<'a>>
     Some(At { path: format!("{}.{key}", labels.path), value })
 }
 
-fn parse_weight(value: &Value) -> Result<u32, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("`{description}` is not a number from {} to {}", WEIGHT_RANGE.start(), WEIGHT_RANGE.end())]
+struct InvalidWeight {
+    description: String,
+}
+
+fn parse_weight(value: &Value) -> Result<u32, InvalidWeight> {
     let (parsed, description) = match value {
         Value::Null => return Ok(1),
         Value::Integer(number) => (u32::try_from(*number).ok(), number.to_string()),
@@ -181,13 +189,7 @@ fn parse_weight(value: &Value) -> Result<u32, String> {
             (None, value.describe())
         }
     };
-    parsed.filter(|weight| WEIGHT_RANGE.contains(weight)).ok_or_else(|| {
-        format!(
-            "`{description}` is not a number from {} to {}",
-            WEIGHT_RANGE.start(),
-            WEIGHT_RANGE.end()
-        )
-    })
+    parsed.filter(|weight| WEIGHT_RANGE.contains(weight)).ok_or(InvalidWeight { description })
 }
 
 #[cfg(test)]

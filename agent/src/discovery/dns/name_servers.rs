@@ -17,6 +17,8 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::system_conf::parse_resolv_conf;
 
+use super::ResolveError;
+
 /// Timeout for one query to one server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -39,11 +41,13 @@ impl Default for ResolvConf {
 
 impl ResolvConf {
     /// Reads the current name server addresses from the file.
-    pub(super) async fn read_name_servers(&self) -> Result<Vec<SocketAddr>, String> {
-        let with_path = |error: String| format!("{}: {error}", self.path.display());
-        let text =
-            tokio::fs::read(&self.path).await.map_err(|error| with_path(error.to_string()))?;
-        let (config, _) = parse_resolv_conf(text).map_err(|error| with_path(error.to_string()))?;
+    pub(super) async fn read_name_servers(&self) -> Result<Vec<SocketAddr>, ResolveError> {
+        let text = tokio::fs::read(&self.path).await.map_err(|cause| {
+            ResolveError::UnreadableResolvConf { path: self.path.clone(), cause }
+        })?;
+        let (config, _) = parse_resolv_conf(text).map_err(|cause| {
+            ResolveError::InvalidResolvConf { path: self.path.clone(), cause: Box::new(cause) }
+        })?;
         let servers = config.name_servers().iter();
         Ok(servers.map(|server| SocketAddr::new(server.ip, self.port)).collect())
     }
@@ -59,7 +63,7 @@ pub(super) struct NameServers {
 }
 
 impl NameServers {
-    pub(super) fn new(addresses: Vec<SocketAddr>) -> Result<Self, String> {
+    pub(super) fn new(addresses: Vec<SocketAddr>) -> Result<Self, ResolveError> {
         Ok(Self {
             tcp_resolver: build_resolver(&addresses, &[ConnectionConfig::tcp()])?,
             udp_resolver: build_resolver(
@@ -80,7 +84,7 @@ impl NameServers {
         &self,
         name: &Name,
         record_type: RecordType,
-    ) -> Result<Option<Lookup>, String> {
+    ) -> Result<Option<Lookup>, ResolveError> {
         if !self.is_udp_only.load(Ordering::Relaxed)
             && let Ok(answer) =
                 no_records_as_none(self.tcp_resolver.lookup(name.clone(), record_type).await)
@@ -91,7 +95,7 @@ impl NameServers {
         if answer.is_ok() {
             self.is_udp_only.store(true, Ordering::Relaxed);
         }
-        answer.map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
+        answer.map_err(ResolveError::Lookup)
     }
 }
 
@@ -107,7 +111,7 @@ fn no_records_as_none(outcome: Result<Lookup, NetError>) -> Result<Option<Lookup
 fn build_resolver(
     servers: &[SocketAddr],
     connections: &[ConnectionConfig],
-) -> Result<TokioResolver, String> {
+) -> Result<TokioResolver, ResolveError> {
     let server_config = |address: &SocketAddr| {
         let mut connections = connections.to_vec();
         for connection in &mut connections {
@@ -126,5 +130,5 @@ fn build_resolver(
     options.attempts = 1;
     options.edns0 = true;
     options.edns_payload_len = EDNS_PAYLOAD_LEN;
-    builder.build().map_err(|error| error.to_string())
+    builder.build().map_err(ResolveError::BuildResolver)
 }

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
-use lvsmesh_common::text;
+use lvsmesh_common::text::{self, Unreadable};
 use lvsmesh_core::model::{KubernetesSource, Secret};
 use tokio::time::timeout;
 
-use super::endpoint_slices::{STATUS_GONE, Slices, Status, parse_json};
+use super::endpoint_slices::{
+    InvalidJson, NoUsableEndpoint, STATUS_GONE, Slices, Status, parse_json,
+};
 use crate::external_clients::error::ClientError;
 use crate::external_clients::http::{Lines, Request};
 use crate::external_clients::http_exchange::{HttpResponse, percent_encode};
@@ -40,10 +42,33 @@ pub(super) struct Api {
     secrets: Secrets,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("kubernetes{}: {cause}", url.as_ref().map_or_else(String::new, |url| format!(" at {url}")))]
+pub(in crate::discovery) struct KubernetesError {
+    url: Option<String>,
+    cause: ApiError,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ApiError {
+    #[error("`url` is required because this agent does not run in a Kubernetes pod")]
+    MissingUrl,
+    #[error("{}: {cause}", file.display())]
+    ServiceAccountFile { file: PathBuf, cause: Unreadable },
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error(transparent)]
+    InvalidJson(#[from] InvalidJson),
+    #[error(transparent)]
+    NoUsableEndpoint(#[from] NoUsableEndpoint),
+    #[error("{0}")]
+    WatchEvent(String),
+}
+
 /// The watch cannot resume, so the slices must be listed again.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct WatchError {
-    pub(super) reason: String,
+    pub(super) reason: ApiError,
     /// Whether the server refused the watch, as opposed to an expired resource version or a missing response.
     pub(super) is_permanent: bool,
 }
@@ -75,9 +100,10 @@ impl InClusterConfig {
         Self { url, service_account_dir: "/var/run/secrets/kubernetes.io/serviceaccount".into() }
     }
 
-    fn read_service_account_file(&self, file: &str) -> Result<String, String> {
+    fn read_service_account_file(&self, file: &str) -> Result<String, ApiError> {
         let file = self.service_account_dir.join(file);
-        let text = text::file(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let text =
+            text::file(&file).map_err(|cause| ApiError::ServiceAccountFile { file, cause })?;
         Ok(text.as_str().trim().to_owned())
     }
 }
@@ -91,27 +117,24 @@ impl Api {
         Self { in_cluster, source: source.clone(), secrets: secrets.clone() }
     }
 
-    /// Prefixes an error message with "kubernetes" and the API server's URL.
-    pub(super) fn format_error(&self, reason: &str) -> String {
+    pub(super) fn error_with_url(&self, cause: ApiError) -> KubernetesError {
         let url = self.source.url.as_ref().or(self.in_cluster.url.as_ref());
-        let location = url.map_or_else(String::new, |url| format!(" at {url}"));
-        format!("kubernetes{location}: {reason}")
+        KubernetesError { url: url.cloned(), cause }
     }
 
-    pub(super) async fn list(&self) -> Result<Slices, String> {
+    pub(super) async fn list(&self) -> Result<Slices, KubernetesError> {
         let result = timeout(REQUEST_TIMEOUT, self.request_list()).await;
-        let result =
-            result.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
-        result.map_err(|reason| self.format_error(&reason))
+        let result = result.unwrap_or_else(|_| Err(ClientError::Timeout(REQUEST_TIMEOUT).into()));
+        result.map_err(|cause| self.error_with_url(cause))
     }
 
-    async fn request_list(&self) -> Result<Slices, String> {
+    async fn request_list(&self) -> Result<Slices, ApiError> {
         let config = self.request_config()?;
         let response = config.request(&config.url).fetch(MAX_LIST_BYTES).await?;
         if response.status != StatusCode::OK {
-            return Err(format_error_response(&response));
+            return Err(status_error(&response).into());
         }
-        Slices::parse_list(&response.into_success_body()?)
+        Ok(Slices::parse_list(&response.into_success_body()?)?)
     }
 
     /// Starts a watch for changes after `version`, one event per line. The server ends it after `duration`.
@@ -135,22 +158,20 @@ impl Api {
         match lines.status {
             StatusCode::OK => Ok(lines),
             status => Err(WatchError {
-                reason: format!("HTTP {status}"),
+                reason: ClientError::Status { status, detail: String::new() }.into(),
                 is_permanent: status != STATUS_GONE,
             }),
         }
     }
 
     /// Builds the URL and credentials. Files are re-read each time, because Kubernetes rotates tokens within an hour.
-    fn request_config(&self) -> Result<RequestConfig, String> {
+    fn request_config(&self) -> Result<RequestConfig, ApiError> {
         let KubernetesSource { service, namespace, url, token_file, tls, verify, .. } =
             &self.source;
         // Use the pod's token only with the in-cluster URL, so that a document author cannot have it sent elsewhere.
         let in_cluster_url = if url.is_none() { self.in_cluster.url.as_ref() } else { None };
         let Some(url) = url.as_ref().or(in_cluster_url) else {
-            return Err(
-                "`url` is required because this agent does not run in a Kubernetes pod".to_owned()
-            );
+            return Err(ApiError::MissingUrl);
         };
         let read_in_cluster = |file: &str| {
             in_cluster_url.map(|_| self.in_cluster.read_service_account_file(file)).transpose()
@@ -177,10 +198,10 @@ impl Api {
     }
 }
 
-/// Formats an error response with the server's message, which names any missing permission.
-fn format_error_response(response: &HttpResponse) -> String {
+/// Converts a response to an error with the server's message, which names any missing permission.
+fn status_error(response: &HttpResponse) -> ClientError {
     let message =
         parse_json::<Status>(&response.body).map(|status| status.message).unwrap_or_default();
     let colon = if message.is_empty() { "" } else { ": " };
-    format!("HTTP {}{colon}{message}", response.status)
+    ClientError::Status { status: response.status, detail: format!("{colon}{message}") }
 }

@@ -113,13 +113,32 @@ pub(super) enum WatchEvent {
     RelistNeeded(String),
 }
 
-pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes)
-        .map_err(|error| format!("invalid response from Kubernetes: {error}"))
+#[derive(Debug, thiserror::Error)]
+#[error("invalid response from Kubernetes: {0}")]
+pub(super) struct InvalidJson(serde_json::Error);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{first_warning}")]
+pub(super) struct NoUsableEndpoint {
+    first_warning: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PortError {
+    #[error("has no port")]
+    Missing,
+    #[error("has no port `{name}`; it has {available}")]
+    UnknownName { name: String, available: String },
+    #[error("has several ports ({available}); choose one with `port`")]
+    Ambiguous { available: String },
+}
+
+pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, InvalidJson> {
+    serde_json::from_slice(bytes).map_err(InvalidJson)
 }
 
 impl Slices {
-    pub(super) fn parse_list(bytes: &[u8]) -> Result<Self, String> {
+    pub(super) fn parse_list(bytes: &[u8]) -> Result<Self, InvalidJson> {
         let list: List = parse_json(bytes)?;
         let with_name = |slice: Slice| (slice.metadata.name.clone(), slice);
         let by_name = list.items.into_iter().flatten().map(with_name).collect();
@@ -134,7 +153,7 @@ impl Slices {
     pub(super) fn apply_watch_event(&mut self, line: &[u8]) -> WatchEvent {
         let event = match parse_json(line) {
             Ok(event) => event,
-            Err(reason) => return WatchEvent::RelistNeeded(reason),
+            Err(error) => return WatchEvent::RelistNeeded(error.to_string()),
         };
         let slice = match event {
             Event::Added(slice) | Event::Modified(slice) => {
@@ -164,7 +183,7 @@ impl Slices {
     /// Converts the endpoints to real servers on the named `port`, or on the only port if `None`.
     ///
     /// A terminating endpoint that still serves gets weight 0, unless no endpoint is ready.
-    pub(super) fn targets(&self, port: Option<&str>) -> Result<Targets, String> {
+    pub(super) fn targets(&self, port: Option<&str>) -> Result<Targets, NoUsableEndpoint> {
         let mut found: BTreeMap<SocketAddr, (Phase, u32)> = BTreeMap::new();
         let mut ignored = BTreeSet::new();
         for slice in self.by_name.values() {
@@ -203,7 +222,7 @@ impl Slices {
             }
         }
         if let (true, Some(first)) = (found.is_empty(), ignored.first()) {
-            return Err(first.clone());
+            return Err(NoUsableEndpoint { first_warning: first.clone() });
         }
         let none_ready = !found.values().any(|(phase, _)| *phase == Phase::Ready);
         let unready = found.iter().filter(|(_, (phase, _))| *phase == Phase::Unready);
@@ -227,7 +246,7 @@ impl Slice {
             == (&other.endpoints, &other.ports, weight(other))
     }
 
-    fn select_port(&self, port_name: Option<&str>) -> Result<u16, String> {
+    fn select_port(&self, port_name: Option<&str>) -> Result<u16, PortError> {
         let ports = self.ports.iter().flatten();
         let matching = ports.filter(|port| {
             port_name.is_none_or(|port_name| port.name.as_deref().unwrap_or_default() == port_name)
@@ -237,13 +256,12 @@ impl Slice {
             matching.filter_map(|port| port.port).filter(|&port| port > 0).collect();
         match (matching.len(), matching.first(), port_name) {
             (1, Some(&port), _) => Ok(port),
-            (0, _, Some(port_name)) => {
-                Err(format!("has no port `{port_name}`; it has {}", self.format_ports()))
-            }
-            (0, _, None) => Err("has no port".to_owned()),
-            _ => {
-                Err(format!("has several ports ({}); choose one with `port`", self.format_ports()))
-            }
+            (0, _, Some(port_name)) => Err(PortError::UnknownName {
+                name: port_name.to_owned(),
+                available: self.format_ports(),
+            }),
+            (0, _, None) => Err(PortError::Missing),
+            _ => Err(PortError::Ambiguous { available: self.format_ports() }),
         }
     }
 

@@ -101,7 +101,10 @@ fn slices_of_one_service_are_merged() {
         ""
     );
     assert!(
-        Slices::parse_list(b"{}").unwrap_err().starts_with("invalid response from Kubernetes: ")
+        Slices::parse_list(b"{}")
+            .unwrap_err()
+            .to_string()
+            .starts_with("invalid response from Kubernetes: ")
     );
 }
 
@@ -230,7 +233,7 @@ fn sample_source(url: Option<String>, token_file: Option<String>) -> KubernetesS
     }
 }
 
-fn format_snapshot(result: Result<Targets, String>) -> String {
+fn format_snapshot(result: Result<Targets, KubernetesError>) -> String {
     let to_text = |found: Targets| {
         found
             .real_servers
@@ -239,7 +242,7 @@ fn format_snapshot(result: Result<Targets, String>) -> String {
             .collect::<Vec<_>>()
             .join(" ")
     };
-    result.map_or_else(|reason| reason, to_text)
+    result.map_or_else(|error| error.to_string(), to_text)
 }
 
 #[tokio::test]
