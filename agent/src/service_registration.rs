@@ -32,7 +32,7 @@ use crate::raft::{Applied, RaftStatus};
 use consul::Consul;
 use dns::Dns;
 use etcd::Etcd;
-use registry_client::Registry;
+use registry_client::{ChangeOutcome, Registry};
 
 /// Changes within this interval are published together.
 const MIN_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,6 +70,12 @@ struct RegistryContext {
     secrets: Secrets,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Activity {
+    Active,
+    Inactive,
+}
+
 /// Runs `controller` whenever this node is the leader or holds the VIPs without a lease, and drops it otherwise.
 /// Returns when `controller` does, or when Raft or the lease thread has stopped.
 async fn run_while_active<F: Future<Output = ()>>(
@@ -77,26 +83,30 @@ async fn run_while_active<F: Future<Output = ()>>(
     mut lease_status: watch::Receiver<LeaseStatus>,
     controller: impl Fn() -> F,
 ) {
-    while wait_for_active_state(&mut raft_status, &mut lease_status, true).await {
+    while wait_for_activity(&mut raft_status, &mut lease_status, Activity::Active).await {
+        let deactivated =
+            wait_for_activity(&mut raft_status, &mut lease_status, Activity::Inactive);
         tokio::select! {
             biased;
-            is_open = wait_for_active_state(&mut raft_status, &mut lease_status, false) => if !is_open { return },
+            is_open = deactivated => if !is_open { return },
             () = controller() => return,
         }
     }
 }
 
-/// Waits until "this node is the leader or holds the VIPs without a lease" equals `active`. Returns `false` if a
-/// channel closes first.
-async fn wait_for_active_state(
+/// Waits until this node has the `expected` activity. It is active while it is the leader or holds the VIPs without a
+/// lease. Returns `false` if a channel closes first.
+async fn wait_for_activity(
     raft_status: &mut watch::Receiver<RaftStatus>,
     lease_status: &mut watch::Receiver<LeaseStatus>,
-    active: bool,
+    expected: Activity,
 ) -> bool {
     loop {
         let is_leader = raft_status.borrow_and_update().settled;
         let holds_without_lease = lease_status.borrow_and_update().unleased.is_some();
-        if (is_leader || holds_without_lease) == active {
+        let activity =
+            if is_leader || holds_without_lease { Activity::Active } else { Activity::Inactive };
+        if activity == expected {
             return true;
         }
         let changed = tokio::select! {
@@ -109,10 +119,16 @@ async fn wait_for_active_state(
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Publish,
+    /// The registry was removed from the document, so the task deletes the fleet's entries.
+    Deregister,
+}
+
 struct RegistryTask {
     publication: Publication,
-    /// Whether the registry was removed from the document, so that the task deletes the fleet's entries.
-    is_deregistering: bool,
+    mode: Mode,
     task: AbortHandle,
 }
 
@@ -126,16 +142,16 @@ async fn supervise_publishers(mut state: watch::Receiver<Applied>, context: Regi
     while state.changed().await.is_ok() {
         let current = Arc::clone(&state.borrow_and_update().state);
         let desired = &current.document().fleet.publish;
-        let mut start = |publication: &Publication, is_deregistering| {
+        let mut start = |publication: &Publication, mode| {
             let publisher = Publisher {
                 publication: publication.clone(),
                 fleet_name: current.document().fleet.name.clone(),
-                is_deregistering,
+                mode,
                 state: state.clone(),
                 context: context.clone(),
             };
             let task = tasks.spawn(publisher.run());
-            RegistryTask { publication: publication.clone(), is_deregistering, task }
+            RegistryTask { publication: publication.clone(), mode, task }
         };
         let mut kept = Vec::new();
         for existing in running {
@@ -143,23 +159,22 @@ async fn supervise_publishers(mut state: watch::Receiver<Applied>, context: Regi
             let has_successor = desired
                 .iter()
                 .any(|new| new.registry.may_be_same_as(&existing.publication.registry));
-            let keep = if existing.is_deregistering {
-                !has_successor
-            } else {
-                desired.contains(&existing.publication)
+            let keep = match existing.mode {
+                Mode::Publish => desired.contains(&existing.publication),
+                Mode::Deregister => !has_successor,
             };
             if keep {
                 kept.push(existing);
                 continue;
             }
             existing.task.abort();
-            if !existing.is_deregistering && !has_successor {
-                kept.push(start(&existing.publication, true));
+            if existing.mode == Mode::Publish && !has_successor {
+                kept.push(start(&existing.publication, Mode::Deregister));
             }
         }
         for publication in desired {
             if !kept.iter().any(|existing| existing.publication == *publication) {
-                kept.push(start(publication, false));
+                kept.push(start(publication, Mode::Publish));
             }
         }
         running = kept;
@@ -176,7 +191,7 @@ struct Publisher {
     publication: Publication,
     /// Identifies the fleet's own entries in the registry.
     fleet_name: String,
-    is_deregistering: bool,
+    mode: Mode,
     state: watch::Receiver<Applied>,
     context: RegistryContext,
 }
@@ -195,7 +210,7 @@ impl Publisher {
     /// Publishes until the `state` channel closes. When deregistering, returns once the entries are deleted or the
     /// timeout expires.
     async fn publish(mut self, registry: impl Registry) {
-        if self.is_deregistering {
+        if self.mode == Mode::Deregister {
             drop(timeout(DEREGISTER_TIMEOUT, self.sync_with_retry(registry)).await);
             self.context.failures.record_success(&self.publication.registry.description());
         } else {
@@ -206,7 +221,8 @@ impl Publisher {
     async fn sync_with_retry(&mut self, mut registry: impl Registry) {
         let registry_name = self.publication.registry.description();
         let mut backoff = INITIAL_BACKOFF;
-        while let Err(reason) = self.sync_until_error(&mut registry, &mut backoff).await {
+        while let Err(error) = self.sync_until_error(&mut registry, &mut backoff).await {
+            let reason = error.to_string();
             if self.context.failures.record_failure(&registry_name, &reason) {
                 tracing::warn!(place = %registry_name, reason, "cannot publish services, retrying");
             }
@@ -216,16 +232,16 @@ impl Publisher {
     }
 
     /// Keeps the registry in sync with the desired entries, until a request fails.
-    async fn sync_until_error(
+    async fn sync_until_error<R: Registry>(
         &mut self,
-        registry: &mut impl Registry,
+        registry: &mut R,
         backoff: &mut Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), R::Error> {
         let mut ledger = Ledger::default();
         loop {
             let mut observed = registry.list_entries().await?;
             observed.retain(|entry| entry.fleet == self.fleet_name);
-            if !self.is_deregistering && !registry.renew(&observed).await? {
+            if self.mode == Mode::Publish && !registry.renew(&observed).await? {
                 ledger = Ledger::default();
             }
             ledger.record_observed(observed);
@@ -233,7 +249,7 @@ impl Publisher {
             while Instant::now() < renew_at {
                 let rejected_count = self.apply_changes(registry, &mut ledger).await?;
                 *backoff = INITIAL_BACKOFF;
-                if self.is_deregistering && rejected_count == 0 {
+                if self.mode == Mode::Deregister && rejected_count == 0 {
                     return Ok(());
                 }
                 let min_interval = sleep(MIN_PUBLISH_INTERVAL);
@@ -248,13 +264,13 @@ impl Publisher {
 
     /// Applies the differences between desired and published entries. Returns the number of services that the registry
     /// rejected.
-    async fn apply_changes(
+    async fn apply_changes<R: Registry>(
         &mut self,
-        registry: &mut impl Registry,
+        registry: &mut R,
         ledger: &mut Ledger,
-    ) -> Result<usize, String> {
+    ) -> Result<usize, R::Error> {
         let state: Arc<State> = Arc::clone(&self.state.borrow_and_update().state);
-        let desired = if self.is_deregistering {
+        let desired = if self.mode == Mode::Deregister {
             BTreeMap::new()
         } else {
             desired_entries(&state, &self.context.observer.verdict_facts(&state), &self.publication)
@@ -264,11 +280,13 @@ impl Publisher {
         for (service, change) in ledger.changes(&desired) {
             let (put, gone) = (change.put.len(), change.gone.len());
             match registry.apply_change(&change).await? {
-                Ok(()) => {
+                ChangeOutcome::Applied => {
                     ledger.record_applied(change);
                     tracing::debug!(place = %registry_name, service, put, gone, "published");
                 }
-                Err(reason) => rejections.push(format!("service `{service}`: {reason}")),
+                ChangeOutcome::Rejected(reason) => {
+                    rejections.push(format!("service `{service}`: {reason}"))
+                }
             }
         }
         let Some(first) = rejections.first() else {

@@ -12,8 +12,9 @@ use lvsmesh_core::service_registration::{Change, Entry, Health};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::registry_client::Registry;
+use super::registry_client::{ChangeOutcome, Registry};
 use crate::external_clients::consul as wire;
+use crate::external_clients::error::ClientError;
 use crate::external_clients::http_exchange::percent_encode;
 use crate::external_clients::secret_files::Secrets;
 
@@ -29,29 +30,46 @@ const HEALTH_CHECK_TTL: &str = "876000h";
 #[derive(Debug)]
 pub(super) struct Consul {
     api: wire::Consul,
+    url: String,
     tags: Vec<String>,
     ttl: Duration,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConsulError {
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error("consul at {url}: {cause}")]
+    Unsuccessful { url: String, cause: ClientError },
+    #[error("consul at {url}: invalid response from Consul: {cause}")]
+    InvalidJson { url: String, cause: serde_json::Error },
 }
 
 impl Consul {
     pub(super) fn new(agent: &ConsulAgent, ttl: Duration, secrets: &Secrets) -> Self {
         let ConsulAgent { url, tags, token_file, verify, tls } = agent;
         let api = wire::Consul::new(url, token_file.as_deref(), (tls, *verify), secrets);
-        Self { api, tags: tags.clone(), ttl }
+        Self { api, url: url.trim_end_matches('/').to_owned(), tags: tags.clone(), ttl }
     }
 
-    /// Sends a PUT request. The outer error is a failed request, and the inner error is a rejection by Consul.
     async fn put(
         &self,
         path: &str,
         body: &serde_json::Value,
-    ) -> Result<Result<(), String>, String> {
+    ) -> Result<ChangeOutcome<ClientError>, ConsulError> {
         let response =
             self.api.request(path, Some((Method::PUT, body.to_string())), REQUEST_TIMEOUT).await?;
-        Ok(response.into_success_body().map(drop).map_err(String::from))
+        Ok(match response.into_success_body() {
+            Ok(_) => ChangeOutcome::Applied,
+            Err(reason) => ChangeOutcome::Rejected(reason),
+        })
     }
 
-    async fn register(&self, entry: &Entry, health: &Health) -> Result<Result<(), String>, String> {
+    async fn register(
+        &self,
+        entry: &Entry,
+        health: &Health,
+    ) -> Result<ChangeOutcome<ClientError>, ConsulError> {
         let (status, output) = match health {
             Health::Passing => ("passing", "clients are served"),
             Health::Warning(warning) => ("warning", warning.as_str()),
@@ -81,8 +99,10 @@ impl Consul {
                 },
             ],
         });
-        if let Err(reason) = self.put("/v1/agent/service/register", &body).await? {
-            return Ok(Err(reason));
+        if let ChangeOutcome::Rejected(reason) =
+            self.put("/v1/agent/service/register", &body).await?
+        {
+            return Ok(ChangeOutcome::Rejected(reason));
         }
         // Registration keeps the status of existing checks, so update it explicitly.
         let body = json!({ "Status": status, "Output": output });
@@ -105,19 +125,20 @@ fn health_check_id(entry: &Entry) -> String {
 }
 
 impl Registry for Consul {
-    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, String> {
+    type Error = ConsulError;
+    type Rejection = ClientError;
+
+    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, ConsulError> {
         let response = self.api.request("/v1/agent/services", None, REQUEST_TIMEOUT).await?;
         let body = response
             .into_success_body()
-            .map_err(|error| self.api.format_error(&error.to_string()))?;
-        let services: BTreeMap<String, IgnoredAny> =
-            serde_json::from_slice(&body).map_err(|error| {
-                self.api.format_error(&format!("invalid response from Consul: {error}"))
-            })?;
+            .map_err(|cause| ConsulError::Unsuccessful { url: self.url.clone(), cause })?;
+        let services: BTreeMap<String, IgnoredAny> = serde_json::from_slice(&body)
+            .map_err(|cause| ConsulError::InvalidJson { url: self.url.clone(), cause })?;
         Ok(services.keys().filter_map(|id| id.parse().ok()).collect())
     }
 
-    async fn renew(&mut self, own_entries: &BTreeSet<Entry>) -> Result<bool, String> {
+    async fn renew(&mut self, own_entries: &BTreeSet<Entry>) -> Result<bool, ConsulError> {
         let mut all_renewed = true;
         for entry in own_entries {
             let path =
@@ -131,10 +152,13 @@ impl Registry for Consul {
         Ok(all_renewed)
     }
 
-    async fn apply_change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
+    async fn apply_change(
+        &mut self,
+        change: &Change,
+    ) -> Result<ChangeOutcome<ClientError>, ConsulError> {
         for (entry, health) in &change.put {
-            if let Err(reason) = self.register(entry, health).await? {
-                return Ok(Err(reason));
+            if let ChangeOutcome::Rejected(reason) = self.register(entry, health).await? {
+                return Ok(ChangeOutcome::Rejected(reason));
             }
         }
         for entry in &change.gone {
@@ -148,9 +172,9 @@ impl Registry for Consul {
             if response.status != StatusCode::NOT_FOUND
                 && let Err(reason) = response.into_success_body()
             {
-                return Ok(Err(reason.into()));
+                return Ok(ChangeOutcome::Rejected(reason));
             }
         }
-        Ok(Ok(()))
+        Ok(ChangeOutcome::Applied)
     }
 }

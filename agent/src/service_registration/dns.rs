@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use hickory_proto::ProtoError;
 use hickory_proto::op::{Message, OpCode, Query, ResponseCode, UpdateMessage as _};
 use hickory_proto::rr::rdata::{SRV, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
@@ -20,9 +21,9 @@ use lvsmesh_core::model::DnsZone;
 use lvsmesh_core::service_registration::{Change, Entry, Health};
 use tokio::time::Instant;
 
-use super::registry_client::Registry;
+use super::registry_client::{ChangeOutcome, Registry};
 use crate::external_clients::secret_files::Secrets;
-use signed_request::PrimaryServer;
+use signed_request::{PrimaryServer, RequestError, ServerError};
 
 /// Interval for republishing all records, because other clients may change them without changing the ownership records.
 /// Republishing is idempotent.
@@ -49,6 +50,36 @@ struct Update {
     add: Vec<Record>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{relative}: {cause}")]
+pub(super) struct InvalidName {
+    relative: String,
+    cause: ProtoError,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DnsError {
+    #[error(transparent)]
+    InvalidName(#[from] InvalidName),
+    #[error(transparent)]
+    Server(#[from] ServerError),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error(transparent)]
+    InvalidName(InvalidName),
+    #[error("its name is an alias (CNAME)")]
+    Alias,
+    #[error(
+        "the DNS update failed, possibly because the TXT records that list the fleet's published services exceed the \
+         server's limit for one name: in BIND, raise `max-records-per-type`"
+    )]
+    TooManyOwnershipRecords,
+    #[error("the DNS update was refused: {0}")]
+    Refused(ResponseCode),
+}
+
 impl Dns {
     pub(super) fn new(zone: &DnsZone, ttl: Duration, fleet: String, secrets: &Secrets) -> Self {
         Self {
@@ -63,15 +94,15 @@ impl Dns {
     }
 
     /// Returns the FQDN of `relative` in the zone, or the zone apex if `relative` is empty.
-    fn fqdn(&self, relative: &str) -> Result<Name, String> {
+    fn fqdn(&self, relative: &str) -> Result<Name, InvalidName> {
         let dot = if relative.is_empty() { "" } else { "." };
         // `from_ascii` takes `_web._tcp` as it is, which IDNA would not.
         let name = Name::from_ascii(format!("{relative}{dot}{}.", self.zone));
-        name.map_err(|error| format!("{relative}: {error}"))
+        name.map_err(|cause| InvalidName { relative: relative.to_owned(), cause })
     }
 
     /// Returns an entry's A or AAAA record, and its SRV record if it has a port.
-    fn entry_records(&self, entry: &Entry) -> Result<Vec<Record>, String> {
+    fn entry_records(&self, entry: &Entry) -> Result<Vec<Record>, InvalidName> {
         let name = self.fqdn(&entry.service)?;
         let address = match entry.address {
             IpAddr::V4(address) => RData::A(address.into()),
@@ -87,26 +118,24 @@ impl Dns {
     }
 
     /// Returns the name of the fleet's ownership TXT records.
-    fn ownership_name(&self) -> Result<Name, String> {
+    fn ownership_name(&self) -> Result<Name, InvalidName> {
         self.fqdn(&format!("{}._lvsmesh", self.fleet))
     }
 
-    fn ownership_record(&self, text: String) -> Result<Record, String> {
+    fn ownership_record(&self, text: String) -> Result<Record, InvalidName> {
         let parts = text.as_bytes().chunks(255).collect();
         Ok(Record::from_rdata(self.ownership_name()?, self.ttl, RData::TXT(TXT::from_bytes(parts))))
     }
 
     /// Queries the primary server for the records with this name and type.
-    async fn lookup(&self, name: Name, record_type: RecordType) -> Result<Vec<RData>, String> {
+    async fn lookup(&self, name: Name, record_type: RecordType) -> Result<Vec<RData>, ServerError> {
         let mut message = Message::query();
         message.metadata.recursion_desired = false;
         message.add_query(Query::query(name, record_type));
         let response = self.server.request(message).await?;
         let code = response.response_code;
         if ![ResponseCode::NoError, ResponseCode::NXDomain].contains(&code) {
-            return Err(self
-                .server
-                .format_error(&format!("cannot look up the existing records: {code}")));
+            return Err(self.server.error_with_name(RequestError::Lookup(code)));
         }
         Ok(response
             .answers
@@ -117,7 +146,7 @@ impl Dns {
     }
 
     /// Computes the records to delete and add. Deletions come first, because entries of one service may share records.
-    async fn plan_update(&self, change: &Change) -> Result<Update, String> {
+    async fn plan_update(&self, change: &Change) -> Result<Update, DnsError> {
         let records = |entries: &mut dyn Iterator<Item = &Entry>| {
             entries
                 .map(|entry| self.entry_records(entry))
@@ -169,7 +198,11 @@ impl Dns {
         Ok(update)
     }
 
-    fn build_update_message(&self, change: &Change, update: &Update) -> Result<Message, String> {
+    fn build_update_message(
+        &self,
+        change: &Change,
+        update: &Update,
+    ) -> Result<Message, InvalidName> {
         let mut message = Message::query();
         message.metadata.op_code = OpCode::Update;
         message.metadata.recursion_desired = false;
@@ -203,7 +236,10 @@ fn txt_text(data: &RData) -> Option<String> {
 }
 
 impl Registry for Dns {
-    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, String> {
+    type Error = DnsError;
+    type Rejection = Rejection;
+
+    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, DnsError> {
         self.ownership_texts = self
             .lookup(self.ownership_name()?, RecordType::TXT)
             .await?
@@ -217,7 +253,7 @@ impl Registry for Dns {
             .collect())
     }
 
-    async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, String> {
+    async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, DnsError> {
         let is_fresh = self.republished_at.is_some_and(|at| at.elapsed() < REPUBLISH_INTERVAL);
         if !is_fresh {
             self.republished_at = Some(Instant::now());
@@ -225,10 +261,13 @@ impl Registry for Dns {
         Ok(is_fresh && self.down_services.is_empty())
     }
 
-    async fn apply_change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
+    async fn apply_change(
+        &mut self,
+        change: &Change,
+    ) -> Result<ChangeOutcome<Rejection>, DnsError> {
         let entries = || change.put.iter().map(|(entry, _)| entry).chain(&change.gone);
         if let Some(invalid) = entries().find_map(|entry| self.entry_records(entry).err()) {
-            return Ok(Err(invalid));
+            return Ok(ChangeOutcome::Rejected(Rejection::InvalidName(invalid)));
         }
         let update = self.plan_update(change).await?;
         let response = self.server.request(self.build_update_message(change, &update)?).await?;
@@ -245,10 +284,12 @@ impl Registry for Dns {
         }
         #[expect(clippy::wildcard_enum_match_arm, reason = "an open set, whose texts do")]
         Ok(match response.response_code {
-            ResponseCode::NoError => Ok(()),
-            ResponseCode::YXRRSet => Err("its name is an alias (CNAME)".to_owned()),
-            ResponseCode::ServFail if self.ownership_texts.len() >= 100 => Err("the DNS update failed, possibly because the TXT records that list the fleet's published services exceed the server's limit for one name: in BIND, raise `max-records-per-type`".to_owned()),
-            refusal => Err(format!("the DNS update was refused: {refusal}")),
+            ResponseCode::NoError => ChangeOutcome::Applied,
+            ResponseCode::YXRRSet => ChangeOutcome::Rejected(Rejection::Alias),
+            ResponseCode::ServFail if self.ownership_texts.len() >= 100 => {
+                ChangeOutcome::Rejected(Rejection::TooManyOwnershipRecords)
+            }
+            refusal => ChangeOutcome::Rejected(Rejection::Refused(refusal)),
         })
     }
 }

@@ -5,6 +5,7 @@
 //! own lease.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use data_encoding::BASE64;
@@ -14,7 +15,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::registry_client::Registry;
+use super::registry_client::{ChangeOutcome, Registry};
+use crate::external_clients::error::ClientError;
 use crate::external_clients::etcd::{EtcdClient, Pair};
 use crate::external_clients::secret_files::Secrets;
 
@@ -61,7 +63,7 @@ impl Etcd {
         Self { client, prefix: source.prefix.clone(), ttl, lease_id: None }
     }
 
-    async fn ensure_lease(&mut self) -> Result<String, String> {
+    async fn ensure_lease(&mut self) -> Result<String, ClientError> {
         if let Some(lease) = &self.lease_id {
             return Ok(lease.clone());
         }
@@ -96,12 +98,15 @@ fn parse_entry(prefix: &str, pair: &Pair) -> Option<Entry> {
 }
 
 impl Registry for Etcd {
-    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, String> {
+    type Error = ClientError;
+    type Rejection = Infallible;
+
+    async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, ClientError> {
         let range = self.client.list().await?;
         Ok(range.kvs.iter().filter_map(|pair| parse_entry(&self.prefix, pair)).collect())
     }
 
-    async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, String> {
+    async fn renew(&mut self, _: &BTreeSet<Entry>) -> Result<bool, ClientError> {
         let Some(lease) = &self.lease_id else { return Ok(false) };
         let renewed: KeepAliveResponse =
             self.client.request("lease/keepalive", &json!({ "ID": lease })).await?;
@@ -112,7 +117,10 @@ impl Registry for Etcd {
         Ok(is_alive)
     }
 
-    async fn apply_change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
+    async fn apply_change(
+        &mut self,
+        change: &Change,
+    ) -> Result<ChangeOutcome<Infallible>, ClientError> {
         let lease = if change.put.is_empty() { None } else { Some(self.ensure_lease().await?) };
         let encode = |text: &str| BASE64.encode(text.as_bytes());
         let put_keys: BTreeSet<String> =
@@ -130,7 +138,7 @@ impl Registry for Etcd {
         for batch in operations.chunks(MAX_OPS_PER_TXN) {
             let _: IgnoredAny = self.client.request("kv/txn", &json!({ "success": batch })).await?;
         }
-        Ok(Ok(()))
+        Ok(ChangeOutcome::Applied)
     }
 }
 

@@ -48,6 +48,9 @@ impl InMemoryRegistry {
 }
 
 impl Registry for InMemoryRegistry {
+    type Error = String;
+    type Rejection = &'static str;
+
     async fn list_entries(&mut self) -> Result<BTreeSet<Entry>, String> {
         self.with_state_if_up(|inner| inner.entries.keys().cloned().collect())
     }
@@ -56,22 +59,25 @@ impl Registry for InMemoryRegistry {
         Ok(true)
     }
 
-    async fn apply_change(&mut self, change: &Change) -> Result<Result<(), String>, String> {
+    async fn apply_change(
+        &mut self,
+        change: &Change,
+    ) -> Result<ChangeOutcome<Self::Rejection>, String> {
         self.with_state_if_up(|inner| {
             let services = change.put.iter().map(|(entry, _)| entry).chain(&change.gone);
             if services.clone().any(|entry| Some(entry.service.as_str()) == inner.rejected_service)
             {
-                return Err("not that one".to_owned());
+                return ChangeOutcome::Rejected("not that one");
             }
             inner.entries.extend(change.put.iter().cloned());
             inner.entries.retain(|entry, _| !change.gone.contains(entry));
-            Ok(())
+            ChangeOutcome::Applied
         })
     }
 }
 
 fn sample_publisher(
-    is_deregistering: bool,
+    mode: Mode,
     state: &watch::Receiver<Applied>,
     failures: &DeliveryFailures,
 ) -> Publisher {
@@ -81,7 +87,7 @@ fn sample_publisher(
     Publisher {
         publication: Publication { registry, services: vec![], ttl },
         fleet_name: "blue".into(),
-        is_deregistering,
+        mode,
         state: state.clone(),
         context: RegistryContext {
             failures: failures.clone(),
@@ -105,8 +111,9 @@ async fn publisher_syncs_own_entries_and_keeps_other_fleets_entries() {
         registry.with_state(|inner| inner.entries.insert(text.parse().unwrap(), Health::Passing));
     }
     registry.with_state(|inner| inner.is_down = true);
-    let task =
-        tokio::spawn(sample_publisher(false, &state_rx, &failures).publish(registry.clone()));
+    let task = tokio::spawn(
+        sample_publisher(Mode::Publish, &state_rx, &failures).publish(registry.clone()),
+    );
     let wait_for_warning = async |expected: &str| {
         for _ in 0..600 {
             if failures.publish_warnings().concat().contains(expected) != expected.is_empty() {
@@ -147,7 +154,8 @@ async fn publisher_syncs_own_entries_and_keeps_other_fleets_entries() {
     assert_eq!(failures.publish_warnings(), [""; 0]);
     task.abort();
 
-    let deregister = sample_publisher(true, &state_rx, &failures).publish(registry.clone());
+    let deregister =
+        sample_publisher(Mode::Deregister, &state_rx, &failures).publish(registry.clone());
     timeout(Duration::from_secs(60), deregister).await.expect("it ends by itself");
     registry.wait_for_entries("the end", &[OTHER_FLEET_ENTRY]).await;
 }

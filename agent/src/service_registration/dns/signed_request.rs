@@ -1,17 +1,22 @@
 //! One DNS request and response, signed with TSIG (RFC 8945) if a key is configured.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use data_encoding::BASE64;
+use hickory_proto::ProtoError;
+use hickory_proto::dnssec::DnsSecError;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
 use hickory_proto::rr::{Name, TSigner};
+use hickory_proto::serialize::binary::DecodeError;
 use lvsmesh_core::model::{DnsZone, Registry};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::external_clients::error::ClientError;
 use crate::external_clients::secret_files::Secrets;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,6 +34,47 @@ pub(super) struct PrimaryServer {
     secrets: Secrets,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{server}: {cause}")]
+pub(in crate::service_registration) struct ServerError {
+    server: String,
+    cause: RequestError,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error(transparent)]
+    UnreadableKey(ClientError),
+    #[error("{file}: {cause}")]
+    InvalidKey { file: String, cause: KeyError },
+    #[error(transparent)]
+    Encode(ProtoError),
+    #[error("the message is too long")]
+    TooLong,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error(transparent)]
+    Decode(DecodeError),
+    #[error("the response does not match the query")]
+    IdMismatch,
+    #[error("invalid TSIG signature in the response: {0}")]
+    InvalidSignature(ProtoError),
+    #[error("cannot look up the existing records: {0}")]
+    Lookup(ResponseCode),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KeyError {
+    #[error("expected the format of `dig -y`: `hmac-sha256:NAME:SECRET`")]
+    Format,
+    #[error("the algorithm must be hmac-sha256, hmac-sha384 or hmac-sha512")]
+    Algorithm,
+    #[error(transparent)]
+    Signer(Box<DnsSecError>),
+}
+
 impl PrimaryServer {
     pub(super) fn new(zone: &DnsZone, secrets: &Secrets) -> Self {
         Self {
@@ -39,79 +85,73 @@ impl PrimaryServer {
         }
     }
 
-    /// Prefixes an error message with the server's display name.
-    pub(super) fn format_error(&self, reason: &str) -> String {
-        format!("{}: {reason}", self.display_name)
+    pub(super) fn error_with_name(&self, cause: RequestError) -> ServerError {
+        ServerError { server: self.display_name.clone(), cause }
     }
 
     /// Sends `message` and returns the response, regardless of its response code. Uses TCP because messages may be
     /// large.
-    pub(super) async fn request(&self, message: Message) -> Result<Message, String> {
+    pub(super) async fn request(&self, message: Message) -> Result<Message, ServerError> {
         let result = timeout(REQUEST_TIMEOUT, self.exchange(message)).await;
-        let result =
-            result.unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}")));
-        result.map_err(|reason| self.format_error(&reason))
+        let result = result.unwrap_or(Err(RequestError::Timeout(REQUEST_TIMEOUT)));
+        result.map_err(|cause| self.error_with_name(cause))
     }
 
-    async fn exchange(&self, mut message: Message) -> Result<Message, String> {
+    async fn exchange(&self, mut message: Message) -> Result<Message, RequestError> {
         let signer = self.key_file.as_ref().map(|file| {
-            parse_tsig_key(self.secrets.read(file)?.expose())
-                .map_err(|reason| format!("{file}: {reason}"))
+            let key = self.secrets.read(file).map_err(RequestError::UnreadableKey)?;
+            parse_tsig_key(key.expose())
+                .map_err(|cause| RequestError::InvalidKey { file: file.clone(), cause })
         });
-        let to_message = |error: &dyn std::fmt::Display| error.to_string();
         let mut verifier = None;
         if let Some(signer) = signer.transpose()? {
             // A signature is valid only for a few minutes around this time.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            verifier = message.finalize(&signer, now).map_err(|error| to_message(&error))?;
+            verifier = message.finalize(&signer, now).map_err(RequestError::Encode)?;
         }
-        let bytes = message.to_vec().map_err(|error| to_message(&error))?;
-        let length =
-            u16::try_from(bytes.len()).map_err(|_| "the message is too long".to_owned())?;
+        let bytes = message.to_vec().map_err(RequestError::Encode)?;
+        let length = u16::try_from(bytes.len()).map_err(|_| RequestError::TooLong)?;
 
-        let mut stream =
-            TcpStream::connect(self.address).await.map_err(|error| to_message(&error))?;
+        let mut stream = TcpStream::connect(self.address).await?;
         let framed = [&length.to_be_bytes()[..], &bytes].concat();
-        stream.write_all(&framed).await.map_err(|error| to_message(&error))?;
-        let length = stream.read_u16().await.map_err(|error| to_message(&error))?;
+        stream.write_all(&framed).await?;
+        let length = stream.read_u16().await?;
         let mut bytes = vec![0; length.into()];
-        stream.read_exact(&mut bytes).await.map_err(|error| to_message(&error))?;
+        stream.read_exact(&mut bytes).await?;
 
-        let response = Message::from_vec(&bytes).map_err(|error| to_message(&error))?;
+        let response = Message::from_vec(&bytes).map_err(RequestError::Decode)?;
         if response.metadata.id != message.metadata.id {
-            return Err("the response does not match the query".to_owned());
+            return Err(RequestError::IdMismatch);
         }
         // A server that does not have the key cannot sign these error responses.
         let unsigned_codes = [ResponseCode::NotAuth, ResponseCode::Refused, ResponseCode::FormErr];
         if let Some(mut verifier) = verifier
             && !unsigned_codes.contains(&response.metadata.response_code)
         {
-            verifier
-                .verify(&bytes)
-                .map_err(|error| format!("invalid TSIG signature in the response: {error}"))?;
+            verifier.verify(&bytes).map_err(RequestError::InvalidSignature)?;
         }
         Ok(response)
     }
 }
 
 /// Parses `[ALGORITHM:]NAME:SECRET`, the format of `dig -y` and `nsupdate -y`.
-fn parse_tsig_key(text: &str) -> Result<TSigner, String> {
-    const FORMAT_ERROR: &str = "expected the format of `dig -y`: `hmac-sha256:NAME:SECRET`";
+fn parse_tsig_key(text: &str) -> Result<TSigner, KeyError> {
     let parts: Vec<&str> = text.split(':').collect();
     let (algorithm, name, secret) = match parts.as_slice() {
         [name, secret] => ("hmac-sha256", name, secret),
         [algorithm, name, secret] => (*algorithm, name, secret),
-        _ => return Err(FORMAT_ERROR.to_owned()),
+        _ => return Err(KeyError::Format),
     };
     let algorithm = match algorithm.to_ascii_lowercase().as_str() {
         "hmac-sha256" => TsigAlgorithm::HmacSha256,
         "hmac-sha384" => TsigAlgorithm::HmacSha384,
         "hmac-sha512" => TsigAlgorithm::HmacSha512,
-        _ => return Err("the algorithm must be hmac-sha256, hmac-sha384 or hmac-sha512".to_owned()),
+        _ => return Err(KeyError::Algorithm),
     };
-    let secret = BASE64.decode(secret.as_bytes()).map_err(|_| FORMAT_ERROR.to_owned())?;
-    let name = Name::from_ascii(name).map_err(|_| FORMAT_ERROR.to_owned())?;
-    TSigner::new(secret, algorithm, name, TSIG_FUDGE_SECS).map_err(|error| error.to_string())
+    let secret = BASE64.decode(secret.as_bytes()).map_err(|_| KeyError::Format)?;
+    let name = Name::from_ascii(name).map_err(|_| KeyError::Format)?;
+    TSigner::new(secret, algorithm, name, TSIG_FUDGE_SECS)
+        .map_err(|error| KeyError::Signer(Box::new(error)))
 }
 
 #[cfg(test)]
@@ -131,7 +171,7 @@ mod tests {
             ("lvsmesh:secret", "dig -y"),
             ("hmac-md5:lvsmesh:AQI=", "must be hmac-sha256"),
         ] {
-            let error = parse(text).unwrap_err();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("secret\""), "{text}: {error}");
         }
     }
