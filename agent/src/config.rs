@@ -4,6 +4,7 @@
 //! limit.
 
 mod check_programs;
+mod errors;
 mod interfaces;
 mod join;
 mod lease_timing;
@@ -27,6 +28,7 @@ use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{NodeName, Role, text as words};
 
 pub use check_programs::Checks;
+use errors::{AddressError, DurationError, KeyError, ValueError};
 pub use join::Join;
 pub(crate) use join::derived_keys_path;
 pub use lease_timing::Beat;
@@ -323,9 +325,8 @@ impl Config {
         let has_tracked_items = !track.items.is_empty();
         if has_tracked_items && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director))
         {
-            let message = "only directors can use `track`; for a real server, use a health check with `by: agent`";
             let key = if track.programs.commands.is_empty() { "track" } else { "track.commands" };
-            root.add_fault(key, message.to_owned());
+            root.add_fault(key, KeyError::TrackOnRealServer);
         }
 
         let may_be_director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
@@ -409,76 +410,65 @@ fn find_invalid_utf8(text: &Text, table: &toml::Table) -> Option<usize> {
         .find_map(|(key, value)| text.invalid_utf8_line(key).or_else(|| find_in_value(text, value)))
 }
 
-fn parse_roles(value: toml::Value) -> Result<BTreeSet<Role>, String> {
+fn parse_roles(value: toml::Value) -> Result<BTreeSet<Role>, ValueError> {
     let mut roles = BTreeSet::new();
     for role_name in parse_string_list(value)? {
         let role = match role_name.as_str() {
             "director" => Role::Director,
             "realserver" => Role::RealServer,
             _ => {
-                return Err(format!(
-                    "invalid role `{role_name}`: expected \"director\" or \"realserver\""
-                ));
+                return Err(ValueError::UnknownRole { text: role_name });
             }
         };
         if !roles.insert(role) {
-            return Err(format!("`{role_name}` is listed twice"));
+            return Err(ValueError::Duplicate { item: role_name });
         }
     }
     Ok(roles)
 }
 
-fn parse_addresses(value: toml::Value) -> Result<Vec<IpAddr>, String> {
+fn parse_addresses(value: toml::Value) -> Result<Vec<IpAddr>, ValueError> {
     let mut addresses = Vec::new();
     for text in parse_string_list(value)? {
-        let address = text.parse::<IpAddr>().map_err(|_| {
-            format!(
-                "invalid address `{text}`: expected an IP address without port or prefix length"
-            )
-        })?;
+        let address = text.parse::<IpAddr>().map_err(|_| AddressError::InvalidIp { text })?;
         if address.is_unspecified() || address.is_multicast() {
-            return Err(format!("`{address}` is not a unicast address"));
+            return Err(AddressError::NotUnicast { address }.into());
         }
         if addresses.contains(&address) {
-            return Err(format!("`{address}` is listed twice"));
+            return Err(ValueError::Duplicate { item: address.to_string() });
         }
         addresses.push(address);
     }
     Ok(addresses)
 }
 
-fn parse_certificate_lifetime(value: toml::Value) -> Result<Duration, String> {
+fn parse_certificate_lifetime(value: toml::Value) -> Result<Duration, ValueError> {
     const MIN_LIFETIME: Duration = Duration::from_secs(10);
     const MAX_LIFETIME: Duration = Duration::from_secs(8760 * 3600);
     let text = parse_string(value)?;
-    let lifetime = words::parse_duration(&text).ok_or_else(|| {
-        format!("invalid duration `{text}`: expected a value such as 720h or 90m")
-    })?;
+    let lifetime = words::parse_duration(&text)
+        .ok_or_else(|| DurationError::InvalidLifetime { text: text.clone() })?;
     match (MIN_LIFETIME..=MAX_LIFETIME).contains(&lifetime) {
         true => Ok(lifetime),
-        false => Err(format!("invalid duration `{text}`: expected 10s to 8760h")),
+        false => Err(DurationError::LifetimeOutOfRange { text }.into()),
     }
 }
 
-fn parse_listen_address(value: toml::Value) -> Result<SocketAddr, String> {
+fn parse_listen_address(value: toml::Value) -> Result<SocketAddr, ValueError> {
     let text = parse_string(value)?;
-    let address = text.parse::<SocketAddr>().map_err(|_| {
-        format!(
-            "invalid address `{text}`: expected ADDRESS:PORT, such as 0.0.0.0:7400 or [::]:7400"
-        )
-    })?;
+    let address = text
+        .parse::<SocketAddr>()
+        .map_err(|_| AddressError::InvalidListen { text: text.clone() })?;
     match address.port() {
-        0 => Err(format!(
-            "invalid port 0 in `{text}`: expected 1 to 65535, because peers must know the port"
-        )),
+        0 => Err(AddressError::ZeroPort { text }.into()),
         _ => Ok(address),
     }
 }
 
-fn parse_advertise_address(value: toml::Value) -> Result<SocketAddr, String> {
+fn parse_advertise_address(value: toml::Value) -> Result<SocketAddr, ValueError> {
     let address = parse_listen_address(value)?;
     match address.ip().is_unspecified() {
-        true => Err(format!("`{address}` cannot be reached from another machine")),
+        true => Err(AddressError::Unspecified { address }.into()),
         false => Ok(address),
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::errors::{KeyError, ValueError};
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_string};
 use super::value_parsers::{parse_command, parse_name};
@@ -32,10 +33,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Checks {
         script::read_script(entry, script::CHECK_PLACEHOLDERS)
     });
     for name in scripts.keys().filter(|name| programs.commands.contains_key(*name)) {
-        section.add_fault(
-            &format!("script.{name}"),
-            "this name is also used in `checks.commands`".to_owned(),
-        );
+        section.add_fault(&format!("script.{name}"), KeyError::DuplicateCheckName);
     }
     section.finish();
     Checks { scripts, ..programs }
@@ -48,12 +46,13 @@ pub(super) fn read_programs(section: &mut Section<'_>) -> Checks {
     Checks { user, commands, scripts: BTreeMap::new() }
 }
 
-fn parse_commands(value: toml::Value) -> Result<BTreeMap<String, Vec<String>>, String> {
+fn parse_commands(value: toml::Value) -> Result<BTreeMap<String, Vec<String>>, ValueError> {
     let toml::Value::Table(table) = value else {
-        return Err(format!("expected a table of names and commands, found {}", value.type_str()));
+        return Err(ValueError::wrong_type("a table of names and commands", &value));
     };
     let parse_entry = |(key, value): (String, toml::Value)| {
-        let program = parse_command(value).map_err(|fault| format!("{key}: {fault}"))?;
+        let program = parse_command(value)
+            .map_err(|cause| ValueError::InEntry { key: key.clone(), cause: Box::new(cause) })?;
         Ok((parse_name(key.into())?, program))
     };
     table.into_iter().map(parse_entry).collect()

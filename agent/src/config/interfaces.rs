@@ -2,35 +2,33 @@
 
 use lvsmesh_core::kernel_planner::Interfaces;
 
+use super::errors::{NameError, ValueError};
 use super::toml_reader::parse_string;
 
 /// `IFNAMSIZ` minus the NUL terminator.
 const MAX_NAME_LEN: usize = 15;
 
-pub(super) fn parse_mapping(value: toml::Value) -> Result<Interfaces, String> {
+pub(super) fn parse_mapping(value: toml::Value) -> Result<Interfaces, ValueError> {
     let toml::Value::Table(table) = value else {
-        return Err(format!(
-            "expected names such as {{ eth0 = \"ens5\" }}, found {}",
-            value.type_str()
-        ));
+        return Err(ValueError::wrong_type("names such as { eth0 = \"ens5\" }", &value));
     };
     let parse_entry = |(key, value): (String, toml::Value)| {
-        let local = parse_string(value)
-            .map_err(|fault| format!("{key}: {fault}; quote a name with a dot: \"eth0.5\""))?;
+        let local = parse_string(value).map_err(|cause| ValueError::InInterfaceEntry {
+            key: key.clone(),
+            cause: Box::new(cause),
+        })?;
         Ok((validate_interface_name(key)?, validate_interface_name(local)?))
     };
     table.into_iter().map(parse_entry).collect::<Result<_, _>>().map(Interfaces)
 }
 
-fn validate_interface_name(name: String) -> Result<String, String> {
+fn validate_interface_name(name: String) -> Result<String, NameError> {
     let is_legal = |c: char| !(c == '/' || c == ':' || c.is_whitespace() || c.is_control());
     let is_reserved = matches!(name.as_str(), "." | ".." | "all" | "default" | "lo");
     if (1..=MAX_NAME_LEN).contains(&name.len()) && name.chars().all(is_legal) && !is_reserved {
         return Ok(name);
     }
-    Err(format!(
-        "invalid interface name {name:?}: expected a network interface of 1 to {MAX_NAME_LEN} bytes, without `/`, `:` or spaces"
-    ))
+    Err(NameError::Interface { name, max_len: MAX_NAME_LEN })
 }
 
 #[cfg(test)]

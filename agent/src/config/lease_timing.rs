@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lvsmesh_core::lease::{Adaptive, Profile, RuleBroken, Span, Timing};
 
+use super::errors::{DurationError, KeyError, ValueError};
 use super::toml_reader::{Section, parse_bool, parse_string};
 
 /// The lease's timing and scheduling.
@@ -37,10 +38,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {
                 [("promise_ms", promise), ("lease_ms", lease), ("beat_ms", beat)].into_iter();
             let mut is_valid = true;
             for (key, _) in given.filter(|(_, value)| value.is_some()) {
-                let message = format!(
-                    "the profile `{ADAPTIVE_PROFILE}` sets this automatically; remove the key, or choose another profile"
-                );
-                section.add_fault(key, message);
+                section.add_fault(key, KeyError::SetByProfile { profile: ADAPTIVE_PROFILE });
                 is_valid = false;
             }
             let adaptive = Some(Adaptive::WIDEST);
@@ -59,7 +57,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Option<Beat> {
                     RuleBroken::Lease { .. } => "lease_ms",
                     RuleBroken::Beat { .. } | RuleBroken::Restless { .. } => "beat_ms",
                 };
-                section.add_fault(key, rule.to_string());
+                section.add_fault(key, rule);
             };
             span.checked().map_err(report_violation).ok().map(Timing::from_span)
         }
@@ -73,27 +71,28 @@ enum ProfileChoice {
     Adaptive,
 }
 
-fn parse_profile(value: toml::Value) -> Result<ProfileChoice, String> {
+fn parse_profile(value: toml::Value) -> Result<ProfileChoice, ValueError> {
     let name = parse_string(value)?;
     if name == ADAPTIVE_PROFILE {
         return Ok(ProfileChoice::Adaptive);
     }
     Profile::named(&name).map(ProfileChoice::Named).ok_or_else(|| {
-        let known = Profile::ALL.map(Profile::name).join(", ");
-        format!("`{name}` is not one of {known}, {ADAPTIVE_PROFILE}")
+        let mut allowed = Profile::ALL.map(Profile::name).to_vec();
+        allowed.push(ADAPTIVE_PROFILE);
+        ValueError::NotOneOf { text: name, allowed }
     })
 }
 
-fn parse_millis(value: toml::Value) -> Result<Duration, String> {
+fn parse_millis(value: toml::Value) -> Result<Duration, ValueError> {
     let toml::Value::Integer(number) = value else {
-        return Err(format!("expected a number of milliseconds, found {}", value.type_str()));
+        return Err(ValueError::wrong_type("a number of milliseconds", &value));
     };
     let limit = Profile::Wan.span().promise;
     u64::try_from(number)
         .map(Duration::from_millis)
         .ok()
         .filter(|duration| *duration <= limit)
-        .ok_or_else(|| format!("{number} is out of range: 0 to {}", limit.as_millis()))
+        .ok_or_else(|| DurationError::MillisOutOfRange { millis: number, max: limit }.into())
 }
 
 #[cfg(test)]

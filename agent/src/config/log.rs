@@ -3,6 +3,7 @@
 use lvsmesh_core::document::reading::nearest;
 use tracing_subscriber::EnvFilter;
 
+use super::errors::ValueError;
 use super::toml_reader::parse_string;
 
 const LEVELS: [&str; 6] = ["error", "warn", "info", "debug", "trace", "off"];
@@ -20,7 +21,7 @@ const LEVEL_ALIASES: [(&str, &str); 8] = [
 ];
 
 /// Parses filter directives such as `info,lvsmesh_agent::raft=debug`.
-pub(super) fn parse_log_filter(value: toml::Value) -> Result<String, String> {
+pub(super) fn parse_log_filter(value: toml::Value) -> Result<String, ValueError> {
     let input = parse_string(value)?;
     // Leave span filters unchanged, because commas and equals signs have another meaning in them.
     let directives = if input.contains(['[', '{']) {
@@ -39,7 +40,7 @@ pub(super) fn parse_log_filter(value: toml::Value) -> Result<String, String> {
     };
     match EnvFilter::try_new(&directives) {
         Ok(_) => Ok(directives),
-        Err(error) => Err(format!("invalid log filter `{input}`: {error}")),
+        Err(cause) => Err(ValueError::LogFilter { text: input, cause }),
     }
 }
 
@@ -79,11 +80,10 @@ mod tests {
             ("[raft.apply{entry=1}]=debug",     "[raft.apply{entry=1}]=debug"),
             ("",                                ""),
         ];
+        let parse = |input: &str| parse_log_filter(input.into()).map_err(|error| error.to_string());
         for (input, expected) in cases {
-            assert_eq!(parse_log_filter(input.into()).as_deref(), Ok(expected), "{input}");
+            assert_eq!(parse(input).as_deref(), Ok(expected), "{input}");
         }
-        assert!(
-            parse_log_filter("a=b=c".into()).unwrap_err().starts_with("invalid log filter `a=b=c`")
-        );
+        assert!(parse("a=b=c").unwrap_err().starts_with("invalid log filter `a=b=c`"));
     }
 }

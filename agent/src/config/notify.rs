@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::errors::{AddressError, KeyError, NameError, ValueError};
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_string};
 use super::value_parsers::{duration_at_least, parse_name, parse_string_list};
@@ -57,9 +58,7 @@ pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
     let states = if vip.is_some() { VIP_STATES } else { SERVER_STATES };
     let parse_state = |word: String| {
         let known = Some(word.to_uppercase()).filter(|it| states.contains(&it.as_str()));
-        known.ok_or_else(|| {
-            format!("invalid state `{word}`: expected {}", states.join(", ").to_lowercase())
-        })
+        known.ok_or(ValueError::UnknownState { text: word, allowed: states })
     };
     let ensure = read_ensure(section);
     let on = section
@@ -69,17 +68,14 @@ pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
         (None, Some(service), None) => vec!["VS".to_owned(), service],
         (None, Some(service), Some(real_server)) => vec!["RS".to_owned(), real_server, service],
         _ => {
-            section.add_fault(
-                "vip",
-                "expected either `vip`, or `service` with an optional `real_server`".to_owned(),
-            );
+            section.add_fault("vip", KeyError::InvalidNotifySubject);
             return None;
         }
     };
     let on: Vec<String> =
         on.unwrap_or_else(|| states.iter().map(|&parse_state| parse_state.to_owned()).collect());
     if ensure.is_some() && on != ["MASTER"] {
-        section.add_fault("ensure", "needs `vip` and `on = [\"master\"]`".to_owned());
+        section.add_fault("ensure", KeyError::EnsureWithoutMaster);
     }
     Some(NotifyScript { script: script?, subject, on, ensure })
 }
@@ -89,16 +85,13 @@ fn read_ensure(section: &mut Section<'_>) -> Option<Ensure> {
     let [interval, timeout] = ["ensure", "timeout"]
         .map(|key| section.optional(key, duration_at_least(Duration::from_secs(1))));
     if interval.is_none() && timeout.is_some() && section.fault_count() == faults_before {
-        section.add_fault(
-            "timeout",
-            "needs `ensure`; other notify scripts are never killed".to_owned(),
-        );
+        section.add_fault("timeout", KeyError::TimeoutWithoutEnsure);
     }
     Some(Ensure { interval: interval?, timeout: timeout.unwrap_or(Duration::from_secs(30)) })
 }
 
 /// Parses a service or real server in keepalived's notation.
-fn parse_keepalived_endpoint(value: toml::Value) -> Result<String, String> {
+fn parse_keepalived_endpoint(value: toml::Value) -> Result<String, ValueError> {
     let text = parse_string(value)?;
     let address = || {
         let (address, rest) = text.strip_prefix('[')?.split_once("]:")?;
@@ -112,23 +105,18 @@ fn parse_keepalived_endpoint(value: toml::Value) -> Result<String, String> {
     let mark = text.strip_prefix("FWM ").and_then(|mark| mark.parse::<u32>().ok());
     mark.map(|mark| format!("FWM {mark}"))
         .or_else(address)
-        .ok_or_else(|| format!("invalid `{text}`: expected `[192.0.2.1]:tcp:80` or `FWM 7`"))
+        .ok_or_else(|| AddressError::InvalidKeepalivedEndpoint { text }.into())
 }
 
 /// Parses the map from VIP groups to the instance names that scripts receive.
-pub(super) fn parse_instances(value: toml::Value) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn parse_instances(value: toml::Value) -> Result<BTreeMap<String, String>, ValueError> {
     let toml::Value::Table(table) = value else {
-        return Err(format!(
-            "expected a table of VIP groups and instance names, found {}",
-            value.type_str()
-        ));
+        return Err(ValueError::wrong_type("a table of VIP groups and instance names", &value));
     };
     let parse_entry = |(group, value): (String, toml::Value)| {
         let instance = parse_string(value)?;
         if instance.is_empty() || instance.chars().any(|c| c.is_control() || c == '"') {
-            return Err(format!(
-                "invalid name {instance:?}: expected text without control characters and quotes"
-            ));
+            return Err(ValueError::Name(NameError::Instance { name: instance }));
         }
         Ok((parse_name(group.into())?, instance))
     };

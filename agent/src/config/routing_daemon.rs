@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::errors::KeyError;
 use super::toml_reader::Section;
 use super::value_parsers::parse_absolute_path;
 
@@ -23,12 +24,10 @@ pub(super) fn read_section(
         section.optional("frr", parse_absolute_path),
     );
     if bird.is_some() && frr.is_some() {
-        section.add_fault("frr", "cannot be set together with routing.bird".to_owned());
+        section.add_fault("frr", KeyError::FrrWithBird);
     } else if !may_be_director && (bird.is_some() || frr.is_some()) {
-        section.add_fault(
-            if bird.is_some() { "bird" } else { "frr" },
-            "only directors announce VIPs".to_owned(),
-        );
+        section
+            .add_fault(if bird.is_some() { "bird" } else { "frr" }, KeyError::RoutingOnRealServer);
     }
     section.finish();
     bird.map(RoutingDaemon::Bird).or(frr.map(RoutingDaemon::Frr))

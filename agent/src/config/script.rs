@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::errors::{CommandError, ValueError};
 use super::toml_reader::{Section, parse_string};
 use super::value_parsers::{parse_name, parse_string_list};
 
@@ -47,8 +48,8 @@ pub(super) fn read_named_tables<T>(
     let mut parent = section.section(key);
     let mut entries = BTreeMap::new();
     for key in parent.remaining_keys() {
-        if let Err(fault) = parse_name(key.as_str().into()) {
-            parent.add_fault(&key, fault);
+        if let Err(error) = parse_name(key.as_str().into()) {
+            parent.add_fault(&key, error);
         }
         let mut entry = parent.named_section(&key);
         entries.extend(read_entry(&mut entry).map(|it| (key, it)));
@@ -64,6 +65,7 @@ pub(super) fn read_script(
 ) -> Option<Script> {
     let command = section.required("command", |value| {
         validate_command(parse_string_list(value)?, allowed_placeholders)
+            .map_err(ValueError::Command)
     });
     let users = section.with_default("user", "nobody", |value| {
         if value.is_array() { parse_string_list(value) } else { Ok(vec![parse_string(value)?]) }
@@ -75,12 +77,10 @@ pub(super) fn read_script(
 fn validate_command(
     words: Vec<String>,
     allowed_placeholders: &[&str],
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, CommandError> {
     let program = words.first().map_or("", String::as_str);
     if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {
-        return Err(format!(
-            "invalid program `{program}`: expected an absolute path, or a name in PATH"
-        ));
+        return Err(CommandError::NotAbsoluteOrBareName { program: program.to_owned() });
     }
     let is_command_flag =
         |word: &&String| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
@@ -91,17 +91,13 @@ fn validate_command(
         if !allowed_placeholders.contains(placeholder)
             && words.iter().any(|word| word.contains(placeholder))
         {
-            return Err(format!(
-                "the placeholder {placeholder} is not available in this kind of script"
-            ));
+            return Err(CommandError::PlaceholderUnavailable { placeholder });
         }
         if program.contains(placeholder) {
-            return Err(format!("{placeholder} cannot be part of the program's path"));
+            return Err(CommandError::PlaceholderInProgram { placeholder });
         }
         if shell_command.is_some_and(|text| text.contains(placeholder)) {
-            return Err(format!(
-                "{placeholder} cannot be used inside a shell command string; pass it as an argument: [\"sh\", \"-c\", \"check $1\", \"sh\", \"{placeholder}\"]"
-            ));
+            return Err(CommandError::PlaceholderInShellCommand { placeholder });
         }
     }
     Ok(words)

@@ -1,5 +1,6 @@
 //! `[telemetry]`: logging, tracing and metrics export.
 
+use super::errors::{AddressError, ValueError};
 use super::log::parse_log_filter;
 use super::toml_reader::{Section, parse_string};
 use super::value_parsers::parse_keyword;
@@ -43,22 +44,23 @@ pub(super) fn read_section(mut section: Section<'_>) -> Option<Telemetry> {
     })
 }
 
-fn parse_otlp_endpoint(value: toml::Value) -> Result<String, String> {
+fn parse_otlp_endpoint(value: toml::Value) -> Result<String, ValueError> {
     let text = parse_string(value)?;
-    let uri =
-        text.parse::<http::Uri>().map_err(|error| format!("invalid URL `{text}`: {error}"))?;
+    let uri = text
+        .parse::<http::Uri>()
+        .map_err(|cause| AddressError::InvalidUrl { text: text.clone(), cause })?;
     match (uri.scheme_str(), uri.authority()) {
         (Some("http" | "https"), Some(_)) => Ok(text),
-        _ => Err(format!("`{text}` is not of the form http://HOST:PORT")),
+        _ => Err(AddressError::NotHttp { text }.into()),
     }
 }
 
-fn parse_count(value: toml::Value) -> Result<usize, String> {
+fn parse_count(value: toml::Value) -> Result<usize, ValueError> {
     let count = value.as_integer().and_then(|count| usize::try_from(count).ok());
-    count.ok_or_else(|| format!("expected a non-negative number, found {value}"))
+    count.ok_or(ValueError::NotACount { found: value })
 }
 
-fn parse_log_format(value: toml::Value) -> Result<LogFormat, String> {
+fn parse_log_format(value: toml::Value) -> Result<LogFormat, ValueError> {
     match parse_keyword(value, &["text", "json"])?.as_str() {
         "json" => Ok(LogFormat::Json),
         _ => Ok(LogFormat::Text),

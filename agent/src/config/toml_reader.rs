@@ -1,6 +1,10 @@
 //! Reads keys from a TOML table and collects all errors instead of stopping at the first.
 
+use std::error::Error;
+
 use lvsmesh_core::document::reading::nearest;
+
+use super::errors::{KeyError, ValueError};
 
 /// A validation error in the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +43,7 @@ impl<'a> Section<'a> {
     /// Returns the table under a user-defined key.
     pub(super) fn named_section(&mut self, key: &str) -> Section<'_> {
         let parsed = self.table.remove(key).map(parse_table).transpose();
-        let table = parsed.map_err(|message| self.add_fault(key, message)).ok().flatten();
+        let table = parsed.map_err(|error| self.add_fault(key, error)).ok().flatten();
         let prefix = format!("{}{key}.", self.prefix);
         Section {
             prefix,
@@ -59,11 +63,11 @@ impl<'a> Section<'a> {
     pub(super) fn optional<T>(
         &mut self,
         key: &'static str,
-        decode: impl FnOnce(toml::Value) -> Result<T, String>,
+        decode: impl FnOnce(toml::Value) -> Result<T, ValueError>,
     ) -> Option<T> {
         self.known_keys.push(key);
         let value = self.table.remove(key)?;
-        decode(value).map_err(|message| self.add_fault(key, message)).ok()
+        decode(value).map_err(|error| self.add_fault(key, error)).ok()
     }
 
     /// Decodes the value of `key`, or `default` if the key is absent. Returns `None` after recording an error.
@@ -71,21 +75,21 @@ impl<'a> Section<'a> {
         &mut self,
         key: &'static str,
         default: &str,
-        decode: impl FnOnce(toml::Value) -> Result<T, String>,
+        decode: impl FnOnce(toml::Value) -> Result<T, ValueError>,
     ) -> Option<T> {
         self.known_keys.push(key);
         let value = self.table.remove(key).unwrap_or_else(|| default.into());
-        decode(value).map_err(|message| self.add_fault(key, message)).ok()
+        decode(value).map_err(|error| self.add_fault(key, error)).ok()
     }
 
     pub(super) fn required<T>(
         &mut self,
         key: &'static str,
-        decode: impl FnOnce(toml::Value) -> Result<T, String>,
+        decode: impl FnOnce(toml::Value) -> Result<T, ValueError>,
     ) -> Option<T> {
         if !self.table.contains_key(key) {
             self.known_keys.push(key);
-            self.add_fault(key, "is missing".to_owned());
+            self.add_fault(key, KeyError::Missing);
             return None;
         }
         self.optional(key, decode)
@@ -93,18 +97,16 @@ impl<'a> Section<'a> {
 
     /// Records an error for each key that was not read.
     pub(super) fn finish(self) {
-        let known = self.known_keys.join(", ");
         for key in self.table.keys() {
-            let message = match nearest(key, self.known_keys.iter().copied()) {
-                Some(suggestion) => format!("unknown key; did you mean `{suggestion}`?"),
+            let error = match nearest(key, self.known_keys.iter().copied()) {
+                Some(suggestion) => KeyError::Misspelt { suggestion },
                 None if self.prefix.is_empty() => {
-                    format!(
-                        "unknown key; expected one of {known}; is its `[section]` line commented out?"
-                    )
+                    KeyError::UnknownAtTopLevel { known: self.known_keys.clone() }
                 }
-                None => format!("unknown key; expected one of {known}"),
+                None => KeyError::Unknown { known: self.known_keys.clone() },
             };
-            self.faults.push(Fault { key: format!("{}{key}", self.prefix), message });
+            self.faults
+                .push(Fault { key: format!("{}{key}", self.prefix), message: error.to_string() });
         }
     }
 
@@ -113,22 +115,22 @@ impl<'a> Section<'a> {
         self.faults.len()
     }
 
-    /// Records an error for `key`.
-    pub(super) fn add_fault(&mut self, key: &str, message: String) {
-        self.faults.push(Fault { key: format!("{}{key}", self.prefix), message });
+    pub(super) fn add_fault(&mut self, key: &str, error: impl Error) {
+        self.faults
+            .push(Fault { key: format!("{}{key}", self.prefix), message: error.to_string() });
     }
 }
 
-fn parse_table(value: toml::Value) -> Result<toml::Table, String> {
+fn parse_table(value: toml::Value) -> Result<toml::Table, ValueError> {
     let found = value.type_str();
-    value.try_into().map_err(|_| format!("expected a table, found {found}"))
+    value.try_into().map_err(|_| ValueError::WrongType { expected: "a table", found })
 }
 
-pub(super) fn parse_string(value: toml::Value) -> Result<String, String> {
+pub(super) fn parse_string(value: toml::Value) -> Result<String, ValueError> {
     let found = value.type_str();
-    value.try_into().map_err(|_| format!("expected a quoted string, found {found}"))
+    value.try_into().map_err(|_| ValueError::WrongType { expected: "a quoted string", found })
 }
 
-pub(super) fn parse_bool(value: toml::Value) -> Result<bool, String> {
-    value.as_bool().ok_or_else(|| format!("expected true or false, found {}", value.type_str()))
+pub(super) fn parse_bool(value: toml::Value) -> Result<bool, ValueError> {
+    value.as_bool().ok_or_else(|| ValueError::wrong_type("true or false", &value))
 }

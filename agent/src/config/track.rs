@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::check_programs::{self, Checks};
+use super::errors::{AddressError, KeyError, ValueError};
 use super::script::{self, Script};
 use super::toml_reader::{Section, parse_bool, parse_string};
 use super::value_parsers::{
@@ -113,10 +114,7 @@ pub(super) fn read_section(mut section: Section<'_>) -> Track {
             read_tracker(entry, target, &defaults)
         }) {
             if items.insert(name.clone(), tracker).is_some() {
-                section.add_fault(
-                    &format!("{kind}.{name}"),
-                    "this name is already used in `track`".to_owned(),
-                );
+                section.add_fault(&format!("{kind}.{name}"), KeyError::DuplicateTrackerName);
             }
         }
     }
@@ -132,7 +130,7 @@ fn read_tracker(
     let weight = section.optional("weight", integer_in_range(-254..=254)).unwrap_or_default();
     let mandatory = section.optional("mandatory", parse_bool).unwrap_or_default();
     if mandatory && weight != 0 {
-        section.add_fault("mandatory", "cannot be combined with `weight`".to_owned());
+        section.add_fault("mandatory", KeyError::MandatoryWithWeight);
     }
     Some(Tracker {
         interval: section
@@ -165,23 +163,25 @@ fn read_process(section: &mut Section<'_>) -> Option<Process> {
     })
 }
 
-fn parse_socket_address(value: toml::Value) -> Result<SocketAddr, String> {
+fn parse_socket_address(value: toml::Value) -> Result<SocketAddr, ValueError> {
     let text = parse_string(value)?;
-    text.parse().map_err(|_| format!("invalid address `{text}`: expected ADDRESS:PORT"))
+    text.parse().map_err(|_| AddressError::InvalidSocket { text }.into())
 }
 
-fn parse_interval_or_timeout(value: toml::Value) -> Result<Duration, String> {
+fn parse_interval_or_timeout(value: toml::Value) -> Result<Duration, ValueError> {
     duration_at_least(Duration::from_millis(100))(value)
 }
 
 fn integer_in_range<T: TryFrom<i64>>(
     range: RangeInclusive<i64>,
-) -> impl FnOnce(toml::Value) -> Result<T, String> {
+) -> impl FnOnce(toml::Value) -> Result<T, ValueError> {
     move |value| {
         let number = value.as_integer().filter(|number| range.contains(number));
         let (min, max) = range.into_inner();
-        number
-            .and_then(|number| T::try_from(number).ok())
-            .ok_or_else(|| format!("expected a number from {min} to {max}, found {value}"))
+        number.and_then(|number| T::try_from(number).ok()).ok_or(ValueError::NotInRange {
+            min,
+            max,
+            found: value,
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::errors::{KeyError, NameError, ValueError};
 use super::toml_reader::{Section, parse_string};
 use super::value_parsers::parse_absolute_path;
 
@@ -21,20 +22,17 @@ pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> Opt
     let key = section.optional("key", parse_absolute_path);
     let reported_key = if name.is_some() { "name" } else { "cert" };
     if !is_ui_enabled && (name.is_some() || cert.is_some() || key.is_some()) {
-        section.add_fault(
-            reported_key,
-            "has no effect unless listen.page enables the web UI".to_owned(),
-        );
+        section.add_fault(reported_key, KeyError::WebUiDisabled);
     }
     let files = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert, key)),
         (None, None) => None,
         (Some(_), None) => {
-            section.add_fault("key", "required with page.cert".to_owned());
+            section.add_fault("key", KeyError::RequiredWith { other: "page.cert" });
             None
         }
         (None, Some(_)) => {
-            section.add_fault("cert", "required with page.key".to_owned());
+            section.add_fault("cert", KeyError::RequiredWith { other: "page.key" });
             None
         }
     };
@@ -42,7 +40,7 @@ pub(super) fn read_section(mut section: Section<'_>, is_ui_enabled: bool) -> Opt
     Some(PageNames { name, files })
 }
 
-fn parse_host_name(value: toml::Value) -> Result<String, String> {
+fn parse_host_name(value: toml::Value) -> Result<String, ValueError> {
     let text = parse_string(value)?;
     let label = |label: &str| {
         let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
@@ -50,8 +48,6 @@ fn parse_host_name(value: toml::Value) -> Result<String, String> {
     };
     match text.len() <= 253 && text.split('.').all(label) {
         true => Ok(text),
-        false => {
-            Err(format!("invalid host name `{text}`: expected a name such as lvs-1.example.org"))
-        }
+        false => Err(NameError::Host { name: text }.into()),
     }
 }
