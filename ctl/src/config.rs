@@ -284,10 +284,16 @@ fn resolve_security(
     }
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("invalid duration `{text}`: expected a value such as 10s or 500ms")]
+struct InvalidTimeout {
+    text: String,
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, InvalidTimeout> {
     lvsmesh_core::model::text::parse_duration(text)
         .filter(|timeout| !timeout.is_zero())
-        .ok_or_else(|| format!("invalid duration `{text}`: expected a value such as 10s or 500ms"))
+        .ok_or_else(|| InvalidTimeout { text: text.to_owned() })
 }
 
 #[cfg(test)]
