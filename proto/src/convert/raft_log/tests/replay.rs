@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lvsmesh_core::model::{
-    Check, CheckKind, Discovery, NewServers, Sorry, Vip, Webhook, WebhookUrl,
+    Check, CheckKind, Discovery, NewServers, Service, Sorry, Vip, Webhook, WebhookUrl,
 };
 use lvsmesh_core::version::OLDEST;
 use proptest::collection::vec;
