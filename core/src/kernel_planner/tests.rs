@@ -120,11 +120,23 @@ impl TestFleet {
         }));
     }
 
-    fn set_drained(&mut self, last_octet: u8, drained: bool) {
-        self.set_drained_for_service(last_octet, None, drained);
+    fn drain(&mut self, last_octet: u8) {
+        self.set_drained(last_octet, None, true);
     }
 
-    fn set_drained_for_service(&mut self, last_octet: u8, service: Option<&str>, drained: bool) {
+    fn undrain(&mut self, last_octet: u8) {
+        self.set_drained(last_octet, None, false);
+    }
+
+    fn drain_for_service(&mut self, last_octet: u8, service: &str) {
+        self.set_drained(last_octet, Some(service), true);
+    }
+
+    fn undrain_for_service(&mut self, last_octet: u8, service: &str) {
+        self.set_drained(last_octet, Some(service), false);
+    }
+
+    fn set_drained(&mut self, last_octet: u8, service: Option<&str>, drained: bool) {
         let service = service.map(ToOwned::to_owned);
         let places = vec![Place { service, ..Place::all_ports(ip(last_octet)) }];
         let message = "new kernel".to_owned();
@@ -346,7 +358,7 @@ fn unready_or_unhealthy_real_server_is_excluded_with_reason() {
 #[test]
 fn drained_real_server_stays_in_table_with_weight_zero() {
     let mut fleet = TestFleet::with_ready_nodes(reference_document());
-    fleet.set_drained(3, true);
+    fleet.drain(3);
     assert_eq!(fleet.table(), [(100, vec![(3, 0), (102, 3)])]);
     assert_eq!(
         fleet.status_lines(),
@@ -362,7 +374,7 @@ fn drained_real_server_stays_in_table_with_weight_zero() {
         PoolSource::Listed(vec![real_server_at(3, 9), real_server_at(102, 3)]);
     fleet.apply_document(heavier);
     assert_eq!(fleet.table(), [(100, vec![(3, 0), (102, 3)])]);
-    fleet.set_drained(3, false);
+    fleet.undrain(3);
     assert_eq!(fleet.table(), [(100, vec![(3, 9), (102, 3)])]);
 }
 

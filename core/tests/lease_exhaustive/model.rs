@@ -145,7 +145,10 @@ impl Model {
                     ),
                 );
             }
-            visit_if_enabled(Action::Campaign(index), self.campaign(state, node, false));
+            visit_if_enabled(
+                Action::Campaign(index),
+                self.campaign(state, node, PacketKind::VoteRequest),
+            );
             visit_if_enabled(
                 Action::Abdicate(index),
                 self.state_after_input(state, node, NodeInput::Abdicate),
@@ -223,19 +226,18 @@ impl Model {
     }
 
     /// Starts a campaign, unless the node's own vote gate defers it, which is equivalent to campaigning later.
-    fn campaign(&mut self, state: &State, node: usize, forced: bool) -> Option<State> {
+    fn campaign(&mut self, state: &State, node: usize, kind: PacketKind) -> Option<State> {
         let raft = state.rafts[node];
         if raft.is_leader || raft.term >= self.scope.max_term {
             return None;
         }
         let mut next = *state;
         let (me, term) = (u8::try_from(node).unwrap(), raft.term + 1);
-        if !forced {
+        if matches!(kind, PacketKind::VoteRequest) {
             self.step_node(&mut next, node, NodeInput::Gate { candidate: me, term })?;
         }
         next.rafts[node] =
             RaftState { term, voted_for: me + 1, grants: 1 << node, is_leader: false };
-        let kind = if forced { PacketKind::ForcedVoteRequest } else { PacketKind::VoteRequest };
         for to in (0..NODES).filter(|to| *to != node) {
             let to = u8::try_from(to).unwrap();
             self.send(&mut next, Packet { kind, to, from: me, term, ..Packet::NONE })?;
@@ -360,7 +362,7 @@ impl Model {
                 if raft.term != packet.term {
                     return None;
                 }
-                next = self.campaign(&next, node, true)?;
+                next = self.campaign(&next, node, PacketKind::ForcedVoteRequest)?;
             }
             PacketKind::None => return None,
         }

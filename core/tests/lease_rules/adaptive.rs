@@ -42,7 +42,7 @@ impl LatencySim {
 
     fn schedule_election(&mut self, at: u64) {
         self.term += 1;
-        self.schedule_input(at, raft_view(self.term, Some(ME), true));
+        self.schedule_input(at, settled_leader_view(self.term));
     }
 
     fn schedule_input(&mut self, at: u64, input: Input) {
@@ -59,7 +59,7 @@ impl LatencySim {
                 }
                 Effect::Prepare { epoch } => self.schedule_input(at, Input::TableReady { epoch }),
                 Effect::StepDown { .. } | Effect::HandOver { .. } => {
-                    self.schedule_input(at, raft_view(self.term, None, false));
+                    self.schedule_input(at, unsettled_view(self.term, None));
                     self.schedule_election(at + self.round_trip_ms * 3);
                 }
                 Effect::Send { .. }
@@ -146,7 +146,7 @@ fn lapsed_adaptive_holder() -> Node {
     node.step_at(0, Input::ReleaseMargin(Duration::ZERO));
     node.step_at(0, voters_input(1..=3));
     node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
-    node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(1000, settled_leader_view(5));
     node.step_at(1001, datagram_from(X, ack(5, 1, 1000)));
     node.step_at(1001, Input::TableReady { epoch: 5 });
     for beat in 1..=6 {

@@ -30,7 +30,7 @@ fn nodes_campaign_in_rank_order_after_the_promise_expires() {
         let mut node = Node::without_voters();
         node.step_at(0, voters_input(1..=3));
         node.step_at(0, Input::Standing(Standing { eligible, rank, witness: !eligible }));
-        node.step_at(900, raft_view(5, Some(X), false));
+        node.step_at(900, unsettled_view(5, Some(X)));
         let (epoch, term, seq, stamp, promise) = (5, 5, 1, ms(0), duration_ms(200));
         let hold = Message::Hold { group: 0, epoch, term, seq, stamp, promise, hint };
         node.step_at(1000, datagram_from(X, hold));
@@ -99,7 +99,7 @@ fn failed_campaign_is_retried_and_a_vote_or_busy_delays_the_retry() {
     let mut node = Node::director(3);
     assert_eq!(run_until_campaign(&mut node, 5000), Some(52), "two beats to hear a holder");
     assert_eq!(run_until_campaign(&mut node, 5000), Some(52 + 40 + 2));
-    node.step_at(100, gate_request(1, X, 5, true));
+    node.step_at(100, vote_request(1, X, 5));
     assert_eq!(run_until_campaign(&mut node, 5000), Some(100 + 200 + 2));
     node.step_at(310, datagram_from(X, busy(6, 150)));
     assert_eq!(run_until_campaign(&mut node, 5000), Some(310 + 150 + 2));
@@ -109,7 +109,7 @@ fn failed_campaign_is_retried_and_a_vote_or_busy_delays_the_retry() {
 fn candidacy_from_a_transfer_is_not_cancelled_by_an_immediate_campaign() {
     let mut node = Node::director(3);
     node.step_at(1000, datagram_from(X, hold(5, 1, 0)));
-    assert_eq!(node.step_at(1005, gate_request(1, ME, 6, true)), [], "the promise still runs");
+    assert_eq!(node.step_at(1005, vote_request(1, ME, 6)), [], "the promise still runs");
     let effects = node.step_at(1010, datagram_from(X, relinquish(5, 1, Some(ME))));
     assert_eq!(effects, [Effect::Pass(1)]);
     assert_eq!(run_until_campaign(&mut node, 5000), Some(1010 + 100 + 2));
@@ -120,7 +120,7 @@ fn campaign_backoff_doubles_with_each_term_without_a_holder() {
     // Columns: terms since the start in term 4, and the backoff in milliseconds. The stagger adds 2 ms.
     for (terms, backoff) in [(0, 40), (1, 80), (2, 160), (3, 320), (4, 640), (50, 640)] {
         let mut node = Node::director(3);
-        node.step_at(0, raft_view(4 + terms, None, false));
+        node.step_at(0, unsettled_view(4 + terms, None));
         let first = run_until_campaign(&mut node, 5000).unwrap();
         let second = run_until_campaign(&mut node, 5000).unwrap();
         assert_eq!(second - first, backoff + 2, "{terms} terms");
@@ -138,7 +138,7 @@ fn learner_and_leader_do_not_campaign() {
     assert_eq!(run_until_campaign(&mut learner, 60_000), None);
     let mut leader = Node::without_voters();
     leader.step_at(0, voters_input(1..=3));
-    leader.step_at(0, raft_view(5, Some(ME), true));
+    leader.step_at(0, settled_leader_view(5));
     assert_eq!(run_until_campaign(&mut leader, 60_000), None);
 }
 
@@ -147,7 +147,7 @@ fn sole_voter_campaign_counts_as_its_vote() {
     let mut node = Node::director(1);
     assert_eq!(run_until_campaign(&mut node, 5000), Some(52));
     assert_eq!(node.step_at(60, datagram_from(X, hold(4, 1, 0))), vec![send(X, nack(4, 5))]);
-    let effects = node.step_at(61, raft_view(5, Some(ME), true));
+    let effects = node.step_at(61, settled_leader_view(5));
     assert_eq!(effects, vec![Effect::Prepare { epoch: 5 }], "a majority of one");
     node.step_at(61, Input::TableReady { epoch: 5 });
     // No other node can be elected, so even a stall of one minute does not lose the lease.

@@ -6,7 +6,7 @@ use super::*;
 fn lease_counts_from_the_newest_stamp_that_a_majority_acknowledged() {
     // Five voters. Table columns: sender of the ACK, echoed stamp, lease expiry afterwards.
     let mut node = Node::director(5);
-    node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(1000, settled_leader_view(5));
     node.step_at(1025, Input::Timer);
     node.step_at(1050, Input::Timer);
     let table: [(u64, u64, Option<u64>); 7] = [
@@ -55,13 +55,10 @@ fn claim_waits_for_the_ipvs_table_and_enough_remaining_lease() {
 #[test]
 fn leader_prepares_only_after_committing_an_entry_of_its_term() {
     let mut node = Node::director(3);
-    node.step_at(1000, raft_view(5, Some(ME), false));
+    node.step_at(1000, unsettled_view(5, Some(ME)));
     assert_eq!(node.step_at(1001, datagram_from(X, ack(5, 1, 1000))), vec![]);
     assert_eq!(node.lease.lease_until(), Some(ms(1170)));
-    assert_eq!(
-        node.step_at(1002, raft_view(5, Some(ME), true)),
-        vec![Effect::Prepare { epoch: 5 }]
-    );
+    assert_eq!(node.step_at(1002, settled_leader_view(5)), vec![Effect::Prepare { epoch: 5 }]);
 }
 
 #[test]
@@ -87,7 +84,7 @@ fn expired_holder_stops_heartbeats_and_backs_off_for_two_promises() {
     for _ in 0..20 {
         let next = node.lease.deadline();
         if next == Mono(u64::MAX) {
-            node.step_at(now, raft_view(5, None, false));
+            node.step_at(now, unsettled_view(5, None));
             continue;
         }
         now = next.0.div_ceil(1_000_000);
@@ -140,8 +137,8 @@ fn deposed_holder_releases_relinquishes_and_steps_down() {
     let relinquishes = [send(X, relinquish(5, 1, None)), send(Y, relinquish(5, 1, None))];
     let release = |reason| Effect::Release { epoch: 5, why: reason };
     let table: [(&str, Input, Loss); 5] = [
-        ("a follower", raft_view(5, None, false), Loss::Deposed),
-        ("a new term", raft_view(6, Some(X), false), Loss::Deposed),
+        ("a follower", unsettled_view(5, None), Loss::Deposed),
+        ("a new term", unsettled_view(6, Some(X)), Loss::Deposed),
         ("a NACK", datagram_from(X, nack(5, 6)), Loss::Deposed),
         ("a HOLD of a higher term", datagram_from(X, hold(6, 1, 0)), Loss::Deposed),
         ("a suspended machine", Input::Suspended, Loss::Suspended),
@@ -174,13 +171,9 @@ fn planned_move_releases_then_relinquishes_then_hands_over() {
         assert_eq!(effects, expected[1..3], "repeat {repeat}");
     }
     assert_eq!(node.step_at(1100, Input::Timer), vec![], "ten in all");
-    assert_eq!(
-        node.step_at(1101, raft_view(5, Some(ME), true)),
-        vec![],
-        "never again in that term"
-    );
+    assert_eq!(node.step_at(1101, settled_leader_view(5)), vec![], "never again in that term");
     assert_eq!(node.step_at(1102, datagram_from(X, ack(5, 1, 1000))), vec![]);
-    let next_term_effects = node.step_at(1103, raft_view(6, Some(ME), true));
+    let next_term_effects = node.step_at(1103, settled_leader_view(6));
     assert!(
         next_term_effects.iter().all(is_hold) && !next_term_effects.is_empty(),
         "the next term is another matter"
@@ -191,7 +184,7 @@ fn planned_move_releases_then_relinquishes_then_hands_over() {
 fn leader_without_a_lease_hands_over_but_never_to_itself() {
     let mut node = Node::without_voters();
     node.step_at(0, voters_input(1..=3));
-    node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(1000, settled_leader_view(5));
     let effects = node.step_at(1001, Input::Abdicate { successor: Some(X) });
     assert_eq!(effects, [Effect::HandOver { term: 5, to: X }]);
     let effects = node.step_at(1002, Input::Abdicate { successor: Some(ME) });
@@ -204,17 +197,17 @@ fn leader_without_a_lease_hands_over_but_never_to_itself() {
 fn leader_steps_down_if_it_has_voted_in_a_higher_term() {
     // The vote gate passed a vote for term 6, but Raft ignored it and became leader of term 5.
     let mut node = Node::director(3);
-    node.step_at(990, gate_request(1, ME, 6, true));
-    let effects = node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(990, vote_request(1, ME, 6));
+    let effects = node.step_at(1000, settled_leader_view(5));
     assert_eq!(effects, [Effect::StepDown { term: 5 }]);
-    assert_eq!(node.step_at(1001, raft_view(5, Some(ME), true)), [], "said once");
-    node.step_at(1002, raft_view(5, None, false));
-    let effects = node.step_at(1003, raft_view(6, Some(ME), true));
+    assert_eq!(node.step_at(1001, settled_leader_view(5)), [], "said once");
+    node.step_at(1002, unsettled_view(5, None));
+    let effects = node.step_at(1003, settled_leader_view(6));
     assert!(effects.iter().all(is_hold) && effects.len() == 2, "the next term is high enough");
 
     // The node already holds, and has not yet learned that it is no longer the leader.
     let mut node = Node::holder();
-    let effects = node.step_at(1010, gate_request(1, ME, 6, true));
+    let effects = node.step_at(1010, vote_request(1, ME, 6));
     assert_eq!(effects.first(), Some(&Effect::Release { epoch: 5, why: Loss::Deposed }));
     assert!(effects.contains(&Effect::StepDown { term: 5 }));
 }
@@ -233,7 +226,7 @@ fn relinquish_cancels_exactly_the_promises_that_it_covers() {
     for (sender, term, last_seq, cancels) in table {
         let mut node = Node::director(3);
         node.step_at(10, datagram_from(X, hold(5, 7, 0)));
-        node.step_at(15, gate_request(1, Y, 6, false));
+        node.step_at(15, pre_vote_request(1, Y, 6));
         let effects = node.step_at(20, datagram_from(sender, relinquish(term, last_seq, None)));
         let case = format!("{sender:?} {term} {last_seq}");
         assert_eq!(effects.contains(&Effect::Pass(1)), cancels, "{case}");
@@ -262,7 +255,7 @@ fn late_relinquish_does_not_extend_an_expired_promise() {
 #[test]
 fn lease_survives_one_voter_change() {
     let mut node = Node::director(1);
-    node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(1000, settled_leader_view(5));
     node.step_at(1000, Input::TableReady { epoch: 5 });
     assert!(node.lease.may_emit(ms(1000)));
     let effects = node.step_at(1100, voters_input([1, 2]));
@@ -279,7 +272,7 @@ fn lease_survives_one_voter_change() {
 #[test]
 fn two_voter_changes_without_a_renewal_end_the_lease() {
     let mut node = Node::director(1);
-    node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(1000, settled_leader_view(5));
     node.step_at(1000, Input::TableReady { epoch: 5 });
     node.step_at(1001, voters_input([1, 2]));
     let effects = node.step_at(1002, voters_input([1, 2, 3]));
@@ -289,7 +282,7 @@ fn two_voter_changes_without_a_renewal_end_the_lease() {
 #[test]
 fn lease_survives_removal_of_a_voter_but_not_of_the_holder() {
     let mut node = Node::director(5);
-    node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(1000, settled_leader_view(5));
     for voter in [2, 3] {
         node.step_at(1001, datagram_from(NodeId(voter), ack(5, 1, 1000)));
     }
@@ -304,7 +297,7 @@ fn lease_survives_removal_of_a_voter_but_not_of_the_holder() {
 fn ineligible_leader_sends_no_holds_and_stays_leader() {
     let mut node = Node::without_voters();
     node.step_at(0, voters_input(1..=3));
-    assert_eq!(node.step_at(1000, raft_view(5, Some(ME), true)), vec![]);
+    assert_eq!(node.step_at(1000, settled_leader_view(5)), vec![]);
     assert_eq!(node.lease.deadline(), Mono(u64::MAX));
     let eligible = Input::Standing(Standing { eligible: true, rank: 0, witness: false });
     let effects = node.step_at(2000, eligible);
@@ -393,7 +386,7 @@ fn nearly_expired_renewal_does_not_resume_a_lapsed_holder() {
 #[test]
 fn lapsed_holder_releases_on_a_vote_for_another_node_or_a_nonzero_margin() {
     let mut node = Node::lapsed_at(1190);
-    let effects = node.step_at(1201, gate_request(1, Y, 6, true));
+    let effects = node.step_at(1201, vote_request(1, Y, 6));
     assert_eq!(effects.first(), Some(&Effect::Release { epoch: 5, why: Loss::Deposed }));
     assert_eq!(effects.last(), Some(&Effect::Pass(1)), "its own promise to itself is over");
 

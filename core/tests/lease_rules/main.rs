@@ -53,7 +53,7 @@ impl Node {
     /// Returns the leader of three voters. It won term 5 at 1000 and has sent one HOLD.
     fn leader() -> Self {
         let mut node = Self::director(3);
-        let effects = node.step_at(1000, raft_view(5, Some(ME), true));
+        let effects = node.step_at(1000, settled_leader_view(5));
         assert_eq!(effects, vec![send(X, hold(5, 1, 1000)), send(Y, hold(5, 1, 1000))]);
         node
     }
@@ -85,6 +85,14 @@ fn raft_view(term: u64, leader: Option<NodeId>, settled: bool) -> Input {
     Input::Raft(RaftView { term, leader, settled })
 }
 
+fn settled_leader_view(term: u64) -> Input {
+    raft_view(term, Some(ME), true)
+}
+
+fn unsettled_view(term: u64, leader: Option<NodeId>) -> Input {
+    raft_view(term, leader, false)
+}
+
 fn datagram_from(from: NodeId, message: Message) -> Input {
     Input::Datagram { from, message }
 }
@@ -114,6 +122,14 @@ fn relinquish(term: u64, last_seq: u64, successor: Option<NodeId>) -> Message {
 
 fn gate_request(ticket: u64, candidate: NodeId, term: u64, binding: bool) -> Input {
     Input::Gate(GateRequest { ticket, candidate, term, binding })
+}
+
+fn vote_request(ticket: u64, candidate: NodeId, term: u64) -> Input {
+    gate_request(ticket, candidate, term, true)
+}
+
+fn pre_vote_request(ticket: u64, candidate: NodeId, term: u64) -> Input {
+    gate_request(ticket, candidate, term, false)
 }
 
 fn busy(term: u64, remaining: u64) -> Message {

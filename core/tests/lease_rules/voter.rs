@@ -19,12 +19,9 @@ fn hold_is_acknowledged_unless_a_higher_term_is_known() {
     ];
     for (raft_term, voted_term, promised_term, hold_term, nack_term) in table {
         let mut node = Node::director(3);
-        node.step_at(0, raft_view(raft_term, None, false));
+        node.step_at(0, unsettled_view(raft_term, None));
         if voted_term > 0 {
-            assert_eq!(
-                node.step_at(1, gate_request(1, X, voted_term, true)),
-                vec![Effect::Pass(1)]
-            );
+            assert_eq!(node.step_at(1, vote_request(1, X, voted_term)), vec![Effect::Pass(1)]);
         }
         if promised_term > 0 {
             assert!(is_single_ack(&node.step_at(1, datagram_from(X, hold(promised_term, 1, 0)))));
@@ -38,19 +35,15 @@ fn hold_is_acknowledged_unless_a_higher_term_is_known() {
             assert_eq!(effects, vec![send(X, nack(hold_term, term))], "{case}");
             assert_eq!(node.lease.promise(), before, "{case}");
         } else {
-            assert_eq!(
-                effects,
-                vec![send(X, ack_with_eligibility(hold_term, 2, 7, true))],
-                "{case}"
-            );
+            assert_eq!(effects, vec![send(X, eligible_ack(hold_term, 2, 7))], "{case}");
             assert_eq!(node.lease.promise().unwrap().until, ms(210), "{case}: from receipt");
         }
     }
 }
 
-fn ack_with_eligibility(term: u64, seq: u64, echo: u64, eligible: bool) -> Message {
+fn eligible_ack(term: u64, seq: u64, echo: u64) -> Message {
     let echo = ms(echo);
-    Message::Ack { group: 0, epoch: term, term, seq, echo, applied: 0, eligible }
+    Message::Ack { group: 0, epoch: term, term, seq, echo, applied: 0, eligible: true }
 }
 
 #[test]
@@ -121,9 +114,9 @@ fn promise_defers_votes_for_other_candidates_until_it_expires() {
 fn newest_request_of_each_candidate_is_deferred_and_passed_in_order() {
     let mut node = Node::director(3);
     node.step_at(10, datagram_from(X, hold(5, 1, 0)));
-    node.step_at(20, gate_request(1, Y, 6, false));
-    node.step_at(30, gate_request(2, ME, 6, true));
-    let effects = node.step_at(40, gate_request(3, Y, 7, false));
+    node.step_at(20, pre_vote_request(1, Y, 6));
+    node.step_at(30, vote_request(2, ME, 6));
+    let effects = node.step_at(40, pre_vote_request(3, Y, 7));
     assert_eq!(effects, vec![Effect::Drop(1), send(Y, busy(7, 170))]);
     assert_eq!(node.step_at(210, Input::Timer), vec![Effect::Pass(2), Effect::Pass(3)]);
 }
@@ -132,9 +125,9 @@ fn newest_request_of_each_candidate_is_deferred_and_passed_in_order() {
 fn newer_hold_drops_deferred_requests() {
     let mut node = Node::director(3);
     node.step_at(10, datagram_from(X, hold(5, 1, 0)));
-    node.step_at(20, gate_request(1, Y, 6, false));
+    node.step_at(20, pre_vote_request(1, Y, 6));
     let effects = node.step_at(30, datagram_from(X, hold(5, 2, 25)));
-    assert_eq!(effects, vec![Effect::Drop(1), send(X, ack_with_eligibility(5, 2, 25, true))]);
+    assert_eq!(effects, vec![Effect::Drop(1), send(X, eligible_ack(5, 2, 25))]);
     assert!(!node.step_at(230, Input::Timer).contains(&Effect::Pass(1)));
 }
 
@@ -143,14 +136,14 @@ fn request_is_dropped_when_the_deferred_list_is_full() {
     let mut node = Node::director(3);
     node.step_at(10, datagram_from(X, hold(5, 1, 0)));
     for ticket in 0..9 {
-        node.step_at(20, gate_request(ticket, NodeId(10 + ticket), 6, true));
+        node.step_at(20, vote_request(ticket, NodeId(10 + ticket), 6));
     }
-    assert_eq!(node.step_at(20, gate_request(9, NodeId(19), 6, true)), vec![Effect::Drop(9)]);
+    assert_eq!(node.step_at(20, vote_request(9, NodeId(19), 6)), vec![Effect::Drop(9)]);
 }
 
 #[test]
 fn pre_vote_is_not_recorded_as_a_vote() {
-    for (binding, reply) in [(true, nack(5, 6)), (false, ack_with_eligibility(5, 1, 9, true))] {
+    for (binding, reply) in [(true, nack(5, 6)), (false, eligible_ack(5, 1, 9))] {
         let mut node = Node::director(3);
         assert_eq!(node.step_at(1, gate_request(1, Y, 6, binding)), vec![Effect::Pass(1)]);
         assert_eq!(
@@ -164,7 +157,7 @@ fn pre_vote_is_not_recorded_as_a_vote() {
 #[test]
 fn holder_defers_votes_until_its_own_lease_is_released() {
     let mut node = Node::holder();
-    assert_eq!(node.step_at(1010, gate_request(1, X, 6, true)), vec![send(X, busy(6, 160))]);
+    assert_eq!(node.step_at(1010, vote_request(1, X, 6)), vec![send(X, busy(6, 160))]);
     // At expiry, the vote passes only after the release, the RELINQUISH and the step-down.
     node.step_at(1025, Input::Timer);
     node.step_at(1050, Input::Timer);
@@ -182,7 +175,7 @@ fn holder_defers_votes_until_its_own_lease_is_released() {
 #[test]
 fn leader_ignores_acks_after_voting_for_another_node() {
     let mut node = Node::leader();
-    let effects = node.step_at(1001, gate_request(1, X, 6, true));
+    let effects = node.step_at(1001, vote_request(1, X, 6));
     assert_eq!(effects.last(), Some(&Effect::Pass(1)));
     assert!(effects.contains(&Effect::StepDown { term: 5 }));
     assert_eq!(node.step_at(1002, datagram_from(Y, ack(5, 1, 1000))), vec![]);
@@ -195,7 +188,7 @@ fn voter_promises_but_neither_votes_nor_campaigns_during_the_restart_wait() {
     let mut node = Node { lease: Lease::new(config, ms(2000)) };
     node.step_at(0, voters_input(1..=3));
     node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
-    assert_eq!(node.step_at(100, gate_request(1, X, 6, true)), vec![send(X, busy(6, 1900))]);
+    assert_eq!(node.step_at(100, vote_request(1, X, 6)), vec![send(X, busy(6, 1900))]);
     assert_eq!(node.step_at(1999, Input::Timer), vec![]);
     assert!(node.step_at(2000, Input::Timer).contains(&Effect::Pass(1)));
 

@@ -145,14 +145,14 @@ fn restored_real_server_slow_starts_only_if_it_had_no_traffic() {
     let cases: [(&str, Step, Step, Option<u32>, u32); 8] = [
         // Columns: case, action that excludes the real server, action that restores it, weight in between, final
         // weight.
-        ("a drain",                 |it| it.set_drained(10, true),                            |it| it.set_drained(10, false),                   Some(0),    2),
-        ("held down",               |it| it.set_override(10, Some(Verdict::Down)),          |it| it.set_override(10, None),                 None,       2),
-        ("its time is over",        |it| it.set_override(10, Some(Verdict::Down)),          |it| it.run_command(Command::EndOverrides { unix_ms: 7_200_000 }), None, 2),
-        ("no weight",               |it| it.set_override(10, Some(Verdict::Weight(0))),     |it| it.set_override(10, Some(Verdict::Weight(3))), Some(0), 3),
-        ("less weight",             |it| it.set_override(10, Some(Verdict::Weight(1))),     |it| it.set_override(10, None),                 Some(10),   20),
-        ("for one service",         |it| it.set_drained_for_service(10, Some("web"), true),           |it| it.set_drained_for_service(10, Some("web"), false),  Some(0),    20),
-        ("still drained",           |it| { it.set_drained(10, true); it.set_drained_for_service(10, Some("web"), true) }, |it| it.set_drained_for_service(10, Some("web"), false), Some(0), 0),
-        ("for each service",        |it| { it.set_drained_for_service(10, Some("web"), true); it.set_drained_for_service(10, Some("mail"), true) }, |it| it.set_drained(10, false), Some(0), 2),
+        ("a drain",          |it| it.drain(10),                                |it| it.undrain(10),                               Some(0),  2),
+        ("held down",        |it| it.set_override(10, Some(Verdict::Down)),    |it| it.set_override(10, None),                    None,     2),
+        ("its time is over", |it| it.set_override(10, Some(Verdict::Down)),    |it| it.run_command(Command::EndOverrides { unix_ms: 7_200_000 }), None,     2),
+        ("no weight",        |it| it.set_override(10, Some(Verdict::Weight(0))), |it| it.set_override(10, Some(Verdict::Weight(3))), Some(0),  3),
+        ("less weight",      |it| it.set_override(10, Some(Verdict::Weight(1))), |it| it.set_override(10, None),                    Some(10), 20),
+        ("for one service",  |it| it.drain_for_service(10, "web"),             |it| it.undrain_for_service(10, "web"),            Some(0),  20),
+        ("still drained",    |it| { it.drain(10); it.drain_for_service(10, "web") }, |it| it.undrain_for_service(10, "web"),            Some(0),  0),
+        ("for each service", |it| { it.drain_for_service(10, "web"); it.drain_for_service(10, "mail") }, |it| it.undrain(10),                               Some(0),  2),
     ];
     for (case, exclude, restore, weight_between, final_weight) in cases {
         let mut fleet = TestFleet::new(document.clone());
@@ -193,7 +193,7 @@ fn per_service_drain_affects_only_that_service_and_is_deleted_with_it() {
         ..Service::new("mail", "web", 80, "web")
     });
     let mut fleet = TestFleet::with_ready_nodes(document);
-    fleet.set_drained_for_service(3, Some("web"), true);
+    fleet.drain_for_service(3, "web");
     weight_explanations::assert_explanations_match_plan(&fleet.state, false);
     let drain_reasons = |fleet: &TestFleet| {
         let views = explain(&fleet.state);
@@ -220,7 +220,7 @@ fn real_server_availability_ignores_weight() {
     #[rustfmt::skip]
     let cases: [(&str, FleetAction, bool); 6] = [
         ("well",                    |_| {},                                                     true),
-        ("drained",                 |it| it.set_drained(3, true),                                     true),
+        ("drained",                 |it| it.drain(3),                                     true),
         ("its check fails",         |it| it.report_health(3, Some("refused")),                          false),
         ("its machine is not ready", |it| it.report_readiness(WEB_1, Some("no lo")),                     false),
         ("held down",               |it| it.set_override(3, Some(Verdict::Down)),                   false),
@@ -291,9 +291,17 @@ fn dynamic_weight_applies_only_while_pool_has_dynamic_check() {
         );
     }
     fleet.apply_document(document(true, 0));
-    assert_eq!(fleet.table()[0].1, sorry_table, "the document takes it out");
+    assert_eq!(
+        fleet.table()[0].1,
+        sorry_table,
+        "a listed weight of 0 overrides the dynamic weight"
+    );
     fleet.apply_document(document(false, 2));
-    assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "its removed context weight");
+    assert_eq!(
+        fleet.table()[0].1,
+        [(9, 1), (10, 2)],
+        "listed weights apply once dynamic weights are off"
+    );
     fleet.run_command(set_dynamic_weight(Some(7)));
-    assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "a late one counts nothing");
+    assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "a late dynamic weight is ignored");
 }

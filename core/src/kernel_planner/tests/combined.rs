@@ -9,7 +9,7 @@ use crate::service_health::Facts;
 const REAL_SERVER_OCTETS: [u8; 3] = [9, 10, 11];
 
 const OPERATIONS: [(&str, FleetAction); 8] = [
-    ("a drain", |fleet| fleet.set_drained(9, true)),
+    ("a drain", |fleet| fleet.drain(9)),
     ("a failure", |fleet| fleet.report_health(10, Some("refused"))),
     ("a slow start", |fleet| {
         [Some("refused"), None].into_iter().for_each(|it| fleet.report_health(11, it));
@@ -167,7 +167,7 @@ fn real_servers_reported_unhealthy_by_discovery_are_down() {
 fn resting_weight_is_written_unless_kernel_is_known_to_have_it() {
     let mut fleet = fleet_with_features(Scheduler::Mh, Protocol::Tcp, 0);
     let (key, before) = fleet.virtual_service();
-    fleet.set_drained(9, true);
+    fleet.drain(9);
     let (_, drained) = fleet.virtual_service();
     let mut resting = RestingWeights::default();
     assert_eq!(

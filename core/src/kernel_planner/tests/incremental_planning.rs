@@ -303,7 +303,7 @@ impl TestFleet {
                 let services = &self.state.document().services;
                 let service = service.filter(|_| !services.is_empty());
                 let service = service.map(|service| service.get(services).name.clone());
-                self.set_drained_for_service(*last, service.as_deref(), *drained);
+                self.set_drained(*last, service.as_deref(), *drained);
             }
             Event::SetOverride(last, verdict) => self.set_override(*last, *verdict),
             Event::Leave(last) => {

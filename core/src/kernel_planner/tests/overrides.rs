@@ -12,7 +12,7 @@ fn override_replaces_weight_or_health_but_not_drain_or_readiness() {
     let unhealthy: FleetAction = |fleet| fleet.report_health(3, Some("refused"));
     let unready: FleetAction =
         |fleet| fleet.report_readiness(WEB_1, Some("VIP 192.168.3.100 not on lo"));
-    let drained: FleetAction = |fleet| fleet.set_drained(3, true);
+    let drained: FleetAction = |fleet| fleet.drain(3);
     let healthy: FleetAction = |_| {};
     #[rustfmt::skip]
     let cases: [Case<'_>; 9] = [

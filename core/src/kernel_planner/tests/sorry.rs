@@ -98,12 +98,12 @@ fn healthy_sorry_pool_takes_precedence_over_min_healthy() {
 fn drained_pool_keeps_connections_while_sorry_pool_serves() {
     let mut fleet = TestFleet::new(document_with_sorry_pools(1, 0));
     for last in [9, 10, 11] {
-        fleet.set_drained(last, true);
+        fleet.drain(last);
     }
     assert_eq!(fleet.destination_weights(), [(9, 0), (10, 0), (11, 0), (20, 1), (21, 1)]);
     let view = &explain(&fleet.state)[0];
     assert_eq!((view.ready(), view.active_sorry_pool().unwrap().pool.as_str()), (0, "spare"));
-    fleet.set_drained(10, false);
+    fleet.undrain(10);
     assert_eq!(fleet.destination_weights(), [(9, 0), (10, 2), (11, 0)]);
 }
 

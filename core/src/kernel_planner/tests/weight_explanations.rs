@@ -69,7 +69,7 @@ fn each_blocking_step_is_reported_with_its_remedy() {
     #[rustfmt::skip]
     let cases: [(FleetAction, &str); 7] = [
         (|_| {},                                "") ,
-        (|fleet| fleet.set_drained(3, true),          "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`"),
+        (|fleet| fleet.drain(3),          "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`"),
         (|fleet| fleet.report_health(3, Some("refused")), "check: tcp: refused; check why 192.168.3.3:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
         (|fleet| {
             let mut document = reference_document();
@@ -86,7 +86,7 @@ fn each_blocking_step_is_reported_with_its_remedy() {
         },                                      "weight: 0, from the document; change it with `lvsctl realserver set 192.168.3.3:80 --weight N`"),
         (|fleet| {
             fleet.report_health(3, Some("refused"));
-            fleet.set_drained(3, true);
+            fleet.drain(3);
         },                                      "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`\ncheck: tcp: refused; check why 192.168.3.3:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
     ];
     for (action, expected) in cases {

@@ -110,8 +110,8 @@ fn apply_globals_action(kernel: &mut Observed, action: &GlobalsAction) -> Result
 fn apply_host_action(kernel: &mut Observed, action: &HostAction) -> Result<(), &'static str> {
     match action {
         HostAction::AddAddress { interface, address } => {
-            let fresh = host_address(interface, *address, true);
-            if kernel.addresses.contains(&host_address(interface, *address, false))
+            let fresh = marked_address(interface, *address);
+            if kernel.addresses.contains(&unmarked_address(interface, *address))
                 || !kernel.addresses.insert(fresh)
             {
                 return Err("EEXIST");
@@ -142,7 +142,15 @@ fn service_mut<'a>(
     kernel.table.as_mut().ok_or("ENOENT: no IPVS")?.get_mut(key).ok_or("ESRCH")
 }
 
-pub(super) fn host_address(interface: &str, address: IpAddr, marked: bool) -> Address {
+pub(super) fn marked_address(interface: &str, address: IpAddr) -> Address {
+    host_address(interface, address, true)
+}
+
+fn unmarked_address(interface: &str, address: IpAddr) -> Address {
+    host_address(interface, address, false)
+}
+
+fn host_address(interface: &str, address: IpAddr, marked: bool) -> Address {
     let prefix = if address.is_ipv4() { 32 } else { 128 };
     Address { interface: interface.into(), address, prefix, marked }
 }

@@ -23,6 +23,18 @@ fn health_command(last_octet: u8, is_up: bool) -> Command {
     }])
 }
 
+fn up_command(last_octet: u8) -> Command {
+    health_command(last_octet, true)
+}
+
+fn down_command(last_octet: u8) -> Command {
+    health_command(last_octet, false)
+}
+
+fn undrain_command(last_octet: u8) -> Command {
+    Command::Drain { places: vec![Place::at(server_addr(last_octet))], drain: None }
+}
+
 fn drain_command(last_octet: u8) -> Command {
     let drain =
         Drain { author: "ada".into(), unix_ms: 1, message: String::new(), for_reboot: false };
@@ -109,13 +121,9 @@ impl Holder {
 #[test]
 fn view_is_stable_while_log_catches_up() {
     let mut holder = Holder::new();
-    for command in [
-        health_command(3, false),
-        health_command(3, true),
-        drain_command(5),
-        health_command(4, false),
-        health_command(3, false),
-    ] {
+    for command in
+        [down_command(3), up_command(3), drain_command(5), down_command(4), down_command(3)]
+    {
         holder.push(command);
         holder.mark_events_sent();
     }
@@ -136,10 +144,10 @@ fn view_is_stable_while_log_catches_up() {
 #[test]
 fn event_committed_ahead_of_journal_is_not_marked_sent() {
     let mut holder = Holder::new();
-    holder.push(health_command(3, false));
+    holder.push(down_command(3));
     holder.mark_events_sent();
     assert_eq!(holder.unsent_count(), 0);
-    holder.commit(9, health_command(4, false));
+    holder.commit(9, down_command(4));
     assert_eq!(holder.unsent_count(), 2);
 }
 
@@ -147,7 +155,7 @@ fn event_committed_ahead_of_journal_is_not_marked_sent() {
 fn compaction_keeps_net_effect_and_all_drains() {
     let mut holder = Holder::new();
     holder.push(drain_command(5));
-    holder.push(health_command(4, false));
+    holder.push(down_command(4));
     for flap in 0..2 * MAX_COMMANDS {
         holder.push(health_command(3, flap % 2 == 1));
         holder.mark_events_sent();
@@ -159,7 +167,7 @@ fn compaction_keeps_net_effect_and_all_drains() {
     assert_eq!(holder.journal.view(&holder.replicated), holder.view);
     assert_eq!(
         holder.journal.net_effect(&holder.replicated, &holder.view),
-        [drain_command(5), health_command(4, false)]
+        [drain_command(5), down_command(4)]
     );
 
     holder.journal.forget_observations();
@@ -188,7 +196,7 @@ fn set_command((last, overrides): Target, on: bool) -> Command {
     match (overrides, on) {
         (true, _) => Command::Override { places, said: on.then_some(down) },
         (false, true) => drain_command(last),
-        (false, false) => Command::Drain { places, drain: None },
+        (false, false) => undrain_command(last),
     }
 }
 
@@ -204,12 +212,7 @@ fn is_set(state: &State, (last, overrides): Target) -> bool {
 #[test]
 fn single_merge_commits_whole_journal() {
     let mut holder = Holder::new();
-    for command in [
-        health_command(3, false),
-        drain_command(5),
-        health_command(4, false),
-        health_command(3, true),
-    ] {
+    for command in [down_command(3), drain_command(5), down_command(4), up_command(3)] {
         holder.push(command);
         holder.mark_events_sent();
     }
@@ -241,8 +244,8 @@ fn merge_drops_revoked_authors_changes_and_reports_no_intermediate_state() {
         drain_command(3),
         drain_command(4),
         drain_command(5),
-        set_command((4, false), false),
-        set_command((5, false), false),
+        undrain_command(4),
+        undrain_command(5),
     ] {
         holder.push(audited("operator/ada", command));
     }
@@ -262,7 +265,7 @@ fn merge_drops_revoked_authors_changes_and_reports_no_intermediate_state() {
 fn change_older_than_evicted_targets_is_dropped() {
     let mut holder = Holder::new();
     holder.push(drain_command(3));
-    holder.commit(8, set_command((3, false), false));
+    holder.commit(8, undrain_command(3));
     let places = (0..4096_u32).map(|n| Place::all_ports(n.to_be_bytes().into())).collect();
     holder.commit(8, Command::Drain { places, drain: None });
     assert_eq!(holder.replicated.parts().recent_changes.targets.len(), 4096);

@@ -7,6 +7,12 @@ fn at(second: u64) -> Mono {
     Mono(0).after(Duration::from_secs(second))
 }
 
+#[derive(Clone, Copy)]
+enum RunResult {
+    Success,
+    Failure,
+}
+
 struct TestGroup {
     state_machine: GroupScripts,
     scripts: BTreeMap<String, Trigger>,
@@ -48,19 +54,22 @@ impl TestGroup {
         actions.iter().map(action_name).collect::<Vec<_>>().join(" ")
     }
 
-    fn finish_last_run(&mut self, second: u64, success: bool) {
+    fn finish_last_run(&mut self, second: u64, result: RunResult) {
         self.state_machine.finished(
             at(second),
             self.state_machine.last_run_id,
-            if success { Ok(()) } else { Err("503".into()) },
+            match result {
+                RunResult::Success => Ok(()),
+                RunResult::Failure => Err("503".into()),
+            },
         );
     }
 
     /// Steps as master through `seconds`, finishing each run at once. Returns the seconds at which the script started.
-    fn run_as_master(&mut self, seconds: std::ops::Range<u64>, success: bool) -> Vec<u64> {
+    fn run_as_master(&mut self, seconds: std::ops::Range<u64>, result: RunResult) -> Vec<u64> {
         let starts_script = |second: &u64| {
             let started = !self.step(*second, MASTER).is_empty();
-            self.finish_last_run(*second, success);
+            self.finish_last_run(*second, result);
             started
         };
         seconds.filter(starts_script).collect()
@@ -75,7 +84,7 @@ impl TestGroup {
 fn script_without_ensure_runs_once_regardless_of_result_and_lease() {
     let mut group = TestGroup::with_state_script();
     group.leased = false;
-    assert_eq!(group.run_as_master(0..9, false), [0]);
+    assert_eq!(group.run_as_master(0..9, RunResult::Failure), [0]);
     group.leased = true;
     assert_eq!([None, MASTER].map(|state| group.step(9, state)), ["", ""]);
     assert!(group.script().failure.is_some());
@@ -91,18 +100,18 @@ fn slow_script_delays_next_state_up_to_wait_and_is_not_killed() {
     assert_eq!(group.step(10, MASTER), "MASTER");
     group.state_machine.finished(at(11), 1, Ok(()));
     assert_eq!([group.step(11, BACKUP), group.step(12, MASTER)], ["", ""]);
-    group.finish_last_run(13, true);
+    group.finish_last_run(13, RunResult::Success);
     assert_eq!(group.step(13, MASTER), "MASTER", "the VIP was elsewhere meanwhile");
 }
 
 #[test]
 fn ensure_backs_off_up_to_its_interval_and_repeats_a_success() {
     let mut group = TestGroup::with_ensure_script();
-    assert_eq!(group.run_as_master(0..3, false), [0, 1]);
+    assert_eq!(group.run_as_master(0..3, RunResult::Failure), [0, 1]);
     assert_eq!(group.script().penalty, None);
-    assert_eq!(group.run_as_master(3..20, false), [3, 7, 13, 19]);
+    assert_eq!(group.run_as_master(3..20, RunResult::Failure), [3, 7, 13, 19]);
     assert!(group.script().penalty.is_some() && !group.script().succeeded);
-    assert_eq!(group.run_as_master(20..40, true), [25, 31, 37]);
+    assert_eq!(group.run_as_master(20..40, RunResult::Success), [25, 31, 37]);
     assert!(group.script().penalty.is_none() && group.script().succeeded);
 }
 
@@ -110,17 +119,26 @@ fn ensure_backs_off_up_to_its_interval_and_repeats_a_success() {
 fn successful_ensure_script_repeats_only_with_lease() {
     let mut group = TestGroup::with_ensure_script();
     group.leased = false;
-    assert_eq!([group.run_as_master(0..1, false), group.run_as_master(1..99, true)], [[0], [1]]);
+    assert_eq!(
+        [
+            group.run_as_master(0..1, RunResult::Failure),
+            group.run_as_master(1..99, RunResult::Success)
+        ],
+        [[0], [1]]
+    );
     for (second, leased) in [(99, true), (100, false), (101, true)] {
         group.leased = leased;
-        assert_eq!(group.run_as_master(second..second + 1, true).len(), usize::from(leased));
+        assert_eq!(
+            group.run_as_master(second..second + 1, RunResult::Success).len(),
+            usize::from(leased)
+        );
     }
 }
 
 #[test]
 fn ensure_script_is_killed_on_vip_release_and_its_penalty_expires() {
     let mut group = TestGroup::with_ensure_script();
-    group.run_as_master(0..7, false);
+    group.run_as_master(0..7, RunResult::Failure);
     assert_eq!([MASTER, None, BACKUP].map(|state| group.step(7, state)), ["MASTER", "kill", ""]);
     assert_eq!(group.state_machine.deadline(), Some(at(303)));
     group.step(303, BACKUP);
@@ -130,7 +148,7 @@ fn ensure_script_is_killed_on_vip_release_and_its_penalty_expires() {
 #[test]
 fn reload_starts_new_scripts_and_kills_removed_ensure_script() {
     let mut group = TestGroup::with_state_script();
-    group.run_as_master(0..1, true);
+    group.run_as_master(0..1, RunResult::Success);
     group.scripts.insert("b".into(), Trigger::Ensure(INITIAL_RETRY_DELAY));
     assert_eq!(group.step(1, MASTER), "MASTER");
     group.scripts.remove("b");

@@ -39,8 +39,7 @@ fn sysctls_are_set_before_vip_is_added_and_restored_after_removal() {
     add address 192.0.2.100 to lo: a VIP that this real server serves, in revision 3
     ");
 
-    let cleanup =
-        teardown(&observed_host(1, 2, [host_address("lo", ip(100), true)]), &setup.settled);
+    let cleanup = teardown(&observed_host(1, 2, [marked_address("lo", ip(100))]), &setup.settled);
     insta::assert_snapshot!(format_ops(&cleanup), @r"
     remove address 192.0.2.100 from lo: created by lvsmesh, and not needed by a removed node
     set net/ipv4/conf/all/arp_announce to 0: was 0 before lvsmesh raised it, not needed by a removed node
@@ -53,7 +52,7 @@ fn new_vip_is_added_before_old_vip_is_removed() {
     let config = RealServerConfig { addresses: [ip(101)].into(), ..sample_real_server_config() };
     let plan = NodePlan { revision: 4, real_server: config, ..NodePlan::default() };
     let owned = Owned { addresses: [("lo".to_owned(), ip(100))].into(), ..Owned::default() };
-    let replacing = diff(&observed_host(1, 2, [host_address("lo", ip(100), true)]), &plan, &owned);
+    let replacing = diff(&observed_host(1, 2, [marked_address("lo", ip(100))]), &plan, &owned);
     insta::assert_snapshot!(format_ops(&replacing), @r"
     add address 192.0.2.101 to lo: a VIP that this real server serves, in revision 4
     remove address 192.0.2.100 from lo: created by lvsmesh, and not needed by revision 4
@@ -64,7 +63,7 @@ fn new_vip_is_added_before_old_vip_is_removed() {
 fn manual_configuration_is_adopted_or_left_alone() {
     let plan =
         NodePlan { revision: 3, real_server: sample_real_server_config(), ..NodePlan::default() };
-    let by_hand = observed_host(2, 2, [host_address("lo", ip(100), false)]);
+    let by_hand = observed_host(2, 2, [unmarked_address("lo", ip(100))]);
 
     let adopted = diff(&by_hand, &plan, &Owned::default());
     assert_eq!(adopted.ops, vec![], "a higher value and an unmarked VIP are right already");
@@ -88,7 +87,7 @@ fn sysctl_set_twice_keeps_its_original_value_for_restore() {
     let owned =
         Owned { sysctls: [(Sysctl(ARP_ANNOUNCE.into()), change)].into(), ..Owned::default() };
 
-    let lowered_by_hand = observed_host(1, 0, [host_address("lo", ip(100), true)]);
+    let lowered_by_hand = observed_host(1, 0, [marked_address("lo", ip(100))]);
     let result = diff(&lowered_by_hand, &plan, &owned);
     assert_eq!(result.ops.len(), 1, "{:?}", result.ops);
     assert_eq!(result.record.sysctls, owned.sysctls);
@@ -154,7 +153,7 @@ fn responder_mode_director_keeps_vips_on_lo() {
     add address 192.0.2.100 to lo: a VIP that this real server serves, in revision 3
     add address 192.0.2.101 to lo: a VIP that this director may hold, in revision 3
     ");
-    let lo_addresses = [100, 101].map(|last| host_address("lo", ip(last), true));
+    let lo_addresses = [100, 101].map(|last| marked_address("lo", ip(last)));
     let real_server_only =
         NodePlan { revision: 4, real_server: sample_real_server_config(), ..NodePlan::default() };
     let removal =
@@ -179,7 +178,7 @@ fn responder_mode_director_keeps_vips_on_lo() {
 
 #[test]
 fn incomplete_real_server_setup_is_reported_with_reason() {
-    let vip_on_lo = host_address("lo", ip(100), true);
+    let vip_on_lo = marked_address("lo", ip(100));
     let wrong_prefix = Address { prefix: 24, ..vip_on_lo.clone() };
     #[rustfmt::skip]
     let cases = [

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use proptest::collection::{btree_map, btree_set};
 use proptest::prelude::*;
 
-use super::{apply_action as perform_any, host_address};
+use super::{apply_action as perform_any, marked_address};
 use crate::model::Protocol;
 use crate::plan::forwarding::*;
 use crate::plan::*;
@@ -207,10 +207,10 @@ fn arb_observed() -> impl Strategy<Value = Observed> {
                     kernel.sysctls.insert(sysctl, value);
                 }
                 if addressed {
-                    kernel.addresses.insert(host_address(&name, DUMMY, true));
+                    kernel.addresses.insert(marked_address(&name, DUMMY));
                 }
             }
-            kernel.addresses.extend(local_ip.map(|local_ip| host_address("eth0", local_ip, true)));
+            kernel.addresses.extend(local_ip.map(|local_ip| marked_address("eth0", local_ip)));
             kernel.paths.ports = Some(ports);
             kernel.paths.rules = rules;
             // The kernel keeps a route when its gateway becomes a local address.
@@ -448,7 +448,7 @@ fn return_route_is_installed_unless_gateway_is_local() {
     assert_eq!(real_server_fault(&kernel, &plan.real_server), None);
 
     // The node becomes the holder, so the inside VIP is now local.
-    kernel.addresses.insert(host_address("eth0", ip(1), true));
+    kernel.addresses.insert(marked_address("eth0", ip(1)));
     let as_holder = diff(&kernel, &plan, &setup.settled);
     insta::assert_snapshot!(format_ops(&as_holder), @r"
     remove rule from 192.0.2.3 ipproto tcp sport 80 lookup 7401: created by lvsmesh, and not needed by revision 3
