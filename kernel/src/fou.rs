@@ -94,16 +94,16 @@ fn encode_port(port: GuePort) -> [Nlattr<u16, Buffer>; 2] {
 }
 
 fn decode_port<'a>(attributes: impl Iterator<Item = (u16, &'a [u8])>) -> Option<(GuePort, bool)> {
-    let mut found = (None, None, false);
+    let (mut port, mut ipv6, mut is_gue) = (None, None, false);
     for (kind, value) in attributes {
         match (kind, value) {
-            (FOU_ATTR_PORT, &[high, low]) => found.0 = Some(u16::from_be_bytes([high, low])),
-            (FOU_ATTR_AF, &[family]) => found.1 = Some(family == AF_INET6),
-            (FOU_ATTR_TYPE, &[kind]) => found.2 = kind == FOU_ENCAP_GUE,
+            (FOU_ATTR_PORT, &[high, low]) => port = Some(u16::from_be_bytes([high, low])),
+            (FOU_ATTR_AF, &[family]) => ipv6 = Some(family == AF_INET6),
+            (FOU_ATTR_TYPE, &[kind]) => is_gue = kind == FOU_ENCAP_GUE,
             _ => {}
         }
     }
-    Some((GuePort { ipv6: found.1?, port: found.0? }, found.2))
+    Some((GuePort { ipv6: ipv6?, port: port? }, is_gue))
 }
 
 #[cfg(test)]

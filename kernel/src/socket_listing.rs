@@ -130,15 +130,15 @@ fn find_owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
     if inodes.is_empty() {
         return owners;
     }
-    for program in processes() {
-        let Ok(files) = fs::read_dir(format!("/proc/{}/fd", program.1)) else { continue };
+    for (name, pid) in processes() {
+        let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { continue };
         for file in files.filter_map(Result::ok) {
             let Ok(link) = fs::read_link(file.path()) else { continue };
             let inode = link.to_str().and_then(|link| {
                 link.strip_prefix("socket:[")?.strip_suffix(']')?.parse::<u64>().ok()
             });
             if let Some(inode) = inode.filter(|inode| inodes.contains(inode)) {
-                owners.insert(inode, program.clone());
+                owners.insert(inode, (name.clone(), pid));
             }
         }
     }

@@ -289,12 +289,12 @@ fn parse_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
         table: message.header.table.into(),
     };
     let mut priority = 0;
-    let mut has_selectors = (false, false, false);
+    let (mut has_source, mut has_protocol, mut has_ports) = (false, false, false);
     let mut marked = false;
     for attribute in &message.attributes {
         if let RuleAttribute::Source(source) = attribute {
             rule.source = *source;
-            has_selectors.0 = message.header.src_len == if source.is_ipv6() { 128 } else { 32 };
+            has_source = message.header.src_len == if source.is_ipv6() { 128 } else { 32 };
         } else if let RuleAttribute::Priority(value) = attribute {
             priority = *value;
         } else if let RuleAttribute::Table(table) = attribute {
@@ -302,10 +302,10 @@ fn parse_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
         } else if let RuleAttribute::IpProtocol(number) = attribute {
             let number = u8::from(*number);
             rule.protocol = Protocol::ALL.into_iter().find(|known| known.number() == number)?;
-            has_selectors.1 = true;
+            has_protocol = true;
         } else if let RuleAttribute::SourcePortRange(range) = attribute {
             (rule.first, rule.last) = (range.start, range.end);
-            has_selectors.2 = true;
+            has_ports = true;
         } else if let RuleAttribute::Protocol(protocol) = attribute {
             marked = u8::from(*protocol) == PROTOCOL_MARK;
         } else if is_foreign_selector(attribute) {
@@ -313,7 +313,9 @@ fn parse_rule(message: &RuleMessage) -> Option<(Rule, bool)> {
         }
     }
     let has_expected_form = priority == PRIORITY
-        && has_selectors == (true, true, true)
+        && has_source
+        && has_protocol
+        && has_ports
         && message.header.action == RuleAction::ToTable
         && message.header.dst_len == 0
         && message.header.tos == 0

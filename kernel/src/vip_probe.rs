@@ -69,7 +69,9 @@ pub struct ProbeChannel {
 
 impl std::fmt::Debug for ProbeChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Passage").field("own", &self.local_address).finish_non_exhaustive()
+        f.debug_struct("ProbeChannel")
+            .field("local_address", &self.local_address)
+            .finish_non_exhaustive()
     }
 }
 

@@ -104,8 +104,9 @@ impl Fault {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct ServerStats {
-    /// The number of connections that stayed half-open since the last completed one, and when the latest was seen.
-    stuck: (u32, Mono),
+    /// The number of connections that stayed half-open since the last completed one.
+    stuck_count: u32,
+    last_stuck_at: Mono,
     last_served_at: Option<Mono>,
     answered_probe: bool,
 }
@@ -233,9 +234,13 @@ impl Monitor {
                     && stuck.insert(*key)
                     && !counted.contains(key)
                 {
-                    let previous_count =
-                        if now.since(stats.stuck.1) < EVIDENCE_TTL { stats.stuck.0 } else { 0 };
-                    stats.stuck = (previous_count.saturating_add(1), now);
+                    let previous_count = if now.since(stats.last_stuck_at) < EVIDENCE_TTL {
+                        stats.stuck_count
+                    } else {
+                        0
+                    };
+                    stats.stuck_count = previous_count.saturating_add(1);
+                    stats.last_stuck_at = now;
                 }
                 half_open.push(((index, server), *key));
                 continue;
@@ -252,7 +257,7 @@ impl Monitor {
             }
         }
         for (index, server) in &answered {
-            self.states[*index].servers.entry(*server).or_default().stuck.0 = 0;
+            self.states[*index].servers.entry(*server).or_default().stuck_count = 0;
         }
         // These half-open connections may predate the success, so they never count as stuck.
         stuck.extend(
@@ -283,11 +288,11 @@ impl Monitor {
     #[must_use]
     pub fn clients(&self, now: Mono, index: usize, server: SocketAddr) -> Clients {
         let state = &self.states[index];
-        let ServerStats { stuck, last_served_at, .. } =
+        let ServerStats { stuck_count, last_stuck_at, last_served_at, .. } =
             state.servers.get(&server).copied().unwrap_or_default();
         if self.listeners[index].service.passive_check
-            && stuck.0 >= FAILURE_THRESHOLD
-            && now.since(stuck.1) < EVIDENCE_TTL
+            && stuck_count >= FAILURE_THRESHOLD
+            && now.since(last_stuck_at) < EVIDENCE_TTL
         {
             Clients::Failing
         } else if last_served_at.is_some_and(|served_at| {

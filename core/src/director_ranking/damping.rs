@@ -26,16 +26,28 @@ const MAX_PROBATION: Duration = Duration::from_secs(8);
 /// Time without a move by this node after which the penalty is reset.
 const PENALTY_RESET_DELAY: Duration = Duration::from_secs(120);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct BetterDirector {
+    node: NodeId,
+    criterion: Criterion,
+    since: Mono,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct MoveAttempt {
+    at: Mono,
+    next_penalty: Duration,
+}
+
 /// One director's flap damping state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damping {
     /// Interval between runs of a tracked item.
     pub(crate) track_interval: Duration,
     holding_since: Option<Mono>,
-    /// The director that has been better at every check, by which criterion, and since when.
-    better_director: Option<(NodeId, Criterion, Mono)>,
-    /// Time of this node's last move attempt, and the penalty for the next attempt.
-    last_attempt: Option<(Mono, Duration)>,
+    /// The director that has been better at every check.
+    better_director: Option<BetterDirector>,
+    last_attempt: Option<MoveAttempt>,
     /// Targets of recent moves that have not held the lease since, each with the time of the last attempt.
     unconfirmed_moves: BTreeMap<NodeId, Mono>,
     /// When each director last recovered from a fault.
@@ -81,15 +93,13 @@ impl Damping {
         let held_for = now.since(*self.holding_since.get_or_insert(now));
         let previous = self.better_director.take();
         let Some((node, criterion)) = better else { return false };
-        let unchanged = previous.filter(|(previous_node, previous_criterion, _)| {
-            (*previous_node, *previous_criterion) == (node, criterion)
-        });
-        let since = unchanged.map_or(now, |(.., since)| since);
-        let since_last_attempt = self.last_attempt.map_or(Duration::MAX, |(at, _)| now.since(at));
+        let unchanged = previous.filter(|it| it.node == node && it.criterion == criterion);
+        let since = unchanged.map_or(now, |it| it.since);
+        let since_last_attempt = self.last_attempt.map_or(Duration::MAX, |it| now.since(it.at));
         let penalty = self
             .last_attempt
             .filter(|_| since_last_attempt < PENALTY_RESET_DELAY)
-            .map_or(Duration::ZERO, |(_, it)| it);
+            .map_or(Duration::ZERO, |it| it.next_penalty);
         let backoff = self.last_failure(now, node).map_or(Duration::ZERO, |_| penalty);
         let probation_passed = self
             .recovered_at
@@ -111,9 +121,10 @@ impl Damping {
         };
         if due {
             self.unconfirmed_moves.insert(node, now);
-            self.last_attempt = Some((now, (penalty * 2).clamp(MIN_PENALTY, MAX_PENALTY)));
+            let next_penalty = (penalty * 2).clamp(MIN_PENALTY, MAX_PENALTY);
+            self.last_attempt = Some(MoveAttempt { at: now, next_penalty });
         } else {
-            self.better_director = Some((node, criterion, since));
+            self.better_director = Some(BetterDirector { node, criterion, since });
         }
         due
     }

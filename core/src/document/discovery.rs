@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::grammar::limits::INTERVAL;
 use super::grammar::{
-    At, Faults, Findings, Map, Object, Value, boolean, duration, string, write_duration as span_of,
+    At, Faults, Findings, Map, Object, Value, boolean, duration, string, write_duration,
     write_object,
 };
 use crate::document::grammar::keys;
@@ -129,7 +129,8 @@ pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
         Discovery::Push => write_object(&PUSH_SOURCE, []),
     };
     // Omit these keys at their defaults, because earlier versions do not support them.
-    let unless_default = |value: Duration, default| (value != default).then(|| span_of(value));
+    let unless_default =
+        |value: Duration, default| (value != default).then(|| write_duration(value));
     let default = Guard::default();
     let values: [_; DISCOVERY.keys.len()] =
         std::array::from_fn(|index| match DISCOVERY.keys[index].name {
@@ -141,7 +142,10 @@ pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
 }
 
 fn write_file(file: &FileSource) -> Value {
-    write_object(&FILE_SOURCE, [Some(file.path.as_str().into()), Some(span_of(file.interval))])
+    write_object(
+        &FILE_SOURCE,
+        [Some(file.path.as_str().into()), Some(write_duration(file.interval))],
+    )
 }
 
 fn write_http(http: &HttpSource) -> Value {
@@ -153,7 +157,7 @@ fn write_http(http: &HttpSource) -> Value {
             Some(http.url.as_str().into()),
             http.token_file.as_deref().map(Into::into),
             encrypted.then_some(Value::Bool(http.verify)),
-            Some(span_of(http.interval)),
+            Some(write_duration(http.interval)),
             ca_file,
             cert_file,
             key_file,

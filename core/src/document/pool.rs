@@ -16,7 +16,7 @@ use super::grammar::{
 use super::health_check;
 use crate::document::grammar::{Key, Kind};
 pub use health_check_list::CHECKS;
-pub(super) use health_check_list::check_path as check_name;
+pub(super) use health_check_list::check_path;
 
 use super::{discovery, real_server, sorry_pool};
 use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};

@@ -11,7 +11,7 @@ use super::grammar::{
     At, Difference, Faults, Findings, Keywords, Map, Value, address, read_keyword, string,
     validate_unique_names, write_duration, write_list,
 };
-use super::pool::check_name;
+use super::pool::check_path;
 use super::{discovery, forwarding, grammar};
 use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
@@ -286,7 +286,7 @@ fn validate_check_through_vip(
     };
     for (check_index, check) in pool.checks.iter().enumerate() {
         if uses_nat && check.through == Through::Vip {
-            let name = check_name(&pool.checks, check_index);
+            let name = check_path(&pool.checks, check_index);
             findings
                 .add(
                     format!("pools[{index}].{name}.through"),

@@ -69,7 +69,8 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
     document.held().next()?;
     match (document.fleet.no_quorum, voters, directors) {
         (NoQuorum::Strict, 2, _) => {
-            Some(format!("{}; {}", STRICT_PAIR_WARNING.0, STRICT_PAIR_WARNING.1))
+            let (warning, remedy) = STRICT_PAIR_WARNING;
+            Some(format!("{warning}; {remedy}"))
         }
         // With more directors, `auto` behaves like `strict`.
         (NoQuorum::Auto, 3.., ..=2) => Some(format!(

@@ -49,8 +49,8 @@ pub struct ProbeScheduler {
     subscribers: BTreeMap<Query, Vec<ServerKey>>,
     /// Probes that are not in flight, ordered by deadline.
     queue: Queue,
-    /// Probes in flight. The value is true for a probe from `queue.low_priority`.
-    in_flight: BTreeMap<Query, bool>,
+    /// Probes in flight, each with the queue that it came from.
+    in_flight: BTreeMap<Query, Priority>,
     low_priority_in_flight: usize,
     max_in_flight: usize,
     /// Health changes that have not been proposed yet. `None` marks a recovery.
@@ -76,6 +76,18 @@ struct Queue {
     high_priority: BTreeSet<(Mono, Query)>,
     /// Probes of real servers that are down or were never probed.
     low_priority: BTreeSet<(Mono, Query)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    High,
+    Low,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Disagreement<'a> {
+    UpLocally { replicated_fault: &'a Unhealthy },
+    DownLocally { local_fault: &'a Unhealthy },
 }
 
 /// The health checks of one real server in one pool.
@@ -326,14 +338,14 @@ impl ProbeScheduler {
         checks.any(|(candidate, check)| candidate == query && check.health() == Health::Up)
     }
 
-    /// Returns the earliest deadline of a probe that may start, and whether that probe has low priority.
-    fn peek_next(&self) -> Option<(Mono, bool)> {
+    /// Returns the earliest deadline of a probe that may start, and that probe's priority. `High` wins a tie.
+    fn peek_next(&self) -> Option<(Mono, Priority)> {
         let due = |queue: &BTreeSet<(Mono, Query)>| queue.first().map(|(due, _)| *due);
         let low_priority = due(&self.queue.low_priority).filter(|_| {
             self.low_priority_in_flight < self.max_in_flight.div_ceil(LOW_PRIORITY_DIVISOR)
         });
-        let high_priority = due(&self.queue.high_priority).map(|due| (due, false));
-        high_priority.into_iter().chain(low_priority.map(|due| (due, true))).min()
+        let high_priority = due(&self.queue.high_priority).map(|due| (due, Priority::High));
+        high_priority.into_iter().chain(low_priority.map(|due| (due, Priority::Low))).min()
     }
 
     /// Returns the earliest deadline among the checks that use `query`.
@@ -357,12 +369,11 @@ impl ProbeScheduler {
     pub fn start(&mut self, now: Mono, limit: usize) -> Vec<Query> {
         let mut started = Vec::new();
         while started.len() < limit
-            && let Some((_, is_low_priority)) = self.peek_next().filter(|(due, _)| *due <= now)
+            && let Some((_, priority)) = self.peek_next().filter(|(due, _)| *due <= now)
         {
-            let queue = if is_low_priority {
-                &mut self.queue.low_priority
-            } else {
-                &mut self.queue.high_priority
+            let queue = match priority {
+                Priority::High => &mut self.queue.high_priority,
+                Priority::Low => &mut self.queue.low_priority,
             };
             let Some((_, query)) = queue.pop_first() else { break };
             self.for_each_check(&query, |check| {
@@ -370,8 +381,8 @@ impl ProbeScheduler {
                     check.start();
                 }
             });
-            self.in_flight.insert(query.clone(), is_low_priority);
-            self.low_priority_in_flight += usize::from(is_low_priority);
+            self.in_flight.insert(query.clone(), priority);
+            self.low_priority_in_flight += usize::from(priority == Priority::Low);
             started.push(query);
         }
         started
@@ -444,7 +455,7 @@ impl ProbeScheduler {
 
     fn finish_probe(&mut self, query: &Query) {
         self.low_priority_in_flight -=
-            usize::from(self.in_flight.remove(query).unwrap_or_default());
+            usize::from(self.in_flight.remove(query) == Some(Priority::Low));
         self.enqueue(query);
     }
 
@@ -476,18 +487,17 @@ impl ProbeScheduler {
         }
     }
 
-    /// Returns the real servers whose local result contradicts the replicated state. `Ok` holds the replicated fault of
-    /// a server that is up here. `Err` holds the local fault of a server that is up in the replicated state.
+    /// Returns the real servers whose local result contradicts the replicated state.
     pub(super) fn disagreements(
         &self,
-    ) -> impl Iterator<Item = (&str, SocketAddr, Result<&Unhealthy, &Unhealthy>)> {
+    ) -> impl Iterator<Item = (&str, SocketAddr, Disagreement<'_>)> {
         self.pending_changes.iter().filter_map(|(key, local_fault)| {
             let replicated_fault = self.servers.get(key)?.replicated_fault.as_ref();
             let disagreement = match (replicated_fault, local_fault) {
                 // A director cannot observe a failure that only the agent's check detects.
                 (Some(Unhealthy::FailedOnAgent(_)), None) => return None,
-                (Some(replicated_fault), None) => Ok(replicated_fault),
-                (None, Some(fault)) => Err(fault),
+                (Some(replicated_fault), None) => Disagreement::UpLocally { replicated_fault },
+                (None, Some(local_fault)) => Disagreement::DownLocally { local_fault },
                 (Some(_), Some(_)) | (None, None) => return None,
             };
             Some((&*key.0, key.1, disagreement))

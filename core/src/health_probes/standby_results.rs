@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::scheduler::ProbeScheduler;
+use super::scheduler::{Disagreement, ProbeScheduler};
 use crate::command::Command;
 use crate::health::Unhealthy;
 use crate::time::Mono;
@@ -49,8 +49,12 @@ impl HealthViewTracker {
                 continue;
             }
             match disagreement {
-                Ok(replicated_fault) => reached.entry(address).or_insert(replicated_fault),
-                Err(fault) => missed.entry(address).or_insert(fault),
+                Disagreement::UpLocally { replicated_fault } => {
+                    reached.entry(address).or_insert(replicated_fault)
+                }
+                Disagreement::DownLocally { local_fault } => {
+                    missed.entry(address).or_insert(local_fault)
+                }
             };
         }
         let summarize = |servers: BTreeMap<SocketAddr, &Unhealthy>| Differing {

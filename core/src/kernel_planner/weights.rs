@@ -67,7 +67,8 @@ impl<'a> WeightScaler<'a> {
     }
 
     fn scaled(&self, weight: u32, tenths: u8) -> u32 {
-        let scaled = u64::from(weight) * u64::from(tenths) * self.scale.0 / self.scale.1;
+        let (numerator, denominator) = self.scale;
+        let scaled = u64::from(weight) * u64::from(tenths) * numerator / denominator;
         u32::try_from(scaled).unwrap_or(u32::MAX).clamp(1, i32::MAX.unsigned_abs())
     }
 }

@@ -57,17 +57,29 @@ pub enum BatchAction {
 #[derive(Clone, Debug)]
 pub struct Batcher {
     timing: BatchTiming,
-    /// The newest pending event's number, and when the first and the newest pending event were seen.
-    pending: Option<(u64, Mono, Mono)>,
+    pending: Option<PendingEvents>,
     last_sent_at: Option<Mono>,
-    /// Number of consecutive failed attempts, and the time of the last one.
-    failures: (u32, Mono),
+    consecutive_failures: u32,
+    last_failed_at: Mono,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingEvents {
+    newest_number: u64,
+    first_seen_at: Mono,
+    newest_seen_at: Mono,
 }
 
 impl Batcher {
     #[must_use]
     pub const fn new(timing: BatchTiming) -> Self {
-        Self { timing, pending: None, last_sent_at: None, failures: (0, Mono(0)) }
+        Self {
+            timing,
+            pending: None,
+            last_sent_at: None,
+            consecutive_failures: 0,
+            last_failed_at: Mono(0),
+        }
     }
 
     /// Returns the next action. `last` is the newest event number, and `done` the last one delivered. `begun` is the
@@ -77,19 +89,17 @@ impl Batcher {
             self.pending = None;
             return BatchAction::Wait;
         }
-        let (first_seen_at, newest_seen_at) = match self.pending {
-            Some((pending_last, first_seen_at, newest_seen_at)) if pending_last == last => {
-                (first_seen_at, newest_seen_at)
-            }
-            Some((_, first_seen_at, _)) => (first_seen_at, now),
-            None => (now, now),
+        let pending = match self.pending {
+            Some(pending) if pending.newest_number == last => pending,
+            Some(pending) => PendingEvents { newest_number: last, newest_seen_at: now, ..pending },
+            None => PendingEvents { newest_number: last, first_seen_at: now, newest_seen_at: now },
         };
-        self.pending = Some((last, first_seen_at, newest_seen_at));
-        let (failures, failed_at) = self.failures;
+        self.pending = Some(pending);
+        let failures = self.consecutive_failures;
         if failures > 0 {
             let backoff =
                 INITIAL_BACKOFF.saturating_mul(1 << (failures - 1).min(16)).min(MAX_BACKOFF);
-            let retry_at = failed_at.after(backoff);
+            let retry_at = self.last_failed_at.after(backoff);
             if now < retry_at {
                 return BatchAction::Until(retry_at);
             }
@@ -98,7 +108,7 @@ impl Batcher {
             return BatchAction::Send(begun);
         }
         let BatchTiming { quiet, longest, apart } = self.timing;
-        let due = newest_seen_at.after(quiet).min(first_seen_at.after(longest));
+        let due = pending.newest_seen_at.after(quiet).min(pending.first_seen_at.after(longest));
         let due = self.last_sent_at.map_or(due, |sent| due.max(sent.after(apart)));
         if now < due { BatchAction::Until(due) } else { BatchAction::Send(last) }
     }
@@ -107,12 +117,13 @@ impl Batcher {
     pub fn sent(&mut self, now: Mono) {
         self.last_sent_at = Some(now);
         self.pending = None;
-        self.failures = (0, now);
+        self.consecutive_failures = 0;
     }
 
     /// Records a failed or unconfirmed delivery.
     pub fn failed(&mut self, now: Mono) {
-        self.failures = (self.failures.0.saturating_add(1), now);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+        self.last_failed_at = now;
     }
 }
 

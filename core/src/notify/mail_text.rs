@@ -189,6 +189,14 @@ fn headlines(
     parts.into_iter().flatten().chain(other_headlines).take(MAX_HEADLINES).collect()
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ServiceRank {
+    Down,
+    SorryOrUnknown,
+    Degraded,
+    Up,
+}
+
 /// Formats the current status: the holder, each service, and unreachable nodes.
 fn format_status(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
     let known = state.events().reported_state();
@@ -201,22 +209,26 @@ fn format_status(state: &State, facts: &Facts, views: &[ServiceView]) -> String 
     } else if !known.holder.is_empty() && has_held_groups {
         lines.push(format!("{} holds the VIPs.", known.holder));
     }
-    let mut services: Vec<(u8, String)> = Vec::new();
+    let mut services: Vec<(ServiceRank, String)> = Vec::new();
     for view in views.iter().filter(|view| !has_no_holder || facts.routed.contains_key(&view.vip)) {
         let (name, ready, total) = (&view.name, view.ready(), view.real_servers.len());
         services.push(match facts.verdict(view).0.first() {
-            Some(Reason::Sorry { pool, .. }) => {
-                (1, format!("Service {name} is on its sorry pool {pool}."))
+            Some(Reason::Sorry { pool, .. }) => (
+                ServiceRank::SorryOrUnknown,
+                format!("Service {name} is on its sorry pool {pool}."),
+            ),
+            Some(it) if it.level() == Level::Down => {
+                (ServiceRank::Down, format!("Service {name} is DOWN: {it}."))
             }
-            Some(it) if it.level() == Level::Down => (0, format!("Service {name} is DOWN: {it}.")),
             Some(it) if it.level() == Level::Unknown => {
-                (1, format!("Service {name} may be down: {it}."))
+                (ServiceRank::SorryOrUnknown, format!("Service {name} may be down: {it}."))
             }
-            Some(_) | None if ready < total => {
-                (2, format!("Service {name} is served by {ready} of {total} real servers."))
-            }
-            Some(it) => (2, format!("Service {name} is up, but {it}.")),
-            None => (3, format!("Service {name} is up.")),
+            Some(_) | None if ready < total => (
+                ServiceRank::Degraded,
+                format!("Service {name} is served by {ready} of {total} real servers."),
+            ),
+            Some(it) => (ServiceRank::Degraded, format!("Service {name} is up, but {it}.")),
+            None => (ServiceRank::Up, format!("Service {name} is up.")),
         });
     }
     services.sort_by_key(|(rank, _)| *rank);
@@ -225,7 +237,7 @@ fn format_status(state: &State, facts: &Facts, views: &[ServiceView]) -> String 
     lines.extend(services.into_iter().take(MAX_SERVICE_LINES).map(|(_, line)| line));
     match worst_omitted {
         None => {}
-        Some(3) => lines.push(format!("{more} more services are up.")),
+        Some(ServiceRank::Up) => lines.push(format!("{more} more services are up.")),
         Some(_) => lines.push(format!("{more} more services.")),
     }
     let unreachable: Vec<&str> = known
@@ -240,9 +252,15 @@ fn format_status(state: &State, facts: &Facts, views: &[ServiceView]) -> String 
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
+struct EventLine<'a> {
+    unix_ms: u64,
+    line: String,
+    servers: Vec<&'a str>,
+}
+
 /// Formats the events with timestamps. Real servers of one pool with the same event and reason share a line.
 fn format_events(events: &[&Event]) -> String {
-    let mut lines: Vec<(u64, String, Vec<&str>)> = Vec::new();
+    let mut lines: Vec<EventLine<'_>> = Vec::new();
     let mut line_index_by_key: BTreeMap<(Kind, &str, &str), usize> = BTreeMap::new();
     for event in events {
         let reason = strip_server_address(&event.reason, &event.real_server);
@@ -251,18 +269,22 @@ fn format_events(events: &[&Event]) -> String {
             let key = (event.kind, event.pool.as_str(), reason);
             if let Some(line) = line_index_by_key.get(&key).and_then(|&index| lines.get_mut(index))
             {
-                line.2.push(&event.real_server);
+                line.servers.push(&event.real_server);
                 continue;
             }
             line_index_by_key.insert(key, lines.len());
         }
         let stripped = Event { reason: reason.to_owned(), ..(**event).clone() };
-        lines.push((event.unix_ms, stripped.to_string(), vec![&event.real_server]));
+        lines.push(EventLine {
+            unix_ms: event.unix_ms,
+            line: stripped.to_string(),
+            servers: vec![event.real_server.as_str()],
+        });
     }
     let mut text = String::new();
     let mut day = String::new();
     let more = lines.len().saturating_sub(MAX_EVENT_LINES);
-    for (unix_ms, line, servers) in lines.into_iter().take(MAX_EVENT_LINES) {
+    for EventLine { unix_ms, line, servers } in lines.into_iter().take(MAX_EVENT_LINES) {
         let time = text::time(unix_ms);
         let (date, time) = time.split_once('T').unwrap_or((&time, ""));
         if date != day {

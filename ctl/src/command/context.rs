@@ -76,7 +76,15 @@ fn list(contexts: &Contexts, options: &Options) -> Result<Outcome, Failure> {
     let table = || {
         let rows = entries.iter().map(|(name, in_use, file)| {
             let ConfigFile { operator, role, expires_at, endpoints, fleet, .. } = file.clone();
-            (*in_use, [name.clone(), operator, role, expires_at, endpoints.join(", "), fleet])
+            render::context::ContextRow {
+                is_current: *in_use,
+                name: name.clone(),
+                operator,
+                role,
+                expires_at,
+                agents: endpoints.join(", "),
+                fleet,
+            }
         });
         render::context::table(&rows.collect::<Vec<_>>(), options.format().is_wide())
     };

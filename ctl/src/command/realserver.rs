@@ -124,6 +124,12 @@ impl fmt::Display for RealServerRef {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+enum RealServerChange {
+    SetWeight(u32),
+    Remove,
+}
+
 impl Realserver {
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         match self {
@@ -136,19 +142,14 @@ impl Realserver {
             }
             Self::Set(Set { named: selector, weight, consent }) => {
                 let description = format!("weight of {} to {weight}", selector.which);
-                selector
-                    .submit_change(
-                        options,
-                        consent,
-                        &description,
-                        |real_server| real_server.weight = weight,
-                        false,
-                    )
-                    .await
+                let change = RealServerChange::SetWeight(weight);
+                selector.submit_change(options, consent, &description, change).await
             }
             Self::Remove(Remove { named: selector, consent }) => {
                 let description = format!("remove {}", selector.which);
-                selector.submit_change(options, consent, &description, |_| {}, true).await
+                selector
+                    .submit_change(options, consent, &description, RealServerChange::Remove)
+                    .await
             }
         }
     }
@@ -218,21 +219,20 @@ fn default_port(document: &Document, pool: &str) -> u16 {
 }
 
 impl RealServerSelector {
-    /// Applies `change` to the selected real servers, or removes them if `remove` is set, and submits the document.
+    /// Applies `change` to the selected real servers and submits the document.
     async fn submit_change(
         &self,
         options: &Options,
         change_options: ChangeOptions,
         description: &str,
-        change: impl Fn(&mut RealServer),
-        remove: bool,
+        change: RealServerChange,
     ) -> Result<Outcome, Failure> {
         change_options.validate()?;
         let addresses = match &self.which {
             RealServerRef::Node(name) => fetch_node_addresses(&options.client()?, name).await?,
             RealServerRef::Address(_) | RealServerRef::AddressAndPort(_) => vec![],
         };
-        let edit = |document: &Document| self.edit_document(document, &addresses, &change, remove);
+        let edit = |document: &Document| self.edit_document(document, &addresses, change);
         submit_edit(options, change_options, description, edit).await
     }
 
@@ -242,8 +242,7 @@ impl RealServerSelector {
         &self,
         document: &Document,
         addresses: &[IpAddr],
-        change: impl Fn(&mut RealServer),
-        remove: bool,
+        change: RealServerChange,
     ) -> Result<Document, Failure> {
         let is_selected = |real_server: &RealServer| match &self.which {
             RealServerRef::Address(address) => real_server.address == *address,
@@ -260,11 +259,15 @@ impl RealServerSelector {
                 PoolSource::Discovery(_) => discovered.push(pool.name.clone()),
                 PoolSource::Listed(listed) => {
                     found |= listed.iter().any(is_selected);
-                    listed
-                        .iter_mut()
-                        .filter(|real_server| is_selected(real_server))
-                        .for_each(&change);
-                    listed.retain(|real_server| !(remove && is_selected(real_server)));
+                    match change {
+                        RealServerChange::SetWeight(weight) => listed
+                            .iter_mut()
+                            .filter(|real_server| is_selected(real_server))
+                            .for_each(|real_server| real_server.weight = weight),
+                        RealServerChange::Remove => {
+                            listed.retain(|real_server| !is_selected(real_server));
+                        }
+                    }
                 }
             }
         }
@@ -318,25 +321,23 @@ mod tests {
 
     #[test]
     fn selected_real_servers_are_reweighted_or_removed() {
-        let edit = |which: &str, pool: Option<&str>, removes| {
+        let edit = |which: &str, pool: Option<&str>, change| {
             let (which, pool) = (which.parse().unwrap(), pool.map(ToOwned::to_owned));
             let addresses = [[192, 0, 2, 4].into()];
-            let change = |real_server: &mut RealServer| real_server.weight = 0;
             let document = RealServerSelector { which, pool }.edit_document(
                 &sample_document(),
                 &addresses,
                 change,
-                removes,
             );
             document.map(|document| weights(&document)).map_err(|failure| failure.message)
         };
-        let set = |which: &str, pool| edit(which, pool, false);
+        let set = |which: &str, pool| edit(which, pool, RealServerChange::SetWeight(0));
         assert_eq!(set("192.0.2.3", None), Ok(vec![vec![0, 0, 1], vec![0]]));
         assert_eq!(set("192.0.2.3:80", Some("web")), Ok(vec![vec![0, 1, 1], vec![1]]));
         assert_eq!(set("192.0.2.9", None), Err("no pool lists 192.0.2.9".into()));
         assert_eq!(set("192.0.2.3", Some("wbe")), Err("pool `wbe` not found".into()));
         assert_eq!(set("web-1", None), Ok(vec![vec![1, 1, 0], vec![1]]), "it is 192.0.2.4");
-        let remove = |which: &str, pool| edit(which, pool, true);
+        let remove = |which: &str, pool| edit(which, pool, RealServerChange::Remove);
         assert_eq!(remove("192.0.2.3", None), Ok(vec![vec![1], vec![]]));
         assert_eq!(remove("192.0.2.3:81", Some("web")), Ok(vec![vec![1, 1], vec![1]]));
         assert!("192.0.2".parse::<RealServerRef>().is_err());

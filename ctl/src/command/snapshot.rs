@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
 
-use super::{prompt, submit_revision};
+use super::prompt;
+use super::submit_revision::{self, RunMode};
 use crate::client::{Client, RequiredLevel, Retry};
 use crate::error::{Exit, Failure};
 use crate::options::Options;
@@ -169,9 +170,11 @@ async fn restore_snapshot(
     let preview = call_apply(client, &required_level, request.clone()).await?;
     if preview.unchanged || args.dry_run {
         let pending = !preview.unchanged;
-        let text = format_output(format, &submit_revision::result_json(&preview, true), || {
-            submit_revision::render_result(&preview, true, &[])
-        })?;
+        let text = format_output(
+            format,
+            &submit_revision::result_json(&preview, RunMode::DryRun),
+            || submit_revision::render_result(&preview, RunMode::DryRun, &[]),
+        )?;
         return Ok(Outcome::success(text).with_exit(if pending {
             Exit::Pending
         } else {
@@ -190,9 +193,10 @@ async fn restore_snapshot(
     }
     let response =
         call_apply(client, &required_level, v1::ApplyRequest { dry_run: false, ..request }).await?;
-    let text = format_output(format, &submit_revision::result_json(&response, false), || {
-        submit_revision::render_result(&response, false, &[])
-    })?;
+    let text =
+        format_output(format, &submit_revision::result_json(&response, RunMode::Commit), || {
+            submit_revision::render_result(&response, RunMode::Commit, &[])
+        })?;
     Ok(Outcome::success(text))
 }
 

@@ -21,6 +21,12 @@ pub(super) use apply_request::{
 };
 use removals::{DEFAULT_MAX_DELETE, Removals};
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RunMode {
+    DryRun,
+    Commit,
+}
+
 impl ChangeRequest {
     /// Submits the change and renders the result. On a terminal, first prompts for confirmation if objects would be
     /// removed.
@@ -66,11 +72,12 @@ impl ChangeRequest {
             // Do not warn about confirming this command's own drain revision.
             response.confirms = 0;
         }
-        let json = Json { trial: trial.clone(), ..result_json(&response, dry_run) };
+        let mode = if dry_run { RunMode::DryRun } else { RunMode::Commit };
+        let json = Json { trial: trial.clone(), ..result_json(&response, mode) };
         let pending_note =
             || trial.as_ref().map(pending_change::rollback_notice).unwrap_or_default();
         let stdout = format_output(format, &json, || {
-            render_result(&response, dry_run, &known_warnings) + &pending_note()
+            render_result(&response, mode, &known_warnings) + &pending_note()
         })?;
         let pending = dry_run && !response.unchanged;
         if let Some(until) = wait.filter(|_| !dry_run) {
@@ -87,17 +94,17 @@ impl ChangeRequest {
 /// Renders the result of an apply, omitting `known_warnings`.
 pub(super) fn render_result(
     response: &v1::ApplyResponse,
-    dry_run: bool,
+    mode: RunMode,
     known_warnings: &[String],
 ) -> String {
     let v1::ApplyResponse { revision, unchanged, changes, .. } = response;
     if *unchanged {
-        let confirmed = match (response.confirms, dry_run) {
+        let confirmed = match (response.confirms, mode) {
             (0, _) => "",
-            (_, true) => {
+            (_, RunMode::DryRun) => {
                 "warning: this revision is awaiting confirmation; applying the same document without --confirm-within would confirm it\n"
             }
-            (_, false) => {
+            (_, RunMode::Commit) => {
                 "warning: this revision was awaiting confirmation and is now confirmed: it will not be rolled back\n"
             }
         };
@@ -106,13 +113,15 @@ pub(super) fn render_result(
     let new_warnings =
         collect_warnings(response).into_iter().filter(|line| !known_warnings.contains(line));
     let warnings: String = new_warnings.map(|line| format!("warning: {line}\n")).collect();
-    let mut text = match (dry_run, changes.len()) {
-        (true, 1) => format!("1 change to revision {revision} (dry run, nothing changed):\n"),
-        (true, count) => {
+    let mut text = match (mode, changes.len()) {
+        (RunMode::DryRun, 1) => {
+            format!("1 change to revision {revision} (dry run, nothing changed):\n")
+        }
+        (RunMode::DryRun, count) => {
             format!("{count} changes to revision {revision} (dry run, nothing changed):\n")
         }
-        (false, 1) => format!("revision {revision}: 1 change\n"),
-        (false, count) => format!("revision {revision}: {count} changes\n"),
+        (RunMode::Commit, 1) => format!("revision {revision}: 1 change\n"),
+        (RunMode::Commit, count) => format!("revision {revision}: {count} changes\n"),
     };
     for change in changes {
         text += &format!("  {change}\n");
@@ -140,10 +149,10 @@ pub(super) struct Json {
     trial: Option<v1::Trial>,
 }
 
-pub(super) fn result_json(response: &v1::ApplyResponse, dry_run: bool) -> Json {
+pub(super) fn result_json(response: &v1::ApplyResponse, mode: RunMode) -> Json {
     Json {
         answer: v1::ApplyResponse { warnings: collect_warnings(response), ..response.clone() },
-        dry_run,
+        dry_run: mode == RunMode::DryRun,
         trial: None,
     }
 }
@@ -152,34 +161,37 @@ pub(super) fn result_json(response: &v1::ApplyResponse, dry_run: bool) -> Json {
 mod tests {
     use super::*;
 
-    fn apply_response(unchanged: bool, changes: &[&str]) -> v1::ApplyResponse {
+    fn apply_response(changes: &[&str]) -> v1::ApplyResponse {
         let changes = changes.iter().map(|&change| change.to_owned()).collect();
-        v1::ApplyResponse { revision: 7, unchanged, changes, ..Default::default() }
+        v1::ApplyResponse { revision: 7, changes, ..Default::default() }
     }
 
     #[test]
     fn apply_output_lists_changes_and_new_warnings() {
-        let one_change = apply_response(false, &["services/web: scheduler wlc -> rr"]);
+        let one_change = apply_response(&["services/web: scheduler wlc -> rr"]);
         assert_eq!(
-            render_result(&one_change, false, &[]),
+            render_result(&one_change, RunMode::Commit, &[]),
             "revision 7: 1 change\n  services/web: scheduler wlc -> rr\n"
         );
         assert_eq!(
-            render_result(&one_change, true, &[]),
+            render_result(&one_change, RunMode::DryRun, &[]),
             "1 change to revision 7 (dry run, nothing changed):\n  services/web: scheduler wlc -> rr\n"
         );
-        let two_changes = apply_response(false, &["a: added", "b: removed"]);
+        let two_changes = apply_response(&["a: added", "b: removed"]);
         assert_eq!(
-            render_result(&two_changes, false, &[]),
+            render_result(&two_changes, RunMode::Commit, &[]),
             "revision 7: 2 changes\n  a: added\n  b: removed\n"
         );
         let warned = v1::ApplyResponse { warnings: vec!["x: beware".to_owned()], ..two_changes };
-        assert!(render_result(&warned, false, &[]).ends_with("  b: removed\nwarning: x: beware\n"));
-        let filtered = render_result(&warned, false, &["x: beware".to_owned()]);
+        assert!(
+            render_result(&warned, RunMode::Commit, &[])
+                .ends_with("  b: removed\nwarning: x: beware\n")
+        );
+        let filtered = render_result(&warned, RunMode::Commit, &["x: beware".to_owned()]);
         assert!(filtered.ends_with("  b: removed\n"), "{filtered}");
-        for dry_run in [false, true] {
+        for mode in [RunMode::Commit, RunMode::DryRun] {
             let unchanged_response = v1::ApplyResponse { unchanged: true, ..warned.clone() };
-            let text = render_result(&unchanged_response, dry_run, &[]);
+            let text = render_result(&unchanged_response, mode, &[]);
             assert_eq!(text, "revision 7 already matches; nothing changed\n");
         }
     }

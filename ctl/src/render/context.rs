@@ -3,22 +3,30 @@
 use super::Align::Left;
 use super::{format_columns, or_dash};
 
-/// Renders one row per context, with a star on the current one. Each entry is `(is current, [name, operator, role,
-/// expiry, agents, fleet])`. The fleet is shown only if `wide`.
-pub(crate) fn table(contexts: &[(bool, [String; 6])], wide: bool) -> String {
+#[derive(Debug)]
+pub(crate) struct ContextRow {
+    pub(crate) is_current: bool,
+    pub(crate) name: String,
+    pub(crate) operator: String,
+    pub(crate) role: String,
+    pub(crate) expires_at: String,
+    pub(crate) agents: String,
+    pub(crate) fleet: String,
+}
+
+/// Renders one row per context, with a star on the current one. The fleet is shown only if `wide`.
+pub(crate) fn table(contexts: &[ContextRow], wide: bool) -> String {
     let rows: Vec<[String; 7]> = contexts
         .iter()
-        .map(|(is_current, [name, operator, role, until, agents, fleet])| {
-            let mark = if *is_current { "*" } else { "" }.to_owned();
-            let fleet = if wide { or_dash(fleet) } else { String::new() };
+        .map(|context| {
             [
-                mark,
-                name.clone(),
-                or_dash(operator),
-                or_dash(role),
-                or_dash(until),
-                or_dash(agents),
-                fleet,
+                if context.is_current { "*" } else { "" }.to_owned(),
+                context.name.clone(),
+                or_dash(&context.operator),
+                or_dash(&context.role),
+                or_dash(&context.expires_at),
+                or_dash(&context.agents),
+                if wide { or_dash(&context.fleet) } else { String::new() },
             ]
         })
         .collect();

@@ -41,6 +41,12 @@ pub enum View {
     Rates { exact: bool },
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RowKind {
+    Service,
+    RealServer,
+}
+
 impl View {
     const fn headings(self) -> &'static str {
         match self {
@@ -77,14 +83,10 @@ impl View {
 
     /// Formats the counter columns, or returns `None` if the view has none. ipvsadm never rounds the connection and
     /// packet rates of real servers.
-    fn format_counters(
-        self,
-        statistics: Option<&IpvsStatistics>,
-        is_real_server: bool,
-    ) -> Option<String> {
+    fn format_counters(self, statistics: Option<&IpvsStatistics>, row: RowKind) -> Option<String> {
         let statistics = statistics.copied().unwrap_or_default();
         let exact_columns =
-            if is_real_server && matches!(self, Self::Rates { .. }) { 3 } else { 0 };
+            if row == RowKind::RealServer && matches!(self, Self::Rates { .. }) { 3 } else { 0 };
         let (numbers, exact) = match self {
             Self::Statistics { exact } => (
                 [
@@ -152,7 +154,7 @@ fn format_service_line(service: &IpvsService, view: View) -> String {
         let family = if service.ipv6 { " IPv6" } else { "" };
         ("FWM ", format!("{}{family}", service.mark.cast_signed()))
     };
-    match view.format_counters(service.statistics.as_ref(), false) {
+    match view.format_counters(service.statistics.as_ref(), RowKind::Service) {
         Some(counters) => format!("{protocol} {name:<28}{counters}\n"),
         None => {
             let foreign = if view == View::Wide && !service.owned { " (foreign)" } else { "" };
@@ -231,7 +233,7 @@ fn format_destination_line(destination: &IpvsDestination, view: View) -> String 
         }
         View::Statistics { .. } | View::Rates { .. } => Ok(()),
     };
-    match view.format_counters(destination.statistics.as_ref(), true) {
+    match view.format_counters(destination.statistics.as_ref(), RowKind::RealServer) {
         Some(counters) => text + &counters + "\n",
         None => {
             let IpvsDestination { active, inactive, .. } = destination;

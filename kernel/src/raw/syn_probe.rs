@@ -77,11 +77,11 @@ pub fn send_syns(
             let packet =
                 (&socket).read(&mut buffer).ok().and_then(|length| parse_reply(&buffer[..length]));
             let Some((from, to, reply, ack)) = packet else { continue };
-            if let Some((result, target)) =
+            if let Some(((_, result), target)) =
                 results.iter_mut().zip(targets).find(|((local, _), _)| *local == to)
             {
                 acks.insert(to, ack);
-                result.1 = if reply == Reply::Accepted && from != *target {
+                *result = if reply == Reply::Accepted && from != *target {
                     Reply::Untranslated
                 } else {
                     reply

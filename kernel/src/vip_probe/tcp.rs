@@ -39,7 +39,7 @@ pub struct Stream {
 
 impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stream").field("wire", &self.device).finish_non_exhaustive()
+        f.debug_struct("Stream").field("device", &self.device).finish_non_exhaustive()
     }
 }
 

@@ -8,7 +8,7 @@ use std::mem::take;
 
 use super::vip::level_4_keys;
 use crate::document::grammar::simple_fields::Settings;
-use crate::document::pool::{SETTINGS, check_name};
+use crate::document::pool::{SETTINGS, check_path};
 use crate::document::service;
 use crate::model::Vip;
 use crate::model::{
@@ -115,7 +115,7 @@ fn restore_hidden_checks(sent: &mut Document, current: &Document, restored: &mut
             pool.checks.iter().enumerate().filter(|(_, it)| check_needs_level_4(it))
         {
             sent_pool.checks.insert(check_index.min(sent_pool.checks.len()), check.clone());
-            restored.push(format!("pools[{index}].{}", check_name(&pool.checks, check_index)));
+            restored.push(format!("pools[{index}].{}", check_path(&pool.checks, check_index)));
         }
     }
 }
@@ -211,12 +211,15 @@ struct Level4Owner<'a> {
 }
 
 /// The values of an object's level 4 keys.
-struct Level4Keys(TlsFiles, WebhookFormat);
+struct Level4Keys {
+    tls: TlsFiles,
+    format: WebhookFormat,
+}
 
 impl Level4Keys {
     fn names(&self) -> impl Iterator<Item = &'static str> {
-        let format = (self.1 != WebhookFormat::Json).then_some("format");
-        self.0.files().map(|(key, _)| key).chain(format)
+        let format = (self.format != WebhookFormat::Json).then_some("format");
+        self.tls.files().map(|(key, _)| key).chain(format)
     }
 }
 
@@ -226,11 +229,11 @@ impl Level4Owner<'_> {
         if self.ca_file_is_visible {
             self.tls.ca_file = tls.ca_file.take();
         }
-        Level4Keys(tls, self.format.as_deref_mut().map(take).unwrap_or_default())
+        Level4Keys { tls, format: self.format.as_deref_mut().map(take).unwrap_or_default() }
     }
 
     /// Restores the keys, except those that the client set itself, as a generic gRPC client may.
-    fn restore_keys(&mut self, Level4Keys(tls, format): Level4Keys) {
+    fn restore_keys(&mut self, Level4Keys { tls, format }: Level4Keys) {
         let sent = take(self.tls);
         *self.tls = TlsFiles {
             ca_file: sent.ca_file.or(tls.ca_file),

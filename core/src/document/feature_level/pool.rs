@@ -2,7 +2,7 @@
 
 use super::key_levels::{Needs, as_old_as_its_parent};
 use crate::document::health_check;
-use crate::document::pool::{SETTINGS, check_name};
+use crate::document::pool::{SETTINGS, check_path};
 use crate::model::{
     By, Check, CheckKind, ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, Exchange,
     FileSource, Guard, Header, HeaderValue, HttpCheck, HttpSource, KubernetesSource, Lookup,
@@ -35,7 +35,7 @@ pub(super) fn add_pool_needs(index: usize, pool: &Pool, needs: &mut Needs) {
         needs.add(3, path("check"), "a list");
     }
     for (check_index, check) in checks.iter().enumerate() {
-        add_check_needs(&path(&check_name(checks, check_index)), check, needs);
+        add_check_needs(&path(&check_path(checks, check_index)), check, needs);
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) async fn drain(
 ) -> Result<Outcome, Failure> {
     let client = options.client()?;
     let v1::DrainDirectorResponse { vips, warnings } =
-        call_drain_director(&client, &name, message, false).await?;
+        call_drain_director(&client, &name, Action::Drain { message }).await?;
     if let Some(timeout) = wait_timeout {
         wait_until_idle(&client, &name, &vips, timeout)
             .await
@@ -48,19 +48,27 @@ pub(super) async fn drain(
 }
 
 pub(super) async fn undrain(options: &Options, name: String) -> Result<Outcome, Failure> {
-    let vips = call_drain_director(&options.client()?, &name, String::new(), true).await?.vips;
+    let vips = call_drain_director(&options.client()?, &name, Action::Undrain).await?.vips;
     format_output(options.format(), &Json { director: &name, vips: &vips }, || {
         format!("{name} is not drained\n")
     })
     .map(Outcome::success)
 }
 
+enum Action {
+    Drain { message: String },
+    Undrain,
+}
+
 async fn call_drain_director(
     client: &Client,
     name: &str,
-    message: String,
-    undo: bool,
+    action: Action,
 ) -> Result<v1::DrainDirectorResponse, Failure> {
+    let (undo, message) = match action {
+        Action::Drain { message } => (false, message),
+        Action::Undrain => (true, String::new()),
+    };
     let request = v1::DrainDirectorRequest {
         name: name.to_owned(),
         undo,

@@ -61,7 +61,7 @@ fn format_endpoint(address: &str, port: u32) -> String {
 fn merge_service(
     sum: &mut IpvsService,
     service: &IpvsService,
-    nodes: (&str, &str),
+    (first_node, node): (&str, &str),
     differences: &mut Vec<String>,
 ) {
     let name = format_service(service);
@@ -70,7 +70,7 @@ fn merge_service(
         (scheduler, flags, timeout, netmask, engine)
     };
     if settings(sum) != settings(service) {
-        differences.push(format!("{name} has different settings on {} and {}", nodes.1, nodes.0));
+        differences.push(format!("{name} has different settings on {node} and {first_node}"));
     }
     sum.owned |= service.owned;
     add_statistics(&mut sum.statistics, service.statistics.as_ref());
@@ -86,8 +86,7 @@ fn merge_service(
         if without_counters(existing) != without_counters(destination) {
             let endpoint = format_endpoint(&destination.address, destination.port);
             differences.push(format!(
-                "{endpoint} of {name} has different settings on {} and {}",
-                nodes.1, nodes.0
+                "{endpoint} of {name} has different settings on {node} and {first_node}"
             ));
         }
         existing.active = existing.active.saturating_add(destination.active);

@@ -20,11 +20,11 @@ const OUTBPS: u16 = 10;
 /// one, in which only the byte counters have 64 bits.
 pub(super) fn decode(
     outer: &Fields<'_>,
-    [stats64, stats]: [(u16, &str); 2],
+    [(stats64, stats64_name), (stats, stats_name)]: [(u16, &str); 2],
 ) -> Result<Statistics, Malformed> {
-    let (bytes, name) = match outer.get(stats64.0) {
-        Some(bytes) => (bytes, stats64.1),
-        None => (outer.require(stats.0, stats.1)?, stats.1),
+    let (bytes, name) = match outer.get(stats64) {
+        Some(bytes) => (bytes, stats64_name),
+        None => (outer.require(stats, stats_name)?, stats_name),
     };
     let fields = Fields::parse(bytes, name)?;
     let read_counter = |kind, name| {

@@ -11,6 +11,13 @@ use crate::import::keepalived::syntax_tree::Node;
 use crate::import::report::Outcome;
 use crate::import::statement_results::Outcomes;
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct SmtpServer {
+    host: String,
+    port: Option<u16>,
+    origin: usize,
+}
+
 /// The mail settings in `global_defs`, each with its statement ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MailSettings {
@@ -18,7 +25,7 @@ pub(crate) struct MailSettings {
     block_origin: Option<usize>,
     to: Vec<(String, usize)>,
     from: Option<(String, usize)>,
-    server: Option<(String, Option<u16>, usize)>,
+    server: Option<SmtpServer>,
     helo: Option<(String, usize)>,
     timeout: Option<(std::time::Duration, usize)>,
 }
@@ -50,7 +57,8 @@ impl MailSettings {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
                     match mail_server(&server) {
                         Some((host, embedded_port)) => {
-                            self.server = Some((host, port.or(embedded_port), id))
+                            self.server =
+                                Some(SmtpServer { host, port: port.or(embedded_port), origin: id });
                         }
                         None => {
                             outcomes.mark_invalid(id, format!("`{server}` is not a mail server"))
@@ -97,9 +105,10 @@ impl MailSettings {
         let unused_note = "no mail is sent without notification_email and smtp_server";
         let other_origins = [&self.from, &self.helo].into_iter().flatten().map(|(_, id)| *id);
         let other_origins = other_origins.chain(self.timeout.map(|(_, id)| id));
-        let (Some(block), Some((server, port, server_origin))) = (self.block_origin, &self.server)
+        let (Some(block), Some(SmtpServer { host, port, origin: server_origin })) =
+            (self.block_origin, &self.server)
         else {
-            let server = self.server.as_ref().map(|(_, _, id)| *id);
+            let server = self.server.as_ref().map(|server| server.origin);
             other_origins.chain(server).for_each(|id| outcomes.set(id, Outcome::Idle, unused_note));
             if let Some(block) = self.block_origin {
                 outcomes.mark_unsupported(
@@ -112,7 +121,7 @@ impl MailSettings {
         let mut mail = Mail {
             to: Vec::new(),
             from: String::new(),
-            server: server.clone(),
+            server: host.clone(),
             port: *port,
             tls: MailTls::None,
             verify: true,
