@@ -2,7 +2,7 @@
 //! should.
 //!
 //! The lab has a client, a director and two real servers on one network. The tests apply the agents' plans directly
-//! ([`place`], `diff` and the kernel crate), because starting a fleet for each combination would take hours on an
+//! (`plan_node`, `diff` and the kernel crate), because starting a fleet for each combination would take hours on an
 //! emulated machine. The shared network is the hardest case for NAT: without policy routing rules, the real servers
 //! would reply to the client directly.
 
@@ -129,17 +129,17 @@ macro_rules! ways {
     ($($test:ident: $mode:ident $vip:literal over $real:literal;)*) => {
         $(#[test]
         fn $test() {
-            test_all_schedulers(Way::new(stringify!($mode), $vip == 6, $real == 6));
+            test_all_schedulers(ForwardingVariant::new(stringify!($mode), $vip == 6, $real == 6));
         })*
 
         /// With `attach: responder`: every director has the VIPs on `lo`, and the holder's agent answers ARP for them.
         mod answered {
-            use super::{Scheduler, Way, schedulers};
+            use super::{ForwardingVariant, Scheduler, test_schedulers};
 
             $(#[test]
             fn $test() {
-                let way = Way::new(stringify!($mode), $vip == 6, $real == 6).answered();
-                schedulers(way, |scheduler| scheduler == Scheduler::Rr);
+                let variant = ForwardingVariant::new(stringify!($mode), $vip == 6, $real == 6).with_responder();
+                test_schedulers(variant, |scheduler| scheduler == Scheduler::Rr);
             })*
         }
 

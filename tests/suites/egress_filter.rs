@@ -399,11 +399,11 @@ fn load_with_the_units_capabilities(test: &str) {
 
 #[test]
 fn linux_loads_the_filter_with_the_units_capabilities() {
-    load_with_the_units_capabilities("gate::linux_loads_the_filter");
+    load_with_the_units_capabilities("egress_filter::linux_loads_the_filter");
 }
 
 /// Runs on the virtual machine's kernel.
 #[test]
 fn ipvs_kernel_loads_the_filter_with_the_units_capabilities() {
-    load_with_the_units_capabilities("gate::ipvs_kernel_loads_the_filter");
+    load_with_the_units_capabilities("egress_filter::ipvs_kernel_loads_the_filter");
 }

@@ -30,7 +30,7 @@ pub struct Fleet {
 /// Options for starting a [`Fleet`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Lease timing: a profile name, or the promise in ms. Defaults to [`pace::profile`].
+    /// Lease timing: a profile name, or the promise in ms. Defaults to [`timing::profile`].
     pub profile: String,
     pub otlp_endpoint: Option<String>,
     /// Whether lease threads and guards run at real-time priority.

@@ -13,7 +13,7 @@
 //!
 //! Every resource is released when its owner is dropped, also when a test panics. A namespace lives as long as its
 //! descriptor, and dropping a lab kills the processes that are still in its namespaces. Tests wait for conditions with
-//! [`pace::eventually`] instead of sleeping. `LVSMESH_SLOW` extends the timeouts for an emulated kernel.
+//! [`timing::eventually`] instead of sleeping. `LVSMESH_SLOW` extends the timeouts for an emulated kernel.
 //!
 //! The binaries under test are those next to the test program (`target/debug/lvs-agent`, `lvsctl`), so build the
 //! workspace first.

@@ -519,7 +519,7 @@ const PAIR_MAX_DOWNTIME_RATIOS: [Option<f64>; 5] = [Some(0.15), Some(0.25), None
 
 /// Prints each threshold and returns whether all are met. Downtime ratios must be within their limits, and no request
 /// may be answered twice. Planned events must lose no datagram. Failover after a kill must take at most half as long as
-/// after a silent failure. Each run under load must pass [`strain::StressResult::passed`].
+/// after a silent failure. Each run under load must pass [`stress::StressResult::passed`].
 fn check_thresholds(rows: &[(Row, Row)], under_load: &[stress::StressResult], pair: bool) -> bool {
     let mut passed = true;
     let mut check = |label: String, is_met: bool| {

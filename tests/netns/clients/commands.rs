@@ -144,7 +144,7 @@ const COMMAND_LINES: &str = "
 ";
 
 /// Commands whose success other tests cover. They need IPVS (lab `ipvs_views::`, `ipvs_explain::`, `ipvs_import::`), a
-/// fleet with its own CA (`certificates::`, `page::`), another VRRP master (`migration::`), time (`holder::`), or a
+/// fleet with its own CA (`certificates::`, `web_ui::`), another VRRP master (`migration::`), time (`holder::`), or a
 /// service (`lvsmesh-ctl`).
 const TESTED_ELSEWHERE: [&str; 30] = [
     "ca rotate",

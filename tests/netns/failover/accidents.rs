@@ -29,7 +29,7 @@ fn assert_survives(name: &str) {
 
 macro_rules! accidents {
     ($($name:ident),+ $(,)?) => {
-        $(#[test] fn $name() { survives(stringify!($name)); })+
+        $(#[test] fn $name() { assert_survives(stringify!($name)); })+
 
         #[test]
         fn each_accident_has_a_test() {
