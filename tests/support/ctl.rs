@@ -114,10 +114,6 @@ impl Lvsctl {
 /// The fields of `lvsctl status -o json` that tests use.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(
-    missing_docs,
-    reason = "the fields are StatusResponse's in control.proto, which explains them"
-)]
 pub struct Status {
     pub fleet: String,
     pub leader: String,
@@ -132,7 +128,6 @@ pub struct Status {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(missing_docs, reason = "the fields are VipStatus's in control.proto, which explains them")]
 pub struct VipStatus {
     pub name: String,
     pub holder: String,
@@ -147,10 +142,6 @@ pub struct VipStatus {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(
-    missing_docs,
-    reason = "the fields are FailbackStatus's in control.proto, which explains them"
-)]
 pub struct FailbackStatus {
     pub to: String,
     pub waits_for: String,
@@ -160,10 +151,6 @@ pub struct FailbackStatus {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(
-    missing_docs,
-    reason = "the fields are ServiceStatus's in control.proto, which explains them"
-)]
 pub struct ServiceStatus {
     pub name: String,
     pub ready: u32,
@@ -174,10 +161,6 @@ pub struct ServiceStatus {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(
-    missing_docs,
-    reason = "the fields are SorryStatus's in control.proto, which explains them"
-)]
 pub struct SorryStatus {
     pub pool: String,
     pub reason: String,
@@ -186,10 +169,6 @@ pub struct SorryStatus {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(
-    missing_docs,
-    reason = "the fields are RealServerStatus's in control.proto, which explains them"
-)]
 pub struct RealServerStatus {
     pub address: String,
     pub weight: u32,
@@ -200,10 +179,6 @@ pub struct RealServerStatus {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(
-    missing_docs,
-    reason = "the fields are PoolStatus's in control.proto, which explains them"
-)]
 pub struct PoolStatus {
     pub name: String,
     pub source: String,
@@ -214,10 +189,6 @@ pub struct PoolStatus {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
-#[expect(
-    missing_docs,
-    reason = "the fields are NodeStatus's in control.proto, which explains them"
-)]
 pub struct NodeStatus {
     pub roles: Vec<String>,
     pub id: u64,

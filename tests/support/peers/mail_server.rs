@@ -21,7 +21,6 @@ pub struct MailServer {
 
 /// A received mail.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they are a mail's own")]
 pub struct Mail {
     pub id: String,
     pub subject: String,
